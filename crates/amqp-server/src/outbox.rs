@@ -68,6 +68,10 @@ struct OutboxState {
     buffer: WriteBuffer,
     /// The bytes that the writer task has taken but not yet written.
     in_flight: usize,
+    /// The size of the buffer that the writer task has taken. It is freed only as a whole.
+    taken: usize,
+    /// Whether the broker has asked for the held bytes, and must be notified when some are freed.
+    is_watched: bool,
     written_total: u64,
     writes: u64,
     /// Whether the outbox has reached `OUTBOX_HIGH_WATER`, so the broker must be notified when it drains.
@@ -191,16 +195,16 @@ impl FrameOutbox {
         });
     }
 
-    /// Appends `basic.get-ok` and its content.
+    /// Appends `basic.get-ok` and its content. Returns the number of unwritten bytes.
     pub(crate) fn get_ok(
         &self,
         channel: u16,
         get_ok: &BasicGetOk<&[u8]>,
         message: &MessageView<'_>,
-    ) {
+    ) -> usize {
         self.append(|state| {
             outgoing::encode_get_ok(&self.encoder, &mut state.buffer, channel, get_ok, message);
-        });
+        })
     }
 
     /// Appends a heartbeat.
@@ -246,6 +250,14 @@ impl FrameOutbox {
         let mut state = self.state.lock();
         std::mem::swap(&mut state.buffer, empty);
         state.in_flight = empty.remaining();
+        state.taken = state.in_flight;
+    }
+
+    /// Records that the taken buffer has been cleared. Returns `true` if the broker must be notified.
+    pub(crate) fn record_cleared(&self) -> bool {
+        let mut state = self.state.lock();
+        state.taken = 0;
+        std::mem::take(&mut state.is_watched)
     }
 
     /// Records that `count` bytes were written. Returns `true` if the broker must be notified that
@@ -272,7 +284,7 @@ impl FrameOutbox {
         let mut state = self.state.lock();
         state.error.get_or_insert(error);
         state.buffer.release();
-        state.in_flight = 0;
+        (state.in_flight, state.taken) = (0, 0);
         drop(state);
         self.failed.cancel();
     }
@@ -350,8 +362,8 @@ impl InlineFlush for FrameOutbox {
         let socket = self.direct.get().and_then(|direct| direct.socket.upgrade());
         let mut state = self.state.lock();
         // Bytes that the writer task has taken must go first. It checks the outbox again
-        // afterwards.
-        let may_write = state.in_flight == 0 && !state.over_mark;
+        // afterwards. Only the writer task notifies the broker.
+        let may_write = state.in_flight == 0 && !state.over_mark && !state.is_watched;
         if let Some(socket) = socket.filter(|_| may_write) {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let count = state.buffer.chunks_vectored(&mut slices);
@@ -386,6 +398,17 @@ impl Outbox for FrameOutbox {
             writes: state.writes,
             pending_bytes: state.unwritten_bytes() as u64,
         }
+    }
+
+    fn held_bytes(&self) -> usize {
+        let mut state = self.state.lock();
+        let bytes = state.buffer.remaining() + state.taken;
+        state.is_watched |= bytes > 0;
+        bytes
+    }
+
+    fn disconnect(&self, why: &str) {
+        self.fail(io::Error::other(why.to_owned()));
     }
 
     fn push(&self, channel: u16, out: &[Outgoing<'_>]) -> usize {

@@ -19,7 +19,8 @@ use crate::write_buffer::WriteBuffer;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Writes until the outbox has ended and is empty, or the socket fails. Calls `on_drained` when a
-/// full outbox has dropped below half of `OUTBOX_HIGH_WATER`, so that deliveries resume.
+/// full outbox has dropped below half of `OUTBOX_HIGH_WATER`, so that deliveries resume, and when
+/// bytes that are charged to the in-flight budget have been freed.
 pub(crate) async fn run<W, F>(
     mut socket: W,
     outbox: Arc<FrameOutbox>,
@@ -79,6 +80,9 @@ where
         }
         socket.flush().await?;
         turn.clear();
+        if outbox.record_cleared() {
+            on_drained();
+        }
         last_write = Instant::now();
     }
 }

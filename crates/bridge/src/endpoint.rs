@@ -12,6 +12,7 @@ mod part_confirms;
 mod remote;
 mod request;
 mod stream_progress;
+mod tls_files;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -266,6 +267,19 @@ impl Endpoint {
     /// Returns the number and the size of the deliveries that have not been taken.
     pub(crate) fn waiting(&self) -> (usize, usize) {
         self.inbox.waiting()
+    }
+
+    /// Records the size of the deliveries that the link has taken and still holds. Returns the bytes
+    /// that the link must charge to the in-flight budget: none for a session, which does that itself.
+    pub(crate) fn report_held(&self, taken_bytes: usize, is_memory_scarce: bool) -> usize {
+        let (bytes, must_notify) = self.inbox.set_taken(taken_bytes, is_memory_scarce);
+        let End::Local(end) = &self.end else {
+            return bytes;
+        };
+        if must_notify {
+            end.resume_deliveries();
+        }
+        0
     }
 
     /// Returns whether the broker has asked for a pause, or the failure that ended the connection.

@@ -12,6 +12,7 @@ mod exchange_link;
 mod headers;
 mod lock;
 mod plan;
+mod plan_memory;
 mod planner;
 mod queue_link;
 mod upstream;
@@ -141,10 +142,7 @@ impl FederationLink {
 
 impl Link for FederationLink {
     fn desired(metadata: &Metadata) -> Vec<Self> {
-        let vhosts = metadata.vhosts();
-        vhosts
-            .flat_map(|vhost| plan::Plan::new(metadata, vhost).all_links())
-            .collect()
+        plan::of_all_vhosts(metadata, &mut |_| true)
     }
 
     fn id(&self) -> LinkId {

@@ -17,7 +17,8 @@ mod unconfirmed;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use broker::admin::LinkMemory;
+use broker::admin::Charge;
+use broker_core::flow::InFlightKind;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::reconnect::{DESTINATION_FAILED, Reconnect};
@@ -34,7 +35,7 @@ use crate::status::Backpressure;
 const TURN_BYTES_MAX: usize = 256 << 10;
 /// No further message is taken while the unconfirmed ones have this size.
 const UNCONFIRMED_BYTES_MAX: usize = 8 << 20;
-/// The same limit while the node is short of memory for buffers.
+/// The same limit while the vhost's links have used up their share of the in-flight budget.
 const UNCONFIRMED_BYTES_SCARCE: usize = 128 << 10;
 /// How long a link that stops waits for its last confirms.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -106,7 +107,7 @@ pub struct Forwarder<'a> {
     taken: u64,
     /// Whether further deliveries are taken.
     is_taking: bool,
-    memory: LinkMemory,
+    memory: Charge,
     restraint: Restraint,
 }
 
@@ -159,7 +160,10 @@ impl<'a> Forwarder<'a> {
             unpublished: Vec::new(),
             taken: 0,
             is_taking: true,
-            memory: context.broker().link_memory(),
+            memory: context
+                .broker()
+                .in_flight_budget()
+                .empty_charge(InFlightKind::Links, &context.vhost()),
             restraint: Restraint::default(),
         };
         forwarder.pass_probe().await?;
@@ -437,8 +441,11 @@ impl<'a> Forwarder<'a> {
 
     /// Updates the memory account and the status.
     fn report(&mut self, turn: &Turn) {
-        let (waiting, waiting_bytes) = self.source.waiting();
-        let bytes = waiting_bytes + self.received_bytes + self.unconfirmed.bytes();
+        let (waiting, _) = self.source.waiting();
+        let taken_bytes = self.received_bytes + self.unconfirmed.bytes();
+        let bytes = self
+            .source
+            .report_held(taken_bytes, self.memory.is_scarce());
         self.memory.set(bytes as u64);
         let (forwarded, refused) = self.unconfirmed.take_counts();
         if forwarded > 0

@@ -41,6 +41,9 @@
 //! more than their [`fair_share`]. Producers and consumers have separate shares of the memory, so
 //! consumers can still drain queues while publishers are held.
 //!
+//! Deliveries on their way to clients and the buffers of links share a budget of their own
+//! ([`InFlightUsage`]).
+//!
 //! # Disk
 //!
 //! A [`DiskLimit`] also holds the publishers of the largest queues first ([`DiskDecision`]).
@@ -50,6 +53,7 @@ mod capacity;
 mod channel_block;
 mod client;
 mod disk_limit;
+mod in_flight;
 mod log_messages;
 mod meter;
 mod paging;
@@ -65,6 +69,7 @@ pub use channel_block::{
 };
 pub use client::{ClientFlow, SignalMode};
 pub use disk_limit::{DiskDecision, DiskLimit};
+pub use in_flight::{IN_FLIGHT_EXEMPT_BYTES, InFlightKind, InFlightUsage, in_flight_limit};
 pub use log_messages::{
     ChannelSubject, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine, OverfullLine, QueueSubject,
     SendDelayedLine, UnderfullLine,

@@ -72,7 +72,7 @@ mod script;
 pub use consumer::{Consumer, ConsumerState, ConsumerView, Pause};
 pub use counts::QueueCounts;
 pub use delivery_history::HISTORIES_KEPT_MAX;
-pub use dispatch::{DispatchBudget, DispatchEnd};
+pub use dispatch::{DispatchBudget, DispatchEnd, Offer};
 pub use effect::{
     CancelCause, Delivery, Effect, Effects, EnqueueRefusal, FetchedMessage, QueueError, TimedOut,
     TimeoutAction,

@@ -43,7 +43,6 @@ pub use self::flow::{
     AlarmView, HeldChannel, HoldCause, HoldView, MemoryView, MeterView, QueueFlowView,
 };
 pub use self::journal::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView, SyncTimes};
-pub use self::links::LinkMemory;
 pub use self::messages::{MessageState, MessageStateFilter, QueuedMessage};
 pub use self::nodes::{LossConsent, NodeMembershipError};
 pub use self::queue::{QueueIdRange, QueueView, persistent};
@@ -60,6 +59,7 @@ pub use crate::replication::gossip::slowness::{SlowPart, Slowness};
 pub use crate::replication::membership::replicas::ReplicaStatus;
 pub use crate::replication::peer_query::QueryHandler;
 pub use crate::resources::disk_space::{Forecast, RESERVE_FOR_ACKS_BYTES};
+pub use crate::resources::in_flight::{Charge, InFlightAccount, InFlightBudget};
 pub use crate::stats::audit::{AuditDrops, AuditSink};
 pub use crate::stats::audit_scope::AuditScope;
 pub use crate::stats::channel::ExchangePublishView;

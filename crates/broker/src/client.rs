@@ -8,6 +8,7 @@ pub(crate) mod channel_block;
 pub(crate) mod channel_state;
 mod connection_block;
 pub(crate) mod connection_state;
+pub(crate) mod delivery_memory;
 pub(crate) mod flow;
 pub(crate) mod outbox;
 pub(crate) mod patterns;

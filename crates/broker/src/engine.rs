@@ -27,6 +27,7 @@ pub(crate) mod deadlines;
 mod default_dead_letters;
 mod deferred;
 pub(crate) mod delayed;
+mod delivery_memory;
 pub(crate) mod direct_reply;
 pub(crate) mod disk_monitor;
 pub(crate) mod event_exchange;

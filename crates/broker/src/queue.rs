@@ -79,6 +79,7 @@ use self::scratch::ScratchLists;
 use crate::base::clock;
 use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES, METADATA_MS_MAX};
 use crate::client::channel_state::ChannelState;
+use crate::client::delivery_memory::Reservation;
 use crate::client::trace::TraceCopy;
 use crate::client::unacked_quota::Quotas;
 use crate::format::batch::MessageLengths;
@@ -211,6 +212,8 @@ pub(crate) struct Deferred {
     pub(crate) has_capacity: bool,
     /// Unacked quotas that made a consumer wait, and that may have capacity again.
     pub(crate) exhausted_quotas: Quotas,
+    /// The memory of the deliveries of the current dispatch slice.
+    pub(crate) reservations: Vec<Reservation>,
     /// Set if the queue must be deleted: it has expired, or its last consumer has left.
     pub(crate) delete_reason: Option<QueueDeleteReason>,
     /// Whether `basic.get` returned nothing only because the next message waits for a commit.
@@ -459,6 +462,9 @@ impl Queue {
             };
             let end = self.dispatch(context, now, state, &mut budget, deferred);
             let unreadable = self.execute_effects(context, state, deferred);
+            if !deferred.reservations.is_empty() {
+                deferred.reservations.clear();
+            }
             self.delay_unreadable(context, state, now, &unreadable);
             self.log_removals(context, state);
             set_aside += unreadable.len();

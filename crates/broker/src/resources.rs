@@ -3,6 +3,7 @@
 pub(crate) mod alarm;
 pub(crate) mod disk_limits;
 pub(crate) mod disk_space;
+pub(crate) mod in_flight;
 pub(crate) mod memory;
 pub(crate) mod trim;
 pub(crate) mod write_backlog;

@@ -148,9 +148,11 @@ impl Session {
         self.node.metadata.read().check_vhost_access(user, vhost)
     }
 
-    /// Resumes the consumers that wait for outbox space. The writer calls this when the outbox
-    /// falls below half of its high-water mark.
+    /// Updates the outbox's charge, and resumes the consumers that wait for outbox space. The writer
+    /// calls this when the outbox falls below half of its high-water mark, and as
+    /// [`Outbox::held_bytes`](crate::Outbox::held_bytes) requires.
     pub fn on_outbox_drained(&self) {
+        self.state.charge_outbox();
         self.node.resume_waiting(&self.state);
     }
 
@@ -250,6 +252,13 @@ impl Session {
             let scope = self.state.audit_scope();
             scope.run(self.node.end_connection(self.state.id)).await;
         }
+    }
+}
+
+/// The outbox of a closed session stays charged while its writer still tries to flush it.
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.state.delivery_memory.end();
     }
 }
 

@@ -11,7 +11,7 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | Messages | `log`, `block_index`, `segments`, `persist` |
+//! | Messages | `log`, `block_index`, `segments`, `persist`, `shared_blocks` |
 //! | Consumers | `readers`, `reader`, `pending_offsets` |
 //! | Statistics | `activity` |
 
@@ -23,6 +23,7 @@ mod persist;
 pub(crate) mod reader;
 mod readers;
 mod segments;
+mod shared_blocks;
 
 use std::sync::Arc;
 
@@ -40,6 +41,7 @@ use self::activity::{Activity, StreamSummary};
 use self::log::{Lookup, StreamLog};
 use self::pending_offsets::PendingOffsets;
 use self::readers::Readers;
+use self::shared_blocks::SharedBlocks;
 use crate::format::batch::StreamCommand;
 use crate::format::stream_block::{BLOCK_BYTES_MAX, BlockEntry, EncodedBlock, StreamBlock};
 use crate::format::stream_checkpoint::StreamState;
@@ -55,6 +57,7 @@ pub(crate) struct Stream {
     log: Mutex<StreamLog>,
     /// Held while messages are written out, so that none is written twice.
     writer: Mutex<()>,
+    shared_blocks: SharedBlocks,
     readers: Mutex<Readers>,
     activity: Mutex<Activity>,
 }
@@ -93,6 +96,7 @@ impl Stream {
             pending_offsets: PendingOffsets::default(),
             log: Mutex::new(StreamLog::new(Retention::of(settings))),
             writer: Mutex::default(),
+            shared_blocks: SharedBlocks::default(),
             readers: Mutex::default(),
             activity: Mutex::default(),
         }

@@ -27,6 +27,7 @@ mod findings;
 mod group_queues;
 mod guarded_body;
 mod history_ranges;
+mod in_flight;
 mod internal_client;
 mod json;
 mod links;

@@ -3,8 +3,10 @@
 use std::cmp::Reverse;
 
 use broker::observe::{MemoryView, MeterView};
+use broker_core::flow::InFlightKind;
 use management_api::{MemoryPart, MemoryTree, QueueMemory};
 
+use crate::in_flight;
 use crate::process::ProcessStats;
 use crate::state::Api;
 
@@ -16,8 +18,9 @@ pub(crate) fn memory_tree(api: &Api) -> MemoryTree {
     let memory = api.broker().memory();
     let (history_bytes, history_limit) = api.statistics().lock().sample_bytes();
     let resident_bytes = ProcessStats::read(&api.options().data_dir).resident_bytes;
-    let other_bytes =
-        resident_bytes.saturating_sub(memory.main.used + memory.staged + history_bytes);
+    let in_flight = in_flight_part(api);
+    let named_bytes = memory.main.used + memory.staged + history_bytes + in_flight.bytes;
+    let other_bytes = resident_bytes.saturating_sub(named_bytes);
     let unacked = "Messages that are delivered and not yet acknowledged";
     let messages = vec![
         producers(&memory),
@@ -34,6 +37,7 @@ pub(crate) fn memory_tree(api: &Api) -> MemoryTree {
             limit_bytes: Some(history_limit),
             ..part("history", "Samples for rates and charts", history_bytes)
         },
+        in_flight,
         part(
             "other",
             "Code, connections, indexes and unused heap",
@@ -48,6 +52,27 @@ pub(crate) fn memory_tree(api: &Api) -> MemoryTree {
             ..part("process", "Resident memory of the process", resident_bytes)
         },
         largest_queues: largest_queues(api),
+    }
+}
+
+fn in_flight_part(api: &Api) -> MemoryPart {
+    let budget = api.broker().in_flight_budget();
+    let accounts = budget.accounts();
+    let kinds = InFlightKind::ALL.map(|kind| {
+        let own = || accounts.iter().filter(move |own| own.kind == kind);
+        let vhosts = own().take(VHOSTS_MAX);
+        let vhosts = vhosts.map(|own| part(own.vhost.as_str(), "This virtual host", own.bytes));
+        let (name, description) = in_flight::names(kind);
+        MemoryPart {
+            children: vhosts.collect(),
+            ..part(name, description, own().map(|own| own.bytes).sum())
+        }
+    });
+    let bytes = kinds.iter().map(|kind| kind.bytes).sum();
+    MemoryPart {
+        limit_bytes: api.broker().alarms().memory_limit.map(|_| budget.limit()),
+        children: kinds.into(),
+        ..part("in-flight", "Deliveries, stream blocks and links", bytes)
     }
 }
 

@@ -35,21 +35,22 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 pub(crate) struct Section {
     /// The words after `BEGIN`.
     pub(crate) label: String,
-    lines: Vec<String>,
+    /// The lines between `BEGIN` and `END`. A list of them could take many times the file's size.
+    text: String,
     is_complete: bool,
 }
 
 impl Section {
     /// Returns the value of a header such as `DEK-Info`.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        let mut headers = self.lines.iter().filter_map(|line| line.split_once(':'));
+        let mut headers = self.text.lines().filter_map(|line| line.split_once(':'));
         let (_, value) = headers.find(|(key, _)| *key == name)?;
         Some(value.trim())
     }
 
     /// Decodes the content. Returns `None` if it is cut off or is not Base64.
     pub(crate) fn der(&self) -> Option<Vec<u8>> {
-        let body = self.lines.iter().filter(|line| !line.contains(':'));
+        let body = self.text.lines().filter(|line| !line.contains(':'));
         let text: String = body.flat_map(|line| line.split_whitespace()).collect();
         STANDARD.decode(text).ok().filter(|_| self.is_complete)
     }
@@ -63,14 +64,15 @@ pub(crate) fn sections(bytes: &[u8]) -> Vec<Section> {
         if let Some(label) = line.strip_prefix(BEGIN) {
             sections.push(Section {
                 label: label.trim_end_matches(['-', ' ']).to_owned(),
-                lines: Vec::new(),
+                text: String::new(),
                 is_complete: false,
             });
         } else if let Some(open) = sections.last_mut().filter(|last| !last.is_complete) {
             if line.starts_with("-----END ") {
                 open.is_complete = true;
             } else {
-                open.lines.push(line.to_owned());
+                open.text.push_str(line);
+                open.text.push('\n');
             }
         }
     }

@@ -104,11 +104,12 @@ async fn get(on: &mut MethodContext<'_>, call: &basic::Get) -> MethodResult {
             routing_key: &view.routing_key.bytes(),
             message_count: message.message_count,
         };
-        on.outbox.get_ok(on.number, &get_ok, &view);
+        on.outbox.get_ok(on.number, &get_ok, &view)
     });
-    answered.ok_or_else(|| Refusal::Broken {
+    let waiting_bytes = answered.ok_or_else(|| Refusal::Broken {
         what: "failed to read a stored message".into(),
     })?;
+    on.open.channel.after_get(waiting_bytes);
     Ok(())
 }
 

@@ -55,6 +55,18 @@ fn deliver<'a>(delivery_tag: u64, owner: &'a Bytes, body: &'a [u8]) -> Outgoing<
 }
 
 #[test]
+fn a_taken_buffer_is_held_whole_until_it_is_cleared() {
+    let (outbox, mut turn) = (outbox(), WriteBuffer::default());
+    outbox.push_heartbeat();
+    outbox.swap(&mut turn);
+    outbox.record_write(1);
+    assert_eq!(outbox.held_bytes(), HEARTBEAT_FRAME.len());
+    assert!(outbox.record_cleared(), "the broker has asked");
+    assert_eq!(outbox.held_bytes(), 0);
+    assert!(!outbox.record_cleared());
+}
+
+#[test]
 fn small_and_large_deliveries_come_out_whole_and_in_order() {
     let outbox = outbox();
     let large = Bytes::from(vec![7; 300_000]);

@@ -2,11 +2,13 @@
 //!
 //! Deliveries are bounded by [`OUTBOX_HIGH_WATER`]: above it, this broker stops dispatching and the
 //! socket of another broker is not read. Those of a remote queue are bounded by `overflow` instead.
-//! Outcomes are bounded by the publishes in flight.
+//! Either bound falls to [`SCARCE_BYTES_MAX`] while the in-flight budget is used up. Outcomes are
+//! bounded by the publishes in flight.
 
 use std::collections::VecDeque;
 
 use broker::{MessageView, OUTBOX_HIGH_WATER, Outbox, Outgoing};
+use broker_core::flow::IN_FLIGHT_EXEMPT_BYTES;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -17,6 +19,8 @@ use crate::error::LinkError;
 use crate::message::{Delivery, Message, NameCache, Outcome};
 use crate::status::Backpressure;
 
+/// The size at which an inbox is full while the in-flight budget is used up.
+pub(super) const SCARCE_BYTES_MAX: usize = IN_FLIGHT_EXEMPT_BYTES as usize;
 /// The most deliveries that are buffered to get to the reply behind them, in bytes.
 const BYTES_BEFORE_REPLY_MAX: usize = 64 << 20;
 /// The most confirms and returns that are buffered, in bytes. The publishes in flight stay far below
@@ -34,6 +38,11 @@ pub(super) struct InboxState {
     deliveries: VecDeque<Delivery>,
     outcomes: Vec<Outcome>,
     delivery_bytes: usize,
+    /// The size of the deliveries that the link has taken and still holds.
+    taken_bytes: usize,
+    /// Whether the session has asked for the held bytes, and must be notified of a change.
+    is_watched: bool,
+    is_memory_scarce: bool,
     outcome_bytes: usize,
     /// `None` unless the deliveries come from a remote queue.
     overflow: Option<Overflow>,
@@ -116,8 +125,20 @@ impl Inbox {
         if let Some(overflow) = &mut state.overflow {
             overflow.on_emptied();
         }
+        state.taken_bytes += bytes;
         // A consumer may be paused from half of the mark on.
-        (bytes, bytes > OUTBOX_HIGH_WATER / 2)
+        let is_past_scarce = state.is_memory_scarce && bytes > SCARCE_BYTES_MAX;
+        (bytes, bytes > OUTBOX_HIGH_WATER / 2 || is_past_scarce)
+    }
+
+    /// Sets the size of the deliveries that the link has taken and still holds. Returns the size of
+    /// all its deliveries, and whether a session must update its charge.
+    pub(super) fn set_taken(&self, taken_bytes: usize, is_memory_scarce: bool) -> (usize, bool) {
+        let mut state = self.state.lock();
+        (state.taken_bytes, state.is_memory_scarce) = (taken_bytes, is_memory_scarce);
+        let bytes = state.delivery_bytes + taken_bytes;
+        let is_watched = std::mem::take(&mut state.is_watched);
+        (bytes, is_watched || bytes > SCARCE_BYTES_MAX)
     }
 
     pub(super) fn take_outcomes(&self, into: &mut Vec<Outcome>) {
@@ -144,6 +165,7 @@ impl Inbox {
         let fits = match (&mut state.overflow, state.deliveries.back()) {
             _ if awaits_reply && bytes <= BYTES_BEFORE_REPLY_MAX => true,
             (Some(overflow), Some(latest)) => overflow.has_room(bytes, &latest.message, now),
+            _ if state.is_memory_scarce => bytes <= SCARCE_BYTES_MAX,
             _ => bytes <= OUTBOX_HIGH_WATER,
         };
         fits && state.outcome_bytes <= OUTCOME_BYTES_MAX
@@ -182,6 +204,13 @@ impl Outbox for Inbox {
 
     fn waiting_bytes(&self) -> usize {
         self.waiting().1
+    }
+
+    fn held_bytes(&self) -> usize {
+        let mut state = self.state.lock();
+        let bytes = state.delivery_bytes + state.taken_bytes;
+        state.is_watched |= bytes > 0;
+        bytes
     }
 }
 

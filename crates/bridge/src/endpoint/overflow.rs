@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use amqp::Properties;
-use broker::OUTBOX_HIGH_WATER;
 use tokio::time::Instant;
 
+use super::inbox::SCARCE_BYTES_MAX;
 use crate::message::Message;
 use crate::redelivery::{is_counted, is_near_limit};
 
@@ -36,7 +36,7 @@ pub(super) struct Overflow {
 impl Overflow {
     fn bytes_max(&self) -> usize {
         if self.is_memory_scarce {
-            OUTBOX_HIGH_WATER
+            SCARCE_BYTES_MAX
         } else {
             INBOX_BYTES_MAX
         }

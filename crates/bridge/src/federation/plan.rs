@@ -12,6 +12,17 @@ use super::queue_link::LocalQueue;
 use super::upstream::{self, Member, SET_COMPONENT};
 use super::{FederationLink, Local};
 
+/// Decides whether a link is planned. The links of one queue or exchange are built at a time.
+pub(super) type Admit<'a> = &'a mut dyn FnMut(&FederationLink) -> bool;
+
+pub(super) fn of_all_vhosts(metadata: &Metadata, admit: Admit<'_>) -> Vec<FederationLink> {
+    let mut links = Vec::new();
+    for vhost in metadata.vhosts() {
+        links.extend(Plan::new(metadata, vhost).all_links(&mut *admit));
+    }
+    links
+}
+
 /// A reading of one vhost.
 pub(super) struct Plan<'a> {
     metadata: &'a Metadata,
@@ -30,7 +41,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns all links of the vhost. Its queues are not read unless it has an upstream or a set.
-    pub(super) fn all_links(mut self) -> Vec<FederationLink> {
+    pub(super) fn all_links(mut self, admit: Admit<'_>) -> Vec<FederationLink> {
         let (vhost, mut links) = (self.vhost, Vec::new());
         let has_set = || {
             vhost
@@ -41,10 +52,11 @@ impl<'a> Plan<'a> {
             return links;
         }
         for queue in vhost.queues() {
-            links.extend(self.of_queue(queue));
+            links.extend(self.of_queue(queue).into_iter().filter(&mut *admit));
         }
         for exchange in vhost.exchanges() {
-            links.extend(self.of_exchange(exchange.record()));
+            let own = self.of_exchange(exchange.record());
+            links.extend(own.into_iter().filter(&mut *admit));
         }
         links
     }

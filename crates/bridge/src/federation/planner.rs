@@ -8,6 +8,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker::Broker;
 use broker::admin::TopologyChange;
@@ -16,7 +17,8 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::sync::{broadcast, watch};
 use tokio::time::{Instant, sleep};
 
-use super::plan::Plan;
+use super::plan::{self, Admit, Plan};
+use super::plan_memory::PlanMemory;
 use super::{EXCHANGE, FederationLink, Local, QUEUE, id_prefix, link_id};
 use crate::link::Link;
 use crate::node::LinkNode;
@@ -27,12 +29,16 @@ use crate::supervisor::{PLACEMENT_INTERVAL, Supervisor, pause_after};
 /// The most changes that are taken from the broker in one round.
 const ROUND_CHANGES_MAX: usize = 8_192;
 
+/// How often vhosts with links that were left out are checked for memory.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Starts following the topology. Returns the count of metadata changes that have been acted on.
 pub(crate) fn start(node: &Arc<LinkNode>) -> watch::Receiver<u64> {
     let (supervisor, reconciled) = Supervisor::new(node);
     let mut planner = Planner {
         broker: node.broker.clone(),
         supervisor,
+        memory: PlanMemory::new(node.broker.in_flight_budget().clone()),
         cluster: ClusterState::default(),
     };
     let shutdown = node.shutdown.clone();
@@ -46,6 +52,7 @@ pub(crate) fn start(node: &Arc<LinkNode>) -> watch::Receiver<u64> {
 struct Planner {
     broker: Broker,
     supervisor: Supervisor<FederationLink>,
+    memory: PlanMemory,
     /// The state by which the links were assigned.
     cluster: ClusterState,
 }
@@ -79,6 +86,12 @@ impl Planner {
         loop {
             let (began, seen) = (Instant::now(), *applied.borrow_and_update());
             take_waiting(&mut feed, &mut changes);
+            changes.extend(
+                self.memory
+                    .take_granted()
+                    .into_iter()
+                    .map(TopologyChange::Vhost),
+            );
             let cluster = ClusterState::of(&self.broker);
             let has_moved = cluster != self.cluster && !self.supervisor.is_empty();
             self.cluster = cluster;
@@ -91,6 +104,7 @@ impl Planner {
             self.supervisor.finish_round(seen);
             sleep(pause_after(began.elapsed())).await;
             let has_links = !self.supervisor.is_empty();
+            let lacks_memory = self.memory.is_waiting();
             tokio::select! {
                 received = feed.recv() => match received {
                     Ok(change) => changes.extend([change]),
@@ -99,6 +113,7 @@ impl Planner {
                 },
                 _ = applied.changed() => {}
                 () = self.cluster.wait_for_change(&self.broker), if has_links => {}
+                () = sleep(MEMORY_CHECK_INTERVAL), if lacks_memory => {}
             }
         }
     }
@@ -112,7 +127,13 @@ impl Planner {
                 self.ids(vhost, id_prefix(EXCHANGE, name.as_str()))
             }
         };
-        let desired = desired_after(&self.broker.metadata(), change);
+        match change {
+            TopologyChange::All => self.memory.stop_waiting(None),
+            TopologyChange::Vhost(vhost) => self.memory.stop_waiting(Some(vhost)),
+            _ => {}
+        }
+        let mut admit = |link: &FederationLink| self.memory.admit(link.id());
+        let desired = desired_after(&self.broker.metadata(), change, &mut admit);
         // Links that stay may have missed changes of their bindings. Those of a vhost are reported
         // separately.
         if !matches!(change, TopologyChange::Vhost(_)) {
@@ -125,7 +146,12 @@ impl Planner {
         if let Some(desired) = desired {
             let (broker, nodes) = (&self.broker, &self.cluster.nodes);
             let assigned = desired.into_iter().map(|link| assign(broker, nodes, link));
-            self.supervisor.replace(before, assigned);
+            self.supervisor.replace(before.clone(), assigned);
+            for id in &before {
+                if self.supervisor.link(id).is_none() {
+                    self.memory.release(id);
+                }
+            }
         }
     }
 
@@ -165,13 +191,17 @@ fn take_waiting(
 
 /// Returns the links that the changed part of the topology has now, or `None` if the change cannot
 /// add or remove one.
-fn desired_after(metadata: &Metadata, change: &TopologyChange) -> Option<Vec<FederationLink>> {
+fn desired_after(
+    metadata: &Metadata,
+    change: &TopologyChange,
+    admit: Admit<'_>,
+) -> Option<Vec<FederationLink>> {
     let vhost = |name: &VhostName| metadata.vhost(name).ok();
     let links = match change {
         TopologyChange::Bindings(..) => return None,
-        TopologyChange::All => Some(FederationLink::desired(metadata)),
+        TopologyChange::All => Some(plan::of_all_vhosts(metadata, &mut *admit)),
         TopologyChange::Vhost(name) => {
-            vhost(name).map(|vhost| Plan::new(metadata, vhost).all_links())
+            vhost(name).map(|vhost| Plan::new(metadata, vhost).all_links(&mut *admit))
         }
         TopologyChange::Queue(name, queue) => vhost(name).and_then(|vhost| {
             Some(Plan::new(metadata, vhost).of_queue(vhost.queue(queue.as_str())?))
@@ -181,5 +211,7 @@ fn desired_after(metadata: &Metadata, change: &TopologyChange) -> Option<Vec<Fed
             Some(Plan::new(metadata, vhost).of_exchange(exchange.record()))
         }),
     };
-    Some(links.unwrap_or_default())
+    let mut links = links.unwrap_or_default();
+    links.retain(admit);
+    Some(links)
 }

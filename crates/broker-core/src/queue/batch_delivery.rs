@@ -7,7 +7,7 @@ use super::Pause;
 use super::consumer_slots::{ConsumerSlots, NO_LIMIT};
 use super::counts::Amount;
 use super::delivery_history::DeliveryHistories;
-use super::dispatch::DispatchStep;
+use super::dispatch::{DispatchStep, Offer};
 use super::effect::{Delivery, Effect, Effects};
 use super::entry::{ChannelId, ConsumerId, EntryId};
 use super::handle::ContentHandle;
@@ -43,7 +43,7 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
         &mut self,
         (stretch, first): (&mut RangeCursor<'_, C>, TablePosition),
         (end, most): (EntryId, Amount),
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> DispatchStep {
         let (mut given, mut again) = (Amount::default(), None);
         let hindrance = loop {
@@ -56,7 +56,7 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
             if entry >= end && given.messages > 0 {
                 return DispatchStep::Delivered(given);
             }
-            let Some(at) = self.next_slot(again, may_take) else {
+            let Some(at) = self.next_slot(again, message.bytes, may_take) else {
                 break DispatchStep::NoCredit;
             };
             let place = first.plus(given.messages);
@@ -78,7 +78,8 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
     fn next_slot(
         &mut self,
         mut known: Option<u32>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        bytes: u32,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> Option<u32> {
         loop {
             let at = match known.take() {
@@ -86,11 +87,19 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
                 None => self.round_robin.first(self.slots)?,
             };
             let lease = self.slots.get_mut(at);
-            let asked = lease.consumer.filter(|_| !lease.no_ack);
-            if asked.is_none_or(|consumer| may_take(consumer, lease.channel)) {
+            let Some(consumer) = lease.consumer else {
+                return Some(at);
+            };
+            let pause = may_take(Offer {
+                consumer,
+                channel: lease.channel,
+                bytes,
+                no_ack: lease.no_ack,
+            });
+            if pause.is_none() {
                 return Some(at);
             }
-            lease.paused |= Pause::TENANT;
+            lease.paused |= pause;
         }
     }
 

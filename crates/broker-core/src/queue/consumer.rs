@@ -18,7 +18,7 @@ impl Pause {
     pub const WINDOW: Pause = Pause(1);
     /// The client stopped its channel with `channel.flow`.
     pub const CHANNEL_FLOW: Pause = Pause(2);
-    /// The consumers' share of memory is full.
+    /// The in-flight budget has no memory for the consumer's next message.
     pub const MEMORY: Pause = Pause(4);
     /// The consumer's user or vhost has reached its limit of unacked deliveries.
     pub const TENANT: Pause = Pause(8);

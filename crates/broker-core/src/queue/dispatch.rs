@@ -28,6 +28,19 @@ pub struct DispatchBudget {
     pub bytes: u64,
 }
 
+/// A delivery that is about to be made, and that the caller of a dispatch may still decline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offer {
+    /// The consumer that is next.
+    pub consumer: ConsumerId,
+    /// Its channel.
+    pub channel: ChannelId,
+    /// The size of the message, as the length limits count it.
+    pub bytes: u32,
+    /// Whether the delivery needs no ack.
+    pub no_ack: bool,
+}
+
 /// Why a dispatch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DispatchEnd {
@@ -70,14 +83,14 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.dispatch_with_quota(now, budget, out, &mut no_quota)
     }
 
-    /// Like [`Self::dispatch`], but calls `may_take` before each delivery that needs an ack. A
-    /// consumer for which it returns false is paused with [`Pause::TENANT`].
+    /// Like [`Self::dispatch`], but calls `may_take` before each delivery. If that returns a
+    /// reason, the consumer is paused for it and the message is offered to the next one.
     pub fn dispatch_with_quota(
         &mut self,
         now: Timestamp,
         budget: &mut DispatchBudget,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> DispatchEnd {
         self.send_dead_letters(out);
         while budget.messages > 0 && budget.bytes > 0 {
@@ -99,7 +112,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         now: Timestamp,
         budget: &mut DispatchBudget,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> Result<DispatchEnd, EntryId> {
         if self.table.last_id() < Some(end) {
             return Ok(self.dispatch_with_quota(now, budget, out, may_take));
@@ -129,7 +142,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         now: Timestamp,
         budget: &mut DispatchBudget,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> Result<DispatchEnd, EntryId> {
         let spare = self.free_credit().saturating_sub(self.ready.returned());
         let allowed = u32::try_from(spare).unwrap_or(u32::MAX);
@@ -148,6 +161,11 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Returns the next message to be delivered. It may turn out to have expired.
     pub fn next_ready(&self) -> Option<EntryId> {
         self.table.id_at(self.ready.head()?.position)
+    }
+
+    /// Returns the size of the next message to be delivered, as the length limits count it.
+    pub fn next_ready_bytes(&self) -> Option<u32> {
+        Some(self.table.get(self.ready.head()?.position)?.bytes)
     }
 
     /// Returns whether a quorum queue has ready messages that were returned. They are next.
@@ -181,7 +199,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         now: Timestamp,
         (end, budget): (EntryId, &mut DispatchBudget),
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> Option<DispatchEnd> {
         let most = Amount {
             messages: budget.messages.into(),
@@ -209,7 +227,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         &mut self,
         now: Timestamp,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> DispatchStep {
         self.dispatch_run(now, (NO_END, ONE), out, may_take)
     }
@@ -222,7 +240,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         now: Timestamp,
         (end, most): (EntryId, Amount),
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> DispatchStep {
         let Some(head) = self.ready.head() else {
             return DispatchStep::Empty;
@@ -366,8 +384,8 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 }
 
-/// A `may_take` callback that puts no quota on unacked deliveries.
+/// A `may_take` callback that accepts every delivery.
 #[inline]
-pub(super) fn no_quota(_: ConsumerId, _: ChannelId) -> bool {
-    true
+pub(super) fn no_quota(_: Offer) -> Pause {
+    Pause::NONE
 }

@@ -2,13 +2,13 @@
 
 use std::iter;
 
-use super::EnqueueRefusal;
-use super::dispatch::no_quota;
+use super::dispatch::{Offer, no_quota};
 use super::effect::{Effect, Effects};
-use super::entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId};
+use super::entry::{EnqueueRun, Entry, EntryId};
 use super::handle::ContentHandle;
 use super::limits::LimitCheck;
 use super::machine::{QueueMachine, dead_letter_effect};
+use super::{EnqueueRefusal, Pause};
 use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;
@@ -32,7 +32,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         row: EnqueueRun,
         messages: impl ExactSizeIterator<Item = (C, u32)>,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) {
         if !self.rules.is_limited() && self.table.accepts_id(row.first_id) {
             return self.append(now, &row, messages);
@@ -49,7 +49,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         alone: &EnqueueRun,
         (content, bytes): (C, u32),
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) {
         let id = alone.first_id;
         if !self.table.accepts_id(id) {

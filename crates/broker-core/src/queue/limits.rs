@@ -7,9 +7,9 @@
 //! back, it delivers nothing, and instead does not count the messages that the consumers have credit
 //! for.
 
-use super::dispatch::{DispatchStep, no_quota};
+use super::Pause;
+use super::dispatch::{DispatchStep, Offer, no_quota};
 use super::effect::Effects;
-use super::entry::{ChannelId, ConsumerId};
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::rules::{DeadLetterMode, OverflowAction};
@@ -43,7 +43,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         now: Timestamp,
         bytes: u32,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> LimitCheck {
         let OverflowAction::Refuse { dead_letter } = self.rules.overflow else {
             return LimitCheck::Accepted;
@@ -74,7 +74,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         &mut self,
         now: Timestamp,
         out: &mut Effects<C>,
-        may_take: &mut impl FnMut(ConsumerId, ChannelId) -> bool,
+        may_take: &mut impl FnMut(Offer) -> Pause,
     ) {
         self.trimming = false;
         if self.rules.overflow != OverflowAction::DropHead || self.is_suspended {

@@ -113,6 +113,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 mod tests {
     use super::*;
     use crate::names::ConsumerTag;
+    use crate::queue::dispatch::no_quota;
     use crate::queue::{ChannelId, Consumer, ConsumerId, DispatchBudget, DispatchEnd, Entry};
     use crate::settings::QueueSettings;
 
@@ -215,7 +216,7 @@ mod tests {
         for _ in 0..2 {
             let (end, now) = (EntryId(9), Timestamp(2));
             let ended =
-                machine.dispatch_behind_returned(end, now, &mut budget, &mut out, &mut |_, _| true);
+                machine.dispatch_behind_returned(end, now, &mut budget, &mut out, &mut no_quota);
             assert_eq!(ended, Ok(DispatchEnd::NoCredit));
             assert_eq!((upcoming(&machine), budget.messages), (vec![1, 2, 4], 8));
         }

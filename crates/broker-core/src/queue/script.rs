@@ -327,10 +327,13 @@ impl ScriptRunner {
             self.queue.dispatch(self.now, &mut budget, &mut self.out);
             return;
         };
-        let mut may_take = |_, _| {
+        let mut may_take = |offer: super::Offer| {
+            if offer.no_ack {
+                return Pause::NONE;
+            }
             let has_room = *room > 0;
             *room = room.saturating_sub(1);
-            has_room
+            if has_room { Pause::NONE } else { Pause::TENANT }
         };
         let queue = &mut self.queue;
         queue.dispatch_with_quota(self.now, &mut budget, &mut self.out, &mut may_take);

@@ -3,42 +3,11 @@
 
 use std::sync::Arc;
 
-use broker_core::flow::Meter;
 use tokio::sync::watch;
 
 use crate::base::data_dir::PAUSE_LINKS;
 use crate::broker::Broker;
-
-/// The memory that one link uses for messages outside the queues. It counts towards the node's
-/// memory limit like partly received messages, until this is dropped.
-pub struct LinkMemory {
-    broker: Broker,
-    meter: Arc<Meter>,
-}
-
-impl LinkMemory {
-    /// Sets the bytes that the link holds.
-    pub fn set(&mut self, bytes: u64) {
-        let before = self.meter.used();
-        if bytes > before {
-            self.meter.add(bytes - before);
-        } else if bytes < before {
-            self.meter.sub(before - bytes);
-        }
-    }
-
-    /// Returns whether the buffers of all links and connections exceed their share of the limit.
-    pub fn is_scarce(&self) -> bool {
-        let memory = &self.broker.node().flow.memory;
-        memory.ingest.used() > memory.buffer_share()
-    }
-}
-
-impl Drop for LinkMemory {
-    fn drop(&mut self) {
-        self.set(0);
-    }
-}
+use crate::resources::in_flight::InFlightBudget;
 
 impl Broker {
     /// Returns a counter that increases after each metadata change on this node.
@@ -46,12 +15,9 @@ impl Broker {
         self.node().metadata.watch()
     }
 
-    /// Creates the memory account of a link.
-    pub fn link_memory(&self) -> LinkMemory {
-        LinkMemory {
-            broker: self.clone(),
-            meter: self.node().flow.memory.ingest.child(0),
-        }
+    /// Returns the memory that deliveries and links share.
+    pub fn in_flight_budget(&self) -> &Arc<InFlightBudget> {
+        &self.node().flow.memory.budget
     }
 
     /// Returns whether this node was restored and has not paused its links to other brokers yet.

@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 use super::back_pressure::BackPressure;
 use super::channel_state::ChannelState;
 use super::connection_block::ConnectionFlow;
+use super::delivery_memory::DeliveryMemory;
 use super::outbox::{OUTBOX_HIGH_WATER, Outbox};
 use super::patterns::{ConnectionPatterns, PatternWatcher};
 use super::rate_limit::Throttle;
@@ -114,6 +115,7 @@ pub(crate) struct ConnectionState {
     pub(crate) flow: ConnectionFlow,
     pub(crate) back_pressure: BackPressure,
     pub(crate) memory: ConnectionMemory,
+    pub(crate) delivery_memory: DeliveryMemory,
     /// Set while the connection is paused because its user or vhost has reached a publish rate
     /// limit.
     throttle: Mutex<Option<Throttle>>,
@@ -176,6 +178,7 @@ impl ConnectionState {
             channels: Mutex::default(),
             flow: ConnectionFlow::new(client),
             memory,
+            delivery_memory: DeliveryMemory::default(),
             throttle: Mutex::default(),
             is_throttled: AtomicBool::new(false),
             received: Default::default(),

@@ -52,9 +52,11 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::ChannelId;
 use parking_lot::{Mutex, RwLock};
 use rustc_hash::{FxHashMap, FxHashSet};
+use tokio::sync::Notify;
 
 use super::channel_state::ChannelState;
 use super::connection_state::ConnectionState;
+use super::delivery_memory::MemoryWait;
 use crate::resources::alarm::Alarms;
 use crate::resources::disk_limits::DiskLimits;
 use crate::resources::memory::MemoryTree;
@@ -140,6 +142,10 @@ pub(crate) struct FlowControl {
     pub(crate) watched: Mutex<FxHashSet<QueueId>>,
     /// Whether any connection was blocked by an alarm and has not been unblocked yet.
     pub(crate) connections_alarmed: AtomicBool,
+    /// Connections whose consumers wait for the in-flight budget and have no task yet, and the
+    /// notification of the flow monitor, which starts one.
+    pub(crate) memory_waits: Mutex<Vec<Arc<ConnectionState>>>,
+    pub(crate) memory_wait_added: Arc<Notify>,
     /// The held channels. Bounded by the number of channels.
     held: Mutex<FxHashMap<ChannelId, Arc<ChannelState>>>,
 }
@@ -172,6 +178,8 @@ impl FlowControl {
             byte_limited: Mutex::default(),
             watched: Mutex::default(),
             connections_alarmed: AtomicBool::new(false),
+            memory_waits: Mutex::default(),
+            memory_wait_added: Arc::default(),
             held: Mutex::default(),
         }
     }
@@ -179,6 +187,14 @@ impl FlowControl {
     /// Adds a queue to those that the flow monitor polls.
     pub(crate) fn watch(&self, queue: QueueId) {
         self.watched.lock().insert(queue);
+    }
+
+    /// Has a consumer that is paused for memory resumed in its turn.
+    pub(crate) fn wait_for_memory(&self, connection: &Arc<ConnectionState>, wait: MemoryWait) {
+        if connection.delivery_memory.add_wait(wait) {
+            self.memory_waits.lock().push(connection.clone());
+            self.memory_wait_added.notify_one();
+        }
     }
 
     /// Called when a connection publishes. During an alarm, blocks the connection until it clears.

@@ -97,6 +97,16 @@ pub trait Outbox: Send + Sync {
         self.push(0, &[])
     }
 
+    /// Returns the bytes that are in memory for this outbox. Unless that is 0, the owner must call
+    /// [`Session::on_outbox_drained`](crate::Session::on_outbox_drained) once it has freed some. An
+    /// outbox that returns 0 is not charged to the in-flight budget.
+    fn held_bytes(&self) -> usize {
+        0
+    }
+
+    /// Discards the waiting bytes and ends the connection without a close frame, for this reason.
+    fn disconnect(&self, _why: &str) {}
+
     /// Returns the write counters. They are zero if the implementation keeps none.
     fn sent(&self) -> OutboxStats {
         OutboxStats::default()

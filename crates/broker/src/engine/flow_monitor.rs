@@ -23,15 +23,17 @@ enum Wakeup {
     Tick,
     StepStored,
     DiskCheckDue,
+    MemoryWaitAdded,
 }
 
 /// Runs the monitor until the engine is dropped.
 pub(crate) async fn run(engine: Weak<Engine>) {
     let mut rounds = tokio::time::interval(TICK_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let Some((step_stored, disk_check_due)) = engine.upgrade().map(|engine| {
+    let Some((step_stored, disk_check_due, wait_added)) = engine.upgrade().map(|engine| {
         let step_stored = engine.write_backlog.step_stored.clone();
-        (step_stored, engine.flow.disk.check_due.clone())
+        let wait_added = engine.flow.memory_wait_added.clone();
+        (step_stored, engine.flow.disk.check_due.clone(), wait_added)
     }) else {
         return;
     };
@@ -41,6 +43,7 @@ pub(crate) async fn run(engine: Weak<Engine>) {
             _ = rounds.tick() => Wakeup::Tick,
             () = step_stored.notified() => Wakeup::StepStored,
             () = disk_check_due.notified() => Wakeup::DiskCheckDue,
+            () = wait_added.notified() => Wakeup::MemoryWaitAdded,
         };
         let Some(engine) = engine.upgrade() else {
             return;
@@ -55,6 +58,7 @@ pub(crate) async fn run(engine: Weak<Engine>) {
                 engine.page_out_near_watermark(0);
             }
             Wakeup::DiskCheckDue => engine.enforce_disk_limits(),
+            Wakeup::MemoryWaitAdded => engine.serve_memory_waits(),
         }
     }
 }
@@ -63,6 +67,7 @@ impl Engine {
     fn tick_flow_control(&self) {
         let now = clock::now();
         self.enforce_memory_limits(now);
+        self.disconnect_stalled_clients();
         self.page_out_near_watermark(0);
         self.enforce_disk_limits();
         let watched: Vec<_> = self.flow.watched.lock().iter().copied().collect();

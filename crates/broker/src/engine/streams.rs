@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use broker_core::Timestamp;
 use broker_core::channel::PublishOutcome;
+use broker_core::flow::InFlightKind;
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -264,12 +265,35 @@ impl Engine {
         outcome
     }
 
-    /// Reads this node's replica at an offset. The disk is read on a blocking thread, so that
-    /// readers of old messages delay no other work.
+    /// Reads this node's replica at an offset. A stored block waits for the in-flight budget, unless
+    /// another reader has it in memory. The caller must hold no other block while it waits.
     pub(crate) async fn read_replica(&self, stream: &Arc<Stream>, offset: u64) -> ReadOutcome {
         if let Some(outcome) = stream.read_in_memory(offset) {
             return outcome;
         }
+        let (Some((slot, bytes)), Some(queue)) = (stream.block_slot(offset), self.queue(stream.id))
+        else {
+            return self.read_from_disk(stream, offset).await;
+        };
+        let mut shared = slot.lock().await;
+        if let Some(block) = shared.upgrade().filter(|block| block.contains(offset)) {
+            return ReadOutcome::Block(block);
+        }
+        let budget = &self.flow.memory.budget;
+        let request = budget.request(InFlightKind::StreamBlocks, &queue.vhost, bytes);
+        let charge = request.await.ok();
+        let mut outcome = self.read_from_disk(stream, offset).await;
+        if let ReadOutcome::Block(block) = &mut outcome {
+            if let Some(unshared) = Arc::get_mut(block) {
+                unshared.keep_charge(charge);
+            }
+            *shared = Arc::downgrade(block);
+        }
+        outcome
+    }
+
+    /// Reads on a blocking thread, so that readers of old messages delay no other work.
+    async fn read_from_disk(&self, stream: &Arc<Stream>, offset: u64) -> ReadOutcome {
         let permit = self.streams.disk_reads.clone().acquire_owned().await;
         let (engine, stream) = (self.weak_engine.clone(), stream.clone());
         let reading = tokio::task::spawn_blocking(move || {
@@ -296,13 +320,14 @@ impl Engine {
     }
 
     /// Delivers one slice to a consumer: from `block`, and then from the following blocks as far as
-    /// they are in memory. Returns the last block that it has used.
+    /// they are in memory. Returns the last block that it has used, and the size of the next
+    /// message if there was no memory for its delivery.
     pub(crate) fn deliver_from_stream(
         &self,
         (queue, stream): (&Arc<Queue>, &Stream),
         reader: &Reader,
         mut block: Arc<StreamBlock>,
-    ) -> Arc<StreamBlock> {
+    ) -> (Arc<StreamBlock>, Option<u64>) {
         let is_traced = self.firehose.is_tracing(&queue.vhost);
         let has_queue = |id: QueueId| self.has_queue(id);
         let mut run = DeliveryRun {
@@ -315,6 +340,9 @@ impl Engine {
             properties: Vec::new(),
             trace_copies: Vec::new(),
             exhausted_quotas: Default::default(),
+            reserve_from_bytes: self.flow.memory.budget.reserve_from_bytes(),
+            reservations: Vec::new(),
+            missing_bytes: None,
         };
         outbox::turn(|| {
             reader.deliver(stream, &block, &mut run);
@@ -333,6 +361,6 @@ impl Engine {
             ..Deferred::default()
         };
         self.run_deferred(queue, deferred);
-        block
+        (block, run.missing_bytes)
     }
 }

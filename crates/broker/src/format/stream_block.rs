@@ -8,6 +8,8 @@
 //!
 //! The first byte is the version. No blob starts with it, so an item shows what it is.
 
+use std::any::Any;
+
 use broker_core::Timestamp;
 use bytes::{Buf, BufMut, Bytes};
 
@@ -51,6 +53,7 @@ pub(crate) struct StreamBlock {
     first: u64,
     buffer: Bytes,
     entries: Vec<BlockEntry>,
+    _charge: Option<Box<dyn Any + Send + Sync>>,
 }
 
 /// One message of a block.
@@ -78,7 +81,13 @@ impl StreamBlock {
             first,
             buffer,
             entries,
+            _charge: None,
         }
+    }
+
+    /// Keeps the charge for the block's memory until the block is dropped.
+    pub(crate) fn keep_charge(&mut self, charge: impl Any + Send + Sync) {
+        self._charge = Some(Box::new(charge));
     }
 
     /// Parses a stored block. Returns `None` if the bytes are not one.

@@ -247,7 +247,8 @@ impl QueueContext {
         {
             Ok(run) => {
                 let bytes = run.get(location);
-                *ahead = Some(run);
+                // Nothing follows a larger message in its buffer.
+                *ahead = (location.len as usize <= READ_AHEAD_BYTES).then_some(run);
                 bytes.map(LoadedBlob::read)
             }
             // The caller reports one incident for all unreadable messages.

@@ -92,9 +92,9 @@ pub(crate) fn deliver(
                     .filter_map(|one| trace(context, channel, queue, one)),
             );
         }
-        if push_to_channel(context, queue, channel, run, out, &mut clients.traffic)
-            > OUTBOX_HIGH_WATER
-        {
+        let waiting = push_to_channel(context, queue, channel, run, out, &mut clients.traffic);
+        channel.connection.after_push(waiting);
+        if waiting > OUTBOX_HIGH_WATER {
             pause_until_drained(queue, &mut state.machine, channel, run);
         }
         record_no_ack(queue, context, run);

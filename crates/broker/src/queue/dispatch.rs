@@ -1,16 +1,18 @@
 //! Calls the state machine to enqueue and dispatch messages, subject to fencing, the delivery
-//! watermark and unacked quotas. While no tenant has a quota, that check costs one atomic load.
+//! watermark, the in-flight budget and unacked quotas. While the budget is not scarce and no tenant
+//! has a quota, a small delivery costs one comparison.
 
 use std::sync::Arc;
 
 use broker_core::Timestamp;
-use broker_core::queue::{ChannelId, ConsumerId, DispatchBudget, DispatchEnd, EnqueueRun};
+use broker_core::queue::{ChannelId, DispatchBudget, DispatchEnd, EnqueueRun, Offer, Pause};
 use rustc_hash::FxHashMap;
 
 use super::context::QueueContext;
 use super::{Deferred, Queue, QueueState};
 use crate::client::channel_state::ChannelState;
-use crate::client::unacked_quota::{self, Quotas};
+use crate::client::delivery_memory::MemoryWait;
+use crate::client::unacked_quota;
 use crate::format::message_ref::MessageRef;
 
 impl Queue {
@@ -42,11 +44,7 @@ impl Queue {
         if self.driver.is_replicated() {
             state.extend_reach(row.first_id);
         }
-        let mut ask = self.quota_check(
-            context,
-            &state.clients.channels,
-            &mut deferred.exhausted_quotas,
-        );
+        let mut ask = self.offer_check(context, &state.clients.channels, deferred);
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
         machine.enqueue_run(now, row, messages, effects, &mut ask);
     }
@@ -79,11 +77,7 @@ impl Queue {
         deferred: &mut Deferred,
     ) -> DispatchEnd {
         let unmarked = self.driver.is_replicated().then(|| state.first_uncovered());
-        let mut ask = self.quota_check(
-            context,
-            &state.clients.channels,
-            &mut deferred.exhausted_quotas,
-        );
+        let mut ask = self.offer_check(context, &state.clients.channels, deferred);
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
         let Some(unmarked) = unmarked else {
             return machine.dispatch_with_quota(now, budget, effects, &mut ask);
@@ -106,11 +100,7 @@ impl Queue {
         deferred: &mut Deferred,
     ) -> DispatchEnd {
         let uncovered = state.first_uncovered();
-        let mut ask = self.quota_check(
-            context,
-            &state.clients.channels,
-            &mut deferred.exhausted_quotas,
-        );
+        let mut ask = self.offer_check(context, &state.clients.channels, deferred);
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
         let end = machine.dispatch_behind_returned(uncovered, now, budget, effects, &mut ask);
         drop(ask);
@@ -120,23 +110,59 @@ impl Queue {
         })
     }
 
-    fn quota_check<'a>(
-        self: &'a Arc<Self>,
+    #[inline]
+    fn offer_check<'a>(
+        &'a self,
         context: &'a QueueContext,
-        holders: &'a FxHashMap<ChannelId, Arc<ChannelState>>,
-        looked_at: &'a mut Quotas,
-    ) -> impl FnMut(ConsumerId, ChannelId) -> bool + 'a {
-        let is_limited = context.unacked_quotas.any();
-        move |consumer, channel| {
-            if !is_limited {
-                return true;
+        channels: &'a FxHashMap<ChannelId, Arc<ChannelState>>,
+        deferred: &'a mut Deferred,
+    ) -> impl FnMut(Offer) -> Pause + 'a {
+        let checked_from_bytes = if context.unacked_quotas.any() {
+            0
+        } else {
+            context.flow.memory.budget.reserve_from_bytes()
+        };
+        move |offer: Offer| {
+            if u64::from(offer.bytes) < checked_from_bytes {
+                return Pause::NONE;
             }
-            let Some(channel) = holders.get(&channel) else {
-                return true;
+            self.reserve_for(context, channels, offer, deferred)
+        }
+    }
+
+    /// Reserves the memory and the quota slot of a delivery, or returns why its consumer must wait.
+    #[inline(never)]
+    fn reserve_for(
+        &self,
+        context: &QueueContext,
+        channels: &FxHashMap<ChannelId, Arc<ChannelState>>,
+        offer: Offer,
+        deferred: &mut Deferred,
+    ) -> Pause {
+        let Some(channel) = channels.get(&offer.channel) else {
+            return Pause::NONE;
+        };
+        let (queue, consumer, bytes) = (self.id, offer.consumer, u64::from(offer.bytes));
+        let connection = &channel.connection;
+        if bytes >= context.flow.memory.budget.reserve_from_bytes()
+            && !connection.reserve_delivery(bytes, &mut deferred.reservations)
+        {
+            let wait = MemoryWait {
+                queue,
+                consumer,
+                bytes,
             };
-            unacked_quota::reserve_or_wait(self.id, (channel, consumer), looked_at, |id| {
-                context.has_queue(id)
-            })
+            context.flow.wait_for_memory(connection, wait);
+            return Pause::MEMORY;
+        }
+        if offer.no_ack || !context.unacked_quotas.any() {
+            return Pause::NONE;
+        }
+        let (who, quotas) = ((channel, consumer), &mut deferred.exhausted_quotas);
+        if unacked_quota::reserve_or_wait(queue, who, quotas, |id| context.has_queue(id)) {
+            Pause::NONE
+        } else {
+            Pause::TENANT
         }
     }
 }

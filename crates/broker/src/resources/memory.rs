@@ -28,6 +28,7 @@ use broker_core::{Timestamp, VhostName};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
+use super::in_flight::InFlightBudget;
 use crate::base::limits::{BUFFER_SHARE_BYTES, BUFFER_SHARE_DIVISOR};
 use crate::format::message_ref::{MessageRef, ResidentBatch};
 
@@ -167,6 +168,8 @@ pub(crate) struct MemoryTree {
     pub(crate) ingest: Arc<Meter>,
     /// Publishes of open transactions.
     pub(crate) transactions: Arc<Meter>,
+    /// The memory of deliveries and links. It is outside the root, because it holds no publisher.
+    pub(crate) budget: Arc<InFlightBudget>,
     /// Bounded by the number of vhosts.
     vhosts: DashMap<VhostName, Arc<VhostMemory>>,
     /// The producers' share of the limit. With 0, producers and consumers share one pool.
@@ -197,6 +200,7 @@ impl MemoryTree {
             parked: producers.child(0),
             ingest: producers.child(0),
             transactions: producers.child(0),
+            budget: Arc::default(),
             vhosts: DashMap::new(),
             producer_percent: producer_percent.min(100),
             pools: Arc::new([
@@ -221,6 +225,7 @@ impl MemoryTree {
     pub(crate) fn set_limit(&self, limit_bytes: Option<u64>) {
         let limit = limit_bytes.unwrap_or(0);
         self.root.set_limit(limit);
+        self.budget.set_watermark(limit_bytes);
         let share = |percent: u64| match self.producer_percent {
             0 | 100 => 0,
             _ => (u128::from(limit) * u128::from(percent) / 100) as u64,
@@ -275,6 +280,7 @@ impl MemoryTree {
         ConnectionMemory {
             ingest: self.ingest.child(0),
             parked: self.parked.child(0),
+            budget: self.budget.clone(),
         }
     }
 
@@ -374,13 +380,15 @@ impl MemoryTree {
     }
 }
 
-/// The producers' memory that one connection uses outside the queues.
+/// The memory that one connection uses outside the queues.
 #[derive(Debug)]
 pub(crate) struct ConnectionMemory {
     /// Partially received messages.
     pub(crate) ingest: Arc<Meter>,
     /// The messages that its channels have parked.
     pub(crate) parked: Arc<Meter>,
+    /// The budget that its deliveries are charged to.
+    pub(crate) budget: Arc<InFlightBudget>,
 }
 
 impl Drop for ConnectionMemory {

@@ -1,14 +1,18 @@
 //! The task of one consumer of a stream. It fetches the block at the consumer's position and
 //! delivers it in slices, for as long as the consumer has credit.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::flow::InFlightKind;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::client::delivery_memory::ConnectionEnded;
 use crate::format::stream_block::StreamBlock;
 use crate::queue::Queue;
+use crate::resources::in_flight::Charge;
 use crate::session::node::{Node, WeakNode};
 use crate::stats::incidents::IncidentKind;
 use crate::stream::reader::{Demand, Reader};
@@ -55,11 +59,22 @@ impl StreamConsumer {
 
     async fn run(mut self) {
         let mut held: Option<Arc<StreamBlock>> = None;
+        let mut missing_bytes = None;
         loop {
+            let mut grant = None;
+            if let Some(bytes) = missing_bytes.take() {
+                (held, self.read_ahead) = (None, None);
+                let Ok(granted) = self.wait_for_memory(bytes).await else {
+                    return;
+                };
+                grant = granted;
+            }
             let offset = match self.reader.demand() {
                 Demand::Ended => return,
                 Demand::From(offset) => offset,
-                Demand::Blocked if held.is_none() => {
+                Demand::Blocked if held.is_none() || self.others_wait_for_blocks() => {
+                    (held, self.read_ahead) = (None, None);
+                    drop(grant);
                     self.reader.wake.notified().await;
                     continue;
                 }
@@ -82,7 +97,9 @@ impl StreamConsumer {
             match outcome {
                 ReadOutcome::Block(block) => {
                     let source = (&self.queue, &*self.stream);
-                    held = Some(node.deliver_from_stream(source, &self.reader, block));
+                    let deliver = || node.deliver_from_stream(source, &self.reader, block);
+                    let (last, missing) = self.reader.channel.connection.with_grant(grant, deliver);
+                    (held, missing_bytes) = (Some(last), missing);
                     drop(node);
                     tokio::task::yield_now().await;
                 }
@@ -93,6 +110,24 @@ impl StreamConsumer {
         }
     }
 
+    /// Waits for the memory of a delivery. Returns early if the consumer ends.
+    async fn wait_for_memory(&self, bytes: u64) -> Result<Option<Charge>, ConnectionEnded> {
+        let mut waiting = pin!(self.reader.channel.connection.wait_for_memory(bytes));
+        while self.reader.demand() != Demand::Ended {
+            tokio::select! {
+                biased;
+                granted = &mut waiting => return granted,
+                () = self.reader.wake.notified() => {}
+            }
+        }
+        Ok(None)
+    }
+
+    fn others_wait_for_blocks(&self) -> bool {
+        let budget = &self.reader.channel.connection.memory.budget;
+        budget.is_scarce() && budget.is_waiting(InFlightKind::StreamBlocks, &self.queue.vhost)
+    }
+
     /// Like `fetch`. A consumer that reads one block after another also starts to read the next one
     /// from disk, so that the read overlaps with the deliveries. A seek reads only its own block.
     async fn next_block(&mut self, offset: u64, is_sequential: bool) -> ReadOutcome {
@@ -100,14 +135,18 @@ impl StreamConsumer {
             Some(reading) => reading.await.ok(),
             None => None,
         };
+        // Any other block is dropped here, because the read may wait for its memory.
+        let ahead =
+            ahead.filter(|own| matches!(own, ReadOutcome::Block(block) if block.contains(offset)));
         let outcome = match ahead {
-            Some(ReadOutcome::Block(block)) if block.contains(offset) => ReadOutcome::Block(block),
-            _ => self.fetch(offset).await,
+            Some(outcome) => outcome,
+            None => self.fetch(offset).await,
         };
         if is_sequential
             && let ReadOutcome::Block(block) = &outcome
             && self.stream.read_in_memory(block.end()).is_none()
             && let Some(node) = self.node.upgrade()
+            && !node.flow.memory.budget.is_scarce()
         {
             let (stream, next) = (self.stream.clone(), block.end());
             let reading = async move { node.read_replica(&stream, next).await };

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use super::Stream;
 use crate::client::channel_state::ChannelState;
+use crate::client::delivery_memory::Reservation;
 use crate::client::outbox::{OUTBOX_HIGH_WATER, Outgoing};
 use crate::client::trace::{Firehose, TraceCopy};
 use crate::client::unacked_quota::{self, Quotas};
@@ -78,6 +79,11 @@ pub(crate) struct DeliveryRun<'a> {
     pub(crate) properties: Vec<u8>,
     pub(crate) trace_copies: Vec<TraceCopy>,
     pub(crate) exhausted_quotas: Quotas,
+    /// Messages of at least this size reserve their memory.
+    pub(crate) reserve_from_bytes: u64,
+    pub(crate) reservations: Vec<Reservation>,
+    /// The size of the message that got no reservation, which ends the run.
+    pub(crate) missing_bytes: Option<u64>,
 }
 
 impl DeliveryRun<'_> {
@@ -218,10 +224,13 @@ impl Reader {
             return;
         }
         stream.activity.lock().local.delivered += selected.len() as u64;
-        if self.push(stream, &state.consumer, block, &selected, run) <= OUTBOX_HIGH_WATER {
+        let waiting = self.push(stream, &state.consumer, block, &selected, run);
+        let connection = &self.channel.connection;
+        connection.after_push(waiting);
+        run.reservations.clear();
+        if waiting <= OUTBOX_HIGH_WATER {
             return;
         }
-        let connection = &self.channel.connection;
         connection.wait_for_outbox(stream.id, state.consumer.id);
         // The writer may have drained the outbox before the registration. It would not notify again.
         if connection.options.outbox.waiting_bytes() > OUTBOX_HIGH_WATER / 2 {
@@ -255,6 +264,13 @@ impl Reader {
                 continue;
             };
             names = (blob.exchange, blob.routing_key.stored);
+            let (bytes, connection) = (message.blob.len() as u64, &self.channel.connection);
+            if bytes >= run.reserve_from_bytes
+                && !connection.reserve_delivery(bytes, &mut run.reservations)
+            {
+                run.missing_bytes = Some(bytes);
+                break;
+            }
             if run.has_quotas {
                 let (who, quotas) = (
                     (&self.channel, state.consumer.id),

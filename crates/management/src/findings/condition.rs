@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use auth::BackendFailure;
 use bridge::{LinkState, LinkStatus};
-use broker::observe::{DeadLetterFailure, GroupView, SettingDifference, Slowness, Usage};
+use broker::observe::{
+    DeadLetterFailure, GroupView, InFlightAccount, SettingDifference, Slowness, Usage,
+};
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
 use broker_core::queue::RemovalCounts;
@@ -25,6 +27,7 @@ pub(crate) enum Kind {
     ReloadFailed,
     SettingsDiffer,
     NodeSlow,
+    InFlightMemory,
     LinkDown,
     PublishersBlocked,
     ConsumerStuck,
@@ -38,7 +41,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 22] = [
+    pub(crate) const ALL: [Self; 23] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::MemoryAlarm,
@@ -51,6 +54,7 @@ impl Kind {
         Self::ReloadFailed,
         Self::SettingsDiffer,
         Self::NodeSlow,
+        Self::InFlightMemory,
         Self::LinkDown,
         Self::PublishersBlocked,
         Self::ConsumerStuck,
@@ -78,6 +82,7 @@ impl Kind {
             Self::ReloadFailed => "reload-failed",
             Self::SettingsDiffer => "settings-differ",
             Self::NodeSlow => "node-slow",
+            Self::InFlightMemory => "in-flight-memory",
             Self::LinkDown => "link-down",
             Self::PublishersBlocked => "publishers-blocked",
             Self::ConsumerStuck => "consumer-stuck",
@@ -149,6 +154,8 @@ pub(crate) enum NodeCondition {
     },
     SettingsDiffer(Vec<SettingDifference>),
     Slow(Slowness),
+    /// Has the accounts of the in-flight budget, of which some wait.
+    InFlightMemory(Vec<InFlightAccount>),
 }
 
 pub(crate) enum QueueCondition {
@@ -239,6 +246,7 @@ impl Condition {
                 NodeCondition::ReloadFailed { .. } => Kind::ReloadFailed,
                 NodeCondition::SettingsDiffer(_) => Kind::SettingsDiffer,
                 NodeCondition::Slow(_) => Kind::NodeSlow,
+                NodeCondition::InFlightMemory(_) => Kind::InFlightMemory,
             },
             Self::Group { .. } => Kind::NoMajority,
             Self::VhostDiskLimit(..) => Kind::VhostDiskLimit,
@@ -265,6 +273,7 @@ impl Condition {
                 | NodeCondition::MemoryAlarm(_)
                 | NodeCondition::DiskAlarm(_)
                 | NodeCondition::AuthBackendFailing(_)
+                | NodeCondition::InFlightMemory(_)
                 | NodeCondition::StoreLimit(_)
                 | NodeCondition::TempLimit(_) => true,
                 NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,

@@ -70,6 +70,17 @@ impl Audience<'_> {
                 "consume or purge the largest queues, or raise memory.high_watermark",
                 Some("sluicectl top --by bytes"),
             ),
+            NodeCondition::InFlightMemory(accounts) => (
+                "is short of memory for deliveries and links",
+                if self.is_monitor {
+                    crate::in_flight::describe_waits(accounts)
+                } else {
+                    "a virtual host has used up its share".to_owned()
+                },
+                "close consumers that do not read, unblock the destinations of links, federate \
+                 fewer queues, or raise memory.high_watermark",
+                None,
+            ),
             NodeCondition::DiskAlarm(figures) => (
                 "is blocking all publishers",
                 match self.is_monitor.then_some(*figures) {

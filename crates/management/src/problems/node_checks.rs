@@ -1,16 +1,19 @@
 //! Checks the node itself, its vhosts' disk limits, and its view of the cluster.
 
 use super::Check;
-use crate::findings::{Condition, NodeCondition, Tracked};
+use crate::findings::{Condition, Kind, NodeCondition, Tracked};
 use crate::group_queues::queue_counts;
 
 /// A certificate is reported this long before it expires. Automatic renewal usually begins earlier.
 const CERTIFICATE_WARNING_MS: u64 = 14 * 24 * 60 * 60 * 1_000;
 /// A group that has a majority is reported once it has been without a leader for this long.
 const ELECTION_MS: u64 = 10_000;
+/// Waits for the in-flight budget are reported once checks have found some for this long.
+const MEMORY_WAIT_MS: u64 = 1_000;
 
 pub(super) fn run(check: &mut Check<'_>) {
     check_alarms(check);
+    check_in_flight_memory(check);
     check_disk_limits(check);
     check_peers(check);
     check_groups(check);
@@ -37,6 +40,20 @@ fn check_alarms(check: &mut Check<'_>) {
     if alarms.disk {
         let figures = (alarms.disk_free, alarms.disk_free_limit);
         add(check, api.node(), NodeCondition::DiskAlarm(figures));
+    }
+}
+
+fn check_in_flight_memory(check: &mut Check<'_>) {
+    let api = check.api;
+    let accounts = api.broker().in_flight_budget().accounts();
+    if !accounts.iter().any(|account| account.is_waiting) {
+        return;
+    }
+    let tracked = Tracked::Node(api.node().to_owned(), Kind::InFlightMemory);
+    let since_ms = check.onsets.observe(tracked, check.now_ms);
+    if check.elapsed_ms(since_ms) >= MEMORY_WAIT_MS {
+        let condition = NodeCondition::InFlightMemory(accounts);
+        check.add(Condition::Node(api.node().to_owned(), condition), since_ms);
     }
 }
 

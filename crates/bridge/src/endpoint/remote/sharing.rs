@@ -18,6 +18,7 @@ use super::handover::Handover;
 use super::member::Member;
 use crate::context::LinkContext;
 use crate::endpoint::inbox::Inbox;
+use crate::endpoint::tls_files;
 use crate::error::LinkError;
 use crate::node::LinkNode;
 
@@ -144,6 +145,11 @@ async fn connect(
     inbox: &Arc<Inbox>,
     links_max: u16,
 ) -> Result<(Arc<Handover>, u16), LinkError> {
+    let _files = if address.tls {
+        tls_files::reserve(context, &options.tls).await?
+    } else {
+        None
+    };
     let connection = Connection::open(address, options).await?;
     let (handover, base) = Handover::new(&connection, links_max, Member::new(context, inbox));
     tokio::spawn(Driver::new(connection, handover.clone()).run());

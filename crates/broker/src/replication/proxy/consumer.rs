@@ -454,6 +454,7 @@ impl Replication {
         let outbox = &channel.connection.options.outbox;
         let waiting = outbox.push(channel.number, &[deliver]);
         drop(deliveries);
+        channel.connection.after_push(waiting);
         if self.firehose.is_tracing(&queue.vhost) {
             let name = queue.name.as_str();
             let copy = TraceCopy::delivered(&self.firehose, &channel, &message, name, redelivered);

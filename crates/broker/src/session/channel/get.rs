@@ -6,6 +6,7 @@ use broker_core::{QueueName, Refusal};
 
 use super::Channel;
 use super::consume::{call_refusal, queue_refusal};
+use crate::client::connection_state::ConnectionState;
 use crate::client::trace::TraceCopy;
 use crate::engine::firehose;
 use crate::format::batch::Blob;
@@ -15,6 +16,7 @@ use crate::queue::deliver::delivery_properties;
 use crate::queue::get::Fetched;
 use crate::queue::{Deferred, Queue};
 use crate::replication::proxy::queue_ops::RemoteFetched;
+use crate::resources::in_flight::Charge;
 use crate::stats::traffic::QueueTraffic;
 
 /// How many further commits `basic.get` waits for while the head of its queue keeps changing.
@@ -43,6 +45,12 @@ impl GetResponse {
         }
         Some(f(view))
     }
+}
+
+/// Waits until the connection may be sent the queue's next message.
+async fn wait_for_memory(connection: &ConnectionState, queue: &Queue) -> Option<Charge> {
+    let bytes = queue.with_state(|state| state.machine.next_ready_bytes())?;
+    connection.wait_for_memory(bytes.into()).await.ok()?
 }
 
 impl Channel {
@@ -74,6 +82,13 @@ impl Channel {
         if queue.stream.is_some() {
             return Err(Refusal::stream(StreamError::Get, &queue.name, &queue.vhost));
         }
+        // The HTTP API has a budget of its own.
+        let _memory =
+            if self.node.flow.memory.budget.is_scarce() && !self.state.connection.is_internal() {
+                Box::pin(wait_for_memory(&self.state.connection, &queue)).await
+            } else {
+                None
+            };
         let cannot_serve =
             |own: &Self| own.node.is_remote(&queue) || own.node.is_fenced(queue.driver);
         // `await_log` prepares nothing in that state, so it is repeated below if the state ends.
@@ -145,6 +160,13 @@ impl Channel {
         };
         self.trace_get(&queue, &got);
         Ok(Some(got))
+    }
+
+    /// Charges the outbox after the result of [`Channel::get`] has been added to it. `waiting_bytes`
+    /// are then waiting to be written.
+    #[inline]
+    pub fn after_get(&self, waiting_bytes: usize) {
+        self.state.connection.after_push(waiting_bytes);
     }
 
     /// Records the delivery of a message that was fetched from a remote queue.
