@@ -14,11 +14,11 @@ use integration_tests::{
 };
 use serde_json::json;
 
-const MIB: usize = 1 << 20;
-const WATERMARK: usize = 128 * MIB;
-const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const MIB: usize = 1 << 20;
+pub(crate) const WATERMARK: usize = 128 * MIB;
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-fn start() -> BrokerProcess {
+pub(crate) fn start() -> BrokerProcess {
     // An allocation beyond this cap aborts the broker. The cap counts writable address space,
     // including stacks and buffers that were never touched, so it is above the resident limit.
     let capped = format!("ulimit -d {} && exec \"$0\" \"$@\"", (WATERMARK * 3) >> 10);
@@ -35,7 +35,7 @@ fn open(address: SocketAddr) -> Channel {
 }
 
 /// The most resident memory that the broker has had; `None` where the system does not say.
-fn peak_bytes(broker: &BrokerProcess) -> Option<usize> {
+pub(crate) fn peak_bytes(broker: &BrokerProcess) -> Option<usize> {
     let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).ok()?;
     let line = status
         .lines()

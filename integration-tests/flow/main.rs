@@ -7,6 +7,7 @@ mod close;
 mod crash;
 mod disk_limits;
 mod hostile_memory;
+mod in_flight;
 mod pairs;
 mod signals;
 
