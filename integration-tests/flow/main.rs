@@ -8,6 +8,7 @@ mod crash;
 mod disk_limits;
 mod hard_disk_limits;
 mod hostile_memory;
+mod in_flight;
 mod pairs;
 mod signals;
 

@@ -11,8 +11,8 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | Messages | `log`, `block_index`, `segments`, `persist` |
 //! | Consumers | `readers`, `reader`, `slots`, `pending_offsets` |
+//! | Messages | `log`, `block_index`, `segments`, `persist`, `shared_blocks` |
 //! | Statistics | `activity` |
 
 pub(crate) mod activity;
@@ -24,6 +24,7 @@ pub(crate) mod reader;
 mod readers;
 mod segments;
 mod slots;
+mod shared_blocks;
 
 use std::sync::Arc;
 
@@ -41,6 +42,7 @@ use self::activity::{Activity, StreamSummary};
 use self::log::{Lookup, StreamLog};
 use self::pending_offsets::PendingOffsets;
 use self::readers::Readers;
+use self::shared_blocks::SharedBlocks;
 use crate::format::batch::StreamCommand;
 use crate::format::stream_block::{BLOCK_BYTES_MAX, BlockEntry, EncodedBlock, StreamBlock};
 use crate::format::stream_checkpoint::StreamState;
@@ -56,6 +58,7 @@ pub(crate) struct Stream {
     log: Mutex<StreamLog>,
     /// Held while messages are written out, so that none is written twice.
     writer: Mutex<()>,
+    shared_blocks: SharedBlocks,
     readers: Mutex<Readers>,
     activity: Mutex<Activity>,
 }
@@ -94,6 +97,7 @@ impl Stream {
             pending_offsets: PendingOffsets::default(),
             log: Mutex::new(StreamLog::new(Retention::of(settings))),
             writer: Mutex::default(),
+            shared_blocks: SharedBlocks::default(),
             readers: Mutex::default(),
             activity: Mutex::default(),
         }

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use amqp::Properties;
-use broker::OUTBOX_HIGH_WATER;
 use tokio::time::Instant;
 
 use crate::delivery_limit::HeldCounts;
+use super::inbox::SCARCE_BYTES_MAX;
 use crate::message::Message;
 use crate::redelivery::{delivery_count, is_counted};
 
@@ -36,7 +36,7 @@ pub(super) struct Overflow {
 impl Overflow {
     fn bytes_max(&self) -> usize {
         if self.is_memory_scarce {
-            OUTBOX_HIGH_WATER
+            SCARCE_BYTES_MAX
         } else {
             INBOX_BYTES_MAX
         }
