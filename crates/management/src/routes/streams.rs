@@ -104,5 +104,5 @@ async fn no_clients_in_vhost(
     State(api): State<Api>,
 ) -> Result<Response> {
     caller.check_vhost_access(&api.broker().metadata(), &VhostName::new(vhost))?;
-    no_clients(caller, query).await
+    no_clients(query).await
 }
