@@ -8,7 +8,7 @@ use crate::connection::Connection;
 use crate::endpoint::Endpoint;
 use crate::error::ClientError;
 use crate::options::{ClientOptions, FRAME_BYTES_MAX, Mechanism};
-use crate::socket::Socket;
+use crate::socket::{Dialer, Socket};
 
 /// The smallest frame size that the protocol allows.
 const FRAME_BYTES_MIN: u32 = 4_096;
@@ -36,7 +36,16 @@ pub struct ServerIdentity {
 impl Connection {
     /// Connects, logs in and opens the vhost.
     pub async fn open(endpoint: &Endpoint, options: &ClientOptions) -> Result<Self, ClientError> {
-        let opening = Self::open_without_timeout(endpoint, options);
+        Self::open_with(None, endpoint, options).await
+    }
+
+    /// Like [`Connection::open`], but a dialer opens the socket if there is one.
+    pub async fn open_with(
+        dialer: Option<&dyn Dialer>,
+        endpoint: &Endpoint,
+        options: &ClientOptions,
+    ) -> Result<Self, ClientError> {
+        let opening = Self::open_without_timeout(dialer, endpoint, options);
         let opened = tokio::time::timeout(options.connect_timeout, opening).await;
         opened.map_err(|_elapsed| ClientError::Unreachable {
             endpoint: endpoint.to_string(),
@@ -45,10 +54,11 @@ impl Connection {
     }
 
     async fn open_without_timeout(
+        dialer: Option<&dyn Dialer>,
         endpoint: &Endpoint,
         options: &ClientOptions,
     ) -> Result<Self, ClientError> {
-        let link = Socket::open(endpoint, options).await?;
+        let link = Socket::open(endpoint, options, dialer).await?;
         let mut connection = Self::unopened(link);
         connection.out.extend_from_slice(&amqp::PROTOCOL_HEADER);
         start_and_log_in(&mut connection, endpoint, options).await?;

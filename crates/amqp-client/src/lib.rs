@@ -19,4 +19,5 @@ pub use endpoint::Endpoint;
 pub use error::ClientError;
 pub use handshake::ServerIdentity;
 pub use options::{ClientOptions, Mechanism, Password, TlsClientOptions};
+pub use socket::{ByteStream, Dialer, Dialing};
 pub use uri::{Uri, UriError};

@@ -1,5 +1,6 @@
 //! A socket to a broker, with or without TLS.
 
+use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -12,8 +13,23 @@ use crate::endpoint::Endpoint;
 use crate::error::ClientError;
 use crate::options::{ClientOptions, TlsClientOptions};
 
+/// Opens the byte streams of connections in place of TCP and TLS. The simulator has one.
+pub trait Dialer: fmt::Debug + Send + Sync {
+    /// Connects to the endpoint.
+    fn dial<'a>(&'a self, endpoint: &'a Endpoint) -> Dialing<'a>;
+}
+
+/// The result of [`Dialer::dial`].
+pub type Dialing<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send + 'a>>;
+
+/// What a [`Dialer`] opens.
+pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for S {}
+
 pub(crate) enum Socket {
     Plain(TcpStream),
+    Dialed(Box<dyn ByteStream>),
     #[cfg(feature = "tls")]
     Tls(Box<tokio_rustls::client::TlsStream<TcpStream>>),
 }
@@ -22,11 +38,16 @@ impl Socket {
     pub(crate) async fn open(
         endpoint: &Endpoint,
         options: &ClientOptions,
+        dialer: Option<&dyn Dialer>,
     ) -> Result<Self, ClientError> {
         let unreachable = |source| ClientError::Unreachable {
             endpoint: endpoint.to_string(),
             source,
         };
+        if let Some(dialer) = dialer {
+            let stream = dialer.dial(endpoint).await;
+            return stream.map(Self::Dialed).map_err(unreachable);
+        }
         // The name is resolved only once, so the addresses that are used are those that were checked.
         let resolved = lookup_host((endpoint.host.as_str(), endpoint.port)).await;
         let mut addresses: Vec<SocketAddr> = resolved.map_err(unreachable)?.collect();
@@ -79,6 +100,7 @@ impl Socket {
         let mut buffer = ReadBuf::new(bytes);
         let polled = match self {
             Self::Plain(stream) => Pin::new(stream).poll_read(cx, &mut buffer),
+            Self::Dialed(stream) => Pin::new(stream).poll_read(cx, &mut buffer),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_read(cx, &mut buffer),
         };
@@ -92,6 +114,7 @@ impl Socket {
     ) -> Poll<io::Result<usize>> {
         match self {
             Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Dialed(stream) => Pin::new(stream).poll_write(cx, bytes),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
         }
@@ -100,6 +123,7 @@ impl Socket {
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Dialed(stream) => Pin::new(stream).poll_flush(cx),
             #[cfg(feature = "tls")]
             Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
         }

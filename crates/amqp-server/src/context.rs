@@ -34,7 +34,6 @@ pub(crate) struct ClientTls {
 }
 
 impl ConnectionContext {
-    #[cfg(test)]
     pub(crate) fn new(
         broker: Broker,
         authenticator: Authenticator,

@@ -49,7 +49,7 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
-pub use listener::{AmqpServer, ListenerTls};
+pub use listener::{AmqpServer, ListenerTls, serve_stream};
 pub use options::{
     AmqpServerOptions, FRAME_SIZE_CEILING, FRAME_SIZE_MIN, LiveOptions, MESSAGE_SIZE_CEILING,
     ServerIdentity,

@@ -10,6 +10,7 @@ use auth::Authenticator;
 use broker::{Broker, TlsDetails};
 use futures::FutureExt;
 use proxy_protocol::{Endpoints, TrustedProxies};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -19,7 +20,7 @@ use tls::{CertificateName, TlsAcceptor, TlsConnection};
 
 use crate::connection::serve_connection;
 use crate::context::{ClientTls, ConnectionContext, SocketAddresses};
-use crate::options::LiveOptions;
+use crate::options::{AmqpServerOptions, LiveOptions};
 use crate::socket::{self, SharedWriter};
 
 /// The pause after `accept` has failed for lack of file descriptors or memory. Retrying at once
@@ -146,7 +147,7 @@ impl AmqpServer {
 
     /// Serves connections until `shutdown` is cancelled. Then closes the listener, closes every
     /// connection with reply code 320, and returns when all have ended or
-    /// [`AmqpServerOptions::shutdown_grace`](crate::AmqpServerOptions::shutdown_grace) has expired.
+    /// [`AmqpServerOptions::shutdown_grace`] has expired.
     ///
     /// # Errors
     /// The listening socket cannot be registered with the runtime.
@@ -187,6 +188,22 @@ impl AmqpServer {
         join_connections(connections, self.shared.options.current().shutdown_grace).await;
         Ok(())
     }
+}
+
+/// Serves one connection on any byte stream, without a listener, until it has ended. `peer` and
+/// `local` are the addresses that the connection shows.
+pub async fn serve_stream(
+    stream: impl AsyncRead + AsyncWrite + Send + 'static,
+    (peer, local): (SocketAddr, SocketAddr),
+    broker: Broker,
+    authenticator: Authenticator,
+    options: AmqpServerOptions,
+    shutdown: CancellationToken,
+) {
+    let context = Arc::new(ConnectionContext::new(broker, authenticator, options));
+    let (reader, writer) = tokio::io::split(stream);
+    let addresses = SocketAddresses { peer, local };
+    serve_connection(reader, writer, addresses, context, shutdown).await;
 }
 
 /// Accepts a socket. Never completes while the listener is suspended.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use amqp_client::Dialer;
 use broker::Broker;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -22,6 +23,8 @@ pub struct LinksOptions {
     pub remote_access: RemoteAccess,
     /// The size limit of a message body, in bytes.
     pub max_message_size: u64,
+    /// Replaces the sockets to other brokers.
+    pub dialer: Option<Arc<dyn Dialer>>,
 }
 
 pub(crate) struct LinkNode {

@@ -23,8 +23,8 @@ mod persist;
 pub(crate) mod reader;
 mod readers;
 mod segments;
-mod slots;
 mod shared_blocks;
+mod slots;
 
 use std::sync::Arc;
 

@@ -118,6 +118,7 @@ pub(crate) async fn start(
         is_cluster_name_configured: settings.node.cluster_name.is_some(),
         remote_access: remote_access(settings),
         max_message_size: amqp.max_message_size,
+        dialer: None,
     };
     Ok(Links::start(broker.clone(), options, parameters).await)
 }

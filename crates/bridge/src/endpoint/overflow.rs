@@ -9,8 +9,8 @@ use std::time::Duration;
 use amqp::Properties;
 use tokio::time::Instant;
 
-use crate::delivery_limit::HeldCounts;
 use super::inbox::SCARCE_BYTES_MAX;
+use crate::delivery_limit::HeldCounts;
 use crate::message::Message;
 use crate::redelivery::{delivery_count, is_counted};
 

@@ -36,6 +36,8 @@ pub struct GroupView {
     pub online: Vec<u64>,
     /// The leader, or `None` while there is no majority or an election is in progress.
     pub leader: Option<u64>,
+    /// The Raft term, as far as this node knows it.
+    pub term: u64,
     /// The last index of this node's log, or 0 if it has no replica.
     pub last_index: u64,
     /// The last index applied on this node.
@@ -223,6 +225,7 @@ impl Broker {
             online: online.map(|node| node.0).collect(),
             members: status.members.iter().map(|node| node.0).collect(),
             leader: leader.map(|node| node.0),
+            term: status.term,
             last_index: status.last_index,
             applied_index: status.applied_index,
         }
@@ -239,6 +242,7 @@ mod tests {
             members: vec![1, 2, 3],
             online: online.to_vec(),
             leader,
+            term: 1,
             last_index: 9,
             applied_index: 9,
         }

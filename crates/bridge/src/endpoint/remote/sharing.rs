@@ -150,7 +150,8 @@ async fn connect(
     } else {
         None
     };
-    let connection = Connection::open(address, options).await?;
+    let dialer = context.node.options.dialer.as_deref();
+    let connection = Connection::open_with(dialer, address, options).await?;
     let (handover, base) = Handover::new(&connection, links_max, Member::new(context, inbox));
     tokio::spawn(Driver::new(connection, handover.clone()).run());
     Ok((handover, base))
