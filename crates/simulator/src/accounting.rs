@@ -5,23 +5,27 @@ use std::time::Duration;
 
 use broker::Broker;
 use broker::admin::DroppedMessages;
-use broker_core::queue::MessageBalance;
+use broker_core::queue::{MessageBalance, RemovalReason};
 
+use crate::environment::scheduler::current_node;
 use crate::history::{self, Check};
+use crate::pipeline::Publishing;
+use crate::plan::Plan;
+use crate::queues::Queue;
 
 /// The counts end with a node's process or its leadership, so they are also read during faults.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Repeats [`check`] forever.
-pub(crate) async fn check_periodically(broker: &Broker) {
+pub(crate) async fn check_periodically(broker: &Broker, plan: &Plan) {
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        check(broker);
+        tokio::time::sleep(plan.stretch(CHECK_INTERVAL)).await;
+        check(broker, plan);
     }
 }
 
 /// Records the violations that the node's counts show now.
-pub(crate) fn check(broker: &Broker) {
+pub(crate) fn check(broker: &Broker, plan: &Plan) {
     let me = broker.cluster_node().unwrap_or_default();
     let records = Vec::from_iter(broker.metadata().queues().cloned());
     let mut balances = Vec::new();
@@ -36,13 +40,24 @@ pub(crate) fn check(broker: &Broker) {
             balances.push((record.name.as_str(), view.balance));
         }
     }
-    for (check, text) in judge(&balances, &broker.recent_drops()) {
-        history::violation(check, format!("on node {me}, {text}"));
+    let mut drops = broker.recent_drops();
+    // The close of such a publisher fails then, which the rules for clients check.
+    let pipeline = plan.pipeline.as_ref();
+    if pipeline.is_some_and(|own| own.publishing == Publishing::Close) {
+        let is_entrance =
+            |name: &str| [Queue::Stage(0).name(), Queue::Sibling.name()].contains(&name);
+        drops.retain(|own| {
+            own.reason != RemovalReason::DroppedWhileBlocked
+                || !(own.is_delayed_exchange || is_entrance(own.name.as_str()))
+        });
+    }
+    for (check, text) in judge(&balances, &drops) {
+        history::violation(check, format!("on node {}, {text}", current_node()));
     }
 }
 
-/// No plan explains a drop: all publishers use confirms or transactions, every dead letter has a
-/// target, no stored message is damaged, and no run fills the default dead-letter queue.
+/// No plan explains these drops: every dead letter has a target, no stored message is damaged, and
+/// no run fills the default dead-letter queue.
 fn judge(balances: &[(&str, MessageBalance)], drops: &[DroppedMessages]) -> Vec<(Check, String)> {
     let mut violations = Vec::new();
     for (name, balance) in balances.iter().filter(|(_, own)| !own.is_balanced()) {
@@ -64,7 +79,6 @@ fn judge(balances: &[(&str, MessageBalance)], drops: &[DroppedMessages]) -> Vec<
 #[cfg(test)]
 mod tests {
     use broker_core::metadata::QueueId;
-    use broker_core::queue::RemovalReason;
     use broker_core::{QueueName, Timestamp, VhostName};
 
     use super::*;

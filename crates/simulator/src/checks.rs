@@ -2,6 +2,7 @@
 //! the faults, so they hold for any implementation of the broker.
 
 mod availability;
+mod conservation;
 mod deliveries;
 mod publishes;
 mod queues;
@@ -15,6 +16,7 @@ use std::time::Duration;
 pub(crate) use self::availability::stalls;
 use self::timeline::{Entry, Timeline};
 use crate::history::{Check, ConnectionId, Event, MessageId, Record};
+use crate::pipeline::Pipeline;
 
 /// A broken rule.
 #[derive(Debug)]
@@ -29,6 +31,16 @@ pub(crate) struct Violation {
 }
 
 impl Violation {
+    fn of_run(check: Check, at: Duration, text: String) -> Self {
+        Self {
+            check,
+            at,
+            text,
+            message: None,
+            connection: None,
+        }
+    }
+
     fn of_message(check: Check, entry: &Entry, text: &str) -> Self {
         Self {
             check,
@@ -40,6 +52,13 @@ impl Violation {
     }
 }
 
+/// What the rules need to know of a plan.
+#[derive(Clone, Copy)]
+pub(crate) struct Setup<'a> {
+    pub(crate) group_size: usize,
+    pub(crate) pipeline: Option<&'a Pipeline>,
+}
+
 /// The judgement of a run.
 pub(crate) struct Verdict {
     /// Ordered by time.
@@ -49,19 +68,18 @@ pub(crate) struct Verdict {
 }
 
 /// Applies all rules. `is_drained` says whether consumers have emptied all queues.
-pub(crate) fn judge(records: &[Record], is_drained: bool) -> Verdict {
-    let timeline = Timeline::of(records);
+pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> Verdict {
     let mut violations = Vec::new();
     for record in records {
         if let Event::Violated(check, text) = &record.event {
-            violations.push(Violation {
-                check: *check,
-                at: record.at,
-                text: text.clone(),
-                message: None,
-                connection: None,
-            });
+            violations.push(Violation::of_run(*check, record.at, text.clone()));
         }
+    }
+    let end = records.iter().position(|own| own.event == Event::Drained);
+    let records = &records[..end.unwrap_or(records.len())];
+    let timeline = Timeline::of(records, setup.group_size);
+    if let Some(pipeline) = setup.pipeline {
+        conservation::check(&timeline, pipeline, is_drained, &mut violations);
     }
     for entries in timeline.by_message.values() {
         publishes::check(&timeline, entries, is_drained, &mut violations);

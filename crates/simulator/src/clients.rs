@@ -1,10 +1,14 @@
 //! The clients. Each runs as a task on the node that it is connected to, and calls `Session` and
 //! `Channel` as the AMQP server does. It ends with its connection, and is then started again.
 
+mod administrator;
+mod backup;
 mod connection;
 mod consumer;
+mod pipeline_setup;
 mod publisher;
 mod topology;
+mod worker;
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,15 +17,20 @@ use std::time::Duration;
 use broker::Broker;
 use broker_core::Refusal;
 
+pub(crate) use self::backup::Archive;
 use self::connection::Connection;
-pub(crate) use self::connection::message_of;
+pub(crate) use self::connection::{VHOST, message_of};
 pub(crate) use self::topology::set_up;
+use crate::environment::scheduler::now;
 use crate::environment::shared::Shared;
 use crate::history::{self, Event};
+use crate::pipeline::{Hop, Pipeline, Publishing, Site};
 use crate::plan::Plan;
 use crate::queues::Queue;
 
 const RECONNECT_AFTER_ERROR: Duration = Duration::from_millis(300);
+/// The longest average time between two bursts of a publisher once the faults are over.
+const PUBLISH_INTERVAL_MAX: Duration = Duration::from_millis(900);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -29,8 +38,36 @@ pub(crate) enum Role {
     Consumer(Queue),
     /// A consumer that uses `basic.get`.
     Poller(Queue),
+    /// Takes the messages of a stage to the next one.
+    Worker(Queue),
+    /// Publishes to the pipeline after the faults, until a message has passed through it.
+    Prober,
     /// Declares, binds, unbinds and deletes.
     Topology,
+    /// Changes the pipeline, through a connection to this virtual host.
+    Administrator(Site),
+    Backup,
+}
+
+impl Role {
+    /// Returns the queue that the client's events are recorded for.
+    fn queue(self) -> Queue {
+        match self {
+            Self::Publisher(own) | Self::Consumer(own) | Self::Poller(own) | Self::Worker(own) => {
+                own
+            }
+            Self::Prober | Self::Administrator(_) => Queue::Stage(0),
+            Self::Topology | Self::Backup => Queue::Routed,
+        }
+    }
+
+    /// Returns the virtual host of a client of the pipeline.
+    pub(crate) fn site(self, plan: &Plan) -> Option<Site> {
+        match self {
+            Self::Administrator(site) => Some(site),
+            _ => plan.pipeline.as_ref()?.site_of(self.queue()),
+        }
+    }
 }
 
 impl fmt::Display for Role {
@@ -39,7 +76,11 @@ impl fmt::Display for Role {
             Self::Publisher(queue) => write!(f, "publisher to {}", queue.name()),
             Self::Consumer(queue) => write!(f, "consumer of {}", queue.name()),
             Self::Poller(queue) => write!(f, "poller of {}", queue.name()),
+            Self::Worker(queue) => write!(f, "worker of {}", queue.name()),
+            Self::Prober => f.write_str("probes the pipeline"),
             Self::Topology => f.write_str("changes the topology"),
+            Self::Administrator(_) => f.write_str("changes the pipeline"),
+            Self::Backup => f.write_str("takes backups"),
         }
     }
 }
@@ -55,6 +96,38 @@ pub(crate) fn roles(plan: &Plan) -> Vec<Role> {
         }));
         roles.extend((queue == Queue::Routed).then_some(Role::Topology));
     }
+    roles.extend(plan.pipeline.iter().flat_map(pipeline_roles));
+    roles.extend(plan.takes_backups().then_some(Role::Backup));
+    roles
+}
+
+fn pipeline_roles(pipeline: &Pipeline) -> Vec<Role> {
+    let mut roles = vec![Role::Publisher(Queue::Stage(0)); 2];
+    for (queue, stage) in pipeline.stages() {
+        match stage.hop {
+            None | Some(Hop::Rejection) => roles.extend([Role::Consumer(queue); 2]),
+            Some(Hop::Transaction | Hop::ConfirmThenAck) => roles.extend([Role::Worker(queue); 2]),
+            Some(Hop::Move) => roles.push(Role::Worker(queue)),
+            Some(_) => {}
+        }
+    }
+    let (_, last) = pipeline.last();
+    roles.extend(
+        last.entrance
+            .has_sibling()
+            .then_some(Role::Consumer(Queue::Sibling)),
+    );
+    roles.extend(
+        pipeline
+            .sites()
+            .map(|site| Role::Consumer(Queue::SiteDeadLetters(site))),
+    );
+    let site = if last.site == Site::Remote {
+        Site::East
+    } else {
+        last.site
+    };
+    roles.extend((!pipeline.actions.is_empty()).then_some(Role::Administrator(site)));
     roles
 }
 
@@ -70,7 +143,15 @@ struct WorkloadState {
     last_id: u64,
     /// The key that was last bound or unbound.
     key: u64,
+    /// Whether the last fault has ended.
+    is_healed: bool,
     is_finishing: bool,
+    is_probing: bool,
+    /// Whether the administrator has undone its last action.
+    is_administrator_done: bool,
+    /// The number of faults that keep the consumers of the last stage away.
+    consumer_absences: u32,
+    backup: Option<Arc<Archive>>,
 }
 
 impl Workload {
@@ -88,6 +169,77 @@ impl Workload {
         self.state.with(|state| state.is_finishing)
     }
 
+    /// Ends the long pauses of the publishers in a long run.
+    pub(crate) fn set_healed(&self) {
+        self.state.with(|state| state.is_healed = true);
+    }
+
+    fn publish_interval(&self) -> Duration {
+        if self.state.with(|state| state.is_healed) {
+            self.plan.publish_interval.min(PUBLISH_INTERVAL_MAX)
+        } else {
+            self.plan.publish_interval
+        }
+    }
+
+    /// Like [`Plan::stretch`], but only until the faults are over.
+    fn stretch(&self, time: Duration) -> Duration {
+        if self.state.with(|state| state.is_healed) {
+            time
+        } else {
+            self.plan.stretch(time)
+        }
+    }
+
+    pub(crate) fn set_probing(&self, is_probing: bool) {
+        self.state.with(|state| state.is_probing = is_probing);
+    }
+
+    fn is_probing(&self) -> bool {
+        self.state.with(|state| state.is_probing)
+    }
+
+    pub(crate) fn set_consumers_away(&self, are_away: bool) {
+        let step = if are_away { 1 } else { -1 };
+        self.state
+            .with(|own| own.consumer_absences = own.consumer_absences.strict_add_signed(step));
+    }
+
+    /// Returns whether the client must not be connected now.
+    pub(crate) fn is_away(&self, role: Role) -> bool {
+        let last = self.plan.pipeline.as_ref().map(|own| own.last().0);
+        last.is_some_and(|last| role == Role::Consumer(last))
+            && self.state.with(|state| state.consumer_absences > 0)
+    }
+
+    /// Returns whether the client is not started again.
+    pub(crate) fn is_done(&self, role: Role) -> bool {
+        match role {
+            Role::Publisher(_) | Role::Topology | Role::Backup => self.is_finishing(),
+            Role::Prober => !self.is_probing(),
+            Role::Administrator(_) => self.state.with(|state| state.is_administrator_done),
+            Role::Consumer(_) | Role::Poller(_) | Role::Worker(_) => false,
+        }
+    }
+
+    pub(crate) fn latest_backup(&self) -> Option<Arc<Archive>> {
+        self.state.with(|state| state.backup.clone())
+    }
+
+    /// Returns the part of a long wait after which a client looks whether the faults are over.
+    fn wait_step(&self, left: Duration) -> Option<Duration> {
+        let is_over = self.state.with(|state| state.is_healed);
+        (!is_over || left <= 2 * PUBLISH_INTERVAL_MAX).then(|| left.min(Duration::from_secs(5)))
+    }
+
+    /// Sleeps. The long waits of a long run end with its faults.
+    async fn sleep(&self, time: Duration) {
+        let end = now() + time;
+        while let Some(step) = end.checked_sub(now()).and_then(|left| self.wait_step(left)) {
+            tokio::time::sleep(step.max(Duration::from_millis(1))).await;
+        }
+    }
+
     /// Returns a new number for a message, a connection or a key.
     fn next_id(&self) -> u64 {
         self.state.with(|state| {
@@ -103,22 +255,19 @@ pub(crate) async fn run(role: Role, broker: Broker, workload: Arc<Workload>) {
     if broker.is_drained() {
         return;
     }
-    let default_queue = Queue::DefaultDeadLetters;
-    if role == Role::Consumer(default_queue) && !has_queue(&broker, default_queue) {
-        return tokio::time::sleep(RECONNECT_AFTER_ERROR).await;
+    let (workload, plan) = (&*workload, &*workload.plan);
+    let retry_after = workload.stretch(RECONNECT_AFTER_ERROR);
+    if role == Role::Backup {
+        return backup::take(&broker, workload).await;
     }
-    let mut connection = match Connection::open(&broker, workload.next_id(), role) {
+    if role.queue().is_default_dead_letter_queue() && !has_queue(&broker, role, plan) {
+        return workload.sleep(retry_after).await;
+    }
+    let mut connection = match Connection::open(&broker, workload, role) {
         Ok(connection) => connection,
         Err(refusal) => return history::note(format!("a connection is refused: {refusal}")),
     };
-    let (own, workload) = (&mut connection, &*workload);
-    let ended: Result<(), Refusal> = match role {
-        Role::Publisher(Queue::Transactions) => publisher::commit(own, workload).await,
-        Role::Publisher(queue) => publisher::publish(own, workload, queue).await,
-        Role::Consumer(queue) => consumer::consume(own, workload, queue, false).await,
-        Role::Poller(queue) => consumer::consume(own, workload, queue, true).await,
-        Role::Topology => topology::change(own, workload).await,
-    };
+    let ended = play(role, &mut connection, &broker, workload).await;
     if let Err(refusal) = &ended {
         history::note(format!(
             "c{} is closed by its node: {refusal}",
@@ -130,14 +279,57 @@ pub(crate) async fn run(role: Role, broker: Broker, workload: Arc<Workload>) {
     }
     connection.close().await;
     if ended.is_err() {
-        tokio::time::sleep(RECONNECT_AFTER_ERROR).await;
+        workload.sleep(retry_after).await;
     }
 }
 
-fn has_queue(broker: &Broker, queue: Queue) -> bool {
+async fn play(
+    role: Role,
+    connection: &mut Connection,
+    broker: &Broker,
+    workload: &Workload,
+) -> Result<(), Refusal> {
+    let pipeline = || {
+        workload
+            .plan
+            .pipeline
+            .as_ref()
+            .expect("the role is part of a pipeline")
+    };
+    match role {
+        Role::Publisher(queue) => match queue {
+            Queue::Transactions => publisher::commit(connection, workload).await,
+            Queue::Stage(_) if pipeline().publishing == Publishing::Transactions => {
+                publisher::commit(connection, workload).await
+            }
+            Queue::Stage(_) if pipeline().publishing == Publishing::Close => {
+                publisher::publish_plainly(connection, workload).await
+            }
+            _ => publisher::publish(connection, workload, queue).await,
+        },
+        Role::Consumer(queue) => consumer::consume(connection, workload, queue, false).await,
+        Role::Poller(queue) => consumer::consume(connection, workload, queue, true).await,
+        Role::Worker(queue) => match pipeline().stage(queue).and_then(|stage| stage.hop) {
+            Some(Hop::Transaction) => worker::commit_each(connection, workload, queue).await,
+            Some(Hop::Move) => {
+                worker::move_ready(connection, broker, (workload, pipeline()), queue).await
+            }
+            _ => worker::confirm_then_ack(connection, workload, queue).await,
+        },
+        Role::Prober => publisher::probe(connection, workload).await,
+        Role::Topology => topology::change(connection, workload).await,
+        Role::Administrator(_) => {
+            administrator::run(connection, broker, workload, pipeline()).await
+        }
+        Role::Backup => unreachable!("it has no connection"),
+    }
+}
+
+fn has_queue(broker: &Broker, role: Role, plan: &Plan) -> bool {
+    let vhost = role.site(plan).map_or(VHOST, Site::vhost);
     let metadata = broker.metadata();
     let mut records = metadata.queues();
-    records.any(|record| record.name.as_str() == queue.name())
+    records.any(|own| (own.vhost.as_str(), own.name.as_str()) == (vhost, role.queue().name()))
 }
 
 /// Returns a random time with this average.

@@ -11,6 +11,7 @@ use std::time::Instant;
 use clap::Parser;
 use tracing_subscriber::filter::Targets;
 
+use crate::coverage;
 use crate::history::{self, Check};
 use crate::run::{self, Summary};
 
@@ -45,6 +46,9 @@ struct Options {
     /// Also print the brokers' logs, for example with `info,cluster=debug`
     #[arg(long, value_name = "FILTER")]
     log: Option<Targets>,
+    /// Print how many seeds have reached each feature and rare branch, and fail if none has
+    #[arg(long)]
+    coverage: bool,
     /// Run this seed in this process
     #[arg(long, hide = true)]
     child: Option<u64>,
@@ -85,9 +89,11 @@ pub fn main() -> ExitCode {
         }
     });
     totals.print(&options, started.elapsed().as_secs_f64());
-    match totals.failed {
-        0 => ExitCode::SUCCESS,
-        _ => ExitCode::FAILURE,
+    let is_covered = !options.coverage || totals.print_coverage();
+    if totals.failed == 0 && is_covered {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 
@@ -145,6 +151,8 @@ struct Totals {
     stalls: Vec<(u64, u64)>,
     /// The seeds that violate each check.
     violations: BTreeMap<String, Vec<u64>>,
+    /// The number of seeds that have reached each feature and branch.
+    reached: BTreeMap<String, u64>,
 }
 
 impl Totals {
@@ -180,9 +188,37 @@ impl Totals {
         self.faults += summary.faults;
         self.confirmed += summary.confirmed;
         self.stalls.push((summary.longest_stall_ms, seed));
+        for name in &summary.reached {
+            *self.reached.entry(name.clone()).or_default() += 1;
+        }
         for check in &summary.violated {
             self.violations.entry(check.clone()).or_default().push(seed);
         }
+    }
+
+    /// Returns whether everything was reached.
+    fn print_coverage(&self) -> bool {
+        let (mut subjects, mut missing) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let all = coverage::all();
+        for name in &all {
+            let (subject, value) = name.split_once(':').unwrap_or_default();
+            let seeds = self.reached.get(name).copied().unwrap_or(0);
+            subjects
+                .entry(subject)
+                .or_default()
+                .push(format!("{value} {seeds}"));
+            missing.extend((seeds == 0).then_some(name.as_str()));
+        }
+        for (subject, counts) in subjects {
+            println!("{subject}: {}", counts.join(", "));
+        }
+        if !missing.is_empty() {
+            println!(
+                "NEVER REACHED: {}; run more seeds, or repair the workload",
+                missing.join(", ")
+            );
+        }
+        missing.is_empty()
     }
 
     fn print(&mut self, options: &Options, seconds: f64) {

@@ -2,24 +2,32 @@
 //! faults, after which the cluster must recover. Then it stops the publishers, compares the
 //! members, and lets consumers empty all queues.
 
+mod contents;
+mod finale;
+mod health;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::checks::stalls;
+use self::contents::{compare_members, compare_streams, is_pipeline_empty};
+use self::health::{has_new_message, health};
 use crate::clients::{self, Role};
-use crate::cluster::{Cluster, Contents, Status, StreamContents};
+use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::faults;
-use crate::history::{self, Check, Event};
-use crate::plan::Plan;
+use crate::history::{self, Check, Event, Step};
+use crate::pipeline::{Hop, Pipeline, StageKind};
+use crate::plan::{FaultKind, Finale, Machine, Plan, REMOTE};
 use crate::queues::Queue;
 
 /// How long the cluster may take to reach a state that the director waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// A link retries another broker's exchange after up to five minutes, and a queue its dead letters
+/// after three.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(400);
+/// A link retries a queue after up to five seconds. What it holds of a stream is in no queue then.
+const LINK_RETRY_TIME: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// In a healthy cluster, no publisher has waited longer than this for a confirm.
-const STALL_MAX: Duration = Duration::from_millis(500);
-const GROUP_SIZE: usize = 3;
 
 /// A state that was not reached, with the rule that demands it.
 type Unmet = (Check, String);
@@ -34,16 +42,16 @@ pub(crate) fn run(plan: Arc<Plan>) -> bool {
 
 fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
     let plan = Arc::clone(&cluster.plan);
-    let mut status = wait_for(cluster, health)?;
-    set_up(cluster)?;
+    let mut status = set_up(cluster)?;
     for role in clients::roles(&plan) {
         cluster.add_client(role);
     }
     for episode in &plan.episodes {
         cluster.run_until(now() + episode.calm / 2);
         for node in &mut cluster.nodes {
-            if node.backup.is_empty() || rand::random() {
-                node.backup = node.disk.image();
+            let is_needed = plan.fault_kinds.contains(&FaultKind::StaleDirectory);
+            if is_needed && (node.snapshot.is_empty() || rand::random()) {
+                node.snapshot = node.disk.image();
             }
         }
         cluster.run_until(now() + episode.calm / 2);
@@ -52,32 +60,50 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
         status = wait_for(cluster, health)?;
         history::record(Event::Recovered);
     }
-
-    history::note("the publishers stop".to_owned());
-    cluster.workload.finish();
-    wait_for(cluster, |cluster| match cluster.active_writer() {
-        Some(role) => Err(not_live(format!("a client gets no answer: {role}"))),
-        None => compare_members(cluster, |queue| queue != Queue::Backlog),
+    stop_writers(cluster)?;
+    if let Some(pipeline) = &plan.pipeline {
+        drain_pipeline(cluster, pipeline)?;
+    }
+    wait_for(cluster, |cluster| {
+        compare_members(cluster, |queue| queue != Queue::Backlog)
     })?;
+    if plan.finale == Finale::ForgetTwoNodes {
+        finale::forget_two_nodes(cluster)?;
+    }
     for stream in wait_for(cluster, compare_streams)? {
         history::record(Event::StreamHolds(stream.queue, stream.messages));
     }
     cluster.add_client(Role::Consumer(Queue::Backlog));
-    wait_for(cluster, |cluster| compare_members(cluster, |_| true))
+    wait_for(cluster, |cluster| compare_members(cluster, |_| true))?;
+    cluster.all_nodes().for_each(|node| node.record_removals());
+    history::record(Event::Drained);
+    if plan.finale == Finale::RestoreAll {
+        finale::restore_all(cluster)?;
+    }
+    Ok(())
 }
 
 fn wait_for<T>(
     cluster: &mut Cluster,
+    condition: impl FnMut(&Cluster) -> Result<T, Unmet>,
+) -> Result<T, Unmet> {
+    wait_up_to(TIMEOUT, cluster, condition)
+}
+
+fn wait_up_to<T>(
+    timeout: Duration,
+    cluster: &mut Cluster,
     mut condition: impl FnMut(&Cluster) -> Result<T, Unmet>,
 ) -> Result<T, Unmet> {
-    let end = now() + TIMEOUT;
+    let start = now();
     loop {
-        cluster.run_until(now() + POLL_INTERVAL);
+        // Each look costs much, so a long wait takes fewer.
+        cluster.run_until(now() + POLL_INTERVAL.max((now() - start) / 20));
         match condition(cluster) {
-            Err(_) if now() < end => {}
+            Err(_) if now() < start + timeout => {}
             result => {
                 return result
-                    .map_err(|(check, text)| (check, format!("after {TIMEOUT:?}, {text}")));
+                    .map_err(|(check, text)| (check, format!("after {timeout:?}, {text}")));
             }
         }
     }
@@ -87,9 +113,37 @@ fn not_live(text: String) -> Unmet {
     (Check::Liveness, text)
 }
 
-fn set_up(cluster: &mut Cluster) -> Result<(), Unmet> {
+/// Starts the brokers and declares everything. Returns the status of the healthy cluster.
+fn set_up(cluster: &mut Cluster) -> Result<Status, Unmet> {
+    wait_for(cluster, health)?;
+    if cluster.remote.is_some() {
+        declare(cluster, REMOTE)?;
+    }
+    declare(cluster, rand::random_range(0..cluster.nodes.len()))?;
+    let pipeline = cluster.plan.pipeline.as_ref();
+    if pipeline.is_some_and(|own| own.has_hop(Hop::FederatedExchange)) {
+        wait_for(cluster, |cluster| {
+            let mut statuses = cluster.query(Status::of).map_err(not_live)?;
+            statuses.extend(cluster.query_remote(Status::of).map_err(not_live)?);
+            let is_bound = statuses.iter().any(|own| own.is_entrance_bound);
+            is_bound
+                .then_some(())
+                .ok_or_else(|| not_live("the link does not bind".to_owned()))
+        })?;
+        // "A message that is published while a link starts can arrive twice."
+        cluster.run_until(now() + Duration::from_secs(1));
+    }
+    let status = wait_for(cluster, health)?;
+    let remote = cluster.query_remote(Status::of).map_err(not_live)?;
+    for (queue, place) in remote.iter().chain([&status]).flat_map(|own| &own.places) {
+        history::record(Event::Placed(*queue, *place));
+    }
+    Ok(status)
+}
+
+fn declare(cluster: &mut Cluster, machine: Machine) -> Result<(), Unmet> {
     let workload = Arc::clone(&cluster.workload);
-    let node = &cluster.nodes[rand::random_range(0..cluster.nodes.len())];
+    let node = cluster.machine(machine);
     let mut task = node.spawn(|broker| async move { clients::set_up(&broker, &workload).await });
     let result = wait_for(cluster, |_| {
         let result = task.as_mut().and_then(|task| task.take_result());
@@ -98,126 +152,71 @@ fn set_up(cluster: &mut Cluster) -> Result<(), Unmet> {
     result.map_err(|refusal| not_live(format!("failed to declare the queues: {refusal}")))
 }
 
-/// Returns the status on which all nodes agree, if the cluster is ready for another fault.
-fn health(cluster: &Cluster) -> Result<Status, Unmet> {
-    if let Some(command) = cluster.operator.pending() {
-        return Err(not_live(format!("{command:?} has not succeeded")));
-    }
-    let mut statuses = cluster.query(Status::of).map_err(not_live)?;
-    let numbers = cluster.numbers();
-    for (node, status) in numbers.iter().zip(&statuses) {
-        if let Err(why) = status.readiness {
-            return Err(not_live(format!("node {node} is not ready: {why}")));
+/// Waits until every queue has confirmed a new message, and then until all publishes are answered.
+fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
+    let healed_at = now();
+    cluster.workload.set_healed();
+    wait_for(cluster, |cluster| {
+        if cluster.plan.finale == Finale::RestoreAll && cluster.workload.latest_backup().is_none() {
+            return Err(not_live("no backup succeeds".to_owned()));
         }
-        if !status.has_message_accounting {
-            return Err(not_live(format!("node {node} has no message accounting")));
+        let mut queues = cluster
+            .plan
+            .queues
+            .iter()
+            .filter(|own| own.publishers() > 0);
+        queues.try_for_each(|queue| has_new_message(*queue, Step::Confirmed, healed_at))
+    })?;
+    history::note("the publishers stop".to_owned());
+    cluster.workload.finish();
+    wait_up_to(RETRY_TIMEOUT, cluster, |cluster| {
+        match cluster.active_writer() {
+            Some(role) => Err(not_live(format!("a client gets no answer: {role}"))),
+            None => Ok(()),
         }
-        for (group, first) in status.groups.iter().zip(&statuses[0].groups) {
-            let size = if group.group == 0 {
-                numbers.len()
-            } else {
-                GROUP_SIZE
-            };
-            let agrees = (&group.members, group.leader) == (&first.members, first.leader);
-            if !agrees || group.online != group.members || group.leader.is_none() {
-                let other = numbers[0];
-                return Err(not_live(format!(
-                    "node {node} sees {group:?}, and node {other} {first:?}"
-                )));
-            }
-            if group.members.len() != size {
-                return Err((Check::GroupSize, format!("node {node} sees {group:?}")));
-            }
-        }
-    }
-    if !cluster.network.is_full_mesh(numbers.len()) {
-        return Err(not_live("some links are missing or relayed".to_owned()));
-    }
-    let stalls = history::read(|records| stalls(records, now()));
-    match stalls
+    })
+}
+
+/// Waits until a new message has passed through all hops, and then until the pipeline is empty.
+fn drain_pipeline(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<(), Unmet> {
+    let (since, last) = (now(), pipeline.last().0);
+    cluster.workload.set_probing(true);
+    cluster.add_client(Role::Prober);
+    wait_up_to(RETRY_TIMEOUT, cluster, |_| {
+        has_new_message(last, Step::Acked, since)
+    })?;
+    cluster.workload.set_probing(false);
+    let has_stream = pipeline
+        .stages
         .iter()
-        .find(|stall| stall.is_open && stall.length() > STALL_MAX)
-    {
-        Some(stall) => Err(not_live(format!("c{} gets no confirm", stall.connection))),
-        None => Ok(statuses.swap_remove(0)),
-    }
+        .any(|own| own.kind == StageKind::Stream);
+    // The nodes are not asked at the same instant, so one look could miss a message that moves.
+    let quiet_time = if has_stream {
+        LINK_RETRY_TIME
+    } else {
+        POLL_INTERVAL
+    };
+    let mut empty_since = None;
+    wait_up_to(RETRY_TIMEOUT, cluster, |cluster| {
+        let earlier = empty_since.take();
+        if let Some(role) = cluster.active_writer() {
+            return Err(not_live(format!("a client gets no answer: {role}")));
+        }
+        is_pipeline_empty(cluster)?;
+        let since = *empty_since.insert(earlier.unwrap_or_else(now));
+        let since = since.max(history::read(last_delivery));
+        let is_quiet = now() >= since + quiet_time;
+        is_quiet
+            .then_some(())
+            .ok_or_else(|| not_live("messages keep arriving".to_owned()))
+    })
 }
 
-/// Succeeds if all members have the same data, and the selected queues are empty.
-fn compare_members(cluster: &Cluster, must_be_empty: fn(Queue) -> bool) -> Result<(), Unmet> {
-    let contents = cluster.query(Contents::of).map_err(not_live)?;
-    let nodes = Vec::from_iter(cluster.numbers().into_iter().zip(&contents));
-    for (at, (node, own)) in nodes.iter().enumerate() {
-        for (other, theirs) in &nodes[..at] {
-            if own.metadata != theirs.metadata {
-                let text = format!("nodes {other} and {node} have different metadata");
-                return Err((Check::MembersEqual, text));
-            }
-            for (name, messages) in &own.queues {
-                if let Some(others) = theirs.queues.get(name).filter(|others| *others != messages) {
-                    let text = format!(
-                        "{name} holds {} on node {other}, but {} on node {node}",
-                        difference(others, messages),
-                        difference(messages, others)
-                    );
-                    return Err((Check::MembersEqual, text));
-                }
-            }
-        }
-    }
-    for queue in cluster
-        .plan
-        .queues
-        .iter()
-        .filter(|queue| must_be_empty(**queue))
-    {
-        let name = queue.name();
-        let mut unacked = contents.iter().flat_map(|own| &own.unacked);
-        if let Some((_, message)) = unacked.find(|(own, _)| own == name) {
-            let text =
-                format!("m{message} of {name} is unacknowledged, although no client holds it");
-            return Err((Check::StuckDelivery, text));
-        }
-        match contents.iter().find_map(|own| own.queues.get(name)) {
-            Some(messages) if messages.is_empty() => {}
-            Some(left) => {
-                return Err(not_live(format!(
-                    "{name} still holds {}",
-                    difference(left, &[])
-                )));
-            }
-            // It is created on first use. If it is needed and missing, messages are lost.
-            None if *queue == Queue::DefaultDeadLetters => {}
-            None => return Err(not_live(format!("no node has the queue {name}"))),
-        }
-    }
-    Ok(())
-}
-
-/// Returns the streams once all nodes show the same messages at the same offsets, without a gap.
-fn compare_streams(cluster: &Cluster) -> Result<Vec<StreamContents>, Unmet> {
-    let mut shown = cluster.query_async(StreamContents::of).map_err(not_live)?;
-    let numbers = cluster.numbers();
-    for (node, streams) in numbers.iter().zip(&shown) {
-        if let Some(stream) = streams.iter().find(|stream| !stream.is_dense()) {
-            let text = format!("{} has a gap on node {node}", stream.queue.name());
-            return Err((Check::StreamOffset, text));
-        }
-        if *streams != shown[0] {
-            let text = format!("nodes {} and {node} show different streams", numbers[0]);
-            return Err((Check::MembersEqual, text));
-        }
-    }
-    Ok(shown.swap_remove(0))
-}
-
-/// Describes the messages of a replica, and names those that another one lacks.
-fn difference(own: &[Option<u64>], others: &[Option<u64>]) -> String {
-    let extra = own.iter().filter(|message| !others.contains(message));
-    let names = extra.map(|message| message.map_or("unreadable".to_owned(), |id| format!("m{id}")));
-    format!(
-        "{} messages [{}]",
-        own.len(),
-        Vec::from_iter(names.take(10)).join(" ")
-    )
+fn last_delivery(records: &[history::Record]) -> Duration {
+    let mut records = records.iter().rev();
+    let last = records.find(|record| {
+        matches!(record.event, Event::Message { queue, step: Step::Delivered { .. }, .. }
+            if queue.is_in_pipeline())
+    });
+    last.map_or(Duration::ZERO, |record| record.at)
 }

@@ -1,8 +1,9 @@
 //! Starts and ends the faults of an episode, and records what the checks must allow for.
 
-use std::path::Path;
 use std::time::Duration;
 
+use broker::RestoreAs;
+use broker::admin::LossConsent;
 use rand::seq::IndexedRandom;
 
 use crate::cluster::{Cluster, Command, Status};
@@ -10,11 +11,10 @@ use crate::environment::disk::DiskImage;
 use crate::environment::network::LinkFault;
 use crate::environment::scheduler::now;
 use crate::history::{self, Event};
-use crate::node::DATA_DIR;
-use crate::plan::{Episode, Fault, Machine, Shape};
+use crate::node::restored_image;
+use crate::pipeline::REMOTE_NODE;
+use crate::plan::{Episode, Fault, Machine, REMOTE, Shape};
 
-/// The marker file that `sluicemq restore` leaves in the data directory.
-const RESTORED: &str = "restored";
 /// A leader with slow links stays the leader for ten seconds, which is longer than a fault lasts. A
 /// publish through a follower crosses them four times, and may first wait as long for the batch
 /// before it, so a longer delay can exceed three seconds.
@@ -23,6 +23,7 @@ const TOLERATED_DELAY: Duration = Duration::from_millis(350);
 /// Runs an episode until its last fault has ended. `status` is that of the healthy cluster.
 pub(crate) fn run(cluster: &mut Cluster, episode: &Episode, status: &Status) {
     let may_stall = match &episode.faults[..] {
+        [] => Vec::new(),
         [(_, fault)] => may_stall(cluster, fault),
         _ => cluster.numbers(),
     };
@@ -55,36 +56,51 @@ pub(crate) fn run(cluster: &mut Cluster, episode: &Episode, status: &Status) {
 }
 
 fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, status: &Status) {
-    let nodes = &mut cluster.nodes;
     if let Some(machine) = machine_taken_down(fault) {
-        nodes[machine].outages += 1;
+        cluster.machine(machine).outages += 1;
     }
     match *fault {
-        Fault::Kill(machine) | Fault::Replace(machine) => nodes[machine].kill(),
-        Fault::PowerLoss(machine) => nodes[machine].lose_power(),
-        Fault::Stop(machine) => {
-            history::record(Event::TransferRequested);
-            nodes[machine].stop();
+        Fault::Kill(machine) | Fault::Replace(machine) => cluster.machine(machine).kill(),
+        Fault::PowerLoss(machine) => cluster.machine(machine).lose_power(),
+        Fault::Stop(machine) | Fault::MoreGroups(machine) => {
+            let node = cluster.machine(machine);
+            history::record(Event::HandsOver(node.number));
+            node.groups += u32::from(matches!(fault, Fault::MoreGroups(_)));
+            node.stop();
         }
-        Fault::Pause(machine) => nodes[machine].set_paused(true),
-        Fault::SlowDisk(machine, delay) => nodes[machine].disk.slow_down(delay, until),
-        Fault::FullDisk(machine) => nodes[machine].disk.set_full(true),
-        Fault::ClockJump(machine, ms) => nodes[machine].shift_clock(ms),
-        Fault::LoseDirectory(machine) => nodes[machine].replace_disk(DiskImage::new()),
-        Fault::RestoreBackup(machine) | Fault::StaleDirectory(machine) => {
-            let mut image = nodes[machine].backup.clone();
-            if matches!(fault, Fault::RestoreBackup(_)) {
-                image.insert(Path::new(DATA_DIR).join(RESTORED), Vec::new());
-            }
-            nodes[machine].replace_disk(image);
+        Fault::FewerGroups(machine) => {
+            cluster.machine(machine).lacks_groups = true;
+            cluster.machine(machine).kill();
+        }
+        Fault::Pause(machine) => cluster.machine(machine).set_paused(true),
+        Fault::SlowDisk(machine, delay) => cluster.machine(machine).disk.slow_down(delay, until),
+        Fault::FullDisk(machine) => cluster.machine(machine).disk.set_full(true),
+        Fault::Alarm(machine, alarm) => cluster.machine(machine).set_alarm(alarm, true),
+        Fault::ConsumersAway => cluster.workload.set_consumers_away(true),
+        Fault::ClockJump(machine, ms) => {
+            history::record(Event::ClockJumped);
+            cluster.machine(machine).shift_clock(ms);
+        }
+        Fault::LoseDirectory(machine) => cluster.machine(machine).replace_disk(DiskImage::new()),
+        Fault::RestoreBackup(machine) => {
+            let role = RestoreAs::Member(cluster.number_of(machine));
+            let backup = cluster.workload.latest_backup();
+            let image = backup.map(|own| restored_image(&own.bytes, &role));
+            cluster
+                .machine(machine)
+                .replace_disk(image.unwrap_or_default());
+        }
+        Fault::StaleDirectory(machine) => {
+            let node = cluster.machine(machine);
+            node.replace_disk(node.snapshot.clone());
         }
         Fault::Drain(machine) => {
-            history::record(Event::TransferRequested);
-            nodes[machine].set_drained(true);
+            history::record(Event::HandsOver(cluster.number_of(machine)));
+            cluster.machine(machine).set_drained(true);
         }
         Fault::Transfer(group, machine) => {
-            history::record(Event::TransferRequested);
-            let to = nodes[machine].number;
+            history::record(Event::TransferRequested(group));
+            let (to, nodes) = (cluster.number_of(machine), &cluster.nodes);
             nodes[rand::random_range(0..nodes.len())].spawn(|broker| async move {
                 let result = broker.transfer_leader(group, to).await;
                 history::note(format!("operator: transfer of group {group}: {result:?}"));
@@ -97,6 +113,7 @@ fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, status: &Status)
             }
             if let (Some(machine), Shape::Split(_), LinkFault::Drop | LinkFault::Refuse) =
                 (only_machine(shape), shape, kind)
+                && cluster.plan.group_size > 1
             {
                 let node = cluster.nodes[machine].number;
                 history::record(Event::Isolated { node, until });
@@ -106,16 +123,21 @@ fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, status: &Status)
 }
 
 fn end(cluster: &mut Cluster, fault: &Fault) {
-    let nodes = &mut cluster.nodes;
     match *fault {
         Fault::Replace(machine) => {
-            let node = nodes[machine].number;
-            cluster.operator.push(Command::Forget { node });
+            let (node, consent) = (cluster.number_of(machine), LossConsent::Withheld);
+            cluster.operator.push(Command::Forget { node, consent });
         }
-        Fault::Pause(machine) => nodes[machine].set_paused(false),
-        Fault::FullDisk(machine) => nodes[machine].disk.set_full(false),
-        Fault::ClockJump(machine, ms) => nodes[machine].shift_clock(-ms),
-        Fault::Drain(machine) => nodes[machine].set_drained(false),
+        Fault::FewerGroups(machine) => {
+            cluster.machine(machine).lacks_groups = false;
+            cluster.machine(machine).kill();
+        }
+        Fault::Pause(machine) => cluster.machine(machine).set_paused(false),
+        Fault::FullDisk(machine) => cluster.machine(machine).disk.set_full(false),
+        Fault::Alarm(machine, alarm) => cluster.machine(machine).set_alarm(alarm, false),
+        Fault::ConsumersAway => cluster.workload.set_consumers_away(false),
+        Fault::ClockJump(machine, ms) => cluster.machine(machine).shift_clock(-ms),
+        Fault::Drain(machine) => cluster.machine(machine).set_drained(false),
         Fault::Network(ref shape, kind) => {
             for (from, to) in links(cluster, shape) {
                 cluster.network.remove_fault(from, to, kind);
@@ -123,7 +145,7 @@ fn end(cluster: &mut Cluster, fault: &Fault) {
         }
         _ => {
             if let Some(machine) = machine_taken_down(fault) {
-                nodes[machine].outages -= 1;
+                cluster.machine(machine).outages -= 1;
             }
         }
     }
@@ -152,13 +174,14 @@ fn move_replica(cluster: &mut Cluster, group: u32, status: &Status) {
 
 /// Returns the pairs of node numbers whose traffic is affected.
 fn links(cluster: &Cluster, shape: &Shape) -> Vec<(u64, u64)> {
-    let (numbers, machines) = (cluster.numbers(), 0..cluster.nodes.len());
+    let remote = (*shape == Shape::Remote).then_some(REMOTE);
+    let machines = (0..cluster.nodes.len()).chain(remote);
     let pairs = machines
         .clone()
         .flat_map(|from| machines.clone().map(move |to| (from, to)));
     let affected = pairs.filter(|(from, to)| shape.contains(*from, *to));
     affected
-        .map(|(from, to)| (numbers[from], numbers[to]))
+        .map(|(from, to)| (cluster.number_of(from), cluster.number_of(to)))
         .collect()
 }
 
@@ -168,6 +191,7 @@ fn machine_taken_down(fault: &Fault) -> Option<Machine> {
         Fault::Kill(machine)
         | Fault::PowerLoss(machine)
         | Fault::Stop(machine)
+        | Fault::MoreGroups(machine)
         | Fault::LoseDirectory(machine)
         | Fault::RestoreBackup(machine)
         | Fault::StaleDirectory(machine)
@@ -181,39 +205,48 @@ fn only_machine(shape: &Shape) -> Option<Machine> {
     match shape {
         Shape::From(machine) | Shape::To(machine) => Some(*machine),
         Shape::Split(side) if side.len() == 1 => Some(side[0]),
-        Shape::Split(_) | Shape::Links(_) => None,
+        Shape::Split(_) | Shape::Links(_) | Shape::Remote => None,
     }
 }
 
-/// Returns the nodes whose clients may lose their deliveries or their recent acks.
+/// Returns the nodes whose clients may lose their deliveries or their recent acks: those that may
+/// lose contact with a majority, and both ends of a link that must be relayed.
 fn disturbed(cluster: &Cluster, fault: &Fault) -> Vec<u64> {
-    let machine = match *fault {
-        // Any node may be the one that loses its link to a leader.
-        Fault::Network(..) => return cluster.numbers(),
-        Fault::Pause(machine) | Fault::SlowDisk(machine, _) | Fault::FullDisk(machine) => {
-            Some(machine)
-        }
-        _ => machine_taken_down(fault),
+    let machines = match fault {
+        Fault::Network(shape, _) => match shape {
+            Shape::Split(side) => side.clone(),
+            Shape::From(machine) | Shape::To(machine) => vec![*machine],
+            Shape::Links(links) => links.iter().flat_map(|(a, b)| [*a, *b]).collect(),
+            Shape::Remote => vec![REMOTE],
+        },
+        Fault::Pause(machine)
+        | Fault::SlowDisk(machine, _)
+        | Fault::FullDisk(machine)
+        | Fault::FewerGroups(machine) => vec![*machine],
+        _ => Vec::from_iter(machine_taken_down(fault)),
     };
-    Vec::from_iter(machine.map(|machine| cluster.nodes[machine].number))
+    Vec::from_iter(machines.into_iter().map(|own| cluster.number_of(own)))
 }
 
 /// Returns the nodes whose publishers may stall if this is the only fault.
 fn may_stall(cluster: &Cluster, fault: &Fault) -> Vec<u64> {
+    let disturbed = disturbed(cluster, fault);
     match fault {
-        // A disk alarm blocks the publishers of all nodes.
-        Fault::FullDisk(_) => cluster.numbers(),
+        Fault::Network(Shape::Remote, _) => disturbed,
+        // An alarm blocks the publishers of all nodes, and a leader with a slow disk stays for a while.
+        Fault::FullDisk(_) | Fault::Alarm(..) | Fault::SlowDisk(..) => cluster.numbers(),
         Fault::Network(_, LinkFault::Delay(delay)) if *delay > TOLERATED_DELAY => cluster.numbers(),
-        Fault::Network(shape, _) => match only_machine(shape) {
-            Some(machine) => vec![cluster.nodes[machine].number],
-            None => cluster.numbers(),
-        },
-        _ => disturbed(cluster, fault),
+        Fault::Network(shape, _) if only_machine(shape).is_none() => cluster.numbers(),
+        // A group of one or two members has no majority without any of them.
+        _ if cluster.plan.group_size < 3 && disturbed.iter().any(|own| *own != REMOTE_NODE) => {
+            cluster.numbers()
+        }
+        _ => disturbed,
     }
 }
 
 fn describe(cluster: &Cluster, fault: &Fault) -> String {
-    let node = |machine: Machine| format!("node {}", cluster.nodes[machine].number);
+    let node = |machine: Machine| format!("node {}", cluster.number_of(machine));
     match *fault {
         Fault::Kill(machine) => format!("{} is killed", node(machine)),
         Fault::PowerLoss(machine) => format!("{} loses power", node(machine)),
@@ -232,6 +265,10 @@ fn describe(cluster: &Cluster, fault: &Fault) -> String {
         Fault::Transfer(group, machine) => {
             format!("group {group} is transferred to {}", node(machine))
         }
+        Fault::MoreGroups(machine) => format!("{} restarts with another group", node(machine)),
+        Fault::FewerGroups(machine) => format!("{} restarts with one group", node(machine)),
+        Fault::Alarm(machine, alarm) => format!("{} has the alarm {alarm:?}", node(machine)),
+        Fault::ConsumersAway => "the last stage has no consumers".to_owned(),
         Fault::MoveReplica(group) => format!("a member of group {group} is moved"),
         Fault::Network(ref shape, kind) => {
             let links = links(cluster, shape).into_iter();

@@ -5,9 +5,15 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use broker_core::queue::RemovalReason;
+
 use crate::environment::scheduler;
 use crate::environment::shared::Shared;
+use crate::pipeline::Action;
 use crate::queues::Queue;
+
+/// How often each node looks for new leaders.
+pub(crate) const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Messages are numbered in the order of publishing.
 pub(crate) type MessageId = u64;
@@ -30,6 +36,14 @@ pub(crate) enum Check {
     MembersEqual,
     /// Every confirmed message is consumed or dead-lettered
     Lost,
+    /// The broker's counts of dropped messages agree with the messages that clients miss
+    Counts,
+    /// Waiting for a destination does not use up a delivery limit
+    WaitCount,
+    /// No message passes a delay or a TTL before its time
+    TooEarly,
+    /// A restored backup has what was confirmed before it, and its links to other brokers are paused
+    Restore,
     /// The messages that entered a queue are those that it has and those that left for a reason
     Balance,
     /// No node reports that it has dropped a message although nobody asked for it
@@ -98,9 +112,22 @@ pub(crate) enum Step {
     Read {
         offset: u64,
     },
+    /// The dead letter that is delivered next has exceeded the delivery limit of this stage.
+    Exhausted(u8),
+    /// A worker begins the commit that acks it and publishes it to the next stage.
+    Committing,
+    Committed,
     Acked,
     Requeued,
     Rejected,
+}
+
+/// Where a queue's messages are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Place {
+    Group(u32),
+    /// Only on this node.
+    Node(u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -135,8 +162,28 @@ pub(crate) enum Event {
         fault: String,
         disturbed: Vec<u64>,
     },
-    /// The operator transfers a group, or drains or stops a node.
-    TransferRequested,
+    /// The operator transfers the leadership of this group.
+    TransferRequested(u32),
+    /// The operator drains or stops this node, which then transfers its leaderships.
+    HandsOver(u64),
+    /// The wall clock of a node has jumped.
+    ClockJumped,
+    /// Where a queue has been declared.
+    Placed(Queue, Place),
+    /// A node has noticed a leader, up to [`LEADER_POLL_INTERVAL`] after its election.
+    Elected {
+        group: u32,
+        term: u64,
+        leader: u64,
+    },
+    /// The administrator begins an action on the pipeline.
+    ActionBegan(Action),
+    /// The broker has answered the action that the administrator began last, or its undoing.
+    ActionEnded,
+    /// What has left the queues of a process, by reason. Recorded once, at its end.
+    Removed(Vec<(RemovalReason, u64)>),
+    /// Consumers have emptied all queues. The rules for clients ignore what follows.
+    Drained,
     /// No packet reaches or leaves the node until the given time.
     Isolated {
         node: u64,
@@ -189,7 +236,19 @@ impl fmt::Display for Record {
             Event::Unbound(key) => write!(f, "key {key} is unbound"),
             Event::EpisodeBegan { .. } => write!(f, "an episode of faults begins"),
             Event::FaultBegan { fault, .. } => write!(f, "FAULT: {fault}"),
-            Event::TransferRequested => write!(f, "the operator asks for a leadership transfer"),
+            Event::TransferRequested(group) => write!(f, "the operator transfers group {group}"),
+            Event::HandsOver(node) => write!(f, "node {node} hands over its leaderships"),
+            Event::ClockJumped => write!(f, "a clock jumps"),
+            Event::Placed(queue, place) => write!(f, "{} is in {place:?}", queue.name()),
+            Event::Elected {
+                group,
+                term,
+                leader,
+            } => write!(f, "node {leader} leads group {group} in term {term}"),
+            Event::ActionBegan(action) => write!(f, "administrator: {action:?}"),
+            Event::ActionEnded => write!(f, "administrator: done"),
+            Event::Removed(counts) => write!(f, "a process has removed {counts:?}"),
+            Event::Drained => write!(f, "all queues are empty"),
             Event::Isolated { node, .. } => write!(f, "node {node} is cut off from all others"),
             Event::Ended(node) => write!(f, "the process of node {node} has ended"),
             Event::Recovered => write!(f, "the cluster is healthy"),
@@ -210,15 +269,20 @@ pub(crate) fn print_events() {
     IS_PRINTED.store(true, Ordering::Relaxed);
 }
 
+/// Prints a line among the events, if those are printed.
+pub(crate) fn print(line: &impl fmt::Display) {
+    if IS_PRINTED.load(Ordering::Relaxed) {
+        println!("{line}");
+    }
+}
+
 pub(crate) fn record(event: Event) {
     let now = scheduler::now();
     HISTORY.with(|history| {
         let earliest = history.last().map(|last| last.at + Duration::from_nanos(1));
         let at = now.max(earliest.unwrap_or_default());
         let record = Record { at, event };
-        if IS_PRINTED.load(Ordering::Relaxed) {
-            println!("{record}");
-        }
+        print(&record);
         history.push(record);
     });
 }

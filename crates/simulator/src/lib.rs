@@ -7,15 +7,17 @@
 //! |---|---|
 //! | `command` | The command line; runs each seed in a child process |
 //! | `run` | One seed, from the start of the scheduler to the report |
+//! | `coverage` | The features and rare branches that a run has reached |
 //! | `director` | The phases of a run: setup, faults, recovery, final comparison |
 //! | `faults` | Starts and ends each kind of fault |
 //! | `cluster` | Keeps the nodes, clients and operator's commands running |
 //! | `node` | One broker process with its disk |
-//! | `clients` | Publishers, consumers and a client that changes bindings |
+//! | `clients` | Publishers, consumers, workers and administrators |
 //! | `accounting` | The rules for the counts that a node reports |
 //! | `checks` | The rules, as functions of the history |
 //! | `history` | What the clients saw and which faults happened |
-//! | `plan`, `queues` | The configuration, workload and faults of a seed |
+//! | `plan` | The configuration, workloads and faults of a seed |
+//! | `pipeline`, `queues` | The workloads: features in combination, and each alone |
 //! | `environment` | Simulated threads, clocks, disks and network |
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
@@ -24,11 +26,13 @@ mod checks;
 mod clients;
 mod cluster;
 mod command;
+mod coverage;
 mod director;
 mod environment;
 mod faults;
 mod history;
 mod node;
+mod pipeline;
 mod plan;
 mod queues;
 mod run;

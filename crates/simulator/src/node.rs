@@ -1,46 +1,28 @@
 //! One machine: its disk, its clock, and the broker process that may be running on it.
 
+mod amqp_sockets;
+mod process;
+mod restore;
+
 use std::sync::Arc;
-use std::time::Duration;
 
 use broker::{Broker, BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret};
-use broker_core::Refusal;
-use tokio::runtime::{Builder, Handle};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::runtime::Builder;
+use tokio::sync::oneshot;
 
-use crate::accounting;
+use self::process::{Control, Phase};
+pub(crate) use self::restore::restored_image;
 use crate::environment::disk::{DiskImage, SimulatedDisk};
 use crate::environment::network::{HostState, SimulatedNetwork, address_of};
 use crate::environment::scheduler::ProcessId;
-use crate::environment::shared::Shared;
-use crate::history::{self, Check, Event};
-use crate::plan::Plan;
+use crate::history::{self, Event};
+use crate::pipeline::REMOTE_NODE;
+use crate::plan::{Alarm, Plan};
 
 /// Only repair looks for this on the real file system, where it must find nothing.
-pub(crate) const DATA_DIR: &str = "/nonexistent/sluicemq-simulator";
+const DATA_DIR: &str = "/nonexistent/sluicemq-simulator";
 /// The memory that every node reports to use.
 const RESIDENT_BYTES: u64 = 32 << 20;
-/// The longest time between binding the cluster port and opening the data directory.
-const START_TIME_MAX: Duration = Duration::from_millis(200);
-/// How long a stopping node lets its connections close.
-const CLOSE_TIME: Duration = Duration::from_millis(100);
-
-#[derive(Default)]
-enum Phase {
-    #[default]
-    Starting,
-    Serving(Broker, Handle),
-    Stopping,
-    Exited,
-}
-
-/// What the director shares with a process.
-#[derive(Default)]
-struct Control {
-    phase: Shared<Phase>,
-    stop: Notify,
-    is_drained: watch::Sender<bool>,
-}
 
 struct Process {
     id: ProcessId,
@@ -71,12 +53,17 @@ pub(crate) struct Node {
     pub(crate) number: u64,
     pub(crate) disk: SimulatedDisk,
     /// An older state of the disk.
-    pub(crate) backup: DiskImage,
+    pub(crate) snapshot: DiskImage,
+    /// Its setting `quorum.groups`.
+    pub(crate) groups: u32,
+    /// Whether that setting is replaced by one that is too low.
+    pub(crate) lacks_groups: bool,
     /// The number of faults that keep the process from being started.
     pub(crate) outages: u32,
     plan: Arc<Plan>,
     network: SimulatedNetwork,
     clock_offset_ms: i64,
+    alarms: Vec<Alarm>,
     process: Option<Process>,
 }
 
@@ -85,7 +72,10 @@ impl Node {
         Self {
             number,
             disk: SimulatedDisk::new(DiskImage::new(), plan.sync_time),
-            backup: DiskImage::new(),
+            snapshot: DiskImage::new(),
+            groups: plan.groups,
+            lacks_groups: false,
+            alarms: Vec::new(),
             outages: 0,
             plan: Arc::clone(plan),
             network: network.clone(),
@@ -106,8 +96,17 @@ impl Node {
         }
         history::note(format!("node {} starts", self.number));
         let control = Arc::<Control>::default();
-        let (options, workers) = (self.options(members), self.plan.workers);
-        let (own, disk, number) = (Arc::clone(&control), self.disk.clone(), self.number);
+        control.alarms.send_replace(self.alarms.clone());
+        let (options, number) = (self.options(members), self.number);
+        let workers = self.plan.settings_of(number).workers;
+        let process = process::Process {
+            number,
+            plan: Arc::clone(&self.plan),
+            control: Arc::clone(&control),
+            disk: self.disk.clone(),
+            network: self.network.interface(number),
+            lacks_groups: self.lacks_groups,
+        };
         let id = ProcessId::spawn(number, move || {
             let mut builder = match workers {
                 0 => Builder::new_current_thread(),
@@ -115,7 +114,7 @@ impl Node {
             };
             let runtime = builder.worker_threads(workers.max(1)).enable_time().build();
             let runtime = runtime.expect("a runtime without I/O needs only threads");
-            runtime.block_on(main(number, options, &own, &disk));
+            runtime.block_on(process.main(options));
         });
         id.set_wall_offset(self.clock_offset_ms);
         self.network.set_host(number, HostState::Listening);
@@ -129,8 +128,10 @@ impl Node {
     fn options(&self, members: &[u64]) -> BrokerOptions {
         let mut options = BrokerOptions::new(DATA_DIR);
         options.disk = Arc::new(self.disk.clone());
-        options.groups = self.plan.groups;
-        let file_bytes = self.plan.journal_file_bytes;
+        options.groups = if self.lacks_groups { 1 } else { self.groups };
+        let settings = self.plan.settings_of(self.number);
+        options.commit_threads = settings.commit_threads;
+        let file_bytes = settings.journal_file_bytes;
         options.storage.journal_file_bytes = file_bytes;
         options.storage.journal_bytes_max = 8 * file_bytes;
         options.storage.journal_bytes_kept = file_bytes;
@@ -138,6 +139,9 @@ impl Node {
         options.flow.resident_bytes = || Some(RESIDENT_BYTES);
         // Small enough for parked messages to spill.
         options.flow.bounds.memory_bytes = 4 << 10;
+        if self.plan.machines == 1 || self.number == REMOTE_NODE {
+            return options;
+        }
         let members = members.iter().map(|&node| ClusterMember {
             node,
             address: address_of(node).to_string(),
@@ -148,12 +152,22 @@ impl Node {
             secret: ClusterSecret::new("simulated"),
             network: self.network.interface(self.number),
             force_new_cluster: false,
-            group_size: 3,
+            group_size: self.plan.group_size,
         });
         options
     }
 
+    /// Records what has left the queues of the process. Reading these counts takes no lock.
+    pub(crate) fn record_removals(&self) {
+        let process = self.process.as_ref();
+        let read = |opened: &mut Option<Broker>| opened.take().map(|own| own.removed_messages());
+        if let Some(counts) = process.and_then(|own| own.control.opened.with(read)) {
+            history::record(Event::Removed(counts.iter().collect()));
+        }
+    }
+
     pub(crate) fn kill(&mut self) {
+        self.record_removals();
         if let Some(process) = self.process.take() {
             process.id.kill();
             self.network.set_host(self.number, HostState::Idle);
@@ -170,7 +184,7 @@ impl Node {
     /// Kills the process and replaces the contents of the disk.
     pub(crate) fn replace_disk(&mut self, image: DiskImage) {
         self.kill();
-        self.backup = image.clone();
+        self.snapshot = image.clone();
         self.disk = SimulatedDisk::new(image, self.plan.sync_time);
     }
 
@@ -185,6 +199,15 @@ impl Node {
     pub(crate) fn set_drained(&self, is_drained: bool) {
         if let Some(process) = &self.process {
             process.control.is_drained.send_replace(is_drained);
+        }
+    }
+
+    /// Raises or clears an alarm, also for the node's later processes.
+    pub(crate) fn set_alarm(&mut self, alarm: Alarm, is_raised: bool) {
+        self.alarms.retain(|own| *own != alarm);
+        self.alarms.extend(is_raised.then_some(alarm));
+        if let Some(process) = &self.process {
+            process.control.alarms.send_replace(self.alarms.clone());
         }
     }
 
@@ -224,56 +247,4 @@ impl Node {
         let process = process.id;
         Some(Task { process, result })
     }
-}
-
-/// Does what the `sluicemq` program does. It never returns, so that the broker is never dropped.
-async fn main(number: u64, options: BrokerOptions, control: &Control, disk: &SimulatedDisk) {
-    let set_phase = |phase| control.phase.with(|own| *own = phase);
-    tokio::time::sleep(rand::random_range(Duration::ZERO..START_TIME_MAX)).await;
-    let was_full = disk.is_full();
-    let opened = Broker::open(options).await;
-    let mut is_stopping = false;
-    let ended = match &opened {
-        Err(error) => Err(error.to_string()),
-        Ok(broker) => {
-            history::note(format!("node {number} serves"));
-            set_phase(Phase::Serving(broker.clone(), Handle::current()));
-            tokio::select! {
-                why = broker.failed() => Err(why),
-                why = follow_maintenance(broker, control) => Err(why),
-                () = accounting::check_periodically(broker) => unreachable!("it never returns"),
-                () = control.stop.notified() => {
-                    is_stopping = true;
-                    set_phase(Phase::Stopping);
-                    broker.stop_deliveries();
-                    let reason = "shutdown".into();
-                    broker.close_connections(Refusal::ClosedByOperator { reason });
-                    tokio::time::sleep(CLOSE_TIME).await;
-                    broker.shutdown().await.map_err(|error| error.to_string())
-                }
-            }
-        }
-    };
-    if let Err(why) = ended {
-        let text = format!("node {number} failed: {why}");
-        // A start needs free space, and a stop does not wait for it.
-        let lacks_space = why.contains(&std::io::ErrorKind::StorageFull.to_string());
-        match opened.is_err() && (was_full || disk.is_full()) || is_stopping && lacks_space {
-            true => history::note(text),
-            false => history::violation(Check::FatalStop, text),
-        }
-    }
-    set_phase(Phase::Exited);
-    std::future::pending().await
-}
-
-/// Drains and revives the node as the director asks.
-async fn follow_maintenance(broker: &Broker, control: &Control) -> String {
-    let mut is_drained = control.is_drained.subscribe();
-    while is_drained.wait_for(|is_drained| *is_drained).await.is_ok() {
-        broker.drain().await;
-        drop(is_drained.wait_for(|is_drained| !is_drained).await);
-        broker.revive();
-    }
-    "the director has gone".to_owned()
 }

@@ -3,6 +3,25 @@
 use amqp::{Table, Value};
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 
+/// The virtual host of a stage of the pipeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, clap::ValueEnum)]
+pub(crate) enum Site {
+    East,
+    West,
+    /// On the other broker.
+    Remote,
+}
+
+impl Site {
+    pub(crate) fn vhost(self) -> &'static str {
+        match self {
+            Self::East => "east",
+            Self::West => "west",
+            Self::Remote => "remote",
+        }
+    }
+}
+
 /// The `x-capacity-messages` of [`Queue::Capacity`] and the `x-max-length` of [`Queue::MaxLength`].
 pub(crate) const LENGTH_LIMIT: usize = 6;
 /// The `x-delivery-limit` of the queues that have a [`Queue::dead_letter_target`].
@@ -51,9 +70,27 @@ pub(crate) enum Queue {
     Stream,
     /// A stream that keeps only its newest messages.
     TrimmedStream,
+    /// The stage of the [pipeline](crate::pipeline) with this number. Its plan has its settings.
+    Stage(u8),
+    /// Gets a copy of what enters the last stage, and has a slow consumer.
+    Sibling,
+    /// The default dead-letter queue of one of the pipeline's virtual hosts.
+    SiteDeadLetters(Site),
 }
 
 impl Queue {
+    pub(crate) fn is_in_pipeline(self) -> bool {
+        matches!(
+            self,
+            Self::Stage(_) | Self::Sibling | Self::SiteDeadLetters(_)
+        )
+    }
+
+    /// Returns whether the broker creates it on first use.
+    pub(crate) fn is_default_dead_letter_queue(self) -> bool {
+        matches!(self, Self::DefaultDeadLetters | Self::SiteDeadLetters(_))
+    }
+
     pub(crate) fn is_stream(self) -> bool {
         matches!(self, Self::Stream | Self::TrimmedStream)
     }
@@ -93,7 +130,7 @@ impl Queue {
             Self::DeadLetters => "dead-letters",
             Self::NoExchange => "no-exchange",
             Self::Unroutable => "unroutable",
-            Self::DefaultDeadLetters => DEFAULT_DEAD_LETTER_QUEUE,
+            Self::DefaultDeadLetters | Self::SiteDeadLetters(_) => DEFAULT_DEAD_LETTER_QUEUE,
             Self::Capacity => "capacity",
             Self::MaxLength => "max-length",
             Self::Transactions => "transactions",
@@ -101,6 +138,10 @@ impl Queue {
             Self::Routed => "routed",
             Self::Stream => "stream",
             Self::TrimmedStream => "trimmed-stream",
+            Self::Stage(number) => {
+                ["stage-0", "stage-1", "stage-2", "stage-3"][usize::from(number)]
+            }
+            Self::Sibling => "sibling",
         }
     }
 

@@ -7,19 +7,21 @@ use std::str::FromStr;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::Layer;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::checks::{self, Violation};
+use crate::checks::{self, Setup, Violation};
+use crate::coverage::{self, BranchRecorder};
 use crate::director;
 use crate::environment::scheduler;
 use crate::history::{self, Check, Event, Record, Step};
 use crate::plan::Plan;
 
 /// The real time after which a run is taken to be spinning or deadlocked.
-const REAL_TIME_MAX: Duration = Duration::from_secs(120);
+const REAL_TIME_MAX: Duration = Duration::from_secs(900);
 /// The number of a connection's last events that a report shows.
 const CONNECTION_EVENTS_SHOWN: usize = 16;
 
@@ -34,6 +36,8 @@ pub(crate) struct Summary {
     pub(crate) longest_stall_ms: u64,
     /// The names of the violated checks, including ignored ones.
     pub(crate) violated: BTreeSet<String>,
+    /// See [`coverage`].
+    pub(crate) reached: BTreeSet<String>,
 }
 
 impl fmt::Display for Summary {
@@ -41,13 +45,14 @@ impl fmt::Display for Summary {
         let violated = Vec::from_iter(self.violated.iter().map(String::as_str));
         write!(
             f,
-            "hash={:016x} simulated_ms={} faults={} confirmed={} longest_stall_ms={} violated={}",
+            "hash={:016x} simulated_ms={} faults={} confirmed={} longest_stall_ms={} violated={} reached={}",
             self.hash,
             self.simulated_ms,
             self.faults,
             self.confirmed,
             self.longest_stall_ms,
-            violated.join(",")
+            violated.join(","),
+            Vec::from_iter(self.reached.iter().map(String::as_str)).join(",")
         )
     }
 }
@@ -59,7 +64,8 @@ impl FromStr for Summary {
         let values = line
             .split(' ')
             .filter_map(|field| Some(field.split_once('=')?.1));
-        let [hash, simulated, faults, confirmed, stall, violated] = Vec::from_iter(values)[..]
+        let [hash, simulated, faults, confirmed, stall, violated, reached] =
+            Vec::from_iter(values)[..]
         else {
             return Err(());
         };
@@ -70,6 +76,7 @@ impl FromStr for Summary {
             confirmed: confirmed.parse().map_err(drop)?,
             longest_stall_ms: stall.parse().map_err(drop)?,
             violated: violated.split_terminator(',').map(str::to_owned).collect(),
+            reached: reached.split_terminator(',').map(str::to_owned).collect(),
         })
     }
 }
@@ -77,15 +84,14 @@ impl FromStr for Summary {
 /// Runs the seed. Prints the first violation of each check that is not ignored, and then the
 /// summary. The threads of the nodes remain, so the process must exit afterwards.
 pub(crate) fn run(seed: u64, ignored: &[Check], log: Option<Targets>) {
-    if let Some(filter) = log {
-        print_logs(filter);
-    }
+    read_logs(log);
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match scheduler::current_node() {
         0 => default_hook(panic),
         node => history::violation(Check::Panic, format!("node {node} {panic}")),
     }));
     let plan = Arc::new(Plan::of(seed));
+    history::print(&plan);
     let (own, (sender, ended)) = (Arc::clone(&plan), mpsc::channel());
     std::thread::spawn(move || {
         scheduler::start(seed, own.jitter);
@@ -97,7 +103,14 @@ pub(crate) fn run(seed: u64, ignored: &[Check], log: Option<Targets>) {
         return println!("the simulation has panicked, or has not ended within {REAL_TIME_MAX:?}");
     };
     history::read(|records| {
-        let verdict = checks::judge(records, is_drained);
+        let verdict = checks::judge(
+            records,
+            Setup {
+                group_size: plan.group_size,
+                pipeline: plan.pipeline.as_ref(),
+            },
+            is_drained,
+        );
         let mut violated = BTreeSet::new();
         for violation in &verdict.violations {
             if violated.insert(violation.check.to_string()) && !ignored.contains(&violation.check) {
@@ -124,6 +137,11 @@ pub(crate) fn run(seed: u64, ignored: &[Check], log: Option<Targets>) {
             }),
             longest_stall_ms: verdict.longest_stall.as_millis() as u64,
             violated,
+            reached: if is_drained {
+                coverage::reached(&plan, records)
+            } else {
+                BTreeSet::new()
+            },
         };
         println!("{summary}");
     });
@@ -163,6 +181,7 @@ fn report(plan: &Plan, records: &[Record], violation: &Violation) {
                 violation.check == Check::Topology
             }
             Event::EpisodeBegan { .. } => false,
+            Event::Removed(_) => violation.check == Check::Counts,
             _ => true,
         };
         if is_shown {
@@ -171,8 +190,9 @@ fn report(plan: &Plan, records: &[Record], violation: &Violation) {
     }
 }
 
-/// Prints the brokers' logs with the simulated time and the node.
-fn print_logs(filter: Targets) {
+/// Looks for rare branches in the brokers' logs. With a filter, also prints them with the simulated
+/// time and the node.
+fn read_logs(filter: Option<Targets>) {
     let time_and_node: fn(&mut Writer<'_>) -> fmt::Result = |out| {
         let (now, node) = (scheduler::now().as_secs_f64(), scheduler::current_node());
         write!(out, "{now:10.6} node {node}")
@@ -181,15 +201,19 @@ fn print_logs(filter: Targets) {
         .with_ansi(false)
         .with_timer(time_and_node);
     // openraft logs every call to an unreachable member.
-    let names_openraft = filter
-        .iter()
-        .any(|(target, _)| target.starts_with("openraft"));
-    let filter = match names_openraft {
-        true => filter,
-        false => filter.with_target("openraft", tracing::level_filters::LevelFilter::OFF),
+    let without_openraft = |filter: Targets| {
+        if filter
+            .iter()
+            .any(|(target, _)| target.starts_with("openraft"))
+        {
+            filter
+        } else {
+            filter.with_target("openraft", LevelFilter::OFF)
+        }
     };
+    let branches = without_openraft(Targets::new().with_default(LevelFilter::INFO));
     tracing_subscriber::registry()
-        .with(lines)
-        .with(filter)
+        .with(BranchRecorder.with_filter(branches))
+        .with(lines.with_filter(without_openraft(filter.unwrap_or_default())))
         .init();
 }

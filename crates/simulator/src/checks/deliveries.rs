@@ -41,8 +41,11 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
                 &format!("was delivered with count {}", next.count),
             );
         }
-        // After a fault, a message may have been dead-lettered twice.
-        if queue.is_dead_letter_target() && !timeline.is_calm(entries[0].at..next.entry.at) {
+        // "A crash or a failover publishes pending dead letters again" (`docs/quorum-queues.md`), and
+        // a target's failover nacks what it may have stored.
+        let has_failover = |queue| timeline.has_failover(queue, entries[0].at..next.entry.at);
+        if queue.is_dead_letter_target() && (has_failover(entries[0].queue) || has_failover(queue))
+        {
             continue;
         }
         let mut earlier = deliveries[..at]
@@ -105,7 +108,8 @@ fn is_fetched_before_commit(
     timeline.connection(fetched.entry).is_poller
         && before.settled.is_some_and(|requeue| {
             let committed_at = requeue.at + COMMITTED_AFTER;
-            fetched.entry.at < committed_at && !timeline.is_calm(requeue.at..committed_at)
+            fetched.entry.at < committed_at
+                && timeline.has_failover(requeue.queue, requeue.at..committed_at)
         })
 }
 
@@ -137,7 +141,10 @@ fn is_duplicate(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_
     let is_disturbed = timeline.is_disturbed(previous.entry, from..to);
     let is_explained = match previous.settled.filter(|settled| settled.at < to) {
         Some(settled) if settled.step == Step::Requeued => true,
-        Some(settled) => is_disturbed && !timeline.is_calm(from..settled.at + COMMITTED_AFTER),
+        Some(settled) => {
+            is_disturbed
+                && timeline.is_impaired(settled, settled.queue, from..settled.at + COMMITTED_AFTER)
+        }
         None => is_disturbed || timeline.connection(previous.entry).closing < to,
     };
     !is_explained && !timeline.may_predate(next.entry, from)
@@ -155,12 +162,13 @@ fn follows_prompt_close(timeline: &Timeline, previous: &Delivery<'_>, next: &Del
 
 fn was_held_at_crash(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
     let (connection, at) = (timeline.connection(previous.entry), previous.entry.at);
-    previous.entry.queue.delivery_limit().is_some()
+    let queue = previous.entry.queue;
+    queue.delivery_limit().is_some()
         && previous.settled.is_none()
         && connection.lost < connection.closing.min(next.entry.at)
-        && timeline.is_calm(at..at + RECORDED_AFTER)
+        && !timeline.is_impaired(previous.entry, queue, at..at + RECORDED_AFTER)
         // A leader that was appointed by a transfer counts no lost deliveries.
-        && !timeline.has_transfer(at..next.entry.at)
+        && !timeline.has_transfer(queue, at..next.entry.at)
 }
 
 /// Returns whether an orderly stop or a drain has ended `previous`, and nothing else can have

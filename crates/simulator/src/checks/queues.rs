@@ -64,14 +64,12 @@ fn check_single_active(timeline: &Timeline, violations: &mut Vec<Violation>) {
     }
 }
 
-/// Returns how many messages above `max-length` are allowed at this step. Only the leader that
-/// appended a publish can reject it, so a fault lets the publishes in flight through.
-fn accepted_in_failovers(timeline: &Timeline, entry: &Entry) -> usize {
-    let published_at = timeline.by_message[&entry.message][0].at;
-    match timeline.is_calm(published_at..entry.at) {
-        true => 0,
-        false => timeline.faults_before(entry.at) * entry.queue.publishers() * PUBLISH_WINDOW,
-    }
+/// Returns whether `reject-publish` could not refuse a confirmed message: "publishes that are being
+/// replicated when the leader changes are accepted even above the limit"
+/// (`docs/internals/replication.md`).
+fn was_accepted_in_failover(timeline: &Timeline, confirmed: &Entry) -> bool {
+    let published_at = timeline.by_message[&confirmed.message][0].at;
+    timeline.has_failover(confirmed.queue, published_at..confirmed.at)
 }
 
 /// Counts the messages that are confirmed and not acknowledged, which the queue certainly holds.
@@ -79,6 +77,11 @@ fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violatio
     let (mut held, mut gone) = (BTreeSet::new(), BTreeSet::new());
     for entry in timeline.entries.iter().filter(|own| own.queue == queue) {
         match entry.step {
+            Step::Confirmed
+                if queue == Queue::MaxLength && was_accepted_in_failover(timeline, entry) =>
+            {
+                continue;
+            }
             Step::Confirmed if !gone.contains(&entry.message) => {
                 held.insert(entry.message);
             }
@@ -93,11 +96,13 @@ fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violatio
             Queue::Capacity => (Check::Capacity, 1 + queue.publishers() * PUBLISH_WINDOW),
             // The limit applies to ready messages. A leader may not know yet that earlier consumers
             // are gone.
-            _ => (
-                Check::LengthLimit,
-                timeline.possible_consumers(queue, entry.at) * PREFETCH
-                    + accepted_in_failovers(timeline, entry),
-            ),
+            _ => {
+                let time = timeline.by_message[&entry.message][0].at..entry.at;
+                (
+                    Check::LengthLimit,
+                    timeline.possible_consumers(queue, time) * PREFETCH,
+                )
+            }
         };
         if matches!(entry.step, Step::Confirmed) && held.len() > LENGTH_LIMIT + margin {
             let text = format!(

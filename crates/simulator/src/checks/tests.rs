@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::judge;
+use super::{Setup, Verdict};
 use crate::history::Step::{
     Acked, Buffered, Confirmed, Keyed, Published, Rejected, Requeued, Returned,
 };
@@ -14,6 +14,18 @@ const FIRST: Step = Step::Delivered {
     redelivered: false,
     count: 0,
 };
+
+fn judge(records: &[Record], is_drained: bool) -> Verdict {
+    let (group_size, pipeline) = (3, None);
+    super::judge(
+        records,
+        Setup {
+            group_size,
+            pipeline,
+        },
+        is_drained,
+    )
+}
 
 fn again(count: u32) -> Step {
     let redelivered = true;

@@ -1,14 +1,20 @@
 //! An index of a history, for the questions that the rules ask.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::history::{ConnectionId, Event, MessageId, Record, Step};
+use broker_core::queue::RemovalCounts;
+
+use crate::history::{ConnectionId, Event, LEADER_POLL_INTERVAL, MessageId, Place, Record, Step};
+use crate::pipeline::Action;
 use crate::queues::Queue;
 
 /// The time of something that never happened.
 pub(super) const NEVER: Duration = Duration::MAX;
+
+/// How long a leader may take to learn that a connection on a healthy node has ended.
+const CLOSE_TIME: Duration = Duration::from_millis(500);
 
 /// One step of a message.
 #[derive(Clone, Copy, Debug)]
@@ -42,14 +48,36 @@ pub(super) struct Period {
 
 impl Period {
     pub(super) fn overlaps(&self, time: &Range<Duration>) -> bool {
-        self.time.start <= time.end && time.start <= self.time.end
+        overlap(&self.time, time)
     }
+}
+
+struct Election {
+    /// The time in which it has happened.
+    time: Range<Duration>,
+    group: u32,
+    leader: u64,
+}
+
+fn overlap(a: &Range<Duration>, b: &Range<Duration>) -> bool {
+    a.start <= b.end && b.start <= a.end
 }
 
 #[derive(Default)]
 pub(super) struct Timeline {
+    group_size: usize,
+    /// The steps outside the pipeline.
     pub(super) entries: Vec<Entry>,
     pub(super) by_message: BTreeMap<MessageId, Vec<Entry>>,
+    /// The steps of the pipeline's messages.
+    pub(super) in_pipeline: BTreeMap<MessageId, Vec<Entry>>,
+    /// The sum of what all processes have counted.
+    pub(super) removed: RemovalCounts,
+    places: BTreeMap<Queue, Place>,
+    elections: Vec<Election>,
+    /// The administrator's actions, each until it was undone.
+    actions: Vec<(Action, Range<Duration>)>,
+    clock_jumps: Vec<Duration>,
     connections: BTreeMap<ConnectionId, Connection>,
     /// For each episode, the nodes whose publishers may stall.
     pub(super) episodes: Vec<Period>,
@@ -57,8 +85,10 @@ pub(super) struct Timeline {
     disturbances: Vec<Period>,
     /// The times in which a node is cut off from all others.
     pub(super) isolations: Vec<(u64, Range<Duration>)>,
-    /// When the operator asked for a leadership transfer.
-    transfers: Vec<Duration>,
+    /// When the operator asked for a transfer of a group's leadership.
+    transfers: Vec<(Duration, u32)>,
+    /// The times in which a node hands over all its leaderships.
+    handovers: Vec<Period>,
     /// For each key, the time in which it is certainly bound.
     pub(super) bound: BTreeMap<u64, Range<Duration>>,
     /// For each key, the time from which it is certainly unbound.
@@ -66,8 +96,11 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    pub(super) fn of(records: &[Record]) -> Self {
-        let mut timeline = Self::default();
+    pub(super) fn of(records: &[Record], group_size: usize) -> Self {
+        let mut timeline = Self {
+            group_size,
+            ..Self::default()
+        };
         for record in records {
             timeline.add(record.at, &record.event);
         }
@@ -126,8 +159,12 @@ impl Timeline {
                     message,
                     step,
                 };
-                self.entries.push(entry);
-                self.by_message.entry(message).or_default().push(entry);
+                if queue.is_in_pipeline() {
+                    self.in_pipeline.entry(message).or_default().push(entry);
+                } else {
+                    self.entries.push(entry);
+                    self.by_message.entry(message).or_default().push(entry);
+                }
             }
             Event::Bound(key) => drop(self.bound.insert(key, at..NEVER)),
             Event::Unbinding(key) => drop(self.bound.entry(key).and_modify(|time| time.end = at)),
@@ -135,13 +172,37 @@ impl Timeline {
             Event::EpisodeBegan { ref may_stall } => self.episodes.push(period(may_stall)),
             Event::FaultBegan { ref disturbed, .. } => self.disturbances.push(period(disturbed)),
             Event::Isolated { node, until } => self.isolations.push((node, at..until)),
-            Event::TransferRequested => self.transfers.push(at),
+            Event::TransferRequested(group) => self.transfers.push((at, group)),
+            Event::HandsOver(node) => self.handovers.push(period(&[node])),
+            Event::ClockJumped => self.clock_jumps.push(at),
+            Event::Placed(queue, place) => drop(self.places.insert(queue, place)),
+            Event::Elected { group, leader, .. } => self.elections.push(Election {
+                time: at.saturating_sub(LEADER_POLL_INTERVAL)..at,
+                group,
+                leader,
+            }),
+            Event::ActionBegan(action) => self.actions.push((action, at..NEVER)),
+            Event::ActionEnded => {
+                for (_, time) in &mut self.actions {
+                    time.end = time.end.min(at);
+                }
+            }
+            Event::Removed(ref counts) => {
+                for (reason, messages) in counts {
+                    self.removed.add(*reason, *messages);
+                }
+            }
             Event::Recovered => {
-                for period in self.episodes.iter_mut().chain(&mut self.disturbances) {
+                let periods = [
+                    &mut self.episodes,
+                    &mut self.disturbances,
+                    &mut self.handovers,
+                ];
+                for period in periods.into_iter().flatten() {
                     period.time.end = period.time.end.min(at);
                 }
             }
-            Event::StreamHolds(..) | Event::Note(_) | Event::Violated(..) => {}
+            Event::StreamHolds(..) | Event::Drained | Event::Note(_) | Event::Violated(..) => {}
         }
     }
 
@@ -149,17 +210,23 @@ impl Timeline {
         &self.connections[&entry.connection]
     }
 
-    /// Returns how many consumers of the queue a leader may know at this time: the current ones,
-    /// and as many again for each fault so far that has disturbed a node.
-    pub(super) fn possible_consumers(&self, queue: Queue, at: Duration) -> usize {
-        let faults = self.disturbances.iter().filter(|own| !own.nodes.is_empty());
-        queue.consumers() * (1 + faults.filter(|own| own.time.start < at).count())
-    }
-
-    /// Returns how many faults began before this time.
-    pub(super) fn faults_before(&self, at: Duration) -> usize {
-        let faults = self.disturbances.iter();
-        faults.filter(|own| own.time.start < at).count()
+    /// Returns how many consumers of the queue its leader may know at some point of this time. It
+    /// knows one that a fault has hit until the cluster has recovered.
+    pub(super) fn possible_consumers(&self, queue: Queue, time: Range<Duration>) -> usize {
+        let role = format!("consumer of {}", queue.name());
+        let consumers = self.connections.values().filter(|own| own.role == role);
+        let is_known = |own: &&Connection| {
+            let ended = own.closing.min(own.lost);
+            let faults = self
+                .disturbances
+                .iter()
+                .filter(|fault| fault.time.contains(&ended));
+            let forgotten = faults.filter(|fault| fault.nodes.contains(&own.node));
+            let forgotten = forgotten.map(|fault| fault.time.end).max();
+            let end = forgotten.unwrap_or(ended.saturating_add(CLOSE_TIME));
+            overlap(&(own.opened..end), &time)
+        };
+        consumers.filter(is_known).count()
     }
 
     /// Returns how many faults the cluster had not recovered from at some point of this time.
@@ -178,24 +245,109 @@ impl Timeline {
         })
     }
 
-    /// Returns whether the operator asked for a leadership transfer in this time.
-    pub(super) fn has_transfer(&self, time: Range<Duration>) -> bool {
-        self.transfers.iter().any(|at| time.contains(at))
+    /// Returns the elections of the queue's group. Those of any group count for a queue that the
+    /// broker has declared itself.
+    fn elections_of(&self, queue: Queue) -> impl Iterator<Item = &Election> {
+        let place = self.places.get(&queue);
+        let elections = self.elections.iter();
+        elections.filter(move |own| place.is_none_or(|place| *place == Place::Group(own.group)))
     }
 
-    /// Returns whether the cluster was healthy for the whole time.
-    pub(super) fn is_calm(&self, time: Range<Duration>) -> bool {
-        !self.episodes.iter().any(|episode| episode.overlaps(&time))
+    /// Returns the nodes that have led the queue in this time.
+    fn leaders_of(&self, queue: Queue, time: &Range<Duration>) -> Vec<u64> {
+        if let Some(Place::Node(home)) = self.places.get(&queue) {
+            return vec![*home];
+        }
+        let (mut earlier, mut leaders) = (BTreeMap::new(), Vec::new());
+        for election in self.elections_of(queue) {
+            if overlap(&election.time, time) {
+                leaders.push(election.leader);
+            } else if election.time.end < time.start {
+                earlier.insert(election.group, election.leader);
+            }
+        }
+        leaders.extend(earlier.into_values());
+        leaders
+    }
+
+    /// Returns the nodes that faults have disturbed in this time.
+    fn disturbed(&self, time: &Range<Duration>) -> BTreeSet<u64> {
+        let periods = self.disturbances.iter().filter(|own| own.overlaps(time));
+        periods.flat_map(|own| own.nodes.iter().copied()).collect()
+    }
+
+    pub(super) fn has_disturbance(&self, time: Range<Duration>) -> bool {
+        !self.disturbed(&time).is_empty()
+    }
+
+    /// Returns whether the queue has had an election, or a disturbed leader, in this time.
+    pub(super) fn has_failover(&self, queue: Queue, time: Range<Duration>) -> bool {
+        let disturbed = self.disturbed(&time);
+        let mut leaders = self.leaders_of(queue, &time).into_iter();
+        leaders.any(|node| disturbed.contains(&node))
+            || self
+                .elections_of(queue)
+                .any(|own| overlap(&own.time, &time))
+    }
+
+    /// Returns whether a fault may have kept a request of the entry's client from being committed in
+    /// the queue in this time. That takes its own node, the leader, or enough other members.
+    pub(super) fn is_impaired(&self, entry: &Entry, queue: Queue, time: Range<Duration>) -> bool {
+        let disturbed = self.disturbed(&time);
+        disturbed.contains(&self.connection(entry).node)
+            || disturbed.len() >= self.group_size.div_ceil(2).max(1)
+            || self.has_failover(queue, time)
+    }
+
+    /// Returns whether the operator has caused a transfer of the queue's leadership in this time.
+    pub(super) fn has_transfer(&self, queue: Queue, time: Range<Duration>) -> bool {
+        let is_own = |group| self.places.get(&queue) == Some(&Place::Group(group));
+        let mut transfers = self.transfers.iter();
+        let (leaders, mut handovers) = (self.leaders_of(queue, &time), self.handovers.iter());
+        transfers.any(|(at, group)| time.contains(at) && is_own(*group))
+            || handovers.any(|own| own.overlaps(&time) && leaders.contains(&own.nodes[0]))
+    }
+
+    /// Returns whether a node, a leader or a link may have been restarted or moved in this time.
+    pub(super) fn has_restart(&self, time: Range<Duration>) -> bool {
+        let restarts_link = |action| {
+            matches!(
+                action,
+                Action::PauseLink | Action::EditLink | Action::Redeclare
+            )
+        };
+        let (mut actions, mut elections) = (self.actions.iter(), self.elections.iter());
+        // The first elections precede all clients.
+        let started = self
+            .connections
+            .values()
+            .map(|own| own.opened)
+            .min()
+            .unwrap_or(NEVER);
+        actions.any(|(action, own)| restarts_link(*action) && overlap(own, &time))
+            || elections.any(|own| own.time.end > started && overlap(&own.time, &time))
+            || self.handovers.iter().any(|own| own.overlaps(&time))
+            || self.has_disturbance(time)
+    }
+
+    /// Returns whether this action may have taken effect after this time.
+    pub(super) fn follows(&self, action: Action, at: Duration) -> bool {
+        let mut actions = self.actions.iter();
+        actions.any(|(own, time)| *own == action && at < time.end)
+    }
+
+    pub(super) fn has_clock_jump(&self, time: Range<Duration>) -> bool {
+        self.clock_jumps.iter().any(|at| time.contains(at))
     }
 
     /// Returns whether a fault may have separated the entry's client from its queue in this time. A
-    /// classic queue does not survive a fault of its node, so there any node counts.
+    /// queue that is on one node does not survive a fault of that node.
     pub(super) fn is_disturbed(&self, entry: &Entry, time: Range<Duration>) -> bool {
-        let node = self.connection(entry).node;
-        let mut periods = self.disturbances.iter().filter(|own| own.overlaps(&time));
-        periods.any(|own| {
-            own.nodes.contains(&node) || entry.queue == Queue::Classic && !own.nodes.is_empty()
-        })
+        let disturbed = self.disturbed(&time);
+        let is_on_one_node = self.group_size == 1 || entry.queue == Queue::Classic;
+        let mut homes = self.leaders_of(entry.queue, &time).into_iter();
+        disturbed.contains(&self.connection(entry).node)
+            || is_on_one_node && homes.any(|home| disturbed.contains(&home))
     }
 
     /// Returns whether a delivery may have left its queue before `time` and been delayed.

@@ -4,23 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use amqp::{Properties, Table, Value};
+use amqp::{Properties, PropertiesBuilder, Table, Value};
 use broker::{
     Broker, Channel, MessageView, Outbox, Outgoing, Publish, Session, SessionOptions, Signal,
 };
 use broker_core::{Refusal, UserName, VhostName};
 use tokio::sync::Notify;
 
-use super::Role;
+use super::{Role, Workload};
 use crate::environment::network::address_of;
+use crate::environment::scheduler::{current_node, now};
 use crate::environment::shared::Shared;
 use crate::history::{self, Check, ConnectionId, Event, MessageId, Step};
+use crate::pipeline::{DELAY, Entrance, STAGES_MAX, Site};
 use crate::queues::{EXCHANGE, Queue};
 
 pub(super) const USER: &str = "guest";
-pub(super) const VHOST: &str = "/";
-/// Encoded properties with only `delivery-mode: 2`.
-const PERSISTENT: &[u8] = &[0x10, 0, 2];
+pub(crate) const VHOST: &str = "/";
+/// An answer wakes its client, so this only bounds one wait.
+const ANSWER_WAIT: Duration = Duration::from_secs(60);
 
 /// What the broker has sent and the client has not handled yet.
 #[derive(Default)]
@@ -29,6 +31,8 @@ pub(super) struct Received {
     pub(super) unconfirmed: BTreeMap<u64, MessageId>,
     /// Delivery tags with their messages.
     pub(super) deliveries: Vec<(u64, MessageId)>,
+    /// The messages that were nacked or returned since [`Connection::await_answers`] last ended.
+    refused: Vec<MessageId>,
     pub(super) is_committed: bool,
     pub(super) is_cancelled: bool,
 }
@@ -36,6 +40,8 @@ pub(super) struct Received {
 struct Inbox {
     connection: ConnectionId,
     queue: Queue,
+    /// Whether it only publishes again what it has received, which the history does not show.
+    is_worker: bool,
     received: Shared<Received>,
     changed: Notify,
 }
@@ -55,7 +61,11 @@ impl Inbox {
         let count = properties.and_then(|own| own.header("x-delivery-count")?.as_i64());
         let count = count.unwrap_or(0) as u32;
         let message = message_of(view.body);
+        if let Some(stage) = properties.and_then(exhausted_stage) {
+            self.record(message, Step::Exhausted(stage));
+        }
         let offset = properties.and_then(|own| own.header("x-stream-offset")?.as_i64());
+        let offset = offset.filter(|_| self.queue.is_stream());
         let step = offset.map_or(Step::Delivered { redelivered, count }, |offset| {
             Step::Read {
                 offset: offset as u64,
@@ -72,9 +82,26 @@ impl Inbox {
             .received
             .with(|own| Vec::from_iter(own.unconfirmed.extract_if(tags, |_, _| true)));
         for (_, message) in answered {
+            self.record_answer(message, step);
+        }
+    }
+
+    fn record_answer(&self, message: MessageId, step: Step) {
+        if step != Step::Confirmed {
+            self.received.with(|own| own.refused.push(message));
+        }
+        if !self.is_worker {
             self.record(message, step);
         }
     }
+}
+
+/// Returns the stage whose delivery limit a dead letter has exceeded last.
+fn exhausted_stage(properties: Properties<'_>) -> Option<u8> {
+    let is = |key, text: &str| properties.header(key) == Some(Value::from(text));
+    let mut stages = 0..STAGES_MAX as u8;
+    let stage = stages.find(|stage| is("x-last-death-queue", Queue::Stage(*stage).name()));
+    stage.filter(|_| is("x-last-death-reason", "delivery_limit"))
 }
 
 impl Outbox for Inbox {
@@ -102,7 +129,7 @@ impl Outbox for Inbox {
                     self.answer(delivery_tag, multiple, Step::Nacked);
                 }
                 Outgoing::Return { message } | Outgoing::ReturnFull { message, .. } => {
-                    self.record(message_of(message.body), Step::Returned);
+                    self.record_answer(message_of(message.body), Step::Returned);
                 }
                 Outgoing::CommitOk => self.received.with(|own| own.is_committed = true),
                 Outgoing::CancelConsumer { .. } => {
@@ -134,31 +161,49 @@ pub(crate) fn message_of(body: &[u8]) -> MessageId {
     message
 }
 
+/// How a channel learns that its publishes are accepted.
+enum Mode {
+    /// By its close. It has published these messages.
+    Plain(Vec<MessageId>),
+    Confirms,
+    Transactions,
+}
+
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
     session: Session,
     channel: Channel,
     inbox: Arc<Inbox>,
+    /// The exchange and the routing key of its publishes.
+    route: (String, &'static str),
+    is_route_delayed: bool,
+    mode: Mode,
     last_sequence: u64,
     is_closing: bool,
 }
 
 impl Connection {
-    pub(super) fn open(broker: &Broker, id: ConnectionId, role: Role) -> Result<Self, Refusal> {
+    pub(super) fn open(broker: &Broker, workload: &Workload, role: Role) -> Result<Self, Refusal> {
+        let (id, queue, node) = (workload.next_id(), role.queue(), current_node());
+        let is_worker = matches!(role, Role::Worker(_));
         let inbox = Arc::new(Inbox {
             connection: id,
-            queue: match role {
-                Role::Publisher(queue) | Role::Consumer(queue) | Role::Poller(queue) => queue,
-                Role::Topology => Queue::Routed,
-            },
+            queue,
+            is_worker,
             received: Shared::default(),
             changed: Notify::new(),
         });
-        let node = broker.cluster_node().unwrap_or_default();
+        let target = workload.plan.pipeline.as_ref().and_then(|pipeline| {
+            if is_worker {
+                pipeline.after(queue)
+            } else {
+                Some((queue, pipeline.stage(queue)?))
+            }
+        });
         let capabilities = Table::from_iter([("consumer_cancel_notify", Value::Bool(true))]);
         let session = broker.open_session(SessionOptions {
             user: UserName::new(USER),
-            vhost: VhostName::new(VHOST),
+            vhost: VhostName::new(role.site(&workload.plan).map_or(VHOST, Site::vhost)),
             peer: address_of(0),
             local: address_of(node),
             client_properties: Table::from_iter([("capabilities", Value::Table(capabilities))]),
@@ -179,6 +224,10 @@ impl Connection {
             channel: session.open_channel(1)?,
             session,
             inbox,
+            route: target.map_or((String::new(), queue.name()), |(to, stage)| stage.route(to)),
+            is_route_delayed: target
+                .is_some_and(|(_, own)| own.entrance == Entrance::DelayedExchange),
+            mode: Mode::Plain(Vec::new()),
             last_sequence: 0,
             is_closing: false,
         })
@@ -211,7 +260,17 @@ impl Connection {
         self.session.is_blocked() || self.session.is_backlog_high()
     }
 
-    /// Publishes to the connection's queue, or with `key` to the exchange.
+    pub(super) async fn confirm_select(&mut self) -> Result<(), Refusal> {
+        self.mode = Mode::Confirms;
+        self.channel().await.confirm_select()
+    }
+
+    pub(super) async fn tx_select(&mut self) -> Result<(), Refusal> {
+        self.mode = Mode::Transactions;
+        self.channel().await.tx_select()
+    }
+
+    /// Publishes by the connection's route, or with `key` to the exchange.
     pub(super) async fn publish(
         &mut self,
         message: MessageId,
@@ -219,28 +278,53 @@ impl Connection {
         key: Option<u64>,
     ) -> Result<(), Refusal> {
         let (exchange, routing_key) = match key {
-            Some(key) => (EXCHANGE, key.to_string()),
-            None => ("", self.inbox.queue.name().to_owned()),
+            Some(key) => (EXCHANGE.to_owned(), key.to_string()),
+            None => (self.route.0.clone(), self.route.1.to_owned()),
         };
         self.channel().await;
         if let Some(key) = key {
             self.record(message, Step::Keyed(key));
         }
-        if self.inbox.queue == Queue::Transactions {
-            self.record(message, Step::Buffered);
-        } else {
-            self.record(message, Step::Published);
-            self.last_sequence += 1;
-            self.received(|own| own.unconfirmed.insert(self.last_sequence, message));
+        match &mut self.mode {
+            Mode::Plain(published) => published.push(message),
+            Mode::Confirms => self.expect_confirm(message),
+            Mode::Transactions => {}
+        }
+        match self.mode {
+            _ if self.inbox.is_worker => {}
+            Mode::Transactions => self.record(message, Step::Buffered),
+            _ => self.record(message, Step::Published),
+        }
+        let mut properties = PropertiesBuilder::new().delivery_mode(2);
+        if self.inbox.queue.is_in_pipeline() {
+            properties = properties.priority(rand::random_range(0..8));
+        }
+        if self.is_route_delayed {
+            let delay = Value::I64(DELAY.as_millis() as i64);
+            properties = properties.headers(&Table::from_iter([("x-delay", delay)]));
         }
         self.channel.publish(Publish {
-            exchange,
+            exchange: &exchange,
             routing_key: routing_key.as_bytes(),
-            mandatory: true,
+            mandatory: !self.is_route_delayed,
             immediate: false,
-            properties: PERSISTENT,
+            properties: &properties.build(),
             body: &body_of(message, body_bytes),
         })
+    }
+
+    /// Notes that the channel's next publish is this message.
+    pub(super) fn expect_confirm(&mut self, message: MessageId) {
+        self.last_sequence += 1;
+        self.received(|own| own.unconfirmed.insert(self.last_sequence, message));
+    }
+
+    /// Waits until all publishes are answered. Returns the messages that were nacked or returned.
+    pub(super) async fn await_answers(&mut self) -> Result<Vec<MessageId>, Refusal> {
+        while self.received(|own| !own.unconfirmed.is_empty()) {
+            self.wait(ANSWER_WAIT).await?;
+        }
+        Ok(self.received(|own| std::mem::take(&mut own.refused)))
     }
 
     /// Fetches a message with `basic.get`. It is then among the received deliveries.
@@ -256,7 +340,7 @@ impl Connection {
     pub(super) async fn commit(&mut self) -> Result<(), Refusal> {
         let mut is_committed = self.channel().await.tx_commit().await?;
         while !is_committed {
-            self.wait(Duration::from_secs(1)).await?;
+            self.wait(ANSWER_WAIT).await?;
             is_committed = self.received(|own| std::mem::take(&mut own.is_committed));
         }
         Ok(())
@@ -291,6 +375,30 @@ impl Connection {
         Ok(())
     }
 
+    /// Like `wait`, unless there are deliveries to handle.
+    pub(super) async fn wait_for_delivery(&mut self, time: Duration) -> Result<(), Refusal> {
+        if self.received(|own| own.deliveries.is_empty()) {
+            self.wait(time).await?;
+        }
+        Ok(())
+    }
+
+    /// Like `pause`, but the long pauses of a long run end with its faults.
+    pub(super) async fn pause_long(
+        &mut self,
+        time: Duration,
+        workload: &Workload,
+    ) -> Result<(), Refusal> {
+        let end = now() + time;
+        while let Some(step) = end
+            .checked_sub(now())
+            .and_then(|left| workload.wait_step(left))
+        {
+            self.pause(step.max(Duration::from_millis(1))).await?;
+        }
+        Ok(())
+    }
+
     /// Records that the client gives up its deliveries and its consumer.
     pub(super) fn begin_closing(&mut self) {
         if !std::mem::replace(&mut self.is_closing, true) {
@@ -298,13 +406,30 @@ impl Connection {
         }
     }
 
-    /// Closes the channel and the connection, or sometimes just drops the connection.
+    /// Closes the channel and the connection, or sometimes just drops the connection. An answered
+    /// close confirms what was published without confirms.
     pub(super) async fn close(mut self) {
         self.begin_closing();
         self.channel.end_turn();
         if rand::random_bool(0.8) {
+            let stored = self.channel.store_wait();
             self.channel.close().await;
             history::record(Event::Closed(self.id));
+            let outcome = match stored {
+                Some(stored) => stored.await,
+                None => Ok(()),
+            };
+            match (outcome, self.mode) {
+                (Ok(()), Mode::Plain(published)) => {
+                    for message in published {
+                        self.inbox.record(message, Step::Confirmed);
+                    }
+                }
+                (Ok(()), _) => {}
+                (Err(refusal), _) => {
+                    history::note(format!("c{} fails to close: {refusal}", self.id))
+                }
+            }
         }
         self.session.close().await;
     }

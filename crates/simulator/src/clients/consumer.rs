@@ -7,12 +7,16 @@ use broker::Consume;
 use broker_core::{ConsumerTag, Refusal};
 
 use super::connection::Connection;
-use super::{Workload, around};
+use super::{Role, Workload, around};
 use crate::environment::scheduler::now;
 use crate::history::{MessageId, Step};
+use crate::pipeline::Hop;
+use crate::plan::Load;
 use crate::queues::{PREFETCH, Queue};
 
+const TAG: &str = "consumer";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// How often an idle consumer checks whether its connection should end.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Every message with a multiple of this as its id is always requeued, if its queue has a
@@ -26,38 +30,30 @@ pub(super) async fn consume(
     queue: Queue,
     polls: bool,
 ) -> Result<(), Refusal> {
-    let channel = connection.channel().await;
     if queue == Queue::Transactions {
-        channel.tx_select()?;
+        connection.tx_select().await?;
     }
-    let tag = ConsumerTag::new("consumer");
     if !polls {
         // The backlog is consumed only at the end, and as fast as possible.
         let prefetch = if queue == Queue::Backlog { 0 } else { PREFETCH };
-        channel.qos(0, prefetch as u16)?;
-        let consume = Consume {
-            queue: queue.name().into(),
-            consumer_tag: tag.clone(),
-            no_ack: false,
-            exclusive: false,
-            arguments: queue.consumer_arguments(),
-        };
-        channel.consume(consume).await?;
-        channel.start_consumer(&tag);
+        subscribe(connection, queue, prefetch).await?;
     }
     let lifetime = if queue == Queue::Reconnects || queue.is_stream() {
         3
     } else {
         10
     };
-    let end = now() + around(Duration::from_secs(lifetime));
+    let end = now() + around(Duration::from_secs(lifetime).max(8 * workload.plan.publish_interval));
     // The deliveries, by the time at which they are settled.
     let mut held = BTreeSet::new();
     let mut next_poll = now();
-    while (now() < end || workload.is_finishing()) && !connection.received(|own| own.is_cancelled) {
+    while (now() < end || workload.is_finishing())
+        && !connection.received(|own| own.is_cancelled)
+        && !workload.is_away(Role::Consumer(queue))
+    {
         if polls && now() >= next_poll {
             connection.get().await?;
-            next_poll = now() + around(POLL_INTERVAL);
+            next_poll = now() + around(workload.stretch(POLL_INTERVAL).min(POLL_INTERVAL_MAX));
         }
         let deliveries = connection.received(|own| std::mem::take(&mut own.deliveries));
         held.extend(
@@ -71,7 +67,9 @@ pub(super) async fn consume(
                 held.insert((now() + hold_time(workload, queue), (tag, message)));
             }
         }
-        let next = held.first().map_or(now() + IDLE_INTERVAL, |(at, _)| *at);
+        let next = held
+            .first()
+            .map_or(now() + workload.plan.stretch(IDLE_INTERVAL), |(at, _)| *at);
         let next = if polls { next.min(next_poll) } else { next };
         connection.wait(next.saturating_sub(now())).await?;
     }
@@ -82,16 +80,36 @@ pub(super) async fn consume(
     }
     if !polls && rand::random_bool(0.3) {
         connection.begin_closing();
-        connection.channel().await.cancel(tag.as_str()).await;
+        connection.channel().await.cancel(TAG).await;
     }
+    Ok(())
+}
+
+pub(super) async fn subscribe(
+    connection: &mut Connection,
+    queue: Queue,
+    prefetch: usize,
+) -> Result<(), Refusal> {
+    let (channel, tag) = (connection.channel().await, ConsumerTag::new(TAG));
+    channel.qos(0, prefetch as u16)?;
+    let consume = Consume {
+        queue: queue.name().into(),
+        consumer_tag: tag.clone(),
+        no_ack: false,
+        exclusive: false,
+        arguments: queue.consumer_arguments(),
+    };
+    channel.consume(consume).await?;
+    channel.start_consumer(&tag);
     Ok(())
 }
 
 fn hold_time(workload: &Workload, queue: Queue) -> Duration {
     let average_ms = match queue {
         _ if workload.is_finishing() => 0,
+        _ if workload.plan.load == Load::BusyGroups => 2,
         // Slower than their publishers, so that these queues fill up.
-        Queue::Capacity | Queue::MaxLength => 500,
+        Queue::Capacity | Queue::MaxLength | Queue::Sibling => 500,
         Queue::Reconnects => 400,
         _ if rand::random_bool(0.2) => 700,
         _ => 10,
@@ -108,7 +126,13 @@ async fn settle(
     message: MessageId,
 ) -> Result<bool, Refusal> {
     let is_poison = queue.dead_letter_target().is_some() && message.is_multiple_of(POISON_EVERY);
+    let stage = workload
+        .plan
+        .pipeline
+        .as_ref()
+        .and_then(|own| own.stage(queue));
     let step = match queue {
+        _ if stage.is_some_and(|own| own.hop == Some(Hop::Rejection)) => Step::Rejected,
         _ if workload.is_finishing() => Step::Acked,
         _ if is_poison => Step::Requeued,
         // Without a dead-letter exchange, this would ask the broker to drop the message.

@@ -1,4 +1,4 @@
-//! Publishers, with confirms or with transactions. They never publish a message twice.
+//! Publishers: with confirms, with transactions, or with neither. They never publish a message twice.
 
 use std::time::Duration;
 
@@ -9,18 +9,20 @@ use super::{Workload, around};
 use crate::history::Step;
 use crate::queues::{PUBLISH_WINDOW, Queue};
 
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Publishes in bursts until the workload finishes, then waits for the confirms.
 pub(super) async fn publish(
     connection: &mut Connection,
     workload: &Workload,
     queue: Queue,
 ) -> Result<(), Refusal> {
-    connection.channel().await.confirm_select()?;
-    let unconfirmed = |connection: &Connection| connection.received(|own| own.unconfirmed.len());
+    connection.confirm_select().await?;
     while !workload.is_finishing() {
-        let window = match connection.is_blocked() {
-            true => 0,
-            false => PUBLISH_WINDOW - unconfirmed(connection),
+        let window = if connection.is_blocked() {
+            0
+        } else {
+            PUBLISH_WINDOW - connection.received(|own| own.unconfirmed.len())
         };
         for _ in 0..window.min(rand::random_range(1..=3)) {
             let key = (queue == Queue::Routed).then(|| workload.state.with(|state| state.key));
@@ -29,14 +31,9 @@ pub(super) async fn publish(
                 .publish(message, body_bytes(workload), key)
                 .await?;
         }
-        connection
-            .pause(around(workload.plan.publish_interval))
-            .await?;
+        pause(connection, workload).await?;
     }
-    while unconfirmed(connection) > 0 {
-        connection.wait(Duration::from_secs(1)).await?;
-    }
-    Ok(())
+    connection.await_answers().await.map(drop)
 }
 
 /// Publishes in transactions, some of which it rolls back, until the workload finishes.
@@ -44,7 +41,7 @@ pub(super) async fn commit(
     connection: &mut Connection,
     workload: &Workload,
 ) -> Result<(), Refusal> {
-    connection.channel().await.tx_select()?;
+    connection.tx_select().await?;
     while !workload.is_finishing() {
         let messages = Vec::from_iter((0..rand::random_range(1..=3)).map(|_| workload.next_id()));
         for message in &messages {
@@ -52,9 +49,7 @@ pub(super) async fn commit(
                 .publish(*message, body_bytes(workload), None)
                 .await?;
         }
-        connection
-            .pause(around(workload.plan.publish_interval))
-            .await?;
+        pause(connection, workload).await?;
         if rand::random_bool(0.3) {
             connection.channel().await.tx_rollback()?;
             continue;
@@ -70,6 +65,41 @@ pub(super) async fn commit(
     Ok(())
 }
 
-fn body_bytes(workload: &Workload) -> usize {
+/// Publishes a few bursts without confirms. The close of the connection then confirms them all.
+pub(super) async fn publish_plainly(
+    connection: &mut Connection,
+    workload: &Workload,
+) -> Result<(), Refusal> {
+    for _ in 0..rand::random_range(1..=3) {
+        pause(connection, workload).await?;
+        for _ in 0..rand::random_range(1..=3) {
+            if !connection.is_blocked() {
+                let message = workload.next_id();
+                connection
+                    .publish(message, body_bytes(workload), None)
+                    .await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Publishes one message to the pipeline after another, until one has passed through it.
+pub(super) async fn probe(connection: &mut Connection, workload: &Workload) -> Result<(), Refusal> {
+    connection.confirm_select().await?;
+    while workload.is_probing() {
+        connection.publish(workload.next_id(), 0, None).await?;
+        connection.await_answers().await?;
+        connection.pause(PROBE_INTERVAL).await?;
+    }
+    Ok(())
+}
+
+async fn pause(connection: &mut Connection, workload: &Workload) -> Result<(), Refusal> {
+    let time = around(workload.publish_interval());
+    connection.pause_long(time, workload).await
+}
+
+pub(super) fn body_bytes(workload: &Workload) -> usize {
     rand::random_range(0..workload.plan.body_bytes_max)
 }

@@ -8,20 +8,34 @@ use broker_core::metadata::initial_changes;
 use broker_core::{Refusal, UserName, VhostName};
 
 use super::connection::{Connection, USER, VHOST};
-use super::{Role, Workload, around};
+use super::{Role, Workload, around, pipeline_setup};
+use crate::environment::scheduler::current_node;
 use crate::history::{self, Event};
+use crate::pipeline::REMOTE_NODE;
 use crate::queues::{EXCHANGE, Queue};
 
 const BOUND_TIME: Duration = Duration::from_millis(700);
 const UNBOUND_TIME: Duration = Duration::from_millis(150);
 
-/// Creates everything that the clients need. The node becomes the home of the classic queue.
-pub(crate) async fn set_up(broker: &Broker, workload: &Workload) -> Result<(), Refusal> {
-    let (vhost, user) = (VhostName::new(VHOST), UserName::new(USER));
+pub(super) async fn create_vhost(broker: &Broker, name: &str) -> Result<(), Refusal> {
+    let (vhost, user) = (VhostName::new(name), UserName::new(USER));
     for change in initial_changes(&vhost, &user, "".into(), "".into()) {
         broker.apply(&change).await?;
     }
-    let mut connection = Connection::open(broker, workload.next_id(), Role::Topology)?;
+    Ok(())
+}
+
+/// Creates everything that the clients need on this broker. The node becomes the home of the classic
+/// queues.
+pub(crate) async fn set_up(broker: &Broker, workload: &Workload) -> Result<(), Refusal> {
+    if let Some(pipeline) = &workload.plan.pipeline {
+        pipeline_setup::set_up(broker, workload, pipeline).await?;
+    }
+    if current_node() == REMOTE_NODE {
+        return Ok(());
+    }
+    create_vhost(broker, VHOST).await?;
+    let mut connection = Connection::open(broker, workload, Role::Topology)?;
     let exchange = DeclareExchange {
         exchange: EXCHANGE.into(),
         exchange_type: "direct".to_owned(),
@@ -76,7 +90,9 @@ pub(super) async fn change(
         }
         history::record(Event::Bound(key));
         workload.state.with(|state| state.key = key);
-        connection.pause(around(BOUND_TIME)).await?;
+        connection
+            .pause_long(around(workload.stretch(BOUND_TIME)), workload)
+            .await?;
 
         let channel = connection.channel().await;
         channel

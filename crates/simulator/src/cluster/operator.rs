@@ -17,7 +17,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(300);
 pub(crate) enum Command {
     AddMember { group: u32, node: u64 },
     RemoveMember { group: u32, node: u64 },
-    Forget { node: u64 },
+    Forget { node: u64, consent: LossConsent },
 }
 
 impl Command {
@@ -34,7 +34,7 @@ impl Command {
                 }
                 removed => removed.map_err(|error| error.to_string()),
             },
-            Self::Forget { node } => match broker.forget_node(node, LossConsent::Withheld).await {
+            Self::Forget { node, consent } => match broker.forget_node(node, consent).await {
                 Err(NodeMembershipError::Unknown(_)) => Ok(()),
                 forgotten => forgotten.map_err(|error| error.to_string()),
             },
@@ -78,7 +78,7 @@ impl Operator {
             return None;
         }
         match self.commands.pop_front()? {
-            Command::Forget { node } => Some(node),
+            Command::Forget { node, .. } => Some(node),
             _ => None,
         }
     }

@@ -1,14 +1,19 @@
 //! What the director reads from a node, through the interface of the management API.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use broker::Broker;
 use broker::admin::{GroupView, MessageState, MessageStateFilter, NotReady};
+use broker_core::VhostName;
 use broker_core::metadata::{Feature, MetadataSnapshot};
 
 use crate::accounting;
-use crate::clients::message_of;
-use crate::history::MessageId;
+use crate::clients::{VHOST, message_of};
+use crate::environment::scheduler::current_node;
+use crate::history::{MessageId, Place};
+use crate::plan::Plan;
+use crate::queues::{Queue, Site};
 
 /// A node's view of the cluster.
 pub(crate) struct Status {
@@ -17,45 +22,88 @@ pub(crate) struct Status {
     pub(crate) has_message_accounting: bool,
     /// By number, so the metadata group comes first.
     pub(crate) groups: Vec<GroupView>,
+    /// Where the queues of the plan are.
+    pub(crate) places: Vec<(Queue, Place)>,
+    /// Whether the exchange of the first stage has a binding. A federation link makes that.
+    pub(crate) is_entrance_bound: bool,
 }
 
 impl Status {
-    pub(crate) fn of(broker: &Broker) -> Self {
-        accounting::check(broker);
+    pub(crate) fn of(broker: &Broker, plan: &Plan) -> Self {
+        accounting::check(broker, plan);
         let has_message_accounting = broker.metadata().has_feature(Feature::MessageAccounting);
         let groups = broker.metadata_group().into_iter();
         Self {
             readiness: broker.readiness(),
             has_message_accounting,
             groups: groups.chain(broker.queue_groups()).collect(),
+            places: places(broker, plan),
+            is_entrance_bound: plan.pipeline.as_ref().is_some_and(|pipeline| {
+                let (first, metadata) = (&pipeline.stages[0], broker.metadata());
+                let (exchange, _) = first.route(Queue::Stage(0));
+                let vhost = metadata.vhost(&VhostName::new(first.site.vhost()));
+                vhost.is_ok_and(|vhost| !vhost.bindings_from(&exchange).is_empty())
+            }),
         }
     }
+}
+
+fn places(broker: &Broker, plan: &Plan) -> Vec<(Queue, Place)> {
+    let stages = plan
+        .pipeline
+        .iter()
+        .flat_map(|own| own.stages().map(|(queue, _)| queue));
+    let place = |queue: Queue| {
+        let site = plan.pipeline.as_ref().and_then(|own| own.site_of(queue));
+        let vhost = VhostName::new(site.map_or(VHOST, Site::vhost));
+        let record = Arc::clone(broker.metadata().vhost(&vhost).ok()?.queue(queue.name())?);
+        Some(match (broker.group_of(record.id), broker.cluster_node()) {
+            (_, None) => (queue, Place::Node(current_node())),
+            (Some(group), _) => (queue, Place::Group(group.group)),
+            (None, _) => (queue, Place::Node(record.home.0)),
+        })
+    };
+    plan.queues
+        .iter()
+        .copied()
+        .chain(stages)
+        .filter_map(place)
+        .collect()
 }
 
 /// The data that a node holds.
 pub(crate) struct Contents {
     pub(crate) metadata: MetadataSnapshot,
-    /// The messages of the queues that the node has a replica of, by name. A message that cannot be
-    /// read is `None`.
+    /// The messages of the queues that the node has a replica of, by name. The names of a pipeline's
+    /// queues begin with their virtual host and a slash. A message that cannot be read is `None`.
     pub(crate) queues: BTreeMap<String, Vec<Option<MessageId>>>,
     /// Those among them that are delivered and not settled, each with its queue.
     pub(crate) unacked: Vec<(String, MessageId)>,
+    /// The number of messages that wait in delayed exchanges.
+    pub(crate) delayed: u64,
+    /// The parameters that define links to other brokers and are not paused.
+    pub(crate) active_remote_links: usize,
 }
 
 impl Contents {
-    pub(crate) fn of(broker: &Broker) -> Self {
-        accounting::check(broker);
+    pub(crate) fn of(broker: &Broker, plan: &Plan) -> Self {
+        accounting::check(broker, plan);
         let me = broker.cluster_node().unwrap_or_default();
         let records = Vec::from_iter(broker.metadata().queues().cloned());
         let replicas = records
             .iter()
             .filter(|queue| match broker.group_of(queue.id) {
+                _ if broker.cluster_node().is_none() => true,
                 Some(group) => group.members.contains(&me),
                 None => queue.home.0 == me,
             });
         let (mut queues, mut unacked) = (BTreeMap::new(), Vec::new());
         for queue in replicas {
-            let (name, mut ids) = (queue.name.as_str().to_owned(), Vec::new());
+            let name = match queue.vhost.as_str() {
+                VHOST => queue.name.to_string(),
+                vhost => format!("{vhost}/{}", queue.name),
+            };
+            let mut ids = Vec::new();
             for message in broker.messages(queue.id, MessageStateFilter::All, 0, usize::MAX) {
                 let id = message.with_view(|view| message_of(view.body));
                 if let (MessageState::Unacked { .. }, Some(id)) = (&message.state, id) {
@@ -65,9 +113,25 @@ impl Contents {
             }
             queues.insert(name, ids);
         }
-        let metadata = broker.metadata().snapshot();
+        let (metadata, exchanges, active_remote_links) = {
+            let metadata = broker.metadata();
+            let exchanges = metadata.vhosts().flat_map(|vhost| vhost.exchanges());
+            let parameters = metadata.vhosts().flat_map(|vhost| vhost.parameters());
+            (
+                metadata.snapshot(),
+                Vec::from_iter(exchanges.map(|own| own.record().clone())),
+                parameters
+                    .filter(|own| bridge::is_paused_by_restore(own))
+                    .count(),
+            )
+        };
         Self {
             metadata,
+            delayed: exchanges
+                .iter()
+                .filter_map(|own| broker.delayed_messages(own))
+                .sum(),
+            active_remote_links,
             queues,
             unacked,
         }

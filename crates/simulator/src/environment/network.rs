@@ -339,14 +339,16 @@ impl SimulatedNetwork {
         });
     }
 
-    /// Returns whether each of so many nodes has exactly one connection to each other, so that no
+    /// Returns whether each of the nodes has exactly one connection to each other, so that no
     /// link is relayed or about to be replaced.
-    pub(crate) fn is_full_mesh(&self, nodes: usize) -> bool {
+    pub(crate) fn is_full_mesh(&self, nodes: &[u64]) -> bool {
+        let is_inside = |own: &Endpoint| nodes.contains(&own.node) && nodes.contains(&own.peer);
         self.0.with(|state| {
-            let dialers = state.endpoints.iter().filter(|(id, _)| *id & 1 == 0);
+            let endpoints = state.endpoints.iter();
+            let dialers = endpoints.filter(|(id, own)| *id & 1 == 0 && is_inside(own));
             let pairs: BTreeSet<_> = dialers.map(|(_, own)| (own.node, own.peer)).collect();
-            let open = state.open_endpoints(|_, endpoint| !endpoint.is_reset);
-            pairs.len() == nodes * (nodes - 1) && open.len() == 2 * pairs.len()
+            let open = state.open_endpoints(|_, own| !own.is_reset && is_inside(own));
+            pairs.len() == nodes.len() * (nodes.len() - 1) && open.len() == 2 * pairs.len()
         })
     }
 }

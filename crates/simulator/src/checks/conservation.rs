@@ -1,0 +1,300 @@
+//! The rules of a pipeline. Above all, each accepted message reaches its end, or is gone by a rule
+//! that the seed has set, and the brokers' own counts agree with that.
+
+use std::time::Duration;
+
+use broker_core::queue::RemovalReason;
+
+use super::Violation;
+use super::timeline::{Entry, NEVER, Timeline};
+use crate::history::{Check, Step};
+use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, Site};
+use crate::queues::Queue;
+
+/// Clocks are read in whole milliseconds, once for each delay.
+const CLOCK_RESOLUTION: Duration = Duration::from_millis(5);
+
+/// What became of a published message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Arrived,
+    /// It was not accepted, and has not arrived.
+    NotAccepted,
+    /// A TTL, a length limit or a purge may have dropped it, and a broker must have counted that.
+    Dropped,
+    /// It was deleted with its queue, or lost in a commit that was applied in part.
+    Uncounted,
+    Lost,
+}
+
+pub(super) fn check(
+    timeline: &Timeline,
+    pipeline: &Pipeline,
+    is_drained: bool,
+    violations: &mut Vec<Violation>,
+) {
+    let mut fates = Vec::new();
+    for entries in timeline.in_pipeline.values() {
+        let Some(published) = check_origin(pipeline, entries, violations) else {
+            continue;
+        };
+        let message = Message {
+            timeline,
+            pipeline,
+            entries,
+            published,
+        };
+        message.check_copies(violations);
+        message.check_waits(violations);
+        if is_drained {
+            fates.push(message.check_fate(violations));
+        }
+    }
+    if is_drained {
+        check_counts(timeline, pipeline, &fates, violations);
+    }
+}
+
+/// Returns the publish of a message, and reports a delivery or a return that it does not explain.
+fn check_origin<'a>(
+    pipeline: &Pipeline,
+    entries: &'a [Entry],
+    violations: &mut Vec<Violation>,
+) -> Option<&'a Entry> {
+    let published = entries.iter().find(|own| own.step == Step::Published);
+    for entry in entries {
+        let (check, text) = match entry.step {
+            Step::Delivered { .. } if published.is_none_or(|own| own.at > entry.at) => {
+                if entries[0].step == Step::Buffered {
+                    (Check::Transaction, "was delivered without a commit")
+                } else {
+                    (Check::Invented, "was never published")
+                }
+            }
+            Step::Returned if !pipeline.actions.contains(&Action::Redeclare) => {
+                (Check::Topology, "was returned although it had a route")
+            }
+            _ => continue,
+        };
+        violations.push(Violation::of_message(check, entry, text));
+    }
+    published
+}
+
+struct Message<'a> {
+    timeline: &'a Timeline,
+    pipeline: &'a Pipeline,
+    entries: &'a [Entry],
+    published: &'a Entry,
+}
+
+impl Message<'_> {
+    fn find(&self, step: Step, queue: impl Fn(Queue) -> bool) -> Option<&Entry> {
+        let mut entries = self.entries.iter();
+        entries.find(|own| own.step == step && queue(own.queue))
+    }
+
+    fn first_delivery(&self, queue: Queue) -> Option<&Entry> {
+        let mut entries = self.entries.iter();
+        entries.find(|own| own.queue == queue && matches!(own.step, Step::Delivered { .. }))
+    }
+
+    fn check_fate(&self, violations: &mut Vec<Violation>) -> Fate {
+        let (last, stage) = self.pipeline.last();
+        let confirmed = self.find(Step::Confirmed, |_| true);
+        let accepted = confirmed.filter(|_| self.find(Step::Returned, |_| true).is_none());
+        let is_end = |queue: Queue| queue == last || queue.is_default_dead_letter_queue();
+        let fate = match accepted {
+            _ if self.find(Step::Acked, is_end).is_some() => Fate::Arrived,
+            None => Fate::NotAccepted,
+            Some(_) => self.excuse().unwrap_or(Fate::Lost),
+        };
+        let Some(accepted) = accepted else {
+            return fate;
+        };
+        if fate == Fate::Lost {
+            let text = "was accepted and is gone, but did not reach the end of the pipeline";
+            violations.push(Violation::of_message(Check::Lost, accepted, text));
+        } else if stage.entrance.has_sibling()
+            && self.first_delivery(last).is_some()
+            && self
+                .find(Step::Acked, |own| own == Queue::Sibling)
+                .is_none()
+            && !self.may_have_left_its_source()
+        {
+            let text = "has reached the last stage, but not its sibling";
+            violations.push(Violation::of_message(Check::Lost, accepted, text));
+        }
+        fate
+    }
+
+    /// Returns how the message may be gone, by the settings and the actions of the seed.
+    fn excuse(&self) -> Option<Fate> {
+        let (pipeline, published_at) = (self.pipeline, self.published.at);
+        if self.timeline.follows(Action::Redeclare, published_at) || self.is_in_partial_commit() {
+            return Some(Fate::Uncounted);
+        }
+        let has_rule =
+            pipeline.drops_by(Setting::MessageTtl) || pipeline.drops_by(Setting::DropHead);
+        (has_rule || self.timeline.follows(Action::Purge, published_at)).then_some(Fate::Dropped)
+    }
+
+    /// Returns whether a rule or a purge may have removed it from an earlier stage while one target
+    /// had it and the other did not yet.
+    fn may_have_left_its_source(&self) -> bool {
+        let stages = &self.pipeline.stages;
+        let drops = stages[..stages.len() - 1]
+            .iter()
+            .any(|stage| stage.drops_by(Setting::MessageTtl) || stage.drops_by(Setting::DropHead));
+        drops
+            || stages.len() > 1 && self.timeline.follows(Action::Purge, self.published.at)
+            || self.is_in_partial_commit()
+    }
+
+    /// "A commit is still applied in part [...] if a queue's node fails during the commit"
+    /// (`docs/flow-control.md`). A worker's ack may then take effect without its publish.
+    fn is_in_partial_commit(&self) -> bool {
+        let mut commits = self
+            .entries
+            .iter()
+            .filter(|own| own.step == Step::Committing);
+        commits.any(|commit| {
+            let mut later = self.entries.iter().filter(|own| own.at > commit.at);
+            let connection = self.timeline.connection(commit);
+            let time = commit.at..connection.closing.min(connection.lost);
+            let target = self.pipeline.after(commit.queue).map(|(queue, _)| queue);
+            !later.any(|own| (own.step, own.connection) == (Step::Committed, commit.connection))
+                && target.is_some_and(|queue| self.timeline.is_impaired(commit, queue, time))
+        })
+    }
+
+    /// A message reaches a consumer again after its ack only if something was restarted.
+    fn check_copies(&self, violations: &mut Vec<Violation>) {
+        if self.pipeline.may_duplicate() {
+            return;
+        }
+        for queue in [self.pipeline.last().0, Queue::Sibling] {
+            let acked_at = self
+                .find(Step::Acked, |own| own == queue)
+                .map_or(NEVER, |own| own.at);
+            let mut later = self
+                .entries
+                .iter()
+                .filter(|own| own.queue == queue && own.at > acked_at);
+            // "A message that is published while a link starts can arrive twice"
+            // (`docs/federation.md`), and a link may start long after its fault.
+            let since = if self.pipeline.has_hop(Hop::FederatedExchange) {
+                Duration::ZERO
+            } else {
+                self.published.at
+            };
+            if let Some(again) = later.find(|own| matches!(own.step, Step::Delivered { .. }))
+                && !self.timeline.has_restart(since..again.at)
+            {
+                let text = "was delivered again after its ack, although nothing has failed";
+                violations.push(Violation::of_message(Check::Duplicate, again, text));
+            }
+        }
+    }
+
+    fn check_waits(&self, violations: &mut Vec<Violation>) {
+        let exhausted = self.entries.iter().find_map(|own| match own.step {
+            Step::Exhausted(stage) => Some((own, Queue::Stage(stage))),
+            _ => None,
+        });
+        if let Some((entry, queue)) = exhausted
+            && !self.may_exhaust(queue, entry.at)
+        {
+            let text = format!(
+                "has used up the delivery limit of {} by waiting",
+                queue.name()
+            );
+            violations.push(Violation::of_message(Check::WaitCount, entry, &text));
+        }
+
+        let delays = self.pipeline.stages.iter().map(|stage| {
+            let expires = stage.hop == Some(Hop::Expiry) && !stage.has(Setting::DropHead);
+            u32::from(expires) + u32::from(stage.entrance == Entrance::DelayedExchange)
+        });
+        let earliest = self.published.at + DELAY * delays.sum();
+        if let Some(delivery) = self.first_delivery(self.pipeline.last().0)
+            && delivery.at + CLOCK_RESOLUTION < earliest
+            && !self.timeline.has_clock_jump(Duration::ZERO..delivery.at)
+        {
+            let text = format!("was delivered {:?} early", earliest - delivery.at);
+            violations.push(Violation::of_message(Check::TooEarly, delivery, &text));
+        }
+    }
+
+    /// Returns whether requeues that count can have happened in this stage.
+    fn may_exhaust(&self, queue: Queue, at: Duration) -> bool {
+        let (Some(stage), Some((_, next))) =
+            (self.pipeline.stage(queue), self.pipeline.after(queue))
+        else {
+            // The consumers of the last stage requeue.
+            return true;
+        };
+        let is_refused = next.rejects() || self.pipeline.actions.contains(&Action::Redeclare);
+        match stage.hop {
+            Some(Hop::Rejection) => true,
+            // Only flow control stops a delivery's timeout from counting.
+            Some(Hop::ConfirmThenAck) if is_refused && stage.has_consumer_timeout() => true,
+            // A link stops before it reaches the limit of another broker.
+            _ if stage.site == Site::Remote => false,
+            // "Unless a node crashes or becomes unreachable" (`docs/shovels.md`).
+            _ => self.timeline.has_disturbance(self.published.at..at),
+        }
+    }
+}
+
+/// Compares the messages that clients miss with the drops that all processes have counted.
+fn check_counts(
+    timeline: &Timeline,
+    pipeline: &Pipeline,
+    fates: &[Fate],
+    violations: &mut Vec<Violation>,
+) {
+    let mut report = |text: String| violations.push(Violation::of_run(Check::Counts, NEVER, text));
+    let mut counted = 0;
+    for (reason, is_set) in [
+        (
+            RemovalReason::Expired,
+            pipeline.drops_by(Setting::MessageTtl),
+        ),
+        (
+            RemovalReason::MaxLength,
+            pipeline.drops_by(Setting::DropHead),
+        ),
+        (
+            RemovalReason::Purged,
+            pipeline.actions.contains(&Action::Purge),
+        ),
+        (RemovalReason::Discarded, false),
+    ] {
+        let messages = timeline.removed.get(reason);
+        counted += messages;
+        if messages > 0 && !is_set {
+            let name = reason.name();
+            report(format!(
+                "{messages} messages left as {name}, which the seed has not asked for"
+            ));
+        }
+    }
+    let count = |which: fn(Fate) -> bool| fates.iter().filter(|own| which(**own)).count() as u64;
+    let (dropped, missing) = (
+        count(|own| own == Fate::Dropped),
+        count(|own| own != Fate::Arrived),
+    );
+    if counted < dropped {
+        report(format!(
+            "{dropped} accepted messages are gone, but the brokers count {counted} drops"
+        ));
+    }
+    // A drop of a second copy is counted too.
+    let is_exact = !pipeline.may_duplicate() && !timeline.has_restart(Duration::ZERO..NEVER);
+    if is_exact && counted > missing {
+        report(format!(
+            "the brokers count {counted} drops, but only {missing} messages are gone"
+        ));
+    }
+}

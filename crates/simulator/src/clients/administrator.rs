@@ -1,0 +1,223 @@
+//! An administrator who keeps changing the pipeline while messages pass through it.
+
+use broker::Broker;
+use broker_core::definitions::{Definitions, ExporterInfo};
+use broker_core::metadata::QueueId;
+use broker_core::policy::{PolicyForm, PolicyScope};
+use broker_core::{MetadataChange, Refusal, VhostName};
+use rand::seq::{IndexedRandom, IteratorRandom};
+
+use super::connection::Connection;
+use super::{Workload, around, pipeline_setup};
+use crate::history::{self, Event};
+use crate::pipeline::{Action, Pipeline, Site, Stage, StageKind, map_of};
+use crate::queues::Queue;
+
+const POLICY: &str = "small-capacity";
+const DISK_LIMIT: &str = "max-disk";
+const DISK_LIMIT_BYTES: i64 = 6 << 10;
+
+/// Runs actions until the workload finishes. The connection is to the last stage's virtual host, if
+/// that is in this cluster.
+///
+/// Each connection first undoes what an earlier one may have left, and the last one ends with that.
+pub(super) async fn run(
+    connection: &mut Connection,
+    broker: &Broker,
+    workload: &Workload,
+    pipeline: &Pipeline,
+) -> Result<(), Refusal> {
+    let mut administrator = Administrator {
+        connection,
+        broker,
+        pipeline,
+    };
+    for action in &pipeline.actions {
+        administrator.undo(*action).await?;
+    }
+    history::record(Event::ActionEnded);
+    loop {
+        administrator.pause(workload).await?;
+        let action = pipeline.actions.choose(&mut rand::rng()).copied();
+        let Some(action) = action.filter(|_| !workload.is_finishing()) else {
+            break;
+        };
+        history::record(Event::ActionBegan(action));
+        if administrator.begin(action).await? {
+            administrator.pause(workload).await?;
+        }
+        administrator.undo(action).await?;
+        history::record(Event::ActionEnded);
+    }
+    workload
+        .state
+        .with(|state| state.is_administrator_done = true);
+    Ok(())
+}
+
+struct Administrator<'a> {
+    connection: &'a mut Connection,
+    broker: &'a Broker,
+    pipeline: &'a Pipeline,
+}
+
+impl Administrator<'_> {
+    async fn pause(&mut self, workload: &Workload) -> Result<(), Refusal> {
+        let time = around(self.pipeline.action_time);
+        self.connection.pause_long(time, workload).await
+    }
+
+    /// Returns whether the action lasts for a while.
+    async fn begin(&mut self, action: Action) -> Result<bool, Refusal> {
+        let sites = self.vhosts();
+        let vhost = sites[rand::random_range(0..sites.len())].clone();
+        let changes = match action {
+            Action::Pause => {
+                let queue = self.queue_ids().into_iter().choose(&mut rand::rng());
+                let pause = |queue| MetadataChange::SetQueuePaused {
+                    queue,
+                    paused: true,
+                };
+                Vec::from_iter(queue.map(pause))
+            }
+            Action::Purge => {
+                let queue = self.queue_ids().into_iter().choose(&mut rand::rng());
+                if let Some(queue) = queue {
+                    self.broker.purge(queue).await.transpose()?;
+                }
+                return Ok(false);
+            }
+            Action::Redeclare => {
+                let name = self.pipeline.last().0.name().into();
+                let channel = self.connection.channel().await;
+                channel.delete_queue(name, false, false).await?;
+                return Ok(rand::random());
+            }
+            Action::Import => {
+                self.import(&vhost).await;
+                return Ok(false);
+            }
+            Action::Policy => vec![MetadataChange::SetPolicy {
+                vhost,
+                scope: PolicyScope::Operator,
+                policy: PolicyForm {
+                    name: POLICY.into(),
+                    pattern: Some("^stage-".into()),
+                    apply_to: Some("queues".into()),
+                    definition: Some(map_of([("capacity-messages", 2.into())])),
+                    priority: None,
+                },
+            }],
+            Action::DiskQuota => vec![MetadataChange::SetVhostLimit {
+                vhost,
+                name: DISK_LIMIT.into(),
+                value: DISK_LIMIT_BYTES.into(),
+            }],
+            Action::PauseLink => self.link_pauses(true),
+            Action::EditLink => self.pipeline.link_changes(rand::random_range(1..10)),
+        };
+        self.apply(changes).await?;
+        Ok(action != Action::EditLink)
+    }
+
+    async fn undo(&mut self, action: Action) -> Result<(), Refusal> {
+        let vhosts = self.vhosts().into_iter();
+        let changes = match action {
+            Action::Pause => {
+                let resume = |queue| MetadataChange::SetQueuePaused {
+                    queue,
+                    paused: false,
+                };
+                self.queue_ids().into_iter().map(resume).collect()
+            }
+            Action::Redeclare => {
+                let (queue, stage) = self.pipeline.last();
+                return pipeline_setup::declare(self.connection, self.pipeline, queue, stage).await;
+            }
+            Action::Policy => {
+                let has_policy = |vhost: &VhostName| {
+                    let metadata = self.broker.metadata();
+                    let vhost = metadata.vhost(vhost);
+                    vhost.is_ok_and(|own| own.policies(PolicyScope::Operator).iter().count() > 0)
+                };
+                let delete = |vhost| MetadataChange::DeletePolicy {
+                    vhost,
+                    scope: PolicyScope::Operator,
+                    name: POLICY.into(),
+                };
+                vhosts.filter(has_policy).map(delete).collect()
+            }
+            Action::DiskQuota => {
+                let name = || DISK_LIMIT.into();
+                let clear = |vhost| MetadataChange::ClearVhostLimit {
+                    vhost,
+                    name: name(),
+                };
+                vhosts.map(clear).collect()
+            }
+            Action::PauseLink => self.link_pauses(false),
+            Action::Purge | Action::Import | Action::EditLink => Vec::new(),
+        };
+        self.apply(changes).await
+    }
+
+    async fn apply(&self, changes: Vec<MetadataChange>) -> Result<(), Refusal> {
+        for change in changes {
+            self.broker.apply(&change).await?;
+        }
+        Ok(())
+    }
+
+    async fn import(&self, vhost: &VhostName) {
+        let plan = {
+            let metadata = self.broker.metadata();
+            let exported = Definitions::of_vhost(&metadata, vhost, &ExporterInfo::default());
+            let exported = exported.expect("no virtual host is deleted");
+            let plan = exported.plan_in(&metadata, vhost);
+            plan.expect("an export can be imported")
+        };
+        if let Err(error) = self.broker.import_plan(plan, None).await {
+            history::note(format!("the import has failed: {error}"));
+        }
+    }
+
+    /// Returns the virtual hosts of the pipeline in this cluster.
+    fn vhosts(&self) -> Vec<VhostName> {
+        let sites = [Site::East, Site::West].into_iter();
+        let used = sites
+            .filter(|site| *site == Site::East || self.pipeline.sites().any(|own| own == *site));
+        used.map(|site| VhostName::new(site.vhost())).collect()
+    }
+
+    /// Returns the stages in this cluster that are queues.
+    fn queue_ids(&self) -> Vec<QueueId> {
+        let metadata = self.broker.metadata();
+        let stages = self.pipeline.stages();
+        let queues = stages.filter(|(_, stage)| stage.kind != StageKind::Stream);
+        let id_of = |(queue, stage): (Queue, &Stage)| {
+            let vhost = metadata.vhost(&VhostName::new(stage.site.vhost())).ok()?;
+            vhost.queue(queue.name()).map(|record| record.id)
+        };
+        queues.filter_map(id_of).collect()
+    }
+
+    fn link_pauses(&self, paused: bool) -> Vec<MetadataChange> {
+        let changes = self.pipeline.link_changes(1).into_iter();
+        let pause = |change| match change {
+            MetadataChange::SetParameter {
+                component,
+                vhost,
+                name,
+                ..
+            } => Some(MetadataChange::SetParameterPaused {
+                component,
+                vhost,
+                name,
+                paused,
+                cause: None,
+            }),
+            _ => None,
+        };
+        changes.filter_map(pause).collect()
+    }
+}

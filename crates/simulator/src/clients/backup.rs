@@ -1,0 +1,46 @@
+//! Takes a backup now and then, and keeps the latest complete one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::{BackupError, Broker};
+
+use super::{Workload, around};
+use crate::environment::scheduler::now;
+use crate::history;
+
+const INTERVAL: Duration = Duration::from_millis(1_500);
+
+#[derive(Debug)]
+pub(crate) struct Archive {
+    /// It must have every message that was confirmed before this time.
+    pub(crate) requested_at: Duration,
+    pub(crate) bytes: Vec<u8>,
+}
+
+pub(super) async fn take(broker: &Broker, workload: &Workload) {
+    match read(broker).await {
+        Ok(archive) => {
+            history::note("a backup is complete".to_owned());
+            let archive = Some(Arc::new(archive));
+            workload.state.with(|state| state.backup = archive);
+        }
+        Err(error) => history::note(format!("a backup has failed: {error}")),
+    }
+    workload
+        .sleep(around(INTERVAL.max(5 * workload.publish_interval())))
+        .await;
+}
+
+async fn read(broker: &Broker) -> Result<Archive, BackupError> {
+    let (requested_at, skips_unreachable) = (now(), rand::random());
+    let mut backup = broker.begin_backup(skips_unreachable, None).await?;
+    let mut bytes = Vec::new();
+    while let Some(chunk) = backup.next_chunk().await? {
+        bytes.extend_from_slice(&chunk);
+    }
+    Ok(Archive {
+        requested_at,
+        bytes,
+    })
+}

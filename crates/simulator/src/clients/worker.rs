@@ -1,0 +1,133 @@
+//! Clients that take the messages of a stage to the next one: workers, and the operator's `move`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use broker::admin::{MessageState, MessageStateFilter};
+use broker::{Broker, Publish};
+use broker_core::{Refusal, VhostName};
+
+use super::connection::{Connection, message_of};
+use super::publisher::body_bytes;
+use super::{Workload, around, consumer};
+use crate::history::Step;
+use crate::pipeline::Pipeline;
+use crate::queues::{PREFETCH, Queue};
+
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a worker waits before it publishes a refused message again.
+const RETRY_AFTER: Duration = Duration::from_millis(300);
+
+/// Publishes each delivery and acks it in one transaction.
+pub(super) async fn commit_each(
+    connection: &mut Connection,
+    workload: &Workload,
+    queue: Queue,
+) -> Result<(), Refusal> {
+    connection.tx_select().await?;
+    consumer::subscribe(connection, queue, PREFETCH).await?;
+    while !connection.received(|own| own.is_cancelled) {
+        for (tag, message) in connection.received(|own| std::mem::take(&mut own.deliveries)) {
+            connection
+                .publish(message, body_bytes(workload), None)
+                .await?;
+            connection.channel().await.ack(tag, false)?;
+            connection.record(message, Step::Committing);
+            connection.commit().await?;
+            connection.record(message, Step::Committed);
+        }
+        connection
+            .wait_for_delivery(workload.plan.stretch(IDLE_INTERVAL))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Publishes each delivery until it is confirmed, and then acks it.
+pub(super) async fn confirm_then_ack(
+    connection: &mut Connection,
+    workload: &Workload,
+    queue: Queue,
+) -> Result<(), Refusal> {
+    connection.confirm_select().await?;
+    consumer::subscribe(connection, queue, PREFETCH).await?;
+    while !connection.received(|own| own.is_cancelled) {
+        for (tag, message) in connection.received(|own| std::mem::take(&mut own.deliveries)) {
+            loop {
+                connection
+                    .publish(message, body_bytes(workload), None)
+                    .await?;
+                if connection.await_answers().await?.is_empty() {
+                    break;
+                }
+                connection
+                    .pause_long(workload.stretch(RETRY_AFTER), workload)
+                    .await?;
+            }
+            connection.channel_now().ack(tag, false)?;
+            connection.record(message, Step::Acked);
+        }
+        connection
+            .wait_for_delivery(workload.plan.stretch(IDLE_INTERVAL))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Moves the ready messages once, as the management API does. Only the queue's leader finds any.
+pub(super) async fn move_ready(
+    connection: &mut Connection,
+    broker: &Broker,
+    (workload, pipeline): (&Workload, &Pipeline),
+    queue: Queue,
+) -> Result<(), Refusal> {
+    let (next, target) = pipeline.after(queue).expect("a hop has a next stage");
+    let (exchange, routing_key) = target.route(next);
+    let id = {
+        let metadata = broker.metadata();
+        let vhost = metadata.vhost(&VhostName::new(target.site.vhost()))?;
+        vhost.queue(queue.name()).map(|record| record.id)
+    };
+    let Some(id) = id.filter(|id| broker.leads_queue(*id)) else {
+        return connection
+            .pause_long(workload.stretch(RETRY_AFTER) / 4, workload)
+            .await;
+    };
+    connection.confirm_select().await?;
+    let mut copies = BTreeMap::new();
+    for message in broker.messages(id, MessageStateFilter::All, 0, 100) {
+        let copy = message.with_view(|view| (view.properties.to_vec(), view.body.to_vec()));
+        if let (MessageState::Ready, Some(copy)) = (&message.state, copy) {
+            copies.insert(message.entry, copy);
+        }
+    }
+    let entries = Vec::from_iter(copies.keys().copied());
+    for entry in connection.channel().await.reserve_messages(id, &entries) {
+        let (properties, body) = &copies[&entry];
+        let publish = Publish {
+            exchange: &exchange,
+            routing_key: routing_key.as_bytes(),
+            mandatory: true,
+            immediate: false,
+            properties,
+            body,
+        };
+        let Some(planned) = connection.channel().await.plan_move(id, entry, publish)? else {
+            break;
+        };
+        let mut confirmed = Vec::new();
+        for part in 0..planned.parts() {
+            connection.expect_confirm(message_of(body));
+            connection.channel_now().publish_part(&planned, part);
+            confirmed.extend(connection.await_answers().await?.is_empty().then_some(part));
+        }
+        let (is_moved, channel) = (confirmed.len() == planned.parts(), connection.channel_now());
+        if !is_moved {
+            channel.record_confirmed_parts(planned, &confirmed);
+        }
+        channel.settle_reserved(id, &[entry], is_moved);
+    }
+    connection
+        .pause_long(around(workload.stretch(RETRY_AFTER)), workload)
+        .await
+}

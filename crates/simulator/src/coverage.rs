@@ -1,0 +1,141 @@
+//! What a run has reached: its features, and the rare branches that the brokers have logged.
+//!
+//! A feature that no seed reaches is not tested, however many seeds pass.
+
+use std::collections::BTreeSet;
+use std::fmt::{Debug, Write};
+
+use broker_core::queue::RemovalReason;
+use clap::ValueEnum;
+use tracing::field::Field;
+use tracing_subscriber::layer::{Context, Layer};
+
+use crate::environment::shared::Shared;
+use crate::history::{Event, Record};
+use crate::pipeline::{Action, Entrance, Hop, Publishing, Setting, Site, StageKind};
+use crate::plan::{FaultKind, Finale, Load, Plan};
+
+/// The rare branches, each with a part of the message that the broker logs there.
+const BRANCHES: &[(&str, &str)] = &[
+    ("snapshot", "installing a snapshot"),
+    ("member-caught-up", "has caught up and can vote"),
+    ("member-change", "changing the members of a replica group"),
+    (
+        "group-count-change",
+        "changing the number of replica groups",
+    ),
+    ("rebalance", "leadership to balance the cluster"),
+    ("failed-transfer", "the successor did not take over"),
+    ("slow-node", "much slower than the others"),
+    ("relay", "started relaying"),
+    ("lease-expired", "metadata lease expired"),
+    (
+        "unconfirmed-commit",
+        "the replica group did not confirm their commit",
+    ),
+    ("dropped-batches", "dropped pending batches"),
+    ("incomplete-resync", "some nodes did not report"),
+    ("reattached-consumer", "reattached a consumer"),
+    ("disk-full", "the disk is full"),
+    ("clock-change", "the system clock changed"),
+    ("consumer-timeout", "consumer timeout:"),
+    ("hold-timeout", "waited longer than hold-timeout"),
+    ("held-dead-letters", "failed to dead-letter messages"),
+    ("link-failure", "link failed"),
+    ("link-held-up", "link is held up"),
+];
+
+/// The reasons for which a message can leave in some plan.
+const REASONS: &[RemovalReason] = &[
+    RemovalReason::Expired,
+    RemovalReason::MaxLength,
+    RemovalReason::Refused,
+    RemovalReason::Purged,
+    RemovalReason::QueueDeleted,
+    RemovalReason::DeadLettered,
+    RemovalReason::DefaultDeadLetterQueue,
+    RemovalReason::HoldTimeout,
+    RemovalReason::PublisherGone,
+    RemovalReason::DroppedWhileBlocked,
+];
+
+const NODE_COUNTS: [usize; 3] = [1, 3, 5];
+const GROUP_SIZES: [usize; 4] = [1, 2, 3, 5];
+
+static LOGGED: Shared<BTreeSet<&str>> = Shared::new(BTreeSet::new());
+
+/// Notes the [`BRANCHES`] in the brokers' logs.
+pub(crate) struct BranchRecorder;
+
+impl<S: tracing::Subscriber> Layer<S> for BranchRecorder {
+    fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+        let mut message = String::new();
+        event.record(&mut |field: &Field, value: &dyn Debug| {
+            if field.name() == "message" {
+                write!(message, "{value:?}").expect("a string takes any text");
+            }
+        });
+        let found = BRANCHES.iter().filter(|(_, text)| message.contains(text));
+        LOGGED.with(|logged| logged.extend(found.map(|(name, _)| *name)));
+    }
+}
+
+fn name(subject: &str, value: &impl ValueEnum) -> String {
+    let value = value.to_possible_value().expect("no variant is skipped");
+    format!("{subject}:{}", value.get_name())
+}
+
+fn names<T: ValueEnum + 'static>(subject: &'static str) -> impl Iterator<Item = String> {
+    T::value_variants()
+        .iter()
+        .map(move |own| name(subject, own))
+}
+
+/// Returns everything that a run can reach.
+pub(crate) fn all() -> BTreeSet<String> {
+    let mut all = BTreeSet::from_iter(names::<FaultKind>("fault"));
+    all.extend(names::<Load>("load").chain(names::<Finale>("finale")));
+    all.extend(names::<Hop>("hop").chain(names::<Setting>("setting")));
+    all.extend(names::<Site>("site").chain(names::<StageKind>("stage")));
+    all.extend(names::<Entrance>("entrance").chain(names::<Action>("action")));
+    all.extend(names::<Publishing>("publishing"));
+    all.extend(NODE_COUNTS.map(|count| format!("nodes:{count}")));
+    all.extend(GROUP_SIZES.map(|size| format!("group-size:{size}")));
+    all.extend(
+        REASONS
+            .iter()
+            .map(|reason| format!("removed:{}", reason.name())),
+    );
+    all.extend(BRANCHES.iter().map(|(name, _)| format!("branch:{name}")));
+    all
+}
+
+/// Returns what this run has reached. It must have come to its end, so that a message has passed
+/// through the whole pipeline.
+pub(crate) fn reached(plan: &Plan, records: &[Record]) -> BTreeSet<String> {
+    let mut reached = BTreeSet::from_iter(plan.fault_kinds.iter().map(|own| name("fault", own)));
+    reached.extend([name("load", &plan.load), name("finale", &plan.finale)]);
+    reached.insert(format!("nodes:{}", plan.machines));
+    reached.extend((plan.machines > 1).then(|| format!("group-size:{}", plan.group_size)));
+    if let Some(pipeline) = &plan.pipeline {
+        reached.insert(name("publishing", &pipeline.publishing));
+        for stage in &pipeline.stages {
+            reached.extend([name("site", &stage.site), name("stage", &stage.kind)]);
+            reached.insert(name("entrance", &stage.entrance));
+            reached.extend(stage.hop.iter().map(|own| name("hop", own)));
+            reached.extend(stage.settings.iter().map(|own| name("setting", own)));
+        }
+    }
+    for record in records {
+        match &record.event {
+            Event::ActionBegan(action) => reached.extend([name("action", action)]),
+            Event::Removed(counts) => {
+                let reasons = counts.iter().map(|(reason, _)| reason.name());
+                reached.extend(reasons.map(|reason| format!("removed:{reason}")));
+            }
+            _ => {}
+        }
+    }
+    LOGGED.with(|logged| reached.extend(logged.iter().map(|name| format!("branch:{name}"))));
+    reached
+}

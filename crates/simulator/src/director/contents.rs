@@ -1,0 +1,107 @@
+//! Compares what the nodes hold once the publishers have stopped.
+
+use super::{Unmet, not_live};
+use crate::cluster::{Cluster, Contents, StreamContents};
+use crate::history::Check;
+use crate::queues::Queue;
+
+/// Succeeds if all members have the same data, and the selected queues are empty.
+pub(super) fn compare_members(
+    cluster: &Cluster,
+    must_be_empty: fn(Queue) -> bool,
+) -> Result<(), Unmet> {
+    let contents = cluster.query(Contents::of).map_err(not_live)?;
+    let nodes = Vec::from_iter(cluster.numbers().into_iter().zip(&contents));
+    for (at, (node, own)) in nodes.iter().enumerate() {
+        for (other, theirs) in &nodes[..at] {
+            if own.metadata != theirs.metadata {
+                let text = format!("nodes {other} and {node} have different metadata");
+                return Err((Check::MembersEqual, text));
+            }
+            for (name, messages) in &own.queues {
+                if let Some(others) = theirs.queues.get(name).filter(|others| *others != messages) {
+                    let text = format!(
+                        "{name} holds {} on node {other}, but {} on node {node}",
+                        difference(others, messages),
+                        difference(messages, others)
+                    );
+                    return Err((Check::MembersEqual, text));
+                }
+            }
+        }
+    }
+    for queue in cluster
+        .plan
+        .queues
+        .iter()
+        .filter(|queue| must_be_empty(**queue))
+    {
+        let name = queue.name();
+        let mut unacked = contents.iter().flat_map(|own| &own.unacked);
+        if let Some((_, message)) = unacked.find(|(own, _)| own == name) {
+            let text =
+                format!("m{message} of {name} is unacknowledged, although no client holds it");
+            return Err((Check::StuckDelivery, text));
+        }
+        match contents.iter().find_map(|own| own.queues.get(name)) {
+            Some(messages) if messages.is_empty() => {}
+            Some(left) => {
+                return Err(not_live(format!(
+                    "{name} still holds {}",
+                    difference(left, &[])
+                )));
+            }
+            // It is created on first use. If it is needed and missing, messages are lost.
+            None if *queue == Queue::DefaultDeadLetters => {}
+            None => return Err(not_live(format!("no node has the queue {name}"))),
+        }
+    }
+    Ok(())
+}
+
+/// Succeeds if no message is in a queue or an exchange of the pipeline's virtual hosts.
+pub(super) fn is_pipeline_empty(cluster: &Cluster) -> Result<(), Unmet> {
+    let mut contents = cluster.query(Contents::of).map_err(not_live)?;
+    contents.extend(cluster.query_remote(Contents::of).map_err(not_live)?);
+    if contents.iter().any(|own| own.delayed > 0) {
+        return Err(not_live(
+            "the delayed exchange still holds messages".to_owned(),
+        ));
+    }
+    let mut queues = contents.iter().flat_map(|own| &own.queues);
+    match queues.find(|(name, messages)| name.contains('/') && !messages.is_empty()) {
+        Some((name, left)) => Err(not_live(format!(
+            "{name} still holds {}",
+            difference(left, &[])
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the streams once all nodes show the same messages at the same offsets, without a gap.
+pub(super) fn compare_streams(cluster: &Cluster) -> Result<Vec<StreamContents>, Unmet> {
+    let mut shown = cluster.query_async(StreamContents::of).map_err(not_live)?;
+    let numbers = cluster.numbers();
+    for (node, streams) in numbers.iter().zip(&shown) {
+        if let Some(stream) = streams.iter().find(|stream| !stream.is_dense()) {
+            let text = format!("{} has a gap on node {node}", stream.queue.name());
+            return Err((Check::StreamOffset, text));
+        }
+        if *streams != shown[0] {
+            let text = format!("nodes {} and {node} show different streams", numbers[0]);
+            return Err((Check::MembersEqual, text));
+        }
+    }
+    Ok(shown.swap_remove(0))
+}
+
+/// Describes the messages of a replica, and names those that another one lacks.
+fn difference(own: &[Option<u64>], others: &[Option<u64>]) -> String {
+    let extra = own.iter().filter(|message| !others.contains(message));
+    let names = extra.map(|message| message.map_or("unreadable".to_owned(), |id| format!("m{id}")));
+    format!(
+        "{} messages [{}]",
+        own.len(),
+        Vec::from_iter(names.take(10)).join(" ")
+    )
+}

@@ -1,0 +1,91 @@
+//! The disasters that can end a run: the loss of two nodes, and a restore of all nodes.
+
+use broker::RestoreAs;
+use broker::admin::LossConsent;
+
+use super::contents::compare_members;
+use super::health::health;
+use super::{Unmet, not_live, wait_for};
+use crate::cluster::{Cluster, Command, Contents};
+use crate::history::{self, Check, Event, Step};
+use crate::node::restored_image;
+use crate::queues::Queue;
+
+/// Replaces two of five nodes. Every group keeps a replica, and all replicas are equal, so nothing
+/// may be lost.
+pub(super) fn forget_two_nodes(cluster: &mut Cluster) -> Result<(), Unmet> {
+    let (numbers, first) = (
+        cluster.numbers(),
+        rand::random_range(0..cluster.nodes.len() - 1),
+    );
+    let may_stall = numbers.clone();
+    history::record(Event::EpisodeBegan { may_stall });
+    history::record(Event::FaultBegan {
+        fault: format!(
+            "the nodes {:?} are lost for good",
+            &numbers[first..first + 2]
+        ),
+        // The recovery of a group closes the connections that hold its deliveries.
+        disturbed: numbers,
+    });
+    for node in &mut cluster.nodes[first..first + 2] {
+        node.outages += 1;
+        node.kill();
+        let (node, consent) = (node.number, LossConsent::Given);
+        cluster.operator.push(Command::Forget { node, consent });
+    }
+    wait_for(cluster, health)?;
+    history::record(Event::Recovered);
+    Ok(())
+}
+
+/// Restores all nodes from the latest backup, and checks what they have then.
+pub(super) fn restore_all(cluster: &mut Cluster) -> Result<(), Unmet> {
+    let Some(backup) = cluster.workload.latest_backup() else {
+        return Err(not_live("no backup has succeeded".to_owned()));
+    };
+    history::note("all nodes are restored from the latest backup".to_owned());
+    cluster.dismiss_clients();
+    let is_standalone = cluster.nodes.len() == 1;
+    for node in &mut cluster.nodes {
+        let role = if is_standalone {
+            RestoreAs::Standalone
+        } else {
+            RestoreAs::NewCluster {
+                node: node.number,
+                label: "restored".to_owned(),
+            }
+        };
+        node.replace_disk(restored_image(&backup.bytes, &role));
+    }
+    wait_for(cluster, |cluster| compare_members(cluster, |_| false))?;
+    let contents = cluster.query(Contents::of).map_err(not_live)?;
+    if contents[0].active_remote_links > 0 {
+        return Err((
+            Check::Restore,
+            "a link to the other broker is not paused".to_owned(),
+        ));
+    }
+    // The backlog had no consumer while backups were taken.
+    let backlog = contents
+        .iter()
+        .find_map(|own| own.queues.get(Queue::Backlog.name()));
+    let missing = history::read(|records| {
+        let mut earlier = records
+            .iter()
+            .take_while(|own| own.at < backup.requested_at);
+        earlier.find_map(|record| match record.event {
+            Event::Message {
+                queue: Queue::Backlog,
+                step: Step::Confirmed,
+                message,
+                ..
+            } if !backlog.is_some_and(|own| own.contains(&Some(message))) => Some(message),
+            _ => None,
+        })
+    });
+    missing.map_or(Ok(()), |message| {
+        let text = format!("m{message} was confirmed before the backup, and is not in it");
+        Err((Check::Restore, text))
+    })
+}

@@ -1,0 +1,100 @@
+//! Decides whether a cluster has recovered from its faults.
+
+use std::time::Duration;
+
+use super::{Unmet, not_live};
+use crate::checks::stalls;
+use crate::cluster::{Cluster, Status};
+use crate::environment::scheduler::now;
+use crate::history::{self, Check, Event, Place, Step};
+use crate::pipeline::{Pipeline, Setting};
+use crate::queues::Queue;
+
+/// In a healthy cluster, no publisher has waited longer than this for a confirm.
+const STALL_MAX: Duration = Duration::from_millis(500);
+
+/// Returns the status on which all nodes agree, if the cluster is ready for another fault.
+pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {
+    if let Some(command) = cluster.operator.pending() {
+        return Err(not_live(format!("{command:?} has not succeeded")));
+    }
+    let mut statuses = cluster.query(Status::of).map_err(not_live)?;
+    cluster.query_remote(Status::of).map_err(not_live)?;
+    let numbers = cluster.numbers();
+    let stages = cluster.plan.pipeline.iter().flat_map(Pipeline::stages);
+    let wide = Vec::from_iter(
+        stages
+            .filter(|(_, own)| own.has(Setting::MoreReplicas))
+            .map(|own| own.0),
+    );
+    let places = statuses[0]
+        .places
+        .iter()
+        .filter(|(queue, _)| wide.contains(queue));
+    let reserved = Vec::from_iter(places.map(|(_, place)| *place));
+    for (node, status) in numbers.iter().zip(&statuses) {
+        if let Err(why) = status.readiness {
+            return Err(not_live(format!("node {node} is not ready: {why}")));
+        }
+        if !status.has_message_accounting {
+            return Err(not_live(format!("node {node} has no message accounting")));
+        }
+        for (group, first) in status.groups.iter().zip(&statuses[0].groups) {
+            // A group that is reserved for queues with more replicas has one on every node.
+            let has_all_nodes = group.group == 0 || reserved.contains(&Place::Group(group.group));
+            let size = if has_all_nodes {
+                numbers.len()
+            } else {
+                cluster.plan.group_size
+            };
+            let agrees = (&group.members, group.leader) == (&first.members, first.leader);
+            if !agrees || group.online != group.members || group.leader.is_none() {
+                let other = numbers[0];
+                return Err(not_live(format!(
+                    "node {node} sees {group:?}, and node {other} {first:?}"
+                )));
+            }
+            if group.members.len() != size {
+                return Err((Check::GroupSize, format!("node {node} sees {group:?}")));
+            }
+        }
+    }
+    if !cluster.network.is_full_mesh(&numbers) {
+        return Err(not_live("some links are missing or relayed".to_owned()));
+    }
+    let stalls = history::read(|records| stalls(records, now()));
+    match stalls
+        .iter()
+        .find(|stall| stall.is_open && stall.length() > STALL_MAX)
+    {
+        Some(stall) => Err(not_live(format!("c{} gets no confirm", stall.connection))),
+        None => Ok(statuses.swap_remove(0)),
+    }
+}
+
+/// Succeeds if this has happened in the queue to a message that was published after `since`.
+pub(super) fn has_new_message(queue: Queue, step: Step, since: Duration) -> Result<(), Unmet> {
+    let is_reached = history::read(|records| {
+        let later = &records[records.partition_point(|record| record.at < since)..];
+        let mut published = Vec::new();
+        later.iter().any(|record| match record.event {
+            Event::Message {
+                message,
+                step: Step::Published,
+                ..
+            } => {
+                published.push(message);
+                false
+            }
+            Event::Message {
+                message,
+                step: own_step,
+                queue: own,
+                ..
+            } => (own, own_step) == (queue, step) && published.contains(&message),
+            _ => false,
+        })
+    });
+    let text = || not_live(format!("no new message of {} is {step:?}", queue.name()));
+    is_reached.then_some(()).ok_or_else(text)
+}

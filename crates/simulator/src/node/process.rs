@@ -1,0 +1,203 @@
+//! What the `sluicemq` program does, from its start to its exit.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bridge::{Links, LinksOptions};
+use broker::{Broker, BrokerOptions, GROUPS_DIFFER};
+use broker_core::Refusal;
+use cluster::Network;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, watch};
+
+use super::amqp_sockets::{self, SimulatedDialer};
+use crate::accounting;
+use crate::environment::disk::SimulatedDisk;
+use crate::environment::shared::Shared;
+use crate::history::{self, Check, Event, LEADER_POLL_INTERVAL};
+use crate::pipeline::REMOTE_NODE;
+use crate::plan::{Alarm, Plan};
+
+/// The longest time between binding the cluster port and opening the data directory.
+const START_TIME_MAX: Duration = Duration::from_millis(200);
+/// How long a stopping node lets its connections close.
+const CLOSE_TIME: Duration = Duration::from_millis(100);
+/// How long a service manager waits before it starts a node whose start has failed.
+const RESTART_DELAY: Duration = Duration::from_millis(500);
+/// A `storage.store_limit` that a few messages reach.
+const SMALL_STORE_LIMIT: u64 = 4 << 10;
+
+#[derive(Default)]
+pub(super) enum Phase {
+    #[default]
+    Starting,
+    Serving(Broker, Handle),
+    Stopping,
+    Exited,
+}
+
+/// What the director shares with a process.
+#[derive(Default)]
+pub(super) struct Control {
+    pub(super) phase: Shared<Phase>,
+    /// The broker from its opening on, for its counts.
+    pub(super) opened: Shared<Option<Broker>>,
+    pub(super) stop: Notify,
+    pub(super) is_drained: watch::Sender<bool>,
+    pub(super) alarms: watch::Sender<Vec<Alarm>>,
+}
+
+pub(super) struct Process {
+    pub(super) number: u64,
+    pub(super) plan: Arc<Plan>,
+    pub(super) control: Arc<Control>,
+    pub(super) disk: SimulatedDisk,
+    pub(super) network: Arc<dyn Network>,
+    /// Whether its settings have too few groups, so that it must refuse to run.
+    pub(super) lacks_groups: bool,
+}
+
+impl Process {
+    /// Never returns, so that the broker is never dropped.
+    pub(super) async fn main(&self, options: BrokerOptions) {
+        tokio::time::sleep(rand::random_range(Duration::ZERO..START_TIME_MAX)).await;
+        let was_full = self.disk.is_full();
+        let opened = Broker::open(options).await;
+        let mut is_stopping = false;
+        let ended = match &opened {
+            Err(error) => Err(error.to_string()),
+            Ok(broker) => {
+                let own = Some(broker.clone());
+                self.control.opened.with(|opened| *opened = own);
+                match self.serve(broker).await {
+                    Ok(links) => {
+                        is_stopping = true;
+                        self.stop(broker, links).await
+                    }
+                    Err(why) => Err(why),
+                }
+            }
+        };
+        if let Err(why) = ended {
+            let text = format!("node {} failed: {why}", self.number);
+            // A start needs free space, and a stop does not wait for it.
+            let lacks_space = why.contains(&std::io::ErrorKind::StorageFull.to_string());
+            if opened.is_err() && (was_full || self.disk.is_full())
+                || is_stopping && lacks_space
+                || self.lacks_groups && (why.contains(GROUPS_DIFFER) || opened.is_err())
+            {
+                history::note(text);
+            } else {
+                history::violation(Check::FatalStop, text);
+            }
+            if opened.is_err() {
+                tokio::time::sleep(RESTART_DELAY).await;
+            }
+        }
+        self.set_phase(Phase::Exited);
+        std::future::pending().await
+    }
+
+    fn set_phase(&self, phase: Phase) {
+        self.control.phase.with(|own| *own = phase);
+    }
+
+    /// Serves until the node is asked to stop, or fails.
+    async fn serve(&self, broker: &Broker) -> Result<Option<Links>, String> {
+        let links = self.start_links(broker).await?;
+        history::note(format!("node {} serves", self.number));
+        self.set_phase(Phase::Serving(broker.clone(), Handle::current()));
+        let accepting = amqp_sockets::accept(broker, &*self.network);
+        tokio::select! {
+            why = broker.failed() => Err(why),
+            why = follow_maintenance(broker, &self.control) => Err(why),
+            why = follow_alarms(broker, &self.control) => Err(why),
+            why = accepting, if self.number == REMOTE_NODE => Err(why),
+            () = record_elections(broker), if broker.cluster_node().is_some() => {
+                unreachable!("it never returns")
+            }
+            () = accounting::check_periodically(broker, &self.plan) => {
+                unreachable!("it never returns")
+            }
+            () = self.control.stop.notified() => Ok(links),
+        }
+    }
+
+    async fn start_links(&self, broker: &Broker) -> Result<Option<Links>, String> {
+        if self.plan.pipeline.is_none() || self.number == REMOTE_NODE {
+            return Ok(None);
+        }
+        let paused = bridge::pause_after_restore(broker, &[]).await;
+        paused.map_err(|refusal| refusal.to_string())?;
+        let options = LinksOptions {
+            cluster_name: "simulated".to_owned(),
+            is_cluster_name_configured: true,
+            remote_access: Default::default(),
+            max_message_size: 16 << 20,
+            dialer: Some(Arc::new(SimulatedDialer(Arc::clone(&self.network)))),
+        };
+        Ok(Some(
+            Links::start(broker.clone(), options, Vec::new()).await,
+        ))
+    }
+
+    async fn stop(&self, broker: &Broker, links: Option<Links>) -> Result<(), String> {
+        self.set_phase(Phase::Stopping);
+        broker.stop_deliveries();
+        if let Some(links) = links {
+            links.stop().await;
+        }
+        let reason = "shutdown".into();
+        broker.close_connections(Refusal::ClosedByOperator { reason });
+        tokio::time::sleep(CLOSE_TIME).await;
+        broker.shutdown().await.map_err(|error| error.to_string())
+    }
+}
+
+/// Drains and revives the node as the director asks.
+async fn follow_maintenance(broker: &Broker, control: &Control) -> String {
+    let mut is_drained = control.is_drained.subscribe();
+    while is_drained.wait_for(|is_drained| *is_drained).await.is_ok() {
+        broker.drain().await;
+        drop(is_drained.wait_for(|is_drained| !is_drained).await);
+        broker.revive();
+    }
+    "the director has gone".to_owned()
+}
+
+/// Raises and clears alarms as the director asks.
+async fn follow_alarms(broker: &Broker, control: &Control) -> String {
+    let mut alarms = control.alarms.subscribe();
+    loop {
+        let raised = alarms.borrow_and_update().clone();
+        let has = |alarm| raised.contains(&alarm);
+        broker.simulate_alarms(Some(has(Alarm::Memory)), Some(has(Alarm::Disk)));
+        broker.set_disk_limits(has(Alarm::StoreLimit).then_some(SMALL_STORE_LIMIT), None);
+        if alarms.changed().await.is_err() {
+            return "the director has gone".to_owned();
+        }
+    }
+}
+
+/// Records the leader of each term, so that the checks know which queue a fault has touched.
+async fn record_elections(broker: &Broker) {
+    let mut terms = BTreeMap::new();
+    loop {
+        for view in broker.queue_groups() {
+            let (group, term) = (view.group, view.term);
+            if let Some(leader) = view
+                .leader
+                .filter(|own| Some(*own) == broker.cluster_node())
+                && terms.insert(group, term) != Some(term)
+            {
+                history::record(Event::Elected {
+                    group,
+                    term,
+                    leader,
+                });
+            }
+        }
+        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+    }
+}

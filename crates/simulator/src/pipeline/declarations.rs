@@ -1,0 +1,196 @@
+//! The arguments, parameters and policies that a [`Pipeline`] stands for.
+
+use std::time::Duration;
+
+use amqp::{Table, Value};
+use broker_core::metadata::ParameterAuthor;
+use broker_core::policy::{PolicyForm, PolicyScope};
+use broker_core::policy_value::PolicyValue;
+use broker_core::{MetadataChange, VhostName};
+
+use super::{Entrance, Hop, Pipeline, REMOTE_NODE, Setting, Site, Stage, StageKind};
+use crate::environment::network::address_of;
+use crate::queues::{LENGTH_LIMIT, Queue};
+
+/// The password of `guest` on the other broker.
+pub(crate) const LINK_PASSWORD: &str = "guest";
+/// The delay of a delayed exchange and of a retry, and the TTL of [`Hop::Expiry`].
+pub(crate) const DELAY: Duration = Duration::from_millis(400);
+const HOLD_TIMEOUT_MS: i64 = 700;
+/// Consumers sometimes take longer than this.
+const CONSUMER_TIMEOUT_MS: i64 = 1_000;
+
+impl Stage {
+    /// Returns the exchange and the routing key by which messages enter it.
+    pub(crate) fn route(&self, queue: Queue) -> (String, &'static str) {
+        match self.entrance {
+            Entrance::DefaultExchange => (String::new(), queue.name()),
+            _ => (format!("into-{}", queue.name()), queue.name()),
+        }
+    }
+
+    /// Returns the arguments of [`Queue::Sibling`].
+    pub(crate) fn sibling_arguments(&self) -> Table {
+        if self.entrance == Entrance::RejectingSibling {
+            Queue::MaxLength.arguments()
+        } else {
+            Queue::Capacity.arguments()
+        }
+    }
+}
+
+impl Pipeline {
+    pub(crate) fn arguments(&self, queue: Queue, stage: &Stage) -> Table {
+        let mut table = Table::default();
+        let delay_ms = Value::I64(DELAY.as_millis() as i64);
+        let kind = match stage.kind {
+            StageKind::Classic => "classic",
+            StageKind::Stream => "stream",
+            _ => "quorum",
+        };
+        table.push("x-queue-type", kind);
+        if let Some((next, target)) = self.after(queue)
+            && stage.hop.is_some_and(Hop::dead_letters)
+        {
+            let (exchange, key) = target.route(next);
+            table.push("x-dead-letter-exchange", exchange.as_str());
+            table.push("x-dead-letter-routing-key", key);
+            if !stage.has(Setting::AtMostOnce) {
+                table.push("x-dead-letter-strategy", "at-least-once");
+            }
+        }
+        if stage.hop == Some(Hop::Expiry) {
+            table.push("x-message-ttl", delay_ms.clone());
+        }
+        for setting in &stage.settings {
+            let length = Value::I64(LENGTH_LIMIT as i64);
+            let overflow = |mode: &str| {
+                [
+                    ("x-max-length", length.clone()),
+                    ("x-overflow", mode.into()),
+                ]
+            };
+            let timeout = |action: &str| {
+                let ms = Value::I64(CONSUMER_TIMEOUT_MS);
+                [
+                    ("x-consumer-timeout", ms),
+                    ("x-consumer-timeout-action", action.into()),
+                ]
+            };
+            let arguments: &[(&str, Value)] = match setting {
+                Setting::Capacity => &[("x-capacity-messages", length.clone())],
+                Setting::FlowControl => &overflow("flow-control"),
+                Setting::FlowToDisk => &overflow("flow-to-disk"),
+                Setting::RejectPublish => &overflow("reject-publish"),
+                Setting::RejectPublishDlx => &overflow("reject-publish-dlx"),
+                Setting::DropHead => &overflow("drop-head"),
+                Setting::ShortHoldTimeout => &[("x-hold-timeout", Value::I64(HOLD_TIMEOUT_MS))],
+                Setting::MessageTtl => &[("x-message-ttl", delay_ms.clone())],
+                Setting::Priorities if stage.kind == StageKind::Classic => {
+                    &[("x-max-priority", Value::I64(5))]
+                }
+                Setting::DelayedRetry => &[
+                    ("x-delayed-retry-type", "all".into()),
+                    ("x-delayed-retry-min", delay_ms.clone()),
+                ],
+                Setting::LowDeliveryLimit => &[("x-delivery-limit", Value::I64(1))],
+                Setting::TimeoutClose => &timeout("close"),
+                Setting::TimeoutCancel => &timeout("cancel"),
+                Setting::TimeoutReturn => &timeout("return"),
+                Setting::SingleActive => &[("x-single-active-consumer", Value::Bool(true))],
+                Setting::MoreReplicas => {
+                    let replicas = Value::I64(self.replicas_max as i64);
+                    &[("x-quorum-initial-group-size", replicas)]
+                }
+                // A quorum queue always has priorities.
+                Setting::Priorities | Setting::AtMostOnce => &[],
+            };
+            for (key, value) in arguments {
+                table.push(*key, value.clone());
+            }
+        }
+        table
+    }
+
+    /// Returns the changes that define the links. `prefetch` is that of all links.
+    pub(crate) fn link_changes(&self, prefetch: i64) -> Vec<MetadataChange> {
+        let mut changes = Vec::new();
+        for ((from, source), (to, target)) in self.stages().zip(self.stages().skip(1)) {
+            let name = format!("from-{}", from.name());
+            let parameter = |component: &str, site: Site, mut keys: Vec<(&str, PolicyValue)>| {
+                keys.push(("reconnect-delay", 1.into()));
+                MetadataChange::SetParameter {
+                    component: component.into(),
+                    vhost: VhostName::new(site.vhost()),
+                    name: name.as_str().into(),
+                    value: map_of(keys),
+                    author: ParameterAuthor::Operator,
+                }
+            };
+            let (source_exchange, target_exchange) = (source.route(from).0, target.route(to).0);
+            let mut keys = vec![
+                ("uri", uri(source.site)),
+                ("prefetch-count", prefetch.into()),
+            ];
+            let federated = match source.hop {
+                Some(Hop::Shovel) => {
+                    let mut keys = vec![
+                        ("src-uri", uri(source.site)),
+                        ("src-queue", from.name().into()),
+                        ("src-predeclared", true.into()),
+                        ("src-prefetch-count", prefetch.into()),
+                        ("dest-uri", uri(target.site)),
+                        ("dest-predeclared", true.into()),
+                    ];
+                    keys.push(match target.entrance {
+                        Entrance::DefaultExchange => ("dest-queue", to.name().into()),
+                        _ => ("dest-exchange", target_exchange.as_str().into()),
+                    });
+                    if source.kind == StageKind::Stream {
+                        let arguments = map_of([("x-stream-offset", "first".into())]);
+                        keys.push(("src-consumer-args", arguments));
+                    }
+                    changes.push(parameter("shovel", Site::East, keys));
+                    continue;
+                }
+                Some(Hop::FederatedQueue) => {
+                    keys.push(("queue", from.name().into()));
+                    to.name()
+                }
+                Some(Hop::FederatedExchange) => {
+                    keys.push(("exchange", source_exchange.as_str().into()));
+                    keys.push(("queue-type", self.buffer_type.into()));
+                    &target_exchange
+                }
+                _ => continue,
+            };
+            changes.push(parameter("federation-upstream", target.site, keys));
+            let definition = map_of([("federation-upstream", name.as_str().into())]);
+            changes.push(MetadataChange::SetPolicy {
+                vhost: VhostName::new(target.site.vhost()),
+                scope: PolicyScope::User,
+                policy: PolicyForm {
+                    name: name.as_str().into(),
+                    pattern: Some(PolicyValue::text(format!("^{federated}$"))),
+                    apply_to: None,
+                    definition: Some(definition),
+                    priority: None,
+                },
+            });
+        }
+        changes
+    }
+}
+
+fn uri(site: Site) -> PolicyValue {
+    let host = match site {
+        Site::Remote => format!("guest:{LINK_PASSWORD}@{}", address_of(REMOTE_NODE)),
+        _ => String::new(),
+    };
+    PolicyValue::text(format!("amqp://{host}/{}", site.vhost()))
+}
+
+pub(crate) fn map_of<'a>(entries: impl IntoIterator<Item = (&'a str, PolicyValue)>) -> PolicyValue {
+    let entries = entries.into_iter().map(|(key, value)| (key.into(), value));
+    PolicyValue::Map(entries.collect())
+}
