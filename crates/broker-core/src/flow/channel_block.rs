@@ -91,6 +91,8 @@ struct ActiveHold<C> {
     cause: C,
     since: Timestamp,
     rejects: bool,
+    /// The number of messages that were refused during this hold.
+    refused: u64,
 }
 
 /// The flow-control state machine of one channel. `C` identifies a cause that can hold it, such as
@@ -187,6 +189,7 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
             cause,
             since: now,
             rejects: false,
+            refused: 0,
         });
         out.push(HoldEffect::Enforced(cause));
         if self.obeys_flow && self.pause_sent_at.is_none() {
@@ -229,6 +232,20 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         self.holds
             .iter()
             .any(|holding| holding.cause == cause && holding.rejects)
+    }
+
+    /// Counts a message that was refused while this cause holds the channel.
+    pub fn count_refused(&mut self, cause: C) {
+        if let Some(holding) = self.holds.iter_mut().find(|held| held.cause == cause) {
+            holding.refused += 1;
+        }
+    }
+
+    /// Returns the number of messages refused since this cause began to hold the channel, or `None`
+    /// unless new messages for it are refused.
+    pub fn refused(&self, cause: C) -> Option<u64> {
+        let holding = self.holds.iter().find(|held| held.cause == cause)?;
+        holding.rejects.then_some(holding.refused)
     }
 
     /// Chooses where to park a message of this size, and counts it there. `memory` and `disk` say

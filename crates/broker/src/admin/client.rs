@@ -245,6 +245,12 @@ impl ChannelView {
         HoldView::of(&*self.1.upgrade()?, &self.0)
     }
 
+    /// Returns the number of messages that the queue has refused since it began to hold the
+    /// channel, or `None` unless it refuses the channel's messages.
+    pub fn refused_by(&self, queue: QueueId) -> Option<u64> {
+        self.0.flow.lock().hold.refused(queue)
+    }
+
     pub(super) fn state(&self) -> &ChannelState {
         &self.0
     }

@@ -27,6 +27,8 @@ pub struct HoldCause {
     pub cause: String,
     /// When this queue began to hold the channel, in milliseconds since the epoch.
     pub since_ms: u64,
+    /// The number of messages refused since then, or `None` while new ones still wait.
+    pub refused_messages: Option<u64>,
 }
 
 /// The flow-control state of a held channel.
@@ -164,7 +166,7 @@ impl HoldView {
         let since = flow.hold.since()?;
         let causes = flow.hold.causes().filter_map(|(id, since)| {
             let (queue, cause) = flow.queues.iter().find(|(queue, _)| *queue == id)?;
-            Some((*queue, cause.clone(), since))
+            Some((*queue, cause.clone(), since, flow.hold.refused(id)))
         });
         let causes: Vec<_> = causes.collect();
         let parked_messages = flow.hold.parked_messages() + flow.waiting_commit_messages;
@@ -182,21 +184,24 @@ impl HoldView {
         };
         // Lock order: a queue's admission control is locked before a channel's flow state.
         drop(flow);
-        let held_by = causes.into_iter().filter_map(|(queue, cause, since)| {
-            let queue = engine.queue(queue)?;
+        let held_by = causes
+            .into_iter()
+            .filter_map(|(queue, cause, since, refused_messages)| {
+                let queue = engine.queue(queue)?;
 
-            // The cause may have changed since the hold began.
-            let now = queue.admission.with_state(|state| {
-                let cause = state.cause(&queue.name);
-                cause.map(|cause| cause.to_string())
+                // The cause may have changed since the hold began.
+                let now = queue.admission.with_state(|state| {
+                    let cause = state.cause(&queue.name);
+                    cause.map(|cause| cause.to_string())
+                });
+                Some(HoldCause {
+                    queue: queue.name.clone(),
+                    vhost: queue.vhost.clone(),
+                    cause: now.unwrap_or(cause),
+                    since_ms: since.0,
+                    refused_messages,
+                })
             });
-            Some(HoldCause {
-                queue: queue.name.clone(),
-                vhost: queue.vhost.clone(),
-                cause: now.unwrap_or(cause),
-                since_ms: since.0,
-            })
-        });
         view.held_by = held_by.collect();
         Some(view)
     }

@@ -211,6 +211,11 @@ impl ChannelState {
         self.flow.lock().hold.rejects(queue)
     }
 
+    /// Counts a message that the queue has refused while it holds this channel.
+    pub(crate) fn count_refused(&self, queue: QueueId) {
+        self.flow.lock().hold.count_refused(queue);
+    }
+
     /// Chooses where to park a message of `len` bytes, and counts it there.
     pub(crate) fn reserve_parking(
         self: &Arc<Self>,

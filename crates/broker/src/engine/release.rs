@@ -116,6 +116,13 @@ impl Engine {
             let each = expired.messages.iter().map(|parked| parked.load().messages);
             let messages: u64 = each.sum();
             count(&self.flow.counters.timed_out, messages);
+            for parked in &expired.messages {
+                if let ParkedContent::Message { completion, .. } = &parked.content
+                    && let Completion::Channel { channel, .. } = completion
+                {
+                    channel.count_refused(queue.id);
+                }
+            }
             self.report_incident(queue, IncidentKind::WaitedTooLong { messages });
             let outcomes = (PublishOutcome::Rejected, TurnState::TimedOut(expired.limit));
             complete_parked(self, expired.messages, outcomes);

@@ -44,6 +44,9 @@ pub enum Capability {
     /// Nodes announce when they run shovels and federation links. Added in 0.3.0; delete when 0.2.0
     /// can no longer be a peer.
     LinkRunners,
+    /// Nodes diagnose their publishers for each other. Added in 0.3.0; delete when 0.2.0 can no
+    /// longer be a peer.
+    PublisherDiagnosis,
 }
 
 impl Capability {
@@ -51,6 +54,7 @@ impl Capability {
     pub(super) fn since(self) -> u16 {
         match self {
             Self::MessageAccounting
+            | Self::PublisherDiagnosis
             | Self::SharedSettings
             | Self::GroupRecovery
             | Self::LatencyProbes

@@ -115,6 +115,7 @@ impl Channel {
     fn refuse(&self, publish: &Publish<'_>, queue: &Arc<Queue>, completion: Completion) -> bool {
         let (node, channel) = (&self.node, &self.state);
         count(&node.flow.counters.not_parked, 1);
+        channel.count_refused(queue.id);
         if publish.mandatory {
             self.return_refused(publish, queue);
         }
