@@ -15,6 +15,7 @@ mod delay_proxy;
 mod deleted_vhost;
 mod delivery_counts;
 mod dev_cluster;
+mod diagnosis;
 mod disk_limits;
 mod external_users;
 mod fairness;

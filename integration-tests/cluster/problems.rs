@@ -70,25 +70,35 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
     });
 
     trio.channel(3).declare(&QueueSpec::quorum("replicated"));
-    let groups = http.ok("GET", "/api/cluster/groups", None);
-    let mut groups = groups.as_array().into_iter().flatten();
-    let group = groups.find(|group| group["queues"] == 1).expect("a group");
 
     trio.kill(1);
     trio.kill(2);
     let wanted = [
         ("no-majority", "0".to_owned()),
-        ("no-majority", group["group"].to_string()),
         ("node-unreachable", name_of(1)),
         ("node-unreachable", name_of(2)),
     ];
-    expect_soon("the lost nodes", &[true; 4], || {
+    expect_soon("the lost nodes", &[true; 3], || {
         let list = http.ok("GET", "/api/problems", None);
         wanted.each_ref().map(|(kind, name)| {
             let mut items = list["items"].as_array().into_iter().flatten();
             items.any(|item| item["kind"] == *kind && item["object"]["name"] == *name)
         })
     });
+    expect_soon(
+        "one problem for all groups, with the queue",
+        &vec![true],
+        || {
+            let list = http.ok("GET", "/api/problems", None);
+            let items = list["items"].as_array().into_iter().flatten();
+            let groups = items.filter(|item| item["kind"] == "no-majority");
+            let names_queue =
+                |item: &Value| item["cause"].to_string().contains("1 queue: 'replicated'");
+            groups.map(names_queue).collect::<Vec<bool>>()
+        },
+    );
+    let queue = http.ok("GET", "/api/queues/%2F/replicated", None);
+    assert_eq!(queue["problems"], json!(["no-majority"]));
     let nodes = http.ok("GET", "/api/cluster/nodes", None);
     let leads: Value = (0..3).map(|row| nodes[row]["leads"].clone()).collect();
     assert_eq!(leads, json!([0, 0, 0]), "no group has a majority");

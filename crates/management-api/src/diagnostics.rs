@@ -122,9 +122,9 @@ pub struct RoutedTo {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PublisherWhy {
-    /// The channel.
+    /// The channel; for a connection, its most affected one.
     pub name: String,
-    /// `open`, or `held` if the publisher is blocked.
+    /// `open`, or `held` if the publisher is blocked or refused. The `stage` of `hold` says which.
     pub state: String,
     /// Human-readable explanation.
     pub text: String,

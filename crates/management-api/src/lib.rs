@@ -36,6 +36,9 @@ mod problems;
 mod rate;
 mod reload;
 mod replica_group;
+mod risk;
+#[doc(hidden)]
+pub mod risk_checks;
 mod stream;
 pub mod text;
 mod topology;
@@ -91,6 +94,7 @@ pub use problems::{Problem, ProblemObject, Problems};
 pub use rate::{MessageStats, Rate, Sample};
 pub use reload::{FilesStatus, PolicyFileBody, ReloadStatus};
 pub use replica_group::{GroupMember, ReplicaGroup};
+pub use risk::{Diagnosis, Risk};
 pub use stream::NamedOffset;
 pub use topology::{Binding, Exchange, Queue, QueueCountsOnly, QueueFigures};
 pub use usage::{NodeUsage, Usage, VhostUsage};

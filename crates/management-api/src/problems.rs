@@ -32,12 +32,12 @@ pub struct Problems {
 pub struct Problem {
     /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `store-limit`, `temp-limit`,
     /// `auth-backend-failing`, `certificate-expiring`, `reload-failed`, `settings-differ`,
-    /// `node-slow`, `in-flight-memory`. For a replica group: `no-majority`.
-    /// For a virtual host: `vhost-disk-limit`. For a queue: `publishers-blocked`,
-    /// `consumer-stuck`, `unacked-without-consumer`, `dead-letters-held`, `poison-loop`,
-    /// `messages-dropped`, `dead-letters-waiting`, `queue-growing`, `disk-pinned`. For a delayed
-    /// exchange: `messages-dropped`. For a shovel or a federation link: `link-down`. Later releases
-    /// may add kinds.
+    /// `node-slow`, `node-drained`, `in-flight-memory`. For all unavailable replica groups together:
+    /// `no-majority`. For a virtual host: `vhost-disk-limit`. For a queue: `publishers-refused`,
+    /// `publishers-blocked`, `consumer-stuck`, `unacked-without-consumer`, `dead-letters-held`,
+    /// `poison-loop`, `messages-dropped`, `dead-letters-waiting`, `queue-growing`, `disk-pinned`.
+    /// For a delayed exchange: `messages-dropped`. For a shovel or a federation link: `link-down`.
+    /// Later releases may add kinds.
     pub kind: String,
     /// `critical` if clients or messages are affected now, otherwise `warning`.
     pub severity: String,
@@ -58,7 +58,8 @@ pub struct Problem {
     /// Milliseconds from `since` until now, by the clock of `node`.
     pub duration_ms: u64,
     /// The number of blocked channels for `publishers-blocked`, of stuck consumers for
-    /// `consumer-stuck`, and of messages for `messages-dropped` and `dead-letters-waiting`.
+    /// `consumer-stuck`, of queues for `no-majority`, and of messages for `publishers-refused`,
+    /// `messages-dropped` and `dead-letters-waiting`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
     /// The node that reports the problem. If several do, one of them.
@@ -73,8 +74,8 @@ pub struct ProblemObject {
     /// `queue`, `exchange`, `vhost`, `node`, `group`, `shovel` or `federation-link`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Its name, or the number of the replica group. Group 0 holds the metadata. A federation link
-    /// has its id.
+    /// Its name, or the lowest number of the replica groups. Group 0 holds the metadata. A
+    /// federation link has its id.
     pub name: String,
     /// The virtual host of a queue, an exchange or a link.
     #[serde(skip_serializing_if = "Option::is_none")]

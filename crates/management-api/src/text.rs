@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
+use crate::usage::Usage;
+
 /// Returns `1 message` or `2 messages`. The noun must form its plural with `s`.
 pub fn counted(count: impl Display, noun: &str) -> String {
     let count = count.to_string();
@@ -22,6 +24,15 @@ pub fn bytes(count: u64) -> String {
     match unit {
         0 => format!("{count} B"),
         _ => format!("{scaled:.1} {}", UNITS[unit]),
+    }
+}
+
+/// Formats the used bytes with the limit and the percentage.
+pub fn usage(usage: &Usage) -> String {
+    let used = bytes(usage.used_bytes);
+    match usage.limit_bytes.zip(usage.percent) {
+        Some((limit, percent)) => format!("{used} of {} ({percent:.1}%)", bytes(limit)),
+        None => format!("{used}, no limit"),
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A *finding* is one node's view of a problem. It holds figures and no sentences, because a node
 //! can have one for each of its queues, and only the few that a response lists are ever described.
-//! [`crate::problems`] runs the checks and describes the findings.
+//! [`crate::diagnosis::problems`] runs the checks and describes the findings.
 
 mod backlogs;
 mod condition;

@@ -1,8 +1,10 @@
-//! Counts the queues of the replica groups.
+//! Counts and lists the queues of the replica groups.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use broker_core::metadata::QueueId;
+use broker::observe::GroupView;
+use broker_core::metadata::{QueueId, QueueRecord};
 
 use crate::state::Api;
 
@@ -22,4 +24,29 @@ pub(crate) fn queue_counts(api: &Api) -> HashMap<u32, usize> {
         }
     }
     counts
+}
+
+/// Returns the quorum queues and streams whose group matches `group_is`, ordered by vhost and name.
+pub(crate) fn queues_in_groups(
+    api: &Api,
+    group_is: impl Fn(&GroupView) -> bool,
+) -> Vec<Arc<QueueRecord>> {
+    let mut queues: Vec<Arc<QueueRecord>> = {
+        let metadata = api.broker().metadata();
+        let all = metadata.vhosts().flat_map(|vhost| vhost.queues());
+        let replicated = all.filter(|queue| queue.kind.is_replicated());
+        replicated.cloned().collect()
+    };
+    let mut by_record: HashMap<u32, bool> = HashMap::new();
+    queues.retain(|record| {
+        if let Some(is_selected) = by_record.get(&record.group) {
+            return *is_selected;
+        }
+        let Some(view) = api.broker().group_of(record.id) else {
+            return false;
+        };
+        *by_record.entry(record.group).or_insert(group_is(&view))
+    });
+    queues.sort_unstable_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
+    queues
 }

@@ -7,20 +7,20 @@
 //! binds an [`HttpServer`] for each listener. `connections` accepts the sockets, `routes` holds the
 //! handlers, `access` authenticates the caller and `render` converts the broker's state to JSON. In
 //! a cluster, `peers` collects what only other nodes know. `statistics` samples the counters from
-//! which rates and history are computed, `problems` finds what is wrong now, and `prometheus`
+//! which rates and history are computed, `diagnosis` finds what is wrong now, and `prometheus`
 //! serves the metrics.
 
 mod access;
 mod audit_file;
 mod blocking;
 mod body;
-mod bottleneck;
 mod cluster_traffic;
 mod compression;
 mod connections;
 mod cross_origin;
 mod delayed_counts;
 mod delegations;
+mod diagnosis;
 mod dry_run;
 mod error;
 mod findings;
@@ -45,7 +45,6 @@ mod path_params;
 mod paths;
 mod peer_handler;
 mod peers;
-mod problems;
 mod process;
 mod prometheus;
 mod reload;

@@ -10,6 +10,7 @@ use crate::state::Api;
 
 const VERSION: &str = "sluicemq_version";
 const COMMIT: &str = "sluicemq_commit";
+const DRAINED: &str = "being_drained";
 
 /// The only release that can be a peer and does not report its version.
 const UNREPORTED_VERSION: &str = "0.2.0";
@@ -30,16 +31,17 @@ pub(crate) fn complete(mut row: Value) -> Value {
     row
 }
 
-/// Adds the version and the commit of the node with this number to a row. Adds nothing if the node
-/// does not respond: it may come back with another version.
+/// Adds the version and the commit of the node with this number to a row, and whether it is
+/// drained. Adds nothing if the node does not respond: it may come back with another version.
 pub(crate) async fn add_of_node(api: &Api, node: u64, mut row: Value) -> Value {
     if api.broker().cluster_node() == Some(node) {
         add_own(api, &mut row);
+        row[DRAINED] = json!(api.broker().is_drained());
         return row;
     }
     let mut rows = peers::query_node(api, node, PeerQuery::Node, &ListQuery::default()).await;
     let reported = rows.pop().map(complete).unwrap_or_default();
-    for field in [VERSION, COMMIT] {
+    for field in [VERSION, COMMIT, DRAINED] {
         if let Some(value) = reported.get(field) {
             row[field] = value.clone();
         }

@@ -8,11 +8,11 @@ use serde_json::Value;
 
 use crate::cluster_traffic;
 use crate::delayed_counts;
+use crate::diagnosis::{problems, publisher};
 use crate::links;
 use crate::memory_breakdown::breakdown;
 use crate::memory_tree::memory_tree;
 use crate::peers::{PeerQuery, PeerRequest, delegation};
-use crate::problems;
 use crate::render;
 use crate::routes;
 use crate::state::{Api, WeakApi};
@@ -93,6 +93,13 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::Memory => vec![render::json(&breakdown(&api))],
             PeerQuery::MemoryTree => vec![render::json(&memory_tree(&api))],
             PeerQuery::Disk(queues) => vec![render::json(&routes::disk::local_disk(&api, queues))],
+            PeerQuery::Publishers { name, user } => {
+                vec![render::json(&publisher::local_matches(
+                    &api,
+                    &name,
+                    user.as_deref(),
+                ))]
+            }
             PeerQuery::Groups => routes::groups::local_logs_json(&api),
             PeerQuery::Close { .. } | PeerQuery::Why { .. } | PeerQuery::Errand(_) => Vec::new(),
         }

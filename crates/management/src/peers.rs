@@ -91,6 +91,12 @@ pub(crate) enum PeerQuery {
     Disk(usize),
     /// The state of the node's logs in its replica groups.
     Groups,
+    /// The node's channels that match a name, limited to one user's unless that is `None`. Not for
+    /// nodes of release 0.2.0.
+    Publishers {
+        name: String,
+        user: Option<String>,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -19,7 +19,7 @@ pub(crate) use client::{
 pub(crate) use disk::{disk, queue_disk};
 pub(crate) use flow::{channel_hold, merge_queue_flows, queue_flow};
 pub(crate) use incidents::{REASONS, incident};
-pub(crate) use stream::{explain_stream, named_offset};
+pub(crate) use stream::named_offset;
 pub(crate) use topology::{
     QueueDetail, binding, exchange, implicit_binding, properties_key, queue, queue_state, vhost,
 };

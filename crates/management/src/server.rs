@@ -13,9 +13,9 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::connections::{self, Transport};
+use crate::diagnosis::problems;
 use crate::options::{ListenerInfo, ManagementOptions};
 use crate::peer_handler::PeerQueryHandler;
-use crate::problems;
 use crate::prometheus;
 use crate::routes;
 use crate::sampler;

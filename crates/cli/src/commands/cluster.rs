@@ -32,12 +32,13 @@ pub(crate) enum Cluster {
     },
 }
 
-const COLUMNS: [(&str, &str); 9] = [
+const COLUMNS: [(&str, &str); 10] = [
     ("number", "number"),
     ("name", "name"),
     ("address", "address"),
     ("running", "running"),
     ("member", "member"),
+    ("drained", "being_drained"),
     ("groups", "groups"),
     ("leads", "leads"),
     ("version", "sluicemq_version"),

@@ -13,7 +13,8 @@ use crate::output::cell;
 pub(crate) enum Publisher {
     /// Show whether a publisher is blocked, and why.
     Why {
-        /// Name of a connection or channel, or a unique part of the name.
+        /// Name of a connection or channel, a unique part of that name, or the client's
+        /// connection_name. The publisher can be on any node.
         id: String,
     },
 }

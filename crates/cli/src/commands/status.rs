@@ -158,6 +158,9 @@ fn node_summary(node: &Value) -> String {
         bytes(number("mem_limit")),
         bytes(number("disk_free")),
     );
+    if node["being_drained"] == true {
+        text.push_str(", DRAINED");
+    }
     for (alarm, word) in [("mem_alarm", "memory"), ("disk_free_alarm", "disk")] {
         if node[alarm] == json!(true) {
             text.push_str(&format!(", {} ALARM", word.to_uppercase()));

@@ -27,8 +27,10 @@ pub(crate) enum Kind {
     ReloadFailed,
     SettingsDiffer,
     NodeSlow,
+    NodeDrained,
     InFlightMemory,
     LinkDown,
+    PublishersRefused,
     PublishersBlocked,
     ConsumerStuck,
     UnackedWithoutConsumer,
@@ -41,7 +43,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 23] = [
+    pub(crate) const ALL: [Self; 25] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::MemoryAlarm,
@@ -54,8 +56,10 @@ impl Kind {
         Self::ReloadFailed,
         Self::SettingsDiffer,
         Self::NodeSlow,
+        Self::NodeDrained,
         Self::InFlightMemory,
         Self::LinkDown,
+        Self::PublishersRefused,
         Self::PublishersBlocked,
         Self::ConsumerStuck,
         Self::UnackedWithoutConsumer,
@@ -82,8 +86,10 @@ impl Kind {
             Self::ReloadFailed => "reload-failed",
             Self::SettingsDiffer => "settings-differ",
             Self::NodeSlow => "node-slow",
+            Self::NodeDrained => "node-drained",
             Self::InFlightMemory => "in-flight-memory",
             Self::LinkDown => "link-down",
+            Self::PublishersRefused => "publishers-refused",
             Self::PublishersBlocked => "publishers-blocked",
             Self::ConsumerStuck => "consumer-stuck",
             Self::UnackedWithoutConsumer => "unacked-without-consumer",
@@ -106,10 +112,13 @@ impl Kind {
 pub(crate) enum Condition {
     /// With the node of this name.
     Node(String, NodeCondition),
-    /// A replica group has no majority or no leader.
+    /// These replica groups have no majority or no leader. They are one problem, because they
+    /// usually lack the same nodes.
     Group {
-        view: Box<GroupView>,
-        queues: usize,
+        /// Ordered by number, and never empty.
+        views: Vec<GroupView>,
+        /// Their queues, ordered by vhost and name.
+        queues: Vec<Arc<QueueRecord>>,
     },
     /// A vhost has reached its `max-disk` on this node.
     VhostDiskLimit(VhostName, Usage),
@@ -154,11 +163,18 @@ pub(crate) enum NodeCondition {
     },
     SettingsDiffer(Vec<SettingDifference>),
     Slow(Slowness),
+    Drained,
     /// Has the accounts of the in-flight budget, of which some wait.
     InFlightMemory(Vec<InFlightAccount>),
 }
 
 pub(crate) enum QueueCondition {
+    /// Channels of this node have waited too long, or have no space left to wait in.
+    PublishersRefused {
+        messages: u64,
+        cause: BlockCause,
+        consumers: u64,
+    },
     PublishersBlocked {
         /// The blocked channels of this node; 0 if the queue would block the next publisher.
         channels: u64,
@@ -206,6 +222,7 @@ pub(crate) enum QueueCondition {
 }
 
 /// Why a queue blocks its publishers.
+#[derive(Clone)]
 pub(crate) enum BlockCause {
     Capacity(CapacityLimits),
     Memory,
@@ -233,6 +250,14 @@ impl Condition {
         }
     }
 
+    /// Returns the queues that are unavailable because their replica groups are.
+    pub(crate) fn unavailable_queues(&self) -> &[Arc<QueueRecord>] {
+        match self {
+            Self::Group { queues, .. } => queues.as_slice(),
+            _ => &[],
+        }
+    }
+
     pub(crate) fn kind(&self) -> Kind {
         match self {
             Self::Node(_, condition) => match condition {
@@ -246,6 +271,7 @@ impl Condition {
                 NodeCondition::ReloadFailed { .. } => Kind::ReloadFailed,
                 NodeCondition::SettingsDiffer(_) => Kind::SettingsDiffer,
                 NodeCondition::Slow(_) => Kind::NodeSlow,
+                NodeCondition::Drained => Kind::NodeDrained,
                 NodeCondition::InFlightMemory(_) => Kind::InFlightMemory,
             },
             Self::Group { .. } => Kind::NoMajority,
@@ -253,6 +279,7 @@ impl Condition {
             Self::Link(_) => Kind::LinkDown,
             Self::Drops(_) => Kind::MessagesDropped,
             Self::Queue(_, condition) => match condition {
+                QueueCondition::PublishersRefused { .. } => Kind::PublishersRefused,
                 QueueCondition::PublishersBlocked { .. } => Kind::PublishersBlocked,
                 QueueCondition::ConsumerStuck { .. } => Kind::ConsumerStuck,
                 QueueCondition::UnackedWithoutConsumer { .. } => Kind::UnackedWithoutConsumer,
@@ -278,6 +305,7 @@ impl Condition {
                 | NodeCondition::TempLimit(_) => true,
                 NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,
                 NodeCondition::ReloadFailed { .. }
+                | NodeCondition::Drained
                 | NodeCondition::SettingsDiffer(_)
                 | NodeCondition::Slow(_) => false,
             },
@@ -288,7 +316,9 @@ impl Condition {
             Self::Queue(_, condition) => match condition {
                 QueueCondition::PublishersBlocked { channels, .. } => *channels > 0,
                 QueueCondition::ConsumerStuck { stalls_queue, .. } => *stalls_queue,
-                QueueCondition::DeadLettersHeld { .. } | QueueCondition::PoisonLoop { .. } => true,
+                QueueCondition::PublishersRefused { .. }
+                | QueueCondition::DeadLettersHeld { .. }
+                | QueueCondition::PoisonLoop { .. } => true,
                 QueueCondition::UnackedWithoutConsumer { .. }
                 | QueueCondition::DeadLettersWaiting { .. }
                 | QueueCondition::Growing { .. }

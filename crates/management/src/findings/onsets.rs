@@ -17,6 +17,8 @@ pub(crate) enum Tracked {
     Group(u32),
     VhostDiskLimit(VhostName),
     Link(bridge::LinkId),
+    /// The destination holds the link back, and the link has moved this many messages.
+    LinkProgress(bridge::LinkId, u64),
     /// A problem of this queue.
     Queue(QueueId, Kind),
     /// The queue of this name has dropped messages, or with `true` the delayed exchange.

@@ -1,7 +1,7 @@
 //! Selects the problems that a request asks for and its user may see.
 
 use broker_core::VhostName;
-use broker_core::metadata::Metadata;
+use broker_core::metadata::{Metadata, QueueRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::access::Caller;
@@ -21,12 +21,10 @@ impl ProblemFilter {
     pub(crate) fn matches(&self, metadata: &Metadata, condition: &Condition) -> bool {
         // A queue or a vhost may have been deleted since the check.
         match condition {
-            Condition::Queue(record, _) => {
-                let name = record.name.as_str();
-                self.queue.as_deref().is_none_or(|wanted| wanted == name)
-                    && self.selects_vhost(metadata, &record.vhost)
-                    && metadata.queue_by_id(record.id).is_some()
-            }
+            Condition::Queue(record, _) => self.selects_queue(metadata, record),
+            Condition::Group { queues, .. } if self.queue.is_some() => queues
+                .iter()
+                .any(|record| self.selects_queue(metadata, record)),
             Condition::Drops(drops) => {
                 let is_queue =
                     |name: &str| !drops.is_delayed_exchange && name == drops.name.as_str();
@@ -47,6 +45,7 @@ impl ProblemFilter {
                     condition.kind(),
                     Kind::AuthBackendFailing
                         | Kind::CertificateExpiring
+                        | Kind::NodeDrained
                         | Kind::ReloadFailed
                         | Kind::SettingsDiffer
                         | Kind::NodeSlow
@@ -54,6 +53,13 @@ impl ProblemFilter {
                 !needs_monitor || self.caller.is_monitor()
             }
         }
+    }
+
+    pub(crate) fn selects_queue(&self, metadata: &Metadata, record: &QueueRecord) -> bool {
+        let name = record.name.as_str();
+        self.queue.as_deref().is_none_or(|wanted| wanted == name)
+            && self.selects_vhost(metadata, &record.vhost)
+            && metadata.queue_by_id(record.id).is_some()
     }
 
     fn selects_vhost(&self, metadata: &Metadata, vhost: &VhostName) -> bool {

@@ -7,8 +7,8 @@ use management_api::Problem;
 use super::exposition::Exposition;
 use super::exposition::MetricType::Gauge;
 use super::scope::Scope;
+use crate::diagnosis::problems::local_findings;
 use crate::findings::Kind;
-use crate::problems::local_findings;
 use crate::state::Api;
 
 pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {

@@ -49,9 +49,10 @@ pub(crate) fn queue_flow(flow: &observe::QueueFlowView) -> Option<QueueFlow> {
 }
 
 /// Combines the flow control states that several nodes have of one queue. Each node blocks its own
-/// channels. Everything else is taken from the first state.
+/// channels, and has its own memory. Everything else is taken from the first state.
 pub(crate) fn merge_queue_flows(flows: impl Iterator<Item = QueueFlow>) -> Option<QueueFlow> {
     flows.reduce(|mut merged, other| {
+        merged.over_memory_share |= other.over_memory_share;
         merged.parked_messages += other.parked_messages;
         merged.parked_bytes += other.parked_bytes;
         merged.held_channels_total += other.held_channels_total;

@@ -111,6 +111,7 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/definitions/{vhost}", "GET POST", Administrator, Own),
     ("/deprecated-features", "GET", Management, NoVhost),
     ("/deprecated-features/used", "GET", Management, NoVhost),
+    ("/diagnosis", "GET", Management, NoVhost),
     ("/disk", "GET", Monitoring, NoVhost),
     ("/events", "GET", Management, NoVhost),
     ("/exchanges", "GET", Management, NoVhost),

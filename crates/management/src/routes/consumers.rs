@@ -51,14 +51,14 @@ struct ConsumerReport {
 
 /// A consumer's load. It has durations and no times, so that the nodes' clocks need not agree.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct LoadReport {
-    pub(super) unacked: u64,
-    pub(super) oldest_unacked_ms: Option<u64>,
-    pub(super) ack_latency_ms: Option<u64>,
+struct LoadReport {
+    unacked: u64,
+    oldest_unacked_ms: Option<u64>,
+    ack_latency_ms: Option<u64>,
 }
 
 impl LoadReport {
-    pub(super) fn of(status: &ConsumerStatus) -> Self {
+    fn of(status: &ConsumerStatus) -> Self {
         let oldest = status.oldest_unacked;
         Self {
             unacked: status.unacked.into(),

@@ -6,14 +6,15 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use broker::observe::GroupView;
 use broker_core::VhostName;
-use broker_core::flow::DiskLimit;
 use broker_core::metadata::QueueRecord;
 use management_api::{Alarm, Health};
 use serde_json::{Value, json};
 
 use super::RouteTable;
 use crate::access::Caller;
+use crate::diagnosis::alarms::{cluster_alarms, node_alarms};
 use crate::error::{ApiError, Result};
+use crate::group_queues::queues_in_groups;
 use crate::methods::get;
 use crate::name_filter::NameFilter;
 use crate::path_params::Path;
@@ -113,48 +114,12 @@ async fn node_check(State(api): State<Api>) -> Response {
 }
 
 async fn alarms(State(api): State<Api>) -> Response {
-    let elsewhere = api.broker().remote_alarms().into_iter();
-    let elsewhere = elsewhere.flat_map(|(node, short)| active_alarms(&api.node_name(node), short));
-    let limits = api.broker().remote_disk_limit_alarms().into_iter();
-    let limits = limits.map(|(node, limit)| limit_alarm(&api.node_name(node), limit));
-    let alarms = node_alarms(&api).into_iter().chain(elsewhere);
-    let alarms = alarms.chain(limits).collect();
+    let alarms = cluster_alarms(&api);
     alarms_response(alarms, "There are alarms in effect in the cluster")
 }
 
 async fn local_alarms(State(api): State<Api>) -> Response {
     alarms_response(node_alarms(&api), "There are alarms in effect on the node")
-}
-
-fn node_alarms(api: &Api) -> Vec<Alarm> {
-    let found = api.broker().alarms();
-    let mut alarms = active_alarms(api.node(), (found.memory, found.disk));
-    let limits = api.broker().disk_limit_alarms().into_iter();
-    alarms.extend(limits.map(|limit| limit_alarm(api.node(), limit)));
-    alarms
-}
-
-fn limit_alarm(node: &str, limit: DiskLimit) -> Alarm {
-    let resource = match limit {
-        DiskLimit::Store => "store",
-        DiskLimit::Temp => "temp",
-        DiskLimit::Vhost => "disk",
-    };
-    Alarm {
-        node: node.to_owned(),
-        resource: resource.to_owned(),
-    }
-}
-
-fn active_alarms(node: &str, (memory, disk): (bool, bool)) -> Vec<Alarm> {
-    let raised = [(memory, "memory"), (disk, "disk")];
-    let raised = raised.into_iter().filter(|(is_raised, _)| *is_raised);
-    raised
-        .map(|(_, resource)| Alarm {
-            node: node.to_owned(),
-            resource: resource.to_owned(),
-        })
-        .collect()
 }
 
 fn alarms_response(alarms: Vec<Alarm>, reason: &str) -> Response {
@@ -255,27 +220,12 @@ fn quorum_queues(
     wanted: impl Fn(&QueueRecord) -> bool,
     group_is: impl Fn(&GroupView) -> bool,
 ) -> Vec<Value> {
-    let replicated: Vec<_> = {
-        let metadata = api.broker().metadata();
-        let queues = metadata.vhosts().flat_map(|vhost| vhost.queues());
-        let quorum = queues.filter(|queue| queue.kind.is_replicated() && wanted(queue));
-        quorum
-            .map(|queue| {
-                (
-                    queue.id,
-                    queue.name.clone(),
-                    queue.vhost.clone(),
-                    queue.kind,
-                )
-            })
-            .collect()
-    };
-    let found = replicated.into_iter().filter(|(id, ..)| {
-        let group = api.broker().group_of(*id);
-        group.as_ref().is_some_and(&group_is)
-    });
+    let mut found = queues_in_groups(api, group_is);
+    found.retain(|queue| wanted(queue));
     found
-        .map(|(_, name, vhost, kind)| {
+        .iter()
+        .map(|queue| {
+            let (name, vhost, kind) = (&queue.name, &queue.vhost, queue.kind);
             json!({
                 "name": name.as_str(),
                 "readable_name": format!("queue '{name}' in vhost '{vhost}'"),

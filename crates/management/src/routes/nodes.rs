@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use axum::Json;
 use axum::extract::State;
@@ -60,9 +60,15 @@ pub(super) fn paths() -> RouteTable {
 
 async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
     HistoryRanges::of_node(&api, &query)?;
-    let reported = peers::query_all(&api, PeerQuery::Node, None, &query).await;
+    let nodes = all_json(&api, &query).await;
+    Ok(query.respond_unpaged(nodes, Value::clone))
+}
+
+/// Renders all nodes, ordered by name.
+pub(super) async fn all_json(api: &Api, query: &ListQuery) -> Vec<Value> {
+    let reported = peers::query_all(api, PeerQuery::Node, None, query).await;
     let mut nodes: Vec<Value> = reported.into_iter().map(node_version::complete).collect();
-    nodes.push(local_node_json(&api, &query));
+    nodes.push(local_node_json(api, query));
     let is_there = |name: &str| nodes.iter().any(|node| node["name"] == name);
     let silent = api.broker().cluster_nodes().into_iter();
     let silent: Vec<Value> = silent
@@ -71,7 +77,7 @@ async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
         .collect();
     nodes.extend(silent);
     nodes.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
-    Ok(query.respond_unpaged(nodes, Value::clone))
+    nodes
 }
 
 /// Renders this node.
@@ -82,6 +88,8 @@ pub(crate) fn local_node_json(api: &Api, query: &ListQuery) -> Value {
     let options = api.options();
     if let Ok(dir) = std::fs::metadata(&options.data_dir) {
         shown["data_dir_mode"] = json!(format!("{:04o}", dir.permissions().mode() & 0o777));
+        shown["data_dir_owned"] = json!(dir.uid() == rustix::process::geteuid().as_raw());
+        shown["data_dir_sticky"] = json!(dir.permissions().mode() & 0o1000 != 0);
     }
     let findings = options.configuration_findings.iter().map(|finding| {
         let severity = if finding.is_error { "error" } else { "warning" };

@@ -8,6 +8,7 @@ use management_api::{Queue, QueueFigures, QueueFlow};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::diagnosis::queue::{Holds, Refusals, local_refusals};
 use crate::history_ranges::HistoryRanges;
 use crate::list::ListQuery;
 use crate::peers::{self, PeerQuery};
@@ -19,6 +20,9 @@ use crate::statistics::{BLOCKED, Readings};
 #[derive(Serialize, Deserialize)]
 pub(super) struct QueueReport {
     flow: Option<QueueFlow>,
+    /// Release 0.2.0 does not send it.
+    #[serde(default)]
+    refusals: Refusals,
     blocked: Readings,
     /// Set by the queue's leader.
     figures: Option<QueueFigures>,
@@ -42,6 +46,7 @@ pub(crate) fn local_report_json(api: &Api, queue: QueueId, query: &ListQuery) ->
     );
     let report = QueueReport {
         flow: shown.flow,
+        refusals: local_refusals(api, queue),
         blocked: blocked_time(api, queue, histories),
         figures: shown.figures.filter(|_| api.broker().leads_queue(queue)),
     };
@@ -58,6 +63,16 @@ pub(super) async fn gather(api: &Api, queue: QueueId, query: &ListQuery) -> Vec<
     rows.into_iter()
         .filter_map(|row| serde_json::from_value(row).ok())
         .collect()
+}
+
+/// Returns the channels that the queue holds on each other node.
+pub(super) async fn remote_holds(api: &Api, queue: QueueId) -> Vec<Holds> {
+    let reports = gather(api, queue, &ListQuery::default()).await;
+    let holds = reports.into_iter().map(|report| Holds {
+        flow: report.flow,
+        refusals: report.refusals,
+    });
+    holds.collect()
 }
 
 /// Replaces the counts of a queue that another node leads with those that the leader has just

@@ -18,6 +18,7 @@ mod plan_secrets;
 mod pools;
 mod previews;
 mod problems;
+mod risks;
 mod route_access;
 mod streams;
 mod support;

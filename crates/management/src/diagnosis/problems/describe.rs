@@ -1,12 +1,14 @@
 //! Turns findings into problems: what is wrong, why, and the next step.
 
-use broker::observe::{DeadLetterFailure, GroupView, RESERVE_FOR_ACKS_BYTES, Usage};
+use broker::observe::{DeadLetterFailure, RESERVE_FOR_ACKS_BYTES, Usage};
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
 use management_api::text::{bytes, counted, duration_ms, shell_quoted};
 use management_api::{Problem, ProblemObject, encoded};
 
-use crate::bottleneck::{POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_stuck, disk_limit_step};
+use crate::diagnosis::bottleneck::{
+    POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_stuck, disk_limit_step,
+};
 use crate::findings::{BlockCause, Condition, Finding, NodeCondition, QueueCondition};
 use crate::time::iso8601;
 
@@ -25,6 +27,8 @@ pub(super) struct Audience<'a> {
     pub(super) node: &'a str,
     /// Whether the user may see the figures of nodes and of other users' vhosts.
     pub(super) is_monitor: bool,
+    /// Whether a problem with several queues may name this one.
+    pub(super) sees_queue: &'a dyn Fn(&QueueRecord) -> bool,
     pub(super) now_ms: u64,
 }
 
@@ -32,7 +36,9 @@ impl Audience<'_> {
     pub(super) fn problem(&self, finding: &Finding) -> Problem {
         let described = match &finding.condition {
             Condition::Node(name, condition) => self.node_problem(name, condition),
-            Condition::Group { view, queues } => self.group_problem(view, *queues),
+            Condition::Group { views, queues } => {
+                super::group_check::problem(views, queues, self.sees_queue)
+            }
             Condition::VhostDiskLimit(vhost, usage) => self.vhost_problem(vhost.as_str(), usage),
             Condition::Link(link) => super::link_checks::problem(link),
             Condition::Queue(record, condition) => queue_problem(record, condition),
@@ -156,6 +162,13 @@ impl Audience<'_> {
                 "give all nodes the same values, and restart those that log that they need it",
                 None,
             ),
+            NodeCondition::Drained => (
+                "is drained",
+                "it is in maintenance mode, so it accepts no clients and leads no replica group"
+                    .to_owned(),
+                "when the maintenance is done, run `sluicectl revive` on that node, or restart it",
+                None,
+            ),
             NodeCondition::Slow(slowness) => (
                 "is much slower than the other nodes, and avoids leading replica groups",
                 super::slowness_check::cause(slowness),
@@ -206,38 +219,6 @@ impl Audience<'_> {
             ..Problem::default()
         }
     }
-
-    fn group_problem(&self, view: &GroupView, queues: usize) -> Problem {
-        let number = view.group;
-        let (subject, link) = match number {
-            0 => ("the metadata group".to_owned(), "#/"),
-            _ if self.is_monitor => (
-                format!("replica group {number} ({})", counted(queues, "queue")),
-                "#/queues",
-            ),
-            _ => (format!("replica group {number}"), "#/queues"),
-        };
-        let (lacks, next) = match view.has_majority() {
-            true => ("leader", "check the logs of its members"),
-            false => (
-                "majority",
-                "start the missing nodes, or restore the network between the nodes",
-            ),
-        };
-        Problem {
-            object: ProblemObject {
-                kind: "group".to_owned(),
-                name: number.to_string(),
-                vhost: None,
-                link: link.to_owned(),
-            },
-            summary: format!("{subject} has no {lacks}"),
-            cause: view.unavailable_reason().unwrap_or_default(),
-            next: next.to_owned(),
-            command: Some("sluicectl cluster nodes".to_owned()),
-            ..Problem::default()
-        }
-    }
 }
 
 fn used_of_limit(usage: &Usage) -> String {
@@ -263,6 +244,12 @@ pub(super) fn blocked_summary(queue: &ProblemObject, channels: u64) -> String {
     }
 }
 
+/// Returns the summary of `publishers-refused`.
+pub(super) fn refused_summary(queue: &ProblemObject, messages: u64) -> String {
+    let (subject, messages) = (queue_subject(queue), counted(messages, "message"));
+    format!("{subject} is refusing publishes, {messages} so far")
+}
+
 fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
     let (vhost, name) = (record.vhost.as_str(), record.name.as_str());
     let object = ProblemObject {
@@ -273,6 +260,19 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
     };
     let subject = queue_subject(&object);
     let (summary, cause, next, verb) = match condition {
+        QueueCondition::PublishersRefused {
+            messages,
+            cause,
+            consumers,
+        } => (
+            refused_summary(&object, *messages),
+            format!(
+                "its publishers have waited for hold-timeout or have filled flow.park_disk; {}",
+                block_cause(cause)
+            ),
+            unblocking_step(record.paused, cause, *consumers),
+            "queue why",
+        ),
         QueueCondition::PublishersBlocked {
             channels,
             cause,
@@ -375,7 +375,8 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
         count: match condition {
             QueueCondition::PublishersBlocked { channels, .. } => Some(*channels),
             QueueCondition::ConsumerStuck { stuck, .. } => Some(*stuck),
-            QueueCondition::DeadLettersWaiting { messages } => Some(*messages),
+            QueueCondition::PublishersRefused { messages, .. }
+            | QueueCondition::DeadLettersWaiting { messages } => Some(*messages),
             _ => None,
         },
         ..Problem::default()
@@ -416,7 +417,8 @@ fn block_cause(cause: &BlockCause) -> String {
     }
 }
 
-fn capacity_cause(limits: &CapacityLimits) -> String {
+/// Describes the capacity that a queue has reached.
+pub(crate) fn capacity_cause(limits: &CapacityLimits) -> String {
     let (mut capacities, mut resumes) = (Vec::new(), Vec::new());
     if limits.capacity_messages() != u64::MAX {
         capacities.push(counted(limits.capacity_messages(), "message"));

@@ -10,6 +10,7 @@
 
 mod describe;
 mod drops;
+mod group_check;
 mod link_checks;
 mod merge;
 mod node_checks;
@@ -22,15 +23,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use broker::observe::ClusterNodeView;
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{QueueId, QueueRecord};
 use futures::future::join_all;
 use management_api::Problems;
 use serde_json::{Value, json};
 use tokio::time::MissedTickBehavior;
 
-pub(crate) use self::describe::{REDRIVE_STEP, dead_letter_step, redrive_command};
+pub(super) use self::describe::{REDRIVE_STEP, capacity_cause, dead_letter_step, redrive_command};
 pub(crate) use self::link_checks::explain_links;
-pub(crate) use self::queue_checks::keeps_default_dead_letters;
+pub(super) use self::queue_checks::keeps_default_dead_letters;
 use crate::blocking::run_blocking;
 use crate::error::Result;
 use crate::findings::{Backlogs, Condition, Finding, Kind, Onsets};
@@ -47,6 +48,18 @@ const SHARED_KINDS_MAX: usize = 10_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A request uses the previous check if it is younger than this.
 const CHECK_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// Every check that a node runs. A new problem needs a [`Kind`], a [`Condition`], its texts in
+/// `describe`, and a check that is listed here or called by one that is.
+const CHECKS: &[fn(&mut Check<'_>)] = &[
+    node_checks::run,
+    group_check::run,
+    setting_checks::run,
+    slowness_check::run,
+    link_checks::run,
+    queue_checks::run,
+    drops::run,
+];
 
 /// A check in progress.
 struct Check<'a> {
@@ -89,19 +102,20 @@ fn findings_within(api: &Api, age_max: Duration) -> Arc<Vec<Finding>> {
         now_ms: now_ms(),
         findings: Vec::new(),
     };
-    node_checks::run(&mut check);
-    setting_checks::run(&mut check);
-    slowness_check::run(&mut check);
-    link_checks::run(&mut check);
-    queue_checks::run(&mut check);
-    drops::run(&mut check);
+    for run in CHECKS {
+        run(&mut check);
+    }
     let mut findings = check.findings;
     findings.sort_by_cached_key(|finding| {
         let condition = &finding.condition;
         let urgency = (!condition.is_critical(), condition.kind());
         (urgency, finding.since_ms, finding.queue_kind())
     });
-    let kinds = findings.iter().filter_map(Finding::queue_kind).collect();
+    let mut kinds: Vec<_> = findings.iter().filter_map(Finding::queue_kind).collect();
+    for finding in &findings {
+        let unavailable = finding.condition.unavailable_queues().iter();
+        kinds.extend(unavailable.map(|record| (record.id, Kind::NoMajority)));
+    }
     api.findings().set_local_kinds(kinds);
     state.onsets.end_check();
     state.backlogs.end_check();
@@ -113,20 +127,21 @@ fn findings_within(api: &Api, age_max: Duration) -> Arc<Vec<Finding>> {
 /// Returns this node's part of a list. Call it on the blocking pool.
 pub(crate) fn local_list(api: &Api, filter: &ProblemFilter) -> Problems {
     let findings = local_findings(api);
-    let selected: Vec<&Finding> = {
-        let metadata = api.broker().metadata();
-        let is_selected = |finding: &&Finding| filter.matches(&metadata, &finding.condition);
-        findings.iter().filter(is_selected).collect()
-    };
+    let metadata = api.broker().metadata();
+    let is_selected = |finding: &&Finding| filter.matches(&metadata, &finding.condition);
+    let selected: Vec<&Finding> = findings.iter().filter(is_selected).collect();
+    let sees_queue = |record: &QueueRecord| filter.selects_queue(&metadata, record);
     let audience = describe::Audience {
         node: api.node(),
         is_monitor: filter.caller.is_monitor(),
+        sees_queue: &sees_queue,
         now_ms: now_ms(),
     };
     let listed = selected.iter().take(LISTED_MAX);
+    let items = listed.map(|finding| audience.problem(finding)).collect();
     Problems {
         total: selected.len() as u64,
-        items: listed.map(|finding| audience.problem(finding)).collect(),
+        items,
         unreported_nodes: Vec::new(),
     }
 }

@@ -1,40 +1,42 @@
 //! Finds problems in the lists of nodes and queues, in case the broker's own list lacks them.
 //! Release 0.1.0 has no such list, and a node may fail to report its part.
 
-use management_api::Problems;
-use management_api::text::shell_quoted;
 use serde_json::Value;
 
-use super::Severity;
-use crate::output::bytes;
-use crate::problems::is_listed;
+use super::problem_text::is_listed;
+use crate::text::{bytes, shell_quoted};
+use crate::{Problems, Risk};
 
 pub(super) fn check_node(
     node: &Value,
     problems: Option<&Problems>,
-    add: &mut impl FnMut(Severity, String, &str),
+    add: &mut impl FnMut(&str, String, &str),
 ) {
     let name = node["name"].as_str().unwrap_or_default();
     let is_missing = |kind: &str| !is_listed(problems, kind, name);
     if node["running"] == false && is_missing("node-unreachable") {
         let what = format!("node {name} is down");
-        add(Severity::Now, what, "check the node's log, then start it");
+        add(Risk::NOW, what, "check the node's log, then start it");
+    }
+    if node["being_drained"] == true && is_missing("node-drained") {
+        let next = "when the maintenance is done, run `sluicectl revive` on that node";
+        add(Risk::SOON, format!("node {name} is drained"), next);
     }
     let size = |key: &str| bytes(node[key].as_u64().unwrap_or_default());
     if node["mem_alarm"] == true && is_missing("memory-alarm") {
         let used = size("mem_used");
         let what = format!("node {name} is blocking publishers: memory alarm ({used} used)");
-        add(Severity::Now, what, "sluicectl top --by bytes");
+        add(Risk::NOW, what, "sluicectl top --by bytes");
     }
     if node["disk_free_alarm"] == true && is_missing("disk-alarm") {
         let free = size("disk_free");
         let what = format!("node {name} is blocking publishers: disk alarm ({free} free)");
         let next = "sluicectl top --by bytes; sluicectl queue disk NAME";
-        add(Severity::Now, what, next);
+        add(Risk::NOW, what, next);
     }
 }
 
-pub(super) fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, &str)) {
+pub(super) fn check_queue(queue: &Value, add: &mut impl FnMut(&str, String, &str)) {
     let state = queue["state"].as_str().unwrap_or_default();
     if !matches!(state, "down" | "crashed" | "minority" | "stopped" | "flow") {
         return;
@@ -44,5 +46,5 @@ pub(super) fn check_queue(queue: &Value, add: &mut impl FnMut(Severity, String, 
     let what = format!("queue '{name}' in vhost '{vhost}' is in state \"{state}\"");
     let (name, vhost) = (shell_quoted(name), shell_quoted(vhost));
     let next = format!("sluicectl queue why {name} --vhost {vhost}");
-    add(Severity::Now, what, &next);
+    add(Risk::NOW, what, &next);
 }

@@ -1,19 +1,19 @@
 //! Checks a node's limits on the disk space that messages use.
 
-use management_api::Problems;
 use serde_json::Value;
 
-use super::{LOW_FRACTION, Severity};
-use crate::problems::is_listed;
-use crate::usage;
+use super::LOW_FRACTION;
+use super::problem_text::is_listed;
+use crate::text::usage;
+use crate::{NodeUsage, Problems, Risk};
 
 /// Reports the limits that are close, and those that are reached and not among the problems.
 pub(super) fn check(
     node: &Value,
     problems: Option<&Problems>,
-    add: &mut impl FnMut(Severity, String, &str),
+    add: &mut impl FnMut(&str, String, &str),
 ) {
-    let Some(found) = usage::of_node(node) else {
+    let Ok(found) = serde_json::from_value::<NodeUsage>(node["usage"].clone()) else {
         return;
     };
     let name = node["name"].as_str().unwrap_or_default();
@@ -29,13 +29,11 @@ pub(super) fn check(
     for (limit, used, is_problem) in of_node.into_iter().chain(of_vhosts) {
         let (severity, state) = match used.percent {
             _ if is_problem => continue,
-            _ if used.reached => (Severity::Now, "is blocking publishers at"),
-            Some(percent) if percent > 100.0 * (1.0 - LOW_FRACTION) => {
-                (Severity::Soon, "is close to")
-            }
+            _ if used.reached => (Risk::NOW, "is blocking publishers at"),
+            Some(percent) if percent > 100.0 * (1.0 - LOW_FRACTION) => (Risk::SOON, "is close to"),
             _ => continue,
         };
-        let what = format!("node {name} {state} {limit}: {}", usage::text(&used));
+        let what = format!("node {name} {state} {limit}: {}", usage(&used));
         add(severity, what, "sluicectl top --by bytes");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use management_api::{Problem, ProblemObject, Problems};
 
-use super::describe::blocked_summary;
+use super::describe::{blocked_summary, refused_summary};
 use super::drops;
 use crate::findings::Kind;
 
@@ -36,6 +36,11 @@ pub(super) fn merge(parts: Vec<Problems>, limit: usize) -> Problems {
             let channels = first.count.unwrap_or(0) + problem.count.unwrap_or(0);
             first.count = Some(channels);
             first.summary = blocked_summary(&first.object, channels);
+        } else if problem.kind == Kind::PublishersRefused.name() {
+            let first = &mut items[position];
+            let messages = first.count.unwrap_or(0) + problem.count.unwrap_or(0);
+            first.count = Some(messages);
+            first.summary = refused_summary(&first.object, messages);
         } else if problem.kind == Kind::MessagesDropped.name() {
             drops::merge(&mut items[position], &problem);
         }

@@ -15,7 +15,7 @@ use broker_core::settings::QueueKind;
 use broker_core::{QueueName, VhostName};
 
 use super::{Check, unacked_without_consumer};
-use crate::bottleneck::{STUCK_MS, is_stuck};
+use crate::diagnosis::bottleneck::{STUCK_MS, is_stuck};
 use crate::findings::{BlockCause, Condition, QueueCondition, StuckConsumer, Tracked};
 
 /// A shorter block is ordinary flow control.
@@ -107,12 +107,15 @@ fn find_queue(broker: &Broker, vhost: &VhostName, queue: &QueueName) -> Option<A
 
 /// The channels of this node that one queue blocks.
 struct Blocked {
+    /// The channels whose messages still wait.
     channels: u64,
+    /// The refused messages of the other channels, or `None` if there is no such channel.
+    refused_messages: Option<u64>,
     since_ms: u64,
     logged_cause: String,
 }
 
-/// Reports the queues that block channels of this node, and returns them.
+/// Reports the queues that block or refuse channels of this node, and returns those that block.
 fn check_blocked_channels(check: &mut Check<'_>) -> HashSet<QueueId> {
     let broker = check.api.broker();
     let mut by_queue: HashMap<(VhostName, QueueName), Blocked> = HashMap::new();
@@ -121,11 +124,15 @@ fn check_blocked_channels(check: &mut Check<'_>) -> HashSet<QueueId> {
     for cause in holds.flat_map(|hold| hold.held_by) {
         let first = Blocked {
             channels: 0,
+            refused_messages: None,
             since_ms: cause.since_ms,
             logged_cause: cause.cause,
         };
         let blocked = by_queue.entry((cause.vhost, cause.queue)).or_insert(first);
-        blocked.channels += 1;
+        match cause.refused_messages {
+            Some(messages) => *blocked.refused_messages.get_or_insert(0) += messages,
+            None => blocked.channels += 1,
+        }
         blocked.since_ms = blocked.since_ms.min(cause.since_ms);
     }
     by_queue.retain(|_, blocked| check.elapsed_ms(blocked.since_ms) >= BLOCKED_MS);
@@ -139,8 +146,22 @@ fn check_blocked_channels(check: &mut Check<'_>) -> HashSet<QueueId> {
         let Some(flow) = flow.filter(|flow| !flow.held_channels.is_empty()) else {
             continue;
         };
-        let cause = block_cause(broker, &queue, &flow, blocked.logged_cause);
-        if let (Some(cause), Some(counts)) = (cause, broker.queue_counts(record.id)) {
+        let Some(counts) = broker.queue_counts(record.id) else {
+            continue;
+        };
+        let cause = block_cause(broker, &queue, &flow, blocked.logged_cause.clone());
+        if let Some(messages) = blocked.refused_messages {
+            let refused = QueueCondition::PublishersRefused {
+                messages,
+                cause: cause
+                    .clone()
+                    .unwrap_or(BlockCause::Other(blocked.logged_cause)),
+                consumers: counts.consumers,
+            };
+            let now_ms = check.now_ms;
+            add(check, &record, refused, now_ms);
+        }
+        if let Some(cause) = cause.filter(|_| blocked.channels > 0) {
             let condition = publishers_blocked(blocked.channels, cause, &counts);
             let overfull_since_ms = flow.overfull_since_ms.unwrap_or(u64::MAX);
             let since_ms = blocked.since_ms.min(overfull_since_ms);

@@ -1,6 +1,6 @@
 //! Finds and explains the shovels and federation links that move no messages.
 
-use bridge::{LinkKind, LinkState, LinkStatus};
+use bridge::{Backpressure, LinkKind, LinkState, LinkStatus};
 use broker_core::metadata::QueueRecord;
 use management_api::text::shell_quoted;
 use management_api::{Problem, ProblemObject, QueueWhy};
@@ -11,14 +11,33 @@ use crate::findings::{Condition, Tracked};
 use crate::links;
 use crate::state::Api;
 
+/// A link that its destination holds back is reported once it has moved nothing for this long.
+const NO_PROGRESS_MS: u64 = 10_000;
+const NO_PROGRESS: &str = "it makes no progress, because flow control at its destination blocks it";
+
 pub(super) fn run(check: &mut Check<'_>) {
-    for link in links::local_statuses(check.api) {
+    for mut link in links::local_statuses(check.api) {
+        if link.error.is_none() && is_held_back(&link) {
+            let moved = link.counts.forwarded + link.counts.dropped;
+            let tracked = Tracked::LinkProgress(link.id.clone(), moved);
+            let since_ms = check.onsets.observe(tracked, check.now_ms);
+            if check.elapsed_ms(since_ms) >= NO_PROGRESS_MS {
+                link.error = Some(NO_PROGRESS.to_owned());
+                check
+                    .onsets
+                    .observe(Tracked::Link(link.id.clone()), since_ms);
+            }
+        }
         if link.error.is_some() {
             let tracked = Tracked::Link(link.id.clone());
             let since_ms = check.onsets.observe(tracked, check.now_ms);
             check.add(Condition::Link(Box::new(link)), since_ms);
         }
     }
+}
+
+fn is_held_back(link: &LinkStatus) -> bool {
+    link.state == LinkState::Running && link.counts.backpressure != Backpressure::None
 }
 
 fn summary(link: &LinkStatus) -> String {
@@ -92,7 +111,7 @@ pub(crate) async fn explain_links(
     let own = (queue.vhost.clone(), queue.name.clone());
     let metadata = api.broker().metadata();
     idle.retain(|link| {
-        (link.error.is_some() || link.state == LinkState::Paused)
+        (link.error.is_some() || link.state == LinkState::Paused || is_held_back(link))
             && link.queues.contains(&own)
             && caller.can_see_vhost(&metadata, &link.id.vhost)
     });
@@ -103,8 +122,12 @@ pub(crate) async fn explain_links(
             diagnosis.text.push_str(&format!(": {error}"));
         }
     }
-    let needs_link = diagnosis.next.is_none() || diagnosis.verdict == "no_consumer";
-    if let Some(link) = idle.first().filter(|_| needs_link) {
+    // A queue without consumers that holds a running link back still needs a consumer first.
+    let needs_link = |link: &&LinkStatus| {
+        diagnosis.next.is_none()
+            || (diagnosis.verdict == "no_consumer" && link.state != LinkState::Running)
+    };
+    if let Some(link) = idle.iter().find(needs_link) {
         let (step, command) = next_step(link);
         diagnosis.next = Some(format!("{}: {step} (`{command}`)", link.title));
     }

@@ -2,12 +2,9 @@
 
 use super::Check;
 use crate::findings::{Condition, Kind, NodeCondition, Tracked};
-use crate::group_queues::queue_counts;
 
 /// A certificate is reported this long before it expires. Automatic renewal usually begins earlier.
 const CERTIFICATE_WARNING_MS: u64 = 14 * 24 * 60 * 60 * 1_000;
-/// A group that has a majority is reported once it has been without a leader for this long.
-const ELECTION_MS: u64 = 10_000;
 /// Waits for the in-flight budget are reported once checks have found some for this long.
 const MEMORY_WAIT_MS: u64 = 1_000;
 
@@ -16,7 +13,7 @@ pub(super) fn run(check: &mut Check<'_>) {
     check_in_flight_memory(check);
     check_disk_limits(check);
     check_peers(check);
-    check_groups(check);
+    check_drained(check);
     check_auth_backends(check);
     check_certificates(check);
     check_reload(check);
@@ -90,27 +87,10 @@ fn check_peers(check: &mut Check<'_>) {
     }
 }
 
-fn check_groups(check: &mut Check<'_>) {
-    let broker = check.api.broker();
-    let metadata_group = broker.metadata_group();
-    // Counting takes a pass over the queues, so it waits until a group is unavailable.
-    let mut counts = None;
-    for view in metadata_group.into_iter().chain(broker.queue_groups()) {
-        // A node with an empty log does not know the members yet.
-        if view.members.is_empty() || view.unavailable_reason().is_none() {
-            continue;
-        }
-        let group = view.group;
-        let since_ms = check.onsets.observe(Tracked::Group(group), check.now_ms);
-        if view.has_majority() && check.elapsed_ms(since_ms) < ELECTION_MS {
-            continue;
-        }
-        let counts = counts.get_or_insert_with(|| queue_counts(check.api));
-        let queues = counts.get(&group).copied().unwrap_or(0);
-        if group == 0 || queues > 0 {
-            let view = Box::new(view);
-            check.add(Condition::Group { view, queues }, since_ms);
-        }
+fn check_drained(check: &mut Check<'_>) {
+    let api = check.api;
+    if api.broker().is_drained() {
+        add(check, api.node(), NodeCondition::Drained);
     }
 }
 

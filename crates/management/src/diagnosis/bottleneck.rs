@@ -1,11 +1,29 @@
 //! Diagnoses what limits a queue's throughput.
 //!
 //! [`QueueLoad::diagnose`] is a pure function from a queue's statistics to an explanation and a
-//! suggested next step. `routes::diagnostics` collects the statistics.
+//! suggested next step. [`super::queue`] collects the statistics.
 
 use broker_core::flow::DiskLimit;
 use management_api::ConsumerLoad;
 use management_api::text::{counted, duration_ms};
+use serde::{Deserialize, Serialize};
+
+/// The held channels whose messages a queue refuses. Field names are part of the format between
+/// nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Refusals {
+    pub(crate) channels: usize,
+    /// The messages refused since the queue began to hold these channels.
+    pub(crate) messages: u64,
+}
+
+impl Refusals {
+    pub(crate) fn describe(self) -> Option<String> {
+        let publishers = counted(self.channels, "publisher");
+        let messages = counted(self.messages, "message");
+        (self.channels > 0).then(|| format!("{publishers} refused, {messages} so far"))
+    }
+}
 
 /// The statistics that a diagnosis is based on.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -20,12 +38,16 @@ pub(crate) struct QueueLoad {
     /// The number of channels that the queue blocks. `parked` counts their waiting messages.
     pub(crate) blocked_publishers: usize,
     pub(crate) parked: u64,
+    /// The channels that no longer wait. They are not among `blocked_publishers`.
+    pub(crate) refusals: Refusals,
+    /// Whether the queue is over its capacity.
+    pub(crate) is_overfull: bool,
     /// Whether the channels are blocked by the queue's memory use instead of its capacity.
     pub(crate) over_memory_share: bool,
     /// The disk limit that blocks the queue's publishers, on any node.
     pub(crate) disk_limit: Option<DiskLimit>,
-    /// The resource that the node is low on, if an alarm blocks the channels instead of the queue.
-    pub(crate) alarm_resource: Option<&'static str>,
+    /// What a node is low on, if an alarm blocks the channels instead of the queue.
+    pub(crate) alarm: Option<String>,
     /// Messages per second over the last sampling interval, like the two rates below.
     pub(crate) published_per_s: f64,
     pub(crate) delivered_per_s: f64,
@@ -102,23 +124,31 @@ impl QueueLoad {
     /// Returns what limits the queue. If publishers are blocked, the text says that first.
     pub(crate) fn diagnose(&self) -> QueueDiagnosis {
         let mut verdict = self.diagnose_consumers();
+        let mut publishers = Vec::new();
         if self.blocked_publishers > 0 {
-            verdict.text = format!(
-                "{}: {} blocked with {} waiting; {}",
-                match (self.disk_limit, self.over_memory_share, self.alarm_resource) {
-                    (Some(limit), ..) => format!("{limit} is reached"),
-                    (None, true, _) => "over its memory limit".to_owned(),
-                    (None, false, Some(what)) => format!("resource alarm (low on {what})"),
-                    (None, false, None) => "over capacity".to_owned(),
-                },
+            publishers.push(format!(
+                "{} blocked with {} waiting",
                 counted(self.blocked_publishers, "publisher"),
                 counted(self.parked, "message"),
-                verdict.text
-            );
+            ));
+        }
+        publishers.extend(self.refusals.describe());
+        if !publishers.is_empty() {
+            let cause = match (self.disk_limit, self.over_memory_share, &self.alarm) {
+                (Some(limit), ..) => format!("{limit} is reached"),
+                (None, true, _) => "over its memory limit".to_owned(),
+                (None, false, Some(alarm)) => format!("resource alarm ({alarm})"),
+                (None, false, None) => "over capacity".to_owned(),
+            };
+            verdict.text = format!("{cause}: {}; {}", publishers.join(", and "), verdict.text);
         } else if let Some(limit) = self.disk_limit {
-            // Its publishers may be on other nodes.
             verdict.text = format!(
                 "{limit} is reached: publishers are blocked; {}",
+                verdict.text
+            );
+        } else if self.is_overfull {
+            verdict.text = format!(
+                "over capacity: new publishers are blocked; {}",
                 verdict.text
             );
         }
@@ -324,6 +354,25 @@ mod tests {
         assert!(verdict.text.starts_with(
             "over capacity: 2 publishers blocked with 7 messages waiting; no consumers"
         ));
+    }
+
+    #[test]
+    fn refused_publishers_are_told_from_blocked_ones() {
+        let text = |blocked_publishers, channels| {
+            let figures = QueueLoad {
+                blocked_publishers,
+                refusals: Refusals {
+                    channels,
+                    messages: 9,
+                },
+                is_overfull: true,
+                ..QueueLoad::default()
+            };
+            figures.diagnose().text
+        };
+        assert!(text(0, 1).starts_with("over capacity: 1 publisher refused, 9 messages so far; "));
+        assert!(text(2, 1).contains("2 publishers blocked with 0 messages waiting, and 1 "));
+        assert!(text(0, 0).starts_with("over capacity: new publishers are blocked; "));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use broker::Broker;
 use broker::observe::{ChannelView, MessageState, MessageStateFilter};
 use broker_core::metadata::QueueId;
 
-use crate::bottleneck::{FIRST_ACK_MS, STUCK_MS};
+use crate::diagnosis::bottleneck::{FIRST_ACK_MS, STUCK_MS};
 use crate::findings::QueueCondition;
 
 /// The number of messages that are examined in each queue.

@@ -1,0 +1,324 @@
+//! Finds a publisher on any node, and explains what blocks or refuses it.
+//!
+//! Each node diagnoses its own channels that match the name. Field and variant names of
+//! [`Matches`] are part of the format between nodes.
+
+use std::cmp::Reverse;
+
+use broker::observe::{ChannelView, ConnectionView};
+use broker_core::flow::HoldState;
+use futures::future::join_all;
+use management_api::text::counted;
+use management_api::{HoldReason, PublisherWhy};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::alarms::blocking_alarms;
+use crate::access::Caller;
+use crate::blocking::run_blocking;
+use crate::error::{ApiError, Result};
+use crate::list::ListQuery;
+use crate::peers::{self, PeerQuery};
+use crate::render;
+use crate::state::Api;
+use crate::time::now_ms;
+
+/// The maximum number of channels that one node diagnoses, and that an error lists.
+const PUBLISHERS_MAX: usize = 100;
+
+/// How a name matches a channel. Only the most exact matches count.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Exactness {
+    /// It is a part of the channel's name.
+    Part,
+    /// It is the name of the connection, or the `connection_name` that the client has set.
+    Connection,
+    Channel,
+}
+
+/// How much a channel is affected. The most affected one answers for a connection.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Impact {
+    NotPublishing,
+    Publishing,
+    Blocked,
+    Refused,
+}
+
+/// The channels of one node that match a name most exactly.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Matches {
+    /// `None` if nothing matches.
+    exactness: Option<Exactness>,
+    /// The number of channels, and of those that are blocked or refused.
+    channels: usize,
+    affected: usize,
+    connections: usize,
+    /// At most [`PUBLISHERS_MAX`], the most affected first.
+    diagnoses: Vec<(Impact, PublisherWhy)>,
+}
+
+/// Diagnoses the publisher with this name. For a connection or a `connection_name`, that is its
+/// most affected channel.
+///
+/// # Errors
+/// Nothing matches, or the name is only a part of the names of several connections.
+pub(crate) async fn diagnose(api: &Api, caller: &Caller, name: String) -> Result<PublisherWhy> {
+    let user = caller.user_filter().map(str::to_owned);
+    let here = api.broker().cluster_node();
+    let mut queries = Vec::new();
+    for node in api.broker().cluster_nodes() {
+        if node.is_up && Some(node.node) != here {
+            let (name, user) = (name.clone(), user.clone());
+            let question = PeerQuery::Publishers { name, user };
+            queries
+                .push(async move { (remote_matches(api, node.node, question).await, node.name) });
+        }
+    }
+    let (mut parts, mut unreported) = (Vec::new(), Vec::new());
+    for (part, node) in join_all(queries).await {
+        match part {
+            Some(part) => parts.push(part),
+            None => unreported.push(node),
+        }
+    }
+    let own = api.clone();
+    let local = run_blocking(move || Ok(local_matches(&own, &name, user.as_deref())));
+    parts.push(local.await?);
+    choose(parts, &unreported)
+}
+
+/// Returns `None` if the node does not respond, or runs a release without this query.
+async fn remote_matches(api: &Api, node: u64, question: PeerQuery) -> Option<Matches> {
+    if !api.broker().peer_diagnoses_publishers(node) {
+        return None;
+    }
+    let mut rows = peers::query_node(api, node, question, &ListQuery::default()).await;
+    serde_json::from_value(rows.pop()?).ok()
+}
+
+/// Combines the matches of all nodes into one answer.
+fn choose(parts: Vec<Matches>, unreported: &[String]) -> Result<PublisherWhy> {
+    let exactness = parts.iter().filter_map(|part| part.exactness).max();
+    let mut all = Matches::default();
+    for part in parts.into_iter().filter(|part| part.exactness == exactness) {
+        all.channels += part.channels;
+        all.affected += part.affected;
+        all.connections += part.connections;
+        all.diagnoses.extend(part.diagnoses);
+    }
+    all.diagnoses
+        .sort_by_cached_key(|(impact, why)| (Reverse(*impact), why.name.clone()));
+    let mut diagnoses = all.diagnoses.into_iter().map(|(_, why)| why);
+    if exactness == Some(Exactness::Part) && all.connections > 1 {
+        let names: Vec<String> = diagnoses.take(PUBLISHERS_MAX).map(|why| why.name).collect();
+        return Err(ApiError::bad_request(json!({"several_channels": names})));
+    }
+    let Some(mut why) = diagnoses.next() else {
+        if unreported.is_empty() {
+            return Err(ApiError::ObjectNotFound);
+        }
+        return Err(ApiError::NotFound(format!(
+            "no such publisher on the nodes that answered; ask {} directly, or finish the upgrade",
+            unreported.join(" or ")
+        )));
+    };
+    if all.channels > 1 {
+        why.text.push_str(&format!(
+            "; blocked or refused: {} of the {} channels that match",
+            all.affected, all.channels
+        ));
+    }
+    Ok(why)
+}
+
+/// Returns this node's matches, limited to one user's connections unless `user` is `None`. Call it
+/// on the blocking pool.
+pub(crate) fn local_matches(api: &Api, name: &str, user: Option<&str>) -> Matches {
+    let mut connections = api.broker().connections();
+    connections.retain(|connection| user.is_none_or(|user| connection.user().as_str() == user));
+    let mut found = Vec::new();
+    for connection in connections {
+        if let Some((exactness, channels)) = matching_channels(&connection, name) {
+            found.push((exactness, connection, channels));
+        }
+    }
+    let exactness = found.iter().map(|(exactness, ..)| *exactness).max();
+    found.retain(|(own, ..)| Some(*own) == exactness);
+    let mut ranked: Vec<(Impact, ChannelView)> = Vec::new();
+    for (_, _, channels) in &found {
+        ranked.extend(
+            channels
+                .iter()
+                .map(|channel| (impact(channel), channel.clone())),
+        );
+    }
+    ranked.sort_by_cached_key(|(impact, channel)| (Reverse(*impact), channel.name()));
+    let listed = ranked.iter().take(PUBLISHERS_MAX);
+    let mut diagnoses: Vec<(Impact, PublisherWhy)> = listed
+        .map(|(impact, channel)| (*impact, diagnose_channel(api, channel)))
+        .collect();
+    if let Some((_, connection, _)) = found.first().filter(|_| ranked.is_empty()) {
+        diagnoses.push((Impact::NotPublishing, without_channels(connection)));
+    }
+    let affected = ranked
+        .iter()
+        .filter(|(impact, _)| *impact >= Impact::Blocked)
+        .count();
+    Matches {
+        exactness,
+        channels: ranked.len(),
+        affected,
+        connections: found.len(),
+        diagnoses,
+    }
+}
+
+fn matching_channels(
+    connection: &ConnectionView,
+    name: &str,
+) -> Option<(Exactness, Vec<ChannelView>)> {
+    let mut channels = connection.channels();
+    if let Some(exact) = channels.iter().position(|channel| channel.name() == name) {
+        return Some((Exactness::Channel, vec![channels.swap_remove(exact)]));
+    }
+    if connection.name() == name || connection.client_name() == name {
+        return Some((Exactness::Connection, channels));
+    }
+    channels.retain(|channel| channel.name().contains(name));
+    (!channels.is_empty()).then_some((Exactness::Part, channels))
+}
+
+fn impact(channel: &ChannelView) -> Impact {
+    let connection = channel.connection();
+    match channel.hold() {
+        Some(hold) if hold.stage == HoldState::Rejecting => Impact::Refused,
+        Some(_) => Impact::Blocked,
+        None if channel.traffic().publish == 0 => Impact::NotPublishing,
+        None if connection.is_reading_stopped() || connection.rate_limited_by().is_some() => {
+            Impact::Blocked
+        }
+        None => Impact::Publishing,
+    }
+}
+
+fn without_channels(connection: &ConnectionView) -> PublisherWhy {
+    PublisherWhy {
+        name: connection.name(),
+        state: "open".to_owned(),
+        text: "not blocked: the connection has no channels".to_owned(),
+        reasons: Vec::new(),
+        hold: None,
+        unconfirmed: 0,
+        unroutable: 0,
+    }
+}
+
+fn diagnose_channel(api: &Api, channel: &ChannelView) -> PublisherWhy {
+    let broker = api.broker();
+    let now_ms = now_ms();
+    let hold = channel.hold();
+    let traffic = channel.traffic();
+    let mut reasons: Vec<HoldReason> = hold
+        .iter()
+        .flat_map(|hold| &hold.held_by)
+        .map(|by| {
+            let seconds = now_ms.saturating_sub(by.since_ms) / 1000;
+            let mut text = format!(
+                "blocked for {seconds} s by {} in vhost '{}'",
+                by.cause, by.vhost
+            );
+            if let Some(messages) = by.refused_messages {
+                text.push_str(&format!(
+                    ", which has refused {}",
+                    counted(messages, "message")
+                ));
+            }
+            HoldReason {
+                kind: "queue".into(),
+                queue: Some(by.queue.to_string()),
+                text,
+            }
+        })
+        .collect();
+    // An alarm blocks whole connections that publish, so it is not among the channel's own causes.
+    if channel.connection().is_blocked() {
+        reasons.extend(blocking_alarms(api).into_iter().map(|alarm| HoldReason {
+            kind: "node".into(),
+            queue: None,
+            text: format!("resource alarm: {alarm}"),
+        }));
+    }
+    if broker.is_cut_off() {
+        reasons.push(HoldReason {
+            kind: "node".into(),
+            queue: None,
+            text: "the node is cut off from the cluster majority and may have missed binding \
+                 changes; messages routed by bindings are not confirmed"
+                .into(),
+        });
+    }
+    if let Some(limit) = channel.connection().rate_limited_by() {
+        reasons.push(HoldReason {
+            kind: "limit".into(),
+            queue: None,
+            text: limit.to_string(),
+        });
+    }
+    let text = match &hold {
+        Some(hold) if hold.stage == HoldState::Rejecting => {
+            let refused: u64 = hold
+                .held_by
+                .iter()
+                .filter_map(|by| by.refused_messages)
+                .sum();
+            format!(
+                "refused: {} so far, and {} still waiting; until the queue has capacity, new \
+                 messages for it are nacked, or dropped if the channel has no confirms",
+                counted(refused, "message"),
+                counted(hold.parked_messages, "message"),
+            )
+        }
+        Some(hold) => format!(
+            "blocked: {} waiting, {} in memory and {} on disk{}{}",
+            counted(hold.parked_messages, "message"),
+            counted(hold.parked_bytes, "byte"),
+            counted(hold.spilled_bytes, "byte"),
+            if hold.confirms_withheld {
+                "; confirms are withheld"
+            } else {
+                ""
+            },
+            if hold.reading_stopped {
+                "; reading from its connection is paused"
+            } else {
+                ""
+            },
+        ),
+        None if reasons.iter().any(|reason| reason.kind == "limit") => {
+            "throttled by a publish rate limit; reading from its connection is paused".into()
+        }
+        None if broker.is_cut_off() => {
+            "this node cannot reach the cluster majority; publish through another node".into()
+        }
+        None if !reasons.is_empty() => "blocked by a resource alarm".into(),
+        None => format!(
+            "not blocked: {} published, {} confirmed",
+            traffic.publish, traffic.confirm
+        ),
+    };
+    PublisherWhy {
+        name: channel.name(),
+        state: if reasons.is_empty() && hold.is_none() {
+            "open"
+        } else {
+            "held"
+        }
+        .to_owned(),
+        text,
+        reasons,
+        hold: render::channel_hold(channel),
+        unconfirmed: channel.unconfirmed(),
+        unroutable: traffic.return_unroutable + traffic.drop_unroutable,
+    }
+}

@@ -1,0 +1,277 @@
+//! Diagnoses one queue, normally on its leader: collects its statistics, and explains them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use broker::observe::QueueFlowView;
+use broker_core::Timestamp;
+use broker_core::metadata::{QueueId, QueueRecord};
+use management_api::text::counted;
+use management_api::{Consumer, ConsumerLoad, QueueFlow, QueueWhy, QueueWhyWithBalance};
+use serde_json::{Value, json};
+
+use super::alarms::blocking_alarms;
+use super::bottleneck::QueueLoad;
+pub(crate) use super::bottleneck::Refusals;
+use super::problems::{
+    REDRIVE_STEP, capacity_cause, dead_letter_step, keeps_default_dead_letters, redrive_command,
+};
+use super::stream::explain_stream;
+use crate::blocking::run_blocking;
+use crate::error::Result;
+use crate::findings::Kind;
+use crate::render;
+use crate::state::Api;
+use crate::statistics::{ACKED, DELIVERED, FETCHED, PUBLISHED};
+use crate::time::now_ms;
+
+/// The channels that a queue holds, on one node or on all.
+pub(crate) struct Holds {
+    pub(crate) flow: Option<QueueFlow>,
+    pub(crate) refusals: Refusals,
+}
+
+/// Returns the channels of this node whose messages the queue refuses.
+pub(crate) fn local_refusals(api: &Api, queue: QueueId) -> Refusals {
+    let mut refusals = Refusals::default();
+    let flow = api.broker().queue_flow(queue);
+    for held in flow.iter().flat_map(|flow| &flow.held_channels) {
+        if let Some(messages) = held.channel.refused_by(queue) {
+            refusals.channels += 1;
+            refusals.messages += messages;
+        }
+    }
+    refusals
+}
+
+/// Adds the holds of the other nodes to those of this one.
+fn all_holds(api: &Api, queue: QueueId, own: Option<&QueueFlowView>, remote: Vec<Holds>) -> Holds {
+    let mut refusals = local_refusals(api, queue);
+    let mut flows = vec![own.and_then(render::queue_flow)];
+    for holds in remote {
+        refusals.channels += holds.refusals.channels;
+        refusals.messages += holds.refusals.messages;
+        flows.push(holds.flow);
+    }
+    let flow = render::merge_queue_flows(flows.into_iter().flatten());
+    Holds { flow, refusals }
+}
+
+/// Diagnoses a queue. `clients` has its consumers by id, and `remote` the holds of each other node.
+pub(crate) async fn diagnose(
+    api: Api,
+    record: Arc<QueueRecord>,
+    clients: HashMap<u64, Consumer>,
+    remote: Vec<Holds>,
+) -> Result<QueueWhyWithBalance> {
+    // The diagnosis scans the queue's consumers, so it runs on the blocking pool.
+    let group = api.broker().group_of(record.id);
+    let down = api
+        .broker()
+        .is_queue_down(&record)
+        .then(|| api.node_name(record.home.0));
+    // Another node diagnoses the queue only if the leader does not.
+    let has_counts =
+        api.broker().leads_queue(record.id) && api.broker().known_queue_counts(record.id).is_some();
+    let (mut shown, view) = run_blocking(move || {
+        let flow = api.broker().queue_flow(record.id);
+        let holds = all_holds(&api, record.id, flow.as_ref(), remote);
+        let load = queue_load(&api, &record, flow.as_ref(), &holds, &clients);
+        let mut shown = render_diagnosis(&load, holds.flow);
+        if let Some(view) = api.broker().stream_view(record.id) {
+            explain_stream(&record, &view, &load, &mut shown);
+        }
+        if let Some(limits) = flow
+            .and_then(|flow| flow.limits)
+            .filter(|_| load.is_overfull)
+        {
+            shown
+                .text
+                .push_str(&format!("; {}", capacity_cause(&limits)));
+        }
+        if let Some((messages, at)) = api.broker().refused_publishes(record.id) {
+            let seconds = now_ms().saturating_sub(at.0) / 1_000;
+            shown.text.push_str(&format!(
+                "; the queue was full and rejected {}, most recently {seconds} s ago",
+                counted(messages, "message")
+            ));
+            let figure = ("refused_publishes".to_owned(), json!(messages));
+            shown.figures.extend([figure]);
+        }
+        if let Some((failures, at)) = api.broker().unreadable_messages(record.id) {
+            let seconds = now_ms().saturating_sub(at.0) / 1_000;
+            let set_aside = api.broker().messages_set_aside(record.id);
+            shown.figures.extend([
+                ("failed_reads".to_owned(), json!(failures)),
+                ("unreadable_messages".to_owned(), json!(set_aside)),
+            ]);
+            shown.text.push_str(&format!(
+                "; failed to read messages from disk {seconds} s ago, {} set aside for a \
+                 retry; stop the node and run `sluicemq check-data` to find the damage",
+                counted(set_aside, "message")
+            ));
+        }
+        let view = api.broker().queue_view(&record);
+        if let Some(view) = &view {
+            let total = view.at_prefetch.total(Timestamp(now_ms()));
+            let figure = ("at_prefetch_ms".to_owned(), json!(total.0));
+            shown.figures.extend([figure]);
+        }
+        if shown.verdict == "no_consumer" && keeps_default_dead_letters(&record) {
+            let command = redrive_command(&record);
+            shown.next = Some(format!("{REDRIVE_STEP} (`{command}`)"));
+        }
+        if let Some((why, _)) = view.as_ref().and_then(|view| view.dead_letters_held) {
+            if shown.verdict == "unused" {
+                // The dead letters are still in the queue, so it is not empty.
+                shown.text = "the queue has no ready messages and no consumers".to_owned();
+            }
+            shown
+                .text
+                .push_str(&format!("; its dead letters cannot be delivered: {why}"));
+            shown.next = shown.next.or_else(|| Some(dead_letter_step(&record, why)));
+        }
+        Ok((shown, view.filter(|_| has_counts)))
+    })
+    .await?;
+    if !has_counts {
+        shown.verdict = "unknown".to_owned();
+        shown.text = "the queue's leader does not respond, so its counts are unknown".to_owned();
+        shown.next = Some("try again, or check the nodes with `sluicectl status`".to_owned());
+        let local = [
+            "held_publishers",
+            "parked",
+            "refused_publishers",
+            "refused_messages",
+            "max_consumers",
+        ];
+        shown
+            .figures
+            .retain(|name, _| local.contains(&name.as_str()));
+    }
+    if let Some(why) = group.and_then(|group| group.unavailable_reason()) {
+        shown.verdict = "no_majority".to_owned();
+        shown.text = why;
+        shown.next = Some("start the missing nodes, or restore network connectivity".to_owned());
+    }
+    if let Some(home) = down {
+        shown.verdict = "node_down".to_owned();
+        shown.text = format!("the queue is hosted only on node {home}, which is unreachable");
+        shown.next = Some(
+            "start that node; declare queues that must survive a node failure with \
+             x-queue-type quorum"
+                .to_owned(),
+        );
+    }
+    Ok(QueueWhyWithBalance {
+        why: shown,
+        message_balance: view.as_ref().map(render::message_balance),
+        removal_reasons: view
+            .as_ref()
+            .map(render::removal_reasons)
+            .unwrap_or_default(),
+    })
+}
+
+fn queue_load(
+    api: &Api,
+    record: &Arc<QueueRecord>,
+    flow: Option<&QueueFlowView>,
+    holds: &Holds,
+    clients: &HashMap<u64, Consumer>,
+) -> QueueLoad {
+    let broker = api.broker();
+    let counts = broker.queue_counts(record.id).unwrap_or_default();
+    let now_ms = now_ms();
+    let consumers = broker.consumers_of(std::slice::from_ref(record));
+    let consumers = consumers.into_iter().map(|sight| {
+        let client = clients.get(&sight.id);
+        let standing = sight.status.as_ref();
+        let held_by = standing.and_then(|own| own.held_by.as_ref());
+        let oldest = standing.and_then(|own| own.oldest_unacked);
+        ConsumerLoad {
+            oldest_unacked_ms: oldest.map(|since| now_ms.saturating_sub(since.0)),
+            ack_latency_ms: standing
+                .and_then(|own| own.ack_latency)
+                .map(|latency| latency.0),
+            client_name: client.map(|client| client.client_name.clone()),
+            consumer_tag: client.map(|client| client.consumer_tag.clone()),
+            channel: client.map(|client| client.channel_details.name.clone()),
+            prefetch: client.map_or(0, |client| client.prefetch_count),
+            unacked: standing.map_or(0, |own| u64::from(own.unacked)),
+            held_by: held_by.map(|limit| limit.to_string()),
+        }
+    });
+    let mut consumers: Vec<ConsumerLoad> = consumers.collect();
+    consumers.sort_by_key(|consumer| std::cmp::Reverse(consumer.oldest_unacked_ms));
+    let ends = broker.queue_id_range(record.id);
+    let merged = holds.flow.as_ref();
+    let held = merged.map_or(0, |flow| flow.held_channels_total);
+    let is_overfull = flow.is_some_and(|flow| flow.overfull_since_ms.is_some());
+    let alarm = blocking_alarms(api).into_iter().next();
+    let problems = api.findings().kinds_of(record.id);
+    let statistics = api.statistics().lock();
+    let series = statistics.queue(record.id);
+    let rate = |counter| series.map_or(0.0, |series| series.rate(counter));
+    let since_ms = ends.and_then(|ends| statistics.ages().since_ms(record.id, ends.oldest));
+    QueueLoad {
+        ready: counts.ready,
+        unacked: counts.unacked,
+        is_paused: record.paused,
+        has_poison_loop: problems.contains(&Kind::PoisonLoop),
+        max_consumers: record.settings.max_consumers,
+        blocked_publishers: held.saturating_sub(holds.refusals.channels),
+        refusals: holds.refusals,
+        is_overfull,
+        over_memory_share: merged.is_some_and(|flow| flow.over_memory_share),
+        disk_limit: flow.and_then(|flow| flow.disk_limit),
+        alarm: alarm.filter(|_| !is_overfull),
+        parked: merged.map_or(0, |flow| flow.parked_messages),
+        published_per_s: rate(PUBLISHED),
+        delivered_per_s: DELIVERED
+            .iter()
+            .chain(&FETCHED)
+            .map(|counter| rate(*counter))
+            .sum(),
+        acked_per_s: rate(ACKED),
+        consumers,
+        oldest_ready_ms: since_ms.map(|since_ms| now_ms.saturating_sub(since_ms)),
+    }
+}
+
+fn render_diagnosis(figures: &QueueLoad, flow: Option<QueueFlow>) -> QueueWhy {
+    let verdict = figures.diagnose();
+    let mut shown: BTreeMap<String, Value> = [
+        ("ready", json!(figures.ready)),
+        ("unacked", json!(figures.unacked)),
+        ("consumers", json!(figures.consumers.len())),
+        ("held_publishers", json!(figures.blocked_publishers)),
+        ("parked", json!(figures.parked)),
+        ("published_per_s", json!(figures.published_per_s)),
+        ("delivered_per_s", json!(figures.delivered_per_s)),
+        ("acked_per_s", json!(figures.acked_per_s)),
+    ]
+    .map(|(name, value)| (name.to_owned(), value))
+    .into();
+    if figures.refusals.channels > 0 {
+        shown.insert(
+            "refused_publishers".into(),
+            json!(figures.refusals.channels),
+        );
+        shown.insert("refused_messages".into(), json!(figures.refusals.messages));
+    }
+    if let Some(limit) = figures.max_consumers {
+        shown.insert("max_consumers".into(), json!(limit));
+    }
+    if let Some(ms) = figures.oldest_ready_ms {
+        shown.insert("oldest_message_ms".into(), json!(ms));
+    }
+    QueueWhy {
+        verdict: verdict.name.to_owned(),
+        text: verdict.text,
+        next: verdict.next_step,
+        figures: shown,
+        consumers: figures.consumers.clone(),
+        flow,
+    }
+}

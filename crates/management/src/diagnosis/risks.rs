@@ -1,0 +1,99 @@
+//! Collects what a user may see of the cluster, and runs the checks for risks on it.
+//!
+//! The checks are in `management_api::risk_checks`, because `sluicectl` runs them itself for a
+//! broker that has no route for them. They read the JSON of the API, so they also cover peers of an
+//! earlier release.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use broker_core::metadata::QueueRecord;
+use management_api::risk_checks::{
+    BrokerSnapshot, Input, PROBLEMS_MAX, QUEUES_CHECKED_MAX, SKIPPED_STREAMS,
+};
+use management_api::{Diagnosis, Listener};
+use serde_json::Value;
+
+use super::problems::cluster_list;
+use crate::access::Caller;
+use crate::blocking::run_blocking;
+use crate::error::Result;
+use crate::history_ranges::HistoryRanges;
+use crate::peers::ProblemFilter;
+use crate::render::{self, QueueDetail};
+use crate::state::Api;
+
+/// Returns the cluster's problems and risks. `nodes` has all nodes and the listeners of this one, or
+/// is `None` if the caller may not see them.
+pub(crate) async fn diagnose(
+    api: Api,
+    caller: Caller,
+    nodes: Option<(Vec<Value>, Vec<Listener>)>,
+) -> Result<Diagnosis> {
+    let filter = ProblemFilter {
+        caller: caller.clone(),
+        vhost: None,
+        queue: None,
+    };
+    let problems = cluster_list(&api, filter, PROBLEMS_MAX).await?;
+    run_blocking(move || {
+        let (queues, queue_count) = longest_queues(&api, &caller);
+        let is_stored = api.broker().metadata().user(&caller.user).is_some();
+        let mut seen = BrokerSnapshot {
+            problems: Some(problems),
+            queues,
+            queue_count,
+            is_guest: is_stored && caller.user.as_str() == "guest",
+            ..BrokerSnapshot::default()
+        };
+        match nodes {
+            Some((nodes, listeners)) => {
+                seen.nodes = Value::Array(nodes);
+                seen.listeners = render::json(&listeners);
+            }
+            None => seen.lacks(Input::Nodes, "the user lacks the tag monitoring"),
+        }
+        if caller.is_administrator() {
+            seen.skipped_streams = skipped_streams(&api);
+        } else {
+            seen.lacks(Input::AllVhosts, "the user is not an administrator");
+        }
+        Ok(seen.diagnose())
+    })
+    .await
+}
+
+fn skipped_streams(api: &Api) -> Value {
+    let metadata = api.broker().metadata();
+    let stored = metadata
+        .global_parameters()
+        .find(|(name, _)| *name == SKIPPED_STREAMS);
+    stored.map_or(Value::Null, |(_, value)| render::policy_value(value))
+}
+
+/// Renders the caller's queues with the most ready messages. Also returns the number of all.
+fn longest_queues(api: &Api, caller: &Caller) -> (Value, u64) {
+    let broker = api.broker();
+    let mut records: Vec<Arc<QueueRecord>> = {
+        let metadata = broker.metadata();
+        let seen = metadata
+            .vhosts()
+            .filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
+        seen.flat_map(|vhost| vhost.queues()).cloned().collect()
+    };
+    records.sort_by_cached_key(|record| {
+        let ready = broker
+            .known_queue_counts(record.id)
+            .map(|counts| counts.ready);
+        (Reverse(ready), record.vhost.clone(), record.name.clone())
+    });
+    let mut rows = Vec::new();
+    for record in records.iter().take(QUEUES_CHECKED_MAX) {
+        let view = broker.queue_view(record);
+        let metadata = broker.metadata();
+        let (detail, histories) = (QueueDetail::Listed, HistoryRanges::default());
+        let shown = render::queue(api, &metadata, record, view.as_ref(), detail, histories);
+        rows.push(render::json(&shown));
+    }
+    (Value::Array(rows), records.len() as u64)
+}
