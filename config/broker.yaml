@@ -506,6 +506,9 @@ quorum:
   # does not support this gets close. return: only the late delivery is requeued, and its late
   # ack is ignored. Scope: shared.
   consumer_timeout_action: close
+  # Whether consumer-timeout in a policy or in a virtual host's defaults also applies to classic
+  # queues. With false they never time out, as in RabbitMQ 4.3. Scope: shared.
+  consumer_timeout_in_classic_queues: true
   # How often a message can be requeued: a number or unlimited. After that it is dead-lettered,
   # so that it cannot crash consumers forever. Scope: shared.
   delivery_limit: 20
@@ -619,3 +622,11 @@ shutdown:
   # Longest time for a graceful stop on TERM or INT, which closes connections and flushes data.
   # The process then exits anyway; confirmed messages are not lost. Scope: local.
   drain_timeout: 30s
+
+compatibility:
+  # Whether the broker behaves as RabbitMQ 4.3 where an application can notice a difference. With
+  # true, these keys of `quorum` get other defaults: consumer_timeout_action cancel,
+  # consumer_timeout_in_classic_queues false, delivery_limit_counts failures and
+  # delivery_limit_cycles drop. A key that any source sets keeps that value, so leave those four
+  # out of a copy of this file. Scope: shared.
+  rabbitmq: false

@@ -27,11 +27,7 @@ const METRICS_ADDRESS: &str = "SLUICEMQ_TEST_METRICS";
 /// If set, our own broker is a node of a cluster in which another node leads all quorum queues.
 const LED_ELSEWHERE: &str = "SLUICEMQ_TEST_LED_ELSEWHERE";
 /// RabbitMQ's modes where our own defaults differ; the `defaults` tests look at ours.
-const AS_RABBITMQ: &[&str] = &[
-    "quorum.consumer_timeout_action=cancel",
-    "quorum.delivery_limit_counts=failures",
-    "quorum.delivery_limit_cycles=drop",
-];
+const AS_RABBITMQ: &[&str] = &["compatibility.rabbitmq=true"];
 
 /// The broker that the tests of this process share.
 enum Target {

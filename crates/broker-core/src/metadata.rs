@@ -181,7 +181,9 @@ impl Default for DefaultQueueSettings {
 impl DefaultQueueSettings {
     fn of(configured: &ClusterDefaults, features: &BTreeSet<Feature>) -> Self {
         let mut defaults = configured.quorum;
-        defaults.default_dead_letter_queue &= features.contains(&Feature::MessageAccounting);
+        let is_upgraded = features.contains(&Feature::MessageAccounting);
+        defaults.default_dead_letter_queue &= is_upgraded;
+        defaults.classic_queues_ignore_timeout &= is_upgraded;
         let of_kind = |kind| Arc::new(QueueSettings::of_kind(kind, &defaults));
         Self {
             classic: of_kind(QueueKind::Classic),

@@ -429,6 +429,9 @@ pub struct QuorumDefaults {
     /// Whether a message that would otherwise be lost goes to the default dead-letter queue.
     #[serde(default = "enabled")]
     pub default_dead_letter_queue: bool,
+    /// Whether `consumer-timeout` in a policy or in vhost defaults has no effect on classic queues.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub classic_queues_ignore_timeout: bool,
 }
 
 fn enabled() -> bool {
@@ -451,6 +454,7 @@ impl Default for QuorumDefaults {
             expire_anywhere: false,
             poison_loop_returns: poison_loop_returns_default(),
             default_dead_letter_queue: true,
+            classic_queues_ignore_timeout: false,
         }
     }
 }

@@ -2,6 +2,7 @@
 //! read the resulting settings. Most are written in the command language of `script`.
 
 mod bindings;
+mod classic_timeouts;
 mod exchanges;
 mod policies;
 mod queue_arguments;

@@ -96,6 +96,9 @@ fn describe_sources(loaded: &LoadedSettings, told: &mut String) {
     for warning in loaded.settings.unused_section_warnings() {
         line(told, format_args!("warning: {warning}"));
     }
+    for note in config_warnings::of_compatibility(loaded) {
+        line(told, format_args!("note: {note}"));
+    }
     for note in settings::login_notes(loaded) {
         line(told, format_args!("note: {note}"));
     }

@@ -36,10 +36,31 @@ pub(crate) fn log(loaded: &LoadedSettings) {
             "read rabbitmq.conf; run `sluicemq check-config` to see how each setting is used"
         );
     }
+    for detail in of_compatibility(loaded) {
+        tracing::warn!(detail, "a setting differs from RabbitMQ's behaviour");
+    }
     if !loaded.unknown_variables.is_empty() {
         let names = loaded.unknown_variables.join(", ");
         tracing::warn!(names, "ignoring unsupported environment variables");
     }
+}
+
+/// Returns what applications will notice if the broker has RabbitMQ's configuration, but not
+/// `compatibility.rabbitmq`. A key that the operator has changed is left out.
+pub(crate) fn of_compatibility(loaded: &LoadedSettings) -> Vec<String> {
+    if loaded.rabbitmq_conf.is_empty() || loaded.settings.compatibility.rabbitmq {
+        return Vec::new();
+    }
+    let mut notes = Vec::new();
+    for found in settings::rabbitmq_differences(&loaded.settings) {
+        if loaded.changed.iter().all(|own| own.key != found.key) {
+            notes.push(format!(
+                "{}; to behave as RabbitMQ 4.3, set compatibility.rabbitmq to true, or {} to {}",
+                found.difference, found.key, found.value
+            ));
+        }
+    }
+    notes
 }
 
 /// Logs one line for each key without effect in the stored policies and vhost defaults.

@@ -70,6 +70,8 @@ pub struct Diagnostic {
 pub enum ConfigOrigin {
     /// The built-in defaults.
     Default,
+    /// The defaults that `compatibility.rabbitmq` selects.
+    Compatibility,
     /// A file.
     File {
         /// The file's path, as the operator gave it.
@@ -187,6 +189,7 @@ impl fmt::Display for ConfigOrigin {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         match self {
             Self::Default => f.write_str("built-in default"),
+            Self::Compatibility => f.write_str("compatibility.rabbitmq"),
             Self::File {
                 path,
                 position: None,

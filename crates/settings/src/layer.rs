@@ -30,6 +30,8 @@ pub(crate) struct Layer {
 #[derive(Debug)]
 pub(crate) enum LayerSource {
     Default,
+    /// The defaults that `compatibility.rabbitmq` selects.
+    Compatibility,
     File {
         path: PathBuf,
         text: String,
@@ -47,6 +49,7 @@ impl LayerSource {
     pub(crate) fn origin(&self, place: Option<TextPosition>) -> ConfigOrigin {
         match self {
             Self::Default => ConfigOrigin::Default,
+            Self::Compatibility => ConfigOrigin::Compatibility,
             Self::File { path, .. } => ConfigOrigin::File {
                 path: path.clone(),
                 position: place,

@@ -10,6 +10,7 @@
 //! so that a file can be checked before a broker sees it. No other crate parses YAML.
 
 mod blank_file;
+mod compatibility;
 mod encoding;
 mod error;
 mod explain;
@@ -32,6 +33,7 @@ mod yaml;
 
 pub use blank_file::{BlankFile, FileKind};
 pub use broker_core::secrets;
+pub use compatibility::{RabbitMqDefault, rabbitmq_differences};
 pub use encoding::decode_text;
 pub use error::{ConfigOrigin, Diagnostic, Problem, SettingsError, TextPosition};
 pub use explain::{Explanation, explain, key_names};
@@ -53,10 +55,10 @@ pub use scalar::{
 };
 pub use scope::{Scope, shared_values};
 pub use sections::{
-    Audit, Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Definitions, Disk, Federation, Flow,
-    FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log, Management, ManagementTls, Memory,
-    Node, Policies, PolicymakerLinks, ProxyProtocol, Quorum, Settings, Shovels, Shutdown, Storage,
-    Tls, VhostLimits,
+    Audit, Auth, AuthCache, AuthHttp, AuthLdap, AuthLdapGroup, Compatibility, Definitions, Disk,
+    Federation, Flow, FlowClient, FlowUser, FlowVhost, Limits, Listeners, Log, Management,
+    ManagementTls, Memory, Node, Policies, PolicymakerLinks, ProxyProtocol, Quorum, Settings,
+    Shovels, Shutdown, Storage, Tls, VhostLimits,
 };
 pub use sections::{
     AuthOAuth2, ManagementOAuth2, OAuth2Client, OAuth2Provider, OAuth2ResourceServer,

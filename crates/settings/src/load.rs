@@ -1,9 +1,10 @@
 //! Loads the settings: reads the layers, merges them and validates the result.
 //!
-//! Later sources override earlier ones, key by key: built-in defaults, RabbitMQ's configuration,
-//! the configuration file, `conf.d/*.yaml` beside it in name order, environment variables in name
-//! order, and options in the order given. Lists are replaced, not concatenated. The `config` crate
-//! does the merging and sees only value trees.
+//! Later sources override earlier ones, key by key: built-in defaults, the defaults of
+//! `compatibility.rabbitmq`, RabbitMQ's configuration, the configuration file, `conf.d/*.yaml`
+//! beside it in name order, environment variables in name order, and options in the order given.
+//! Lists are replaced, not concatenated. The `config` crate does the merging and sees only value
+//! trees.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -12,6 +13,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use crate::blank_file::BlankFile;
+use crate::compatibility;
 use crate::encoding::decode_text;
 use crate::error::{ConfigOrigin, Diagnostic, Problem, SettingsError};
 use crate::key_path::KeyPath;
@@ -143,6 +145,14 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
     layers.append(&mut rabbitmq.layers);
     layers.extend(later);
     let mut settings = overlay::merge_layers(&layers)?;
+    if settings.compatibility.rabbitmq {
+        let mut errors = Vec::new();
+        for layer in compatibility::rabbitmq_layers(&keys, &mut errors) {
+            layers.insert(1, layer);
+        }
+        fail_if_any(errors)?;
+        settings = overlay::merge_layers(&layers)?;
+    }
     let whole = validate::check_settings(&settings);
     fail_if_any(
         whole

@@ -75,6 +75,7 @@ const SHARED: &[&str] = &[
     "limits.vhost_defaults",
     "quorum.consumer_timeout",
     "quorum.consumer_timeout_action",
+    "quorum.consumer_timeout_in_classic_queues",
     "quorum.delivery_limit",
     "quorum.delivery_limit_counts",
     "quorum.delivery_limit_cycles",
@@ -98,6 +99,7 @@ const SHARED: &[&str] = &[
     "audit.event_exchange",
     "audit.event_exchange_for_all_users",
     "audit.event_vhost",
+    "compatibility.rabbitmq",
 ];
 
 const FIXED_AT_CREATION: &[&str] = &[

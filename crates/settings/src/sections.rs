@@ -6,6 +6,7 @@
 
 mod audit;
 mod auth_backends;
+mod compatibility;
 mod flow;
 mod management_tls;
 mod oauth2;
@@ -23,6 +24,7 @@ use crate::scalar::{
 };
 pub use audit::Audit;
 pub use auth_backends::{AuthCache, AuthHttp, AuthLdap, AuthLdapGroup};
+pub use compatibility::Compatibility;
 pub use flow::{Flow, FlowClient, FlowUser, FlowVhost};
 pub use management_tls::ManagementTls;
 pub use oauth2::{
@@ -89,6 +91,8 @@ pub struct Settings {
     pub audit: Audit,
     /// Graceful shutdown.
     pub shutdown: Shutdown,
+    /// Defaults that follow another broker.
+    pub compatibility: Compatibility,
 }
 
 /// `node`: the node's identity and data directory.
@@ -395,6 +399,8 @@ pub struct Quorum {
     pub consumer_timeout: Timeout,
     /// What happens when `consumer_timeout` expires.
     pub consumer_timeout_action: TimeoutAction,
+    /// Whether `consumer-timeout` in a policy or in vhost defaults also applies to classic queues.
+    pub consumer_timeout_in_classic_queues: bool,
     /// How often a message can be requeued before it is dead-lettered or dropped.
     pub delivery_limit: CountLimit,
     /// Which requeues count towards `delivery_limit`.
@@ -607,6 +613,7 @@ impl Default for Quorum {
         Self {
             consumer_timeout: Timeout::After(TimeSpan::seconds(1800)),
             consumer_timeout_action: TimeoutAction::Close,
+            consumer_timeout_in_classic_queues: true,
             delivery_limit: CountLimit::AtMost(20),
             delivery_limit_counts: DeliveryLimitCounts::Returns,
             delivery_limit_cycles: DeliveryLimitCycles::Keep,

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use crate::*;
 
+mod compatibility;
 mod errors;
 mod layers;
 mod reference_file;

@@ -13,7 +13,8 @@ use super::{DefaultQueueSettings, Metadata};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Feature {
-    /// Since 0.3.0: default dead-letter queues, and requeues that are marked as caused by the broker.
+    /// Since 0.3.0: default dead-letter queues, requeues that are marked as caused by the broker,
+    /// and classic queues that ignore the consumer timeout.
     MessageAccounting,
 }
 

@@ -143,6 +143,10 @@ pub(crate) fn effective_settings(say: SettingsInputs<'_>) -> EffectiveSettings {
     if say.kind == QueueKind::Stream {
         return stream_settings(say.arguments, &definition);
     }
+    // rabbitmq: classic queues never evaluate the consumer timeout
+    if say.kind == QueueKind::Classic && say.defaults.classic_queues_ignore_timeout {
+        definition.remove("consumer-timeout");
+    }
     let mut merge = SettingsMerger {
         kind: say.kind,
         arguments: say.arguments,

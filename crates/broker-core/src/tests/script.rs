@@ -355,12 +355,16 @@ impl MetadataScriptRunner {
                 name: words.next().into(),
             },
             "upgrade-rules" => MetadataChange::UpgradeRules,
+            "enable-feature" => MetadataChange::EnableFeature {
+                feature: crate::metadata::Feature::MessageAccounting,
+            },
             "defaults" => {
                 let mut defaults = ClusterDefaults::default();
                 let limit = |n: u64| (n > 0).then_some(n);
                 defaults.queue_limit = limit(words.number("queues"));
                 defaults.exchange_limit = limit(words.number("exchanges"));
                 defaults.vhost_limit = limit(words.number("vhosts"));
+                defaults.quorum.classic_queues_ignore_timeout = words.number("ignore-timeout") > 0;
                 if let Some(limit) = words.arguments.remove("delivery-limit") {
                     defaults.quorum.delivery_limit = limit.as_i64().map(|limit| limit as u32);
                 }

@@ -8,6 +8,7 @@ const LIVE_PREFIXES: &[&str] = &[
     "auth.loopback_users",
     "auth.anonymous_",
     "auth.failure_delay",
+    "compatibility.rabbitmq",
     "disk.free_limit",
     "flow.channel_flow",
     "flow.blocked_notice",

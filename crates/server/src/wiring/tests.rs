@@ -51,6 +51,7 @@ fn with(key: &str, value: &str) -> Settings {
 const PROGRAM: &str = include_str!("../../tests/program/main.rs");
 const RELOAD: &str = include_str!("../../tests/program/reload.rs");
 const MIGRATION: &str = include_str!("../../tests/program/migration.rs");
+const COMPATIBILITY: &str = include_str!("../../tests/program/compatibility.rs");
 const TLS: &str = include_str!("../../tests/program/tls.rs");
 const SHOVELS: &str = include_str!("../../../../integration-tests/clients/shovels.rs");
 const FEDERATION: &str = include_str!("../../../../integration-tests/clients/federation.rs");
@@ -65,6 +66,11 @@ const MEMBERSHIP: &str = include_str!("../../../../integration-tests/cluster/mem
 /// Keys that take effect only together with others, or that bypass `wiring`. Each is listed with
 /// the file and name of the test that covers it.
 const COVERED_BY: &[(&str, &str, &str)] = &[
+    (
+        "compatibility.rabbitmq",
+        COMPATIBILITY,
+        "the_switch_removes_the_timeout_of_classic_queues_without_a_restart",
+    ),
     (
         "listeners.additional_amqp",
         MIGRATION,

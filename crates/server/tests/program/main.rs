@@ -1,6 +1,7 @@
 //! The program from outside: options, ready line, start-up errors, signals, exit codes.
 
 mod build_script;
+mod compatibility;
 mod migration;
 mod nesting;
 mod reload;

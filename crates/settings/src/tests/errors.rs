@@ -17,8 +17,9 @@ const WATERMARK: &str =
     "a fraction of memory from 0 to 1 such as 0.6, or a size with a unit such as 2GiB";
 const SECTIONS: &str = "node, listeners, proxy_protocol, management, tls, management_tls, auth, \
                         auth_cache, auth_http, auth_ldap, auth_oauth2, management_oauth2, \
-                        definitions, policies, shovels, federation, storage, memory, disk, \
-                        flow, limits, quorum, cluster, log, audit, shutdown";
+                        definitions, policies, shovels, federation, policymaker_links, storage, \
+                        memory, disk, flow, limits, quorum, cluster, log, audit, shutdown, \
+                        compatibility";
 
 #[test]
 fn an_unknown_key_names_the_nearest_key() {

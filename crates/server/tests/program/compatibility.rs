@@ -1,0 +1,81 @@
+//! The program in place of RabbitMQ: the switch, and setups that must not look healthy.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::support::{Program, command, folder, http, until};
+
+/// Returns the program with its HTTP API, and with `text` in the file that `option` names.
+fn with_file(directory: &Path, option: &str, name: &str, text: &str) -> Command {
+    let file = directory.join(name);
+    fs::write(&file, text).expect("written");
+    let options = ["--set", "listeners.management=127.0.0.1:0"];
+    let mut program = command(&directory.join("data"), &options);
+    program.arg(option).arg(file);
+    program
+}
+
+fn with_conf(directory: &Path, text: &str) -> Command {
+    with_file(directory, "--rabbitmq-conf", "rabbitmq.conf", text)
+}
+
+fn get(api: SocketAddr, path: &str) -> Value {
+    let (status, body) = http(api, "GET", path, "");
+    assert_eq!(status, 200, "{path}: {body}");
+    serde_json::from_str(&body).expect("JSON")
+}
+
+fn put(api: SocketAddr, path: &str, body: &Value) {
+    let (status, body) = http(api, "PUT", path, &body.to_string());
+    assert_eq!(status, 201, "{path}: {body}");
+}
+
+/// Returns the effective `consumer-timeout` of a queue.
+fn timeout_of(api: SocketAddr, queue: &str) -> Value {
+    let explained = get(api, &format!("/api/queues/%2F/{queue}/settings"));
+    let mut rows = explained["settings"].as_array().expect("rows").iter();
+    let row = rows.find(|row| row["key"] == "consumer-timeout");
+    row.expect("the setting")["value"].clone()
+}
+
+#[test]
+fn the_switch_removes_the_timeout_of_classic_queues_without_a_restart() {
+    let folder = folder();
+    let off = "compatibility: {rabbitmq: false}";
+    let mut program = Program::start(with_file(folder.path(), "--config", "broker.yaml", off));
+    let api = program.listens("management");
+    let policy = json!({"pattern": "", "definition": {"consumer-timeout": 3000}});
+    put(api, "/api/policies/%2F/slow", &policy);
+    for kind in ["classic", "quorum"] {
+        let queue = json!({"durable": true, "arguments": {"x-queue-type": kind}});
+        put(api, &format!("/api/queues/%2F/{kind}"), &queue);
+        assert_eq!(timeout_of(api, kind), 3000);
+    }
+
+    let on = "compatibility: {rabbitmq: true}";
+    fs::write(folder.path().join("broker.yaml"), on).expect("written");
+    until(|| timeout_of(api, "classic"), Value::is_null);
+    assert_eq!(timeout_of(api, "quorum"), 3000);
+}
+
+#[test]
+fn a_rabbitmq_conf_without_the_switch_is_told_what_differs() {
+    let folder = folder();
+    let mut program = Program::start(with_conf(folder.path(), "heartbeat = 30"));
+    let line = program.line_with("quorum.delivery_limit_counts");
+    assert!(line.contains("WARN"), "{line}");
+    assert!(line.contains("set compatibility.rabbitmq"), "{line}");
+
+    for (switch, notes) in [("false", 4), ("true", 0)] {
+        let mut check = with_conf(folder.path(), "heartbeat = 30");
+        check.env("SLUICEMQ__COMPATIBILITY__RABBITMQ", switch);
+        let output = check.arg("check-config").output().expect("it runs");
+        let text = String::from_utf8(output.stdout).expect("UTF-8");
+        assert!(output.status.success(), "{text}");
+        assert_eq!(text.matches("note: ").count(), notes, "{text}");
+    }
+}
