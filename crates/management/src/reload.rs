@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use management_api::ReloadStatus;
 use parking_lot::Mutex;
+use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of queued requests. Further requests get the current status immediately.
@@ -17,6 +18,7 @@ const REQUESTS_MAX: usize = 16;
 pub struct ReloadHandle {
     requests: mpsc::Sender<oneshot::Sender<()>>,
     status: Arc<Mutex<ReloadStatus>>,
+    settings: Arc<Mutex<Option<Value>>>,
 }
 
 /// The receiving end of a [`ReloadHandle`]: yields reload requests and publishes the status.
@@ -24,6 +26,7 @@ pub struct ReloadHandle {
 pub struct ReloadRequests {
     requests: mpsc::Receiver<oneshot::Sender<()>>,
     status: Arc<Mutex<ReloadStatus>>,
+    settings: Arc<Mutex<Option<Value>>>,
 }
 
 /// Creates both ends of the reload channel.
@@ -33,14 +36,25 @@ pub fn reload_channel() -> (ReloadHandle, ReloadRequests) {
     let reload_handle = ReloadHandle {
         requests: sender,
         status: status.clone(),
+        settings: Arc::default(),
     };
-    (reload_handle, ReloadRequests { requests, status })
+    let requests = ReloadRequests {
+        requests,
+        status,
+        settings: reload_handle.settings.clone(),
+    };
+    (reload_handle, requests)
 }
 
 impl ReloadHandle {
     /// Returns the result of the most recent load.
     pub fn status(&self) -> ReloadStatus {
         self.status.lock().clone()
+    }
+
+    /// Returns the settings in effect, or `None` while they are those of the start.
+    pub(crate) fn settings(&self) -> Option<Value> {
+        self.settings.lock().clone()
     }
 
     /// Requests a reload, waits for it and returns the result.
@@ -62,6 +76,11 @@ impl ReloadRequests {
             Some(request) => request,
             None => std::future::pending().await,
         }
+    }
+
+    /// Replaces the settings that the API reports. Secrets must already be masked.
+    pub fn set_settings(&self, settings: Value) {
+        *self.settings.lock() = Some(settings);
     }
 
     /// Updates the status that the API reports.

@@ -356,6 +356,7 @@ impl<'a> Reloader<'a> {
             .set_shared_settings(settings::shared_values(&wanted));
         self.apply_links(link_parameters);
         self.are_policies_due |= self.blank_files.set_configuration(&loaded);
+        self.requests.set_settings(wiring::masked(&wanted));
         self.settings = wanted;
         self.requests.update_status(|status| {
             status.configuration.files = display_paths(&loaded.files);

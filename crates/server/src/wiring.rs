@@ -427,7 +427,7 @@ pub(crate) fn configuration_findings(loaded: &LoadedSettings) -> Vec<Configurati
 }
 
 /// Returns the settings as JSON for operators, without secrets, also those in URLs.
-fn masked(settings: &Settings) -> serde_json::Value {
+pub(crate) fn masked(settings: &Settings) -> serde_json::Value {
     let shown = serde_json::to_value(settings)
         .and_then(serde_json::from_value)
         .and_then(|value| serde_json::to_value(broker_core::secrets::masked("", &value)));

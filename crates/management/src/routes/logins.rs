@@ -171,5 +171,6 @@ fn parse_login_form(body: &[u8]) -> Result<LoginForm> {
 
 /// Returns the configuration with defaults and overrides applied, and with secrets masked.
 async fn effective_settings(State(api): State<Api>) -> Json<Value> {
-    Json(api.options().settings.clone())
+    let reloaded = api.reload_handle().and_then(|handle| handle.settings());
+    Json(reloaded.unwrap_or_else(|| api.options().settings.clone()))
 }

@@ -60,6 +60,10 @@ fn the_switch_removes_the_timeout_of_classic_queues_without_a_restart() {
     fs::write(folder.path().join("broker.yaml"), on).expect("written");
     until(|| timeout_of(api, "classic"), Value::is_null);
     assert_eq!(timeout_of(api, "quorum"), 3000);
+    until(
+        || get(api, "/api/config/effective"),
+        |shown| shown["quorum"]["delivery_limit_counts"] == "failures",
+    );
 }
 
 #[test]
