@@ -1,5 +1,6 @@
 //! `sluicectl migrate plan`: reports what a migration would do. `start` acts on the same report.
 
+mod behaviour;
 mod conversion;
 mod findings;
 mod limits;
@@ -25,6 +26,9 @@ use super::queues::{self, QueueId};
 
 /// The number of objects that are named for one finding, or in one error. JSON has all of them.
 const NAMED_MAX: usize = 10;
+
+/// The route at which a SluiceMQ reports its settings.
+const CONFIGURATION: &str = "/api/config/effective";
 
 /// The options of `plan` and `start`.
 #[derive(Args, Debug)]
@@ -107,6 +111,7 @@ impl Plan {
             converted.contains(id) || target.get(id).is_some_and(|ours| ours.kind == "quorum")
         };
         findings::of_queues(brokers, &theirs, &queues, is_quorum_here, &mut report)?;
+        behaviour::check(brokers, &queues, &mut report)?;
         limits::check(brokers, &queues, &link_address, &mut report)?;
         sizes::check(brokers, &queues, &mut report)?;
         findings::of_permissions(&source.user, &theirs, &queues, &mut report);

@@ -28,9 +28,6 @@ const MIRRORED: &str = "it is mirrored, and would be on one node here; to keep i
                         `migrate start`";
 const EXPIRATION: &str = "a message's own time to live starts again when it is moved, because the \
                           old broker does not tell how much of it is left";
-const QUORUM_DEFAULTS: &str = "here every requeue counts towards the delivery limit, which is 20 \
-                               by default, and an acknowledgement timeout closes the channel; the \
-                               `quorum` settings change this";
 
 /// Reports the queues that are not moved, or that behave differently on the target.
 pub(super) fn of_queues(
@@ -79,10 +76,6 @@ pub(super) fn of_queues(
                 report.unsupported.push(item("queue", vhost, name, reason));
             }
         }
-    }
-    if !brokers.source.is_sluicemq() && queues.values().any(|queue| queue.kind == "quorum") {
-        let finding = item("queue_type", "", "quorum", QUORUM_DEFAULTS);
-        report.differences.push(finding);
     }
     if report.queues > 0 {
         let finding = item("property", "", "expiration", EXPIRATION);

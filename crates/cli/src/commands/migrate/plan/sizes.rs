@@ -10,9 +10,8 @@ use crate::queue_counts;
 use super::super::brokers::{Brokers, text};
 use super::super::import::item;
 use super::super::queues::{Queues, id_of};
-use super::Report;
+use super::{CONFIGURATION, Report};
 
-const CONFIGURATION: &str = "/api/config/effective";
 /// RabbitMQ does not report its limit. These are the defaults.
 const RABBITMQ_3_LIMIT: u64 = 128 << 20;
 const RABBITMQ_4_LIMIT: u64 = 16 << 20;
