@@ -588,6 +588,10 @@ cluster:
   # loss of one node, five the loss of two. Other nodes reach the queues over the cluster links.
   # Scope: shared.
   group_size: 3
+  # Number of nodes that the cluster should have, or 0 for any. A node that finds fewer, such as a
+  # standalone one, fails the health check reached-target-cluster-size. It does not look for
+  # peers because of this key. Scope: local.
+  target_size: 0
 
 log:
   # Lowest level that is logged: error, warn, info, debug or trace. Levels for single components

@@ -37,6 +37,8 @@ pub struct ManagementOptions {
     pub login_failure_delay: Duration,
     /// The cluster name until an operator sets another. Defaults to the node name.
     pub cluster_name: Option<String>,
+    /// The number of nodes that the cluster should have; 0 for any.
+    pub target_cluster_size: usize,
     /// The prefix of every path of the HTTP API; empty for none.
     pub path_prefix: String,
     /// Whether `/metrics` reports each queue, channel and exchange separately.
@@ -105,6 +107,7 @@ impl ManagementOptions {
             connections_max: CONNECTIONS_MAX,
             login_failure_delay: Duration::from_secs(3),
             cluster_name: None,
+            target_cluster_size: 0,
             path_prefix: String::new(),
             metrics_per_object: false,
             reload: None,

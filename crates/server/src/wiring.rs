@@ -406,6 +406,7 @@ pub(crate) fn management_options(
         login_failure_delay: settings.auth.failure_delay.as_duration(),
         reload: Some(reload),
         cluster_name: settings.node.cluster_name.clone(),
+        target_cluster_size: settings.cluster.target_size.into(),
         path_prefix: settings.management.path_prefix.clone(),
         metrics_per_object: settings.management.metrics_per_object,
         metrics_need_login: settings.management.metrics_need_login,

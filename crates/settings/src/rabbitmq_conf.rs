@@ -11,6 +11,7 @@ mod erlang_terms;
 mod files;
 mod listeners;
 mod oauth2;
+mod peers;
 mod report;
 mod rules;
 mod substitution;
@@ -65,6 +66,7 @@ pub(crate) fn read(
     let mut translation = Translation::new(&entries, later, sources.file.is_some());
     listeners::translate(&mut translation);
     tls::translate(&mut translation);
+    peers::translate(&mut translation);
     access::translate(&mut translation, &mut report);
     oauth2::translate(&mut translation);
     auth_backends::translate(&mut translation);

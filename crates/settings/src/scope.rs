@@ -244,6 +244,7 @@ const LOCAL: &[&str] = &[
     "limits.max_connections",
     "limits.handshake_timeout",
     "cluster.nodes",
+    "cluster.target_size",
     "log.level",
     "log.format",
     "audit.file",

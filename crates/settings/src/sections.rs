@@ -211,6 +211,8 @@ pub struct Cluster {
     pub tls: bool,
     /// The number of members of a replica group.
     pub group_size: u32,
+    /// The number of nodes that the cluster should have; 0 if that is not stated.
+    pub target_size: u16,
 }
 
 impl Default for Cluster {
@@ -221,6 +223,7 @@ impl Default for Cluster {
             secret: Secret::default(),
             tls: false,
             group_size: 3,
+            target_size: 0,
         }
     }
 }

@@ -167,10 +167,17 @@ fn alarms_response(alarms: Vec<Alarm>, reason: &str) -> Response {
     })
 }
 
-/// Checks that all nodes of the cluster are reachable.
+/// Checks that all nodes of the cluster are reachable, and that they are as many as intended.
 async fn cluster_size(State(api): State<Api>) -> Response {
     let nodes = api.broker().cluster_nodes();
     let up = nodes.iter().filter(|node| node.is_up).count();
+    // A standalone node lists no nodes.
+    let (online, target) = (up.max(1), api.options().target_cluster_size);
+    if online < target {
+        return health_response(Health::failed(format!(
+            "target cluster size not reached: {online} of {target} nodes are online"
+        )));
+    }
     health_response(match up == nodes.len() {
         true => Health::ok(),
         false => Health::failed(format!("reachable nodes: {up} of {}", nodes.len())),

@@ -125,6 +125,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("cluster.secret", "other"),
     ("cluster.tls", "true"),
     ("cluster.group_size", "5"),
+    ("cluster.target_size", "3"),
 ];
 
 fn with(key: &str, value: &str) -> Settings {

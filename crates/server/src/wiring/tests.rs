@@ -67,6 +67,11 @@ const MEMBERSHIP: &str = include_str!("../../../../integration-tests/cluster/mem
 /// the file and name of the test that covers it.
 const COVERED_BY: &[(&str, &str, &str)] = &[
     (
+        "cluster.target_size",
+        COMPATIBILITY,
+        "a_node_that_is_alone_does_not_reach_a_target_size_of_three",
+    ),
+    (
         "compatibility.rabbitmq",
         COMPATIBILITY,
         "the_switch_removes_the_timeout_of_classic_queues_without_a_restart",

@@ -83,3 +83,17 @@ fn a_rabbitmq_conf_without_the_switch_is_told_what_differs() {
         assert_eq!(text.matches("note: ").count(), notes, "{text}");
     }
 }
+
+#[test]
+fn a_node_that_is_alone_does_not_reach_a_target_size_of_three() {
+    for (size, expected) in [(1, 200), (3, 503)] {
+        let folder = folder();
+        let hint = format!("cluster_formation.target_cluster_size_hint = {size}");
+        let mut program = Program::start(with_conf(folder.path(), &hint));
+        let api = program.listens("management");
+        let check = "/api/health/checks/reached-target-cluster-size";
+        let (status, body) = http(api, "GET", check, "");
+        assert_eq!(status, expected, "{body}");
+        assert_eq!(body.contains("1 of 3 nodes are online"), size == 3);
+    }
+}

@@ -70,6 +70,7 @@ impl Setup {
     }
 }
 
+mod containers;
 mod oauth2;
 
 const TLS: &str = "listeners.ssl.default = 5671\nssl_options.certfile = /c.pem\n\

@@ -175,6 +175,10 @@ pub(super) const RULES: Table = &[
         Rule::Value("node.cluster_name", values::plain),
     ),
     (
+        "cluster_formation.target_cluster_size_hint",
+        Rule::Value("cluster.target_size", values::plain),
+    ),
+    (
         "default_queue_type",
         Rule::Value("node.default_queue_type", values::queue_type),
     ),
