@@ -32,7 +32,7 @@ pub struct Problems {
 pub struct Problem {
     /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `store-limit`, `temp-limit`,
     /// `auth-backend-failing`, `certificate-expiring`, `reload-failed`, `settings-differ`,
-    /// `node-slow`, `in-flight-memory`. For a replica group: `no-majority`.
+    /// `node-slow`, `in-flight-memory`, `cluster-too-small`. For a replica group: `no-majority`.
     /// For a virtual host: `vhost-disk-limit`. For a queue: `publishers-blocked`,
     /// `consumer-stuck`, `unacked-without-consumer`, `dead-letters-held`, `poison-loop`,
     /// `messages-dropped`, `dead-letters-waiting`, `queue-growing`, `disk-pinned`. For a delayed

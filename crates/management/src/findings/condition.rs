@@ -17,6 +17,7 @@ use broker_core::{ConsumerTag, QueueName, VhostName};
 pub(crate) enum Kind {
     NodeUnreachable,
     NoMajority,
+    ClusterTooSmall,
     MemoryAlarm,
     DiskAlarm,
     StoreLimit,
@@ -41,9 +42,10 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 23] = [
+    pub(crate) const ALL: [Self; 24] = [
         Self::NodeUnreachable,
         Self::NoMajority,
+        Self::ClusterTooSmall,
         Self::MemoryAlarm,
         Self::DiskAlarm,
         Self::StoreLimit,
@@ -72,6 +74,7 @@ impl Kind {
         match self {
             Self::NodeUnreachable => "node-unreachable",
             Self::NoMajority => "no-majority",
+            Self::ClusterTooSmall => "cluster-too-small",
             Self::MemoryAlarm => "memory-alarm",
             Self::DiskAlarm => "disk-alarm",
             Self::StoreLimit => "store-limit",
@@ -137,6 +140,8 @@ pub(crate) struct Drops {
 
 pub(crate) enum NodeCondition {
     Unreachable,
+    /// Has the number of nodes in the cluster, and `cluster.target_size`.
+    ClusterTooSmall(usize, usize),
     /// Has the bytes in use and the limit, if they are known.
     MemoryAlarm(Option<(u64, u64)>),
     /// Has the free bytes and the limit.
@@ -237,6 +242,7 @@ impl Condition {
         match self {
             Self::Node(_, condition) => match condition {
                 NodeCondition::Unreachable => Kind::NodeUnreachable,
+                NodeCondition::ClusterTooSmall(..) => Kind::ClusterTooSmall,
                 NodeCondition::MemoryAlarm(_) => Kind::MemoryAlarm,
                 NodeCondition::DiskAlarm(_) => Kind::DiskAlarm,
                 NodeCondition::StoreLimit(_) => Kind::StoreLimit,
@@ -276,6 +282,7 @@ impl Condition {
                 | NodeCondition::InFlightMemory(_)
                 | NodeCondition::StoreLimit(_)
                 | NodeCondition::TempLimit(_) => true,
+                NodeCondition::ClusterTooSmall(nodes, _) => *nodes == 1,
                 NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,
                 NodeCondition::ReloadFailed { .. }
                 | NodeCondition::SettingsDiffer(_)

@@ -59,6 +59,13 @@ impl Audience<'_> {
                 "check its log and start it, or restore the network between the nodes",
                 Some("sluicectl cluster nodes"),
             ),
+            NodeCondition::ClusterTooSmall(nodes, target) => (
+                "lacks peers that it is configured to have",
+                format!("its cluster has {nodes} of {target} nodes, and peers are not discovered"),
+                "list the nodes in cluster.nodes, or lower cluster.target_size, which \
+                 cluster_formation in rabbitmq.conf also sets",
+                None,
+            ),
             NodeCondition::MemoryAlarm(figures) => (
                 "is blocking all publishers",
                 match figures.filter(|_| self.is_monitor) {

@@ -83,6 +83,12 @@ fn check_disk_limits(check: &mut Check<'_>) {
 
 fn check_peers(check: &mut Check<'_>) {
     let api = check.api;
+    let size = api.broker().cluster_nodes().len().max(1);
+    let target = api.options().target_cluster_size;
+    if size < target {
+        let condition = NodeCondition::ClusterTooSmall(size, target);
+        add(check, api.node(), condition);
+    }
     for node in api.broker().cluster_nodes() {
         if !node.is_up {
             add(check, &node.name, NodeCondition::Unreachable);

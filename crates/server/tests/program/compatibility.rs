@@ -95,5 +95,7 @@ fn a_node_that_is_alone_does_not_reach_a_target_size_of_three() {
         let (status, body) = http(api, "GET", check, "");
         assert_eq!(status, expected, "{body}");
         assert_eq!(body.contains("1 of 3 nodes are online"), size == 3);
+        let problems = get(api, "/api/problems").to_string();
+        assert_eq!(problems.contains("cluster-too-small"), size == 3);
     }
 }
