@@ -58,8 +58,8 @@ RUN sluicemq --version | grep sluicemq \
       ln -s sluicectl "/usr/bin/$name"; \
     done \
  && chmod 755 /usr/bin/rabbitmq-server /usr/bin/docker-entrypoint.sh \
- && mkdir -p /var/lib/sluicemq /var/lib/rabbitmq /etc/rabbitmq /usr/local/bin \
- && chmod 1777 /var/lib/sluicemq /var/lib/rabbitmq \
+ && mkdir -p /var/lib/sluicemq /var/lib/rabbitmq /bitnami/rabbitmq/mnesia /etc/rabbitmq /usr/local/bin \
+ && chmod 1777 /var/lib/sluicemq /var/lib/rabbitmq /bitnami /bitnami/rabbitmq /bitnami/rabbitmq/mnesia \
  && ln -s /usr/bin/docker-entrypoint.sh /usr/local/bin/ \
  && if [ -e /usr/lib/ca-certificates.crt ] && [ ! -e /etc/ssl/certs/ca-certificates.crt ]; then \
       mkdir -p /etc/ssl/certs && ln -s /usr/lib/ca-certificates.crt /etc/ssl/certs/; \
@@ -71,7 +71,7 @@ RUN sluicemq --version | grep sluicemq \
 ENV SLUICEMQ__NODE__DATA_DIR=/var/lib/sluicemq \
     SLUICEMQ__SHUTDOWN__DRAIN_TIMEOUT=8s
 WORKDIR /var/lib/sluicemq
-# /var/lib/rabbitmq is not declared: the start script uses it only if the user mounted it.
+# /var/lib/rabbitmq and /bitnami are not declared: the start script uses them only if they are mounted.
 VOLUME /var/lib/sluicemq
 # AMQP, AMQP over TLS, HTTP API, HTTP API over TLS, metrics and health, links between nodes.
 EXPOSE 5672 5671 15672 15671 15692 25672

@@ -27,6 +27,7 @@ mod rabbitmq_conf;
 mod scalar;
 mod scope;
 mod sections;
+mod service_links;
 mod validate;
 mod watch;
 mod yaml;

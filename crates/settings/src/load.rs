@@ -22,6 +22,7 @@ use crate::layer::{self, Layer, LayerSource};
 use crate::overlay::{self, ChangedKey};
 use crate::rabbitmq_conf::{self, ConfLine, Finding};
 use crate::sections::{Settings, Tls};
+use crate::service_links::is_service_link;
 use crate::validate;
 use crate::yaml;
 
@@ -287,6 +288,7 @@ fn variable_layers(
         .iter()
         .filter_map(|(name, value)| Some((name.to_str()?, value)))
         .filter(|(name, _)| name.starts_with(VARIABLE_PREFIX))
+        .filter(|(name, value)| !is_service_link(name, &value.to_string_lossy()))
         .collect();
     let mut layers = Vec::new();
     for (name, value) in ours {

@@ -13,6 +13,7 @@ use crate::keys::Keys;
 use crate::layer::{self, Layer, LayerSource};
 use crate::load::read_text;
 use crate::scalar::Listen;
+use crate::service_links::is_service_link;
 
 /// Variables that the program reads for its first user.
 const FIRST_USER: [&str; 3] = [
@@ -20,6 +21,12 @@ const FIRST_USER: [&str; 3] = [
     "RABBITMQ_DEFAULT_PASS",
     "RABBITMQ_DEFAULT_VHOST",
 ];
+
+const DEFAULT_USER: &str = "auth.default_user";
+const DEFAULT_PASSWORD: &str = "auth.default_password";
+
+/// The name that Bitnami's image gives to the first user if only a password is set.
+const BITNAMI_USER: &str = "user";
 
 /// Variables that hold Erlang's command line, where `-APPLICATION KEY VALUE` sets a key.
 const ERLANG_ARGUMENTS: [&str; 2] = [
@@ -35,13 +42,26 @@ impl<'a> Environment<'a> {
         let variables = variables
             .iter()
             .filter_map(|(name, value)| Some((name.to_str()?, value.to_str()?)))
-            .filter(|(name, value)| name.starts_with("RABBITMQ_") && !value.is_empty());
+            .filter(|(name, value)| name.starts_with("RABBITMQ_") && !value.is_empty())
+            .filter(|(name, value)| !is_service_link(name, value));
         Self(variables.collect())
     }
 
     /// Returns a variable's value, and marks the variable as used.
     pub(super) fn take(&mut self, name: &str) -> Option<&'a str> {
         self.0.remove(name)
+    }
+
+    /// Returns whether a variable or its `_FILE` form is set.
+    fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name) || self.0.contains_key(format!("{name}_FILE").as_str())
+    }
+
+    /// Returns whether Bitnami's variables give the first login. Clients often use the same names,
+    /// so they are ignored beside the password variable of RabbitMQ's own image.
+    fn has_bitnami_login(&self) -> bool {
+        (self.has("RABBITMQ_USERNAME") || self.has("RABBITMQ_PASSWORD"))
+            && !self.has("RABBITMQ_DEFAULT_PASS")
     }
 
     /// Returns the settings on Erlang's command line, under their names in `rabbitmq.conf`.
@@ -91,12 +111,16 @@ impl<'a> Environment<'a> {
         errors: &mut Vec<Diagnostic>,
     ) -> Vec<String> {
         let mut unknown = Vec::new();
+        let is_bitnami = self.has_bitnami_login();
         for (name, value) in self.0 {
             let plain = name.strip_suffix("_FILE").unwrap_or(name);
             let key = match plain {
                 "RABBITMQ_NODENAME" => "node.name",
                 "RABBITMQ_NODE_IP_ADDRESS" | "RABBITMQ_NODE_PORT" => AMQP,
                 "RABBITMQ_ERLANG_COOKIE" => "cluster.secret",
+                "RABBITMQ_USERNAME" if is_bitnami => DEFAULT_USER,
+                "RABBITMQ_PASSWORD" if is_bitnami => DEFAULT_PASSWORD,
+                "RABBITMQ_VHOST" if is_bitnami => "auth.default_vhost",
                 _ if FIRST_USER.contains(&plain) => continue,
                 _ => {
                     report_tls_variable(name, report);
@@ -112,6 +136,12 @@ impl<'a> Environment<'a> {
             let Some(mut value) = value else { continue };
             if key == AMQP {
                 value = amqp_listener(layers, plain, value);
+            }
+            // `RABBITMQ_USERNAME` comes later in name order, and overrides this.
+            if key == DEFAULT_PASSWORD && last_value(layers, DEFAULT_USER).is_none() {
+                let source = LayerSource::Variable(name.to_owned());
+                let user = layer::from_text(keys, source, DEFAULT_USER, BITNAMI_USER, errors);
+                layers.push(user);
             }
             let source = LayerSource::Variable(name.to_owned());
             layers.push(layer::from_text(keys, source, key, &value, errors));

@@ -40,6 +40,7 @@ spec:
         {{- end }}
       {{- end }}
       automountServiceAccountToken: false
+      enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add $grace $quorumWait }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ include "sluicemq.string" . }}

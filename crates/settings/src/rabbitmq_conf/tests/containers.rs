@@ -11,3 +11,60 @@ fn the_hint_or_else_the_number_of_peers_is_the_target_size() {
     let hinted = format!("{peers}cluster_formation.target_cluster_size_hint = 3");
     assert_eq!(conf(&hinted).changed(), "cluster.target_size = 3");
 }
+
+#[test]
+fn bitnamis_variables_replace_guest() {
+    let setup = conf("default_pass = CHANGEME").file("password", "12345\n");
+    let file = setup.path("password").display().to_string();
+    let setup = setup.variable("RABBITMQ_PASSWORD_FILE", &file);
+    let auth = setup.loaded().settings.auth;
+    assert_eq!(auth.default_user, "user");
+    assert_eq!(auth.default_password.reveal(), "12345");
+
+    let setup = setup
+        .variable("RABBITMQ_USERNAME", "ann")
+        .variable("RABBITMQ_VHOST", "shop");
+    let loaded = setup.loaded();
+    assert_eq!(loaded.settings.auth.default_user, "ann");
+    assert_eq!(loaded.settings.auth.default_vhost, "shop");
+    assert!(loaded.unknown_variables.is_empty());
+    assert!(!setup.changed().contains("12345"));
+
+    let missing = conf("").variable("RABBITMQ_PASSWORD_FILE", "/nowhere/password");
+    assert!(missing.error().contains("/nowhere/password"));
+}
+
+#[test]
+fn a_clients_variables_beside_those_of_rabbitmqs_image_are_ignored() {
+    let setup = conf("")
+        .variable("RABBITMQ_DEFAULT_PASS", "x")
+        .variable("RABBITMQ_PASSWORD", "y")
+        .variable("RABBITMQ_VHOST", "shop");
+    assert_eq!(setup.changed(), "");
+    let unknown = setup.loaded().unknown_variables;
+    assert_eq!(unknown, ["RABBITMQ_PASSWORD", "RABBITMQ_VHOST"]);
+}
+
+#[test]
+fn service_links_are_no_settings() {
+    let mut setup = conf("");
+    for service in ["RABBITMQ", "RABBITMQ_NODE", "SLUICEMQ__A"] {
+        for (suffix, value) in [
+            ("SERVICE_HOST", "10.0.0.1"),
+            ("SERVICE_PORT", "5672"),
+            ("SERVICE_PORT_HTTP_STATS", "15672"),
+            ("PORT", "tcp://10.0.0.1:5672"),
+            ("PORT_5672_TCP", "tcp://10.0.0.1:5672"),
+            ("PORT_5672_TCP_PROTO", "tcp"),
+            ("PORT_5672_TCP_PORT", "5672"),
+            ("PORT_5672_TCP_ADDR", "10.0.0.1"),
+        ] {
+            setup = setup.variable(&format!("{service}_{suffix}"), value);
+        }
+    }
+    assert_eq!(setup.changed(), "");
+    assert!(setup.loaded().unknown_variables.is_empty());
+
+    let mistyped = conf("").variable("RABBITMQ_NODE_PORT", "56x72");
+    assert!(mistyped.error().contains("RABBITMQ_NODE_PORT"));
+}
