@@ -16,7 +16,9 @@ x-node: &node
   stop_grace_period: 15s
 
 x-environment: &environment
-  RABBITMQ_DEFAULT_USER: ${SLUICEMQ_USER:-guest}
+  # A user named here is created at every start where it is missing. Without a name, only the first
+  # start creates guest.
+  RABBITMQ_DEFAULT_USER: ${SLUICEMQ_USER:-}
   RABBITMQ_DEFAULT_PASS: ${SLUICEMQ_PASSWORD:-guest}
   SLUICEMQ__LISTENERS__CLUSTER: "25672"
   SLUICEMQ__CLUSTER__NODES: "1@node1:25672,2@node2:25672,3@node3:25672"

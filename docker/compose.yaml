@@ -14,8 +14,9 @@ services:
     # Longer than the image's drain timeout of 8 s, so that the broker stops before it is killed.
     stop_grace_period: 15s
     environment:
-      # The first user. It is created only when the data volume is empty.
-      RABBITMQ_DEFAULT_USER: ${SLUICEMQ_USER:-guest}
+      # A user named here is created at every start where it is missing. Without a name, only the
+      # first start creates guest.
+      RABBITMQ_DEFAULT_USER: ${SLUICEMQ_USER:-}
       RABBITMQ_DEFAULT_PASS: ${SLUICEMQ_PASSWORD:-guest}
     ports:
       - "${SLUICEMQ_BIND:-127.0.0.1}:${SLUICEMQ_AMQP_PORT:-5672}:5672"
