@@ -8,7 +8,7 @@ use super::listeners::{AMQP, AMQPS, HTTP, HTTPS, address_text};
 use super::report::ConfReport;
 use super::syntax::ConfEntry;
 use super::{erlang_terms, last_value};
-use crate::error::{ConfigOrigin, Diagnostic};
+use crate::error::{ConfigOrigin, Diagnostic, Problem};
 use crate::keys::Keys;
 use crate::layer::{self, Layer, LayerSource};
 use crate::load::read_text;
@@ -134,6 +134,15 @@ impl<'a> Environment<'a> {
                     .map(|text| text.trim_end_matches(['\r', '\n']).to_owned()),
             };
             let Some(mut value) = value else { continue };
+            if value.is_empty() && key.starts_with("auth.") {
+                let why = "the file is empty; write the value into it".to_owned();
+                errors.push(Diagnostic {
+                    origin: ConfigOrigin::Variable(name.to_owned()),
+                    key: Some(key.to_owned()),
+                    problem: Problem::Refused { why },
+                });
+                continue;
+            }
             if key == AMQP {
                 value = amqp_listener(layers, plain, value);
             }

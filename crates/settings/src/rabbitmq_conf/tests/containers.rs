@@ -32,6 +32,8 @@ fn bitnamis_variables_replace_guest() {
 
     let missing = conf("").variable("RABBITMQ_PASSWORD_FILE", "/nowhere/password");
     assert!(missing.error().contains("/nowhere/password"));
+    let empty = setup.file("password", "\n");
+    assert!(empty.error().contains("the file is empty"));
 }
 
 #[test]
