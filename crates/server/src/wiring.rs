@@ -244,6 +244,7 @@ pub(crate) fn quorum_defaults(settings: &Settings) -> core::QuorumDefaults {
             TimeoutAction::Return => core::ConsumerTimeoutAction::Return,
         },
         default_dead_letter_queue: quorum.default_dead_letter_queue,
+        classic_queues_ignore_timeout: !quorum.consumer_timeout_in_classic_queues,
         dead_letter_strategy: match quorum.dead_letter_strategy {
             DeadLetterStrategy::AtMostOnce => core::DeadLetterStrategy::AtMostOnce,
             DeadLetterStrategy::AtLeastOnce => core::DeadLetterStrategy::AtLeastOnce,
@@ -405,6 +406,7 @@ pub(crate) fn management_options(
         login_failure_delay: settings.auth.failure_delay.as_duration(),
         reload: Some(reload),
         cluster_name: settings.node.cluster_name.clone(),
+        target_cluster_size: settings.cluster.target_size.into(),
         path_prefix: settings.management.path_prefix.clone(),
         metrics_per_object: settings.management.metrics_per_object,
         metrics_need_login: settings.management.metrics_need_login,
@@ -426,7 +428,7 @@ pub(crate) fn configuration_findings(loaded: &LoadedSettings) -> Vec<Configurati
 }
 
 /// Returns the settings as JSON for operators, without secrets, also those in URLs.
-fn masked(settings: &Settings) -> serde_json::Value {
+pub(crate) fn masked(settings: &Settings) -> serde_json::Value {
     let shown = serde_json::to_value(settings)
         .and_then(serde_json::from_value)
         .and_then(|value| serde_json::to_value(broker_core::secrets::masked("", &value)));

@@ -68,6 +68,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("limits.handshake_timeout", "5s"),
     ("quorum.consumer_timeout", "5s"),
     ("quorum.consumer_timeout_action", "return"),
+    ("quorum.consumer_timeout_in_classic_queues", "false"),
     ("quorum.delivery_limit", "7"),
     ("quorum.delivery_limit_counts", "failures"),
     ("quorum.delivery_limit_cycles", "drop"),
@@ -124,6 +125,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("cluster.secret", "other"),
     ("cluster.tls", "true"),
     ("cluster.group_size", "5"),
+    ("cluster.target_size", "3"),
 ];
 
 fn with(key: &str, value: &str) -> Settings {
