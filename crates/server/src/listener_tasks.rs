@@ -25,6 +25,19 @@ pub(crate) struct Addresses {
     pub(crate) additional_amqps: Vec<SocketAddr>,
 }
 
+impl Addresses {
+    /// Logs one line for each AMQP listener.
+    // rabbitmq: Testcontainers for Go waits for "started TLS (SSL) listener on [::]:5671"
+    pub(crate) fn log_amqp_listeners(&self) {
+        for address in self.amqp.iter().chain(&self.additional_amqp) {
+            tracing::info!("started TCP listener on {address}");
+        }
+        for address in self.amqps.iter().chain(&self.additional_amqps) {
+            tracing::info!("started TLS (SSL) listener on {address}");
+        }
+    }
+}
+
 impl fmt::Display for Addresses {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         let told = |address: Option<SocketAddr>| {

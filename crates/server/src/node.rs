@@ -104,6 +104,7 @@ pub(crate) async fn run(
     reload.set_links(links.clone());
     begun.management.register_links(links.clone());
     let addresses = begun.serve(settings, &mut serving);
+    addresses.log_amqp_listeners();
     // rabbitmq: Testcontainers and scripts wait for this exact text
     tracing::info!("Server startup complete");
     eprintln!("{addresses}");

@@ -294,6 +294,18 @@ fn set(options: &mut Vec<String>, assignment: &str) {
 }
 
 #[test]
+fn the_listeners_are_logged_in_rabbitmqs_words() {
+    let authority = Authority::new("test authority");
+    let folder = folder();
+    let files = authority.server("server", "broker.test");
+    let (program, [amqps, _, _]) = start(folder.path(), &tls_options(&files));
+    let log = program.told.join("\n");
+    let encrypted = format!("started TLS (SSL) listener on {amqps}");
+    assert!(log.contains(&encrypted), "{log}");
+    assert!(log.contains("started TCP listener on 127.0.0.1:"), "{log}");
+}
+
+#[test]
 fn amqp_and_http_are_served_over_tls_and_shown_as_such() {
     let authority = Authority::new("test authority");
     let folder = folder();
