@@ -45,6 +45,7 @@ mod path_params;
 mod paths;
 mod peer_handler;
 mod peers;
+mod phash2;
 mod problems;
 mod process;
 mod prometheus;

@@ -21,7 +21,8 @@ pub(crate) use flow::{channel_hold, merge_queue_flows, queue_flow};
 pub(crate) use incidents::{REASONS, incident};
 pub(crate) use stream::{explain_stream, named_offset};
 pub(crate) use topology::{
-    QueueDetail, binding, exchange, implicit_binding, properties_key, queue, queue_state, vhost,
+    QueueDetail, binding, exchange, implicit_binding, legacy_properties_key, properties_key, queue,
+    queue_state, vhost,
 };
 pub(crate) use usage::node_usage;
 

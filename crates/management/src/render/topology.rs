@@ -20,6 +20,7 @@ use crate::cluster_traffic::ClusterTraffic;
 use crate::delayed_counts::DelayedCounts;
 use crate::history_ranges::HistoryRanges;
 use crate::paths;
+use crate::phash2;
 use crate::state::Api;
 use crate::statistics::{BYTES, MESSAGES, READY, RECEIVED, SENT, UNACKED, traffic_values};
 use crate::time::{iso8601, now_ms};
@@ -339,7 +340,7 @@ pub(crate) fn implicit_binding(vhost: &VhostName, queue: &QueueName) -> Binding 
 
 /// Returns a binding's identifier in paths: its key, plus a short hash of its arguments if it has
 /// any.
-// rabbitmq: properties_key; opaque to clients, except that `~` means no key and no arguments
+// rabbitmq: properties_key; Terraform keeps it in the id of a resource, so the hash is the same
 pub(crate) fn properties_key(key: &str, arguments: &amqp::Table) -> String {
     if arguments.is_empty() {
         return if key.is_empty() {
@@ -348,9 +349,21 @@ pub(crate) fn properties_key(key: &str, arguments: &amqp::Table) -> String {
             paths::form_encoded(key)
         };
     }
+    key_with_hash(key, phash2::of_table(arguments))
+}
+
+/// Returns the `properties_key` that releases up to 0.2.0 listed, which paths still accept.
+pub(crate) fn legacy_properties_key(key: &str, arguments: &amqp::Table) -> String {
+    if arguments.is_empty() {
+        return properties_key(key, arguments);
+    }
     let mut encoded = Vec::new();
     arguments.encode(&mut encoded);
-    let hash = BASE64_URL_SAFE_NO_PAD.encode(fnv1a(&encoded).to_be_bytes());
+    key_with_hash(key, fnv1a(&encoded))
+}
+
+fn key_with_hash(key: &str, hash: u32) -> String {
+    let hash = BASE64_URL_SAFE_NO_PAD.encode(hash.to_be_bytes());
     format!("{}~{hash}", paths::form_encoded(key))
 }
 

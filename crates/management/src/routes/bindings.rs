@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use broker_core::metadata::{Destination, MetadataChange, Vhost};
+use broker_core::metadata::{Binding as StoredBinding, Destination, MetadataChange, Vhost};
 use broker_core::permission::Operation;
 use broker_core::refusal::Permission;
 use broker_core::{ExchangeName, QueueName, Refusal, VhostName};
@@ -143,6 +143,19 @@ impl BindingEndpoints {
         rows
     }
 
+    /// Returns the stored binding that the last segment of a path names.
+    fn find(&self, vhost: &Vhost, name: &str) -> Option<StoredBinding> {
+        let mut bindings = vhost.bindings_to(&self.destination);
+        bindings.retain(|binding| binding.source == self.source);
+        candidate_keys(name).into_iter().find_map(|name| {
+            let found = bindings.iter().find(|binding| {
+                render::properties_key(&binding.key, &binding.arguments) == name
+                    || render::legacy_properties_key(&binding.key, &binding.arguments) == name
+            });
+            found.cloned()
+        })
+    }
+
     async fn check_permission(&self, api: &Api, caller: &Caller, key: &str) -> Result<()> {
         let operation = Operation::Bind {
             source: self.source.as_str(),
@@ -227,11 +240,16 @@ async fn one(
     let ends = BindingEndpoints::of(&vhost, &source, &kind, &destination)?;
     let metadata = api.broker().metadata();
     caller.check_vhost_access(&metadata, &ends.vhost)?;
-    let bindings = ends.bindings(metadata.vhost(&ends.vhost)?);
-    let found = candidate_keys(key).into_iter().find_map(|name| {
-        let mut bindings = bindings.iter();
-        bindings.find(|binding| binding.properties_key == name)
-    });
+    let vhost = metadata.vhost(&ends.vhost)?;
+    let found = if ends.source.as_str().is_empty() {
+        // The bindings of the default exchange are not stored.
+        let names = candidate_keys(&key);
+        let mut implicit = ends.bindings(vhost).into_iter();
+        implicit.find(|binding| names.contains(&binding.properties_key))
+    } else {
+        let stored = ends.find(vhost, &key);
+        stored.map(|binding| render::binding(&ends.vhost, &binding))
+    };
     Ok(query.respond_one(render::json(found.ok_or(ApiError::ObjectNotFound)?)))
 }
 
@@ -239,10 +257,10 @@ async fn one(
 /// itself, and its re-encoded form. The second matches if the client put a listed key into the path
 /// without encoding it again.
 // rabbitmq: DELETE /api/bindings/%2F/e/amq.topic/q/orders/orders.%2A, as sent by Ansible's modules
-fn candidate_keys(name: String) -> [String; 2] {
+fn candidate_keys(name: &str) -> [String; 2] {
     let (key, hash) = name.split_at(name.find('~').unwrap_or(name.len()));
     let encoded_anew = form_encoded(&key.replace('+', " ")) + hash;
-    [name, encoded_anew]
+    [name.to_owned(), encoded_anew]
 }
 
 async fn unbind(
@@ -257,14 +275,7 @@ async fn unbind(
     let found = {
         let metadata = api.broker().metadata();
         caller.check_vhost_access(&metadata, &ends.vhost)?;
-        let mut bindings = metadata.vhost(&ends.vhost)?.bindings_to(&ends.destination);
-        bindings.retain(|binding| binding.source == ends.source);
-        candidate_keys(key).into_iter().find_map(|name| {
-            let mut bindings = bindings.iter();
-            let found = bindings
-                .find(|binding| render::properties_key(&binding.key, &binding.arguments) == name);
-            found.cloned()
-        })
+        ends.find(metadata.vhost(&ends.vhost)?, &key)
     };
     let binding = found.ok_or(ApiError::ObjectNotFound)?;
     ends.check_permission(&api, &caller, &binding.key).await?;

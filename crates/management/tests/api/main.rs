@@ -2,6 +2,7 @@
 
 mod access;
 mod balance;
+mod binding_keys;
 mod clients;
 mod compression;
 mod counts;

@@ -1,0 +1,30 @@
+//! The `properties_key` of bindings with arguments.
+
+use serde_json::json;
+
+use crate::support::Stage;
+
+const BINDINGS: &str = "/api/bindings/%2F/e/amq.headers/q/q";
+/// The keys that RabbitMQ 4.3 and release 0.2.0 list for the binding of the test.
+const RABBITMQ_KEY: &str = "~g-1wFg";
+const LEGACY_KEY: &str = "~atA5DQ";
+
+#[tokio::test]
+async fn rabbitmqs_key_is_listed_and_the_key_of_earlier_releases_stays_valid() {
+    let stage = Stage::set().await;
+    let admin = stage.admin();
+    let queue = admin.put("/api/queues/%2F/q", json!({"durable": true}));
+    queue.await.expect_status(201);
+    for key in [RABBITMQ_KEY, LEGACY_KEY] {
+        let binding = json!({"arguments": {"x-match": "all", "k": "v"}});
+        admin.post(BINDINGS, binding).await.expect_status(201);
+        let listed = admin.get(BINDINGS).await.json();
+        assert_eq!(listed[0]["properties_key"], RABBITMQ_KEY);
+        let path = format!("{BINDINGS}/{key}");
+        assert_eq!(admin.get(&path).await.expect_status(200).json(), listed[0]);
+        admin.delete(&path).await.expect_status(204);
+        admin.get(&path).await.expect_status(404);
+    }
+    let implicit = admin.get("/api/bindings/%2F/e/amq.default/q/q/q").await;
+    assert_eq!(implicit.expect_status(200).json()["routing_key"], "q");
+}
