@@ -3,6 +3,7 @@
 mod contexts;
 mod dead_letters;
 mod escaping;
+mod eval_probes;
 mod health;
 mod import_report;
 mod local_access;

@@ -59,7 +59,7 @@ pub(super) const VERBS: HandlerTable = &[
 ];
 
 /// Runs a health check of the API. Returns the reason if it fails.
-fn check(context: &CommandContext, name: &str) -> Result<Option<String>> {
+pub(super) fn check(context: &CommandContext, name: &str) -> Result<Option<String>> {
     match context.client()?.get(&format!("/api/health/checks/{name}")) {
         Ok(_) => Ok(None),
         Err(ClientError::Refused {
@@ -71,7 +71,7 @@ fn check(context: &CommandContext, name: &str) -> Result<Option<String>> {
     }
 }
 
-fn failed(what: String) -> Failure {
+pub(super) fn failed(what: String) -> Failure {
     Failure::new(EX_UNAVAILABLE, what).next_step("sluicectl doctor")
 }
 

@@ -1,5 +1,5 @@
-//! `eval`: recognizes the few Erlang expressions that runbooks and test suites are known to use.
-//! There is no Erlang runtime to evaluate others.
+//! `eval`: recognizes the few Erlang expressions that probes, runbooks and test suites are known
+//! to use. There is no Erlang runtime to evaluate others.
 
 use serde_json::{Value, json};
 
@@ -9,9 +9,35 @@ use crate::failure::Result;
 use crate::terminal::print;
 
 use super::alarm_limits::set_alarm_limits;
+use super::checks::{check, failed};
 use super::command_line::CommandLine;
 use super::node::unsupported;
 use super::users::is_password_valid;
+
+/// The health check of the API that passes as soon as the node has started.
+const STARTED: &str = "virtual-hosts";
+
+/// Calls that return a boolean, with the health check that answers each.
+const PREDICATES: [(&str, &str); 7] = [
+    ("rabbit:is_running()", STARTED),
+    ("rabbit:is_running(node())", STARTED),
+    ("rabbit:is_booted()", STARTED),
+    ("rabbit:is_booted(node())", STARTED),
+    ("rabbit:is_serving()", "is-in-service"),
+    ("rabbit:is_serving(node())", "is-in-service"),
+    (
+        "rabbit_nodes:reached_target_cluster_size()",
+        "reached-target-cluster-size",
+    ),
+];
+
+/// The script of docker-library/healthcheck, without white space. It discards the result of its
+/// comparison of the listeners, so that cannot fail.
+const DOCKER_HEALTH_CHECK: &str = "{true,rabbit_app_booted_and_running}=\
+    {rabbit:is_booted(node()),rabbit_app_booted_and_running},\
+    {[],no_alarms}={rabbit:alarms(),no_alarms},\
+    []/=rabbit_networking:active_listeners(),\
+    rabbitmq_node_is_healthy";
 
 /// A recognized expression.
 #[derive(Debug, PartialEq)]
@@ -20,6 +46,10 @@ enum Expression {
     Alarm(Value),
     /// Returns the node's name.
     Node,
+    /// Returns whether the health check with this name passes.
+    Predicate(&'static str),
+    /// Fails unless the node has started and has no alarm.
+    DockerHealthCheck,
     /// Checks a user's password, which tools do before they set one.
     Password { user: String, password: String },
 }
@@ -33,6 +63,17 @@ pub(super) fn eval(context: &CommandContext, command_line: &CommandLine) -> Resu
         }
         Some(Expression::Node) => {
             print(&format!("'{}'\n", node_name(context)?));
+            Ok(())
+        }
+        Some(Expression::Predicate(name)) => {
+            print(&format!("{}\n", check(context, name)?.is_none()));
+            Ok(())
+        }
+        Some(Expression::DockerHealthCheck) => {
+            if let Some(why) = check(context, "local-alarms")? {
+                return Err(failed("the node is not healthy".to_owned()).why(why));
+            }
+            print("rabbitmq_node_is_healthy\n");
             Ok(())
         }
         Some(Expression::Password { user, password }) => {
@@ -61,6 +102,12 @@ fn parse_expression(expression: &str) -> Option<Expression> {
     }
     if compact == "node()" {
         return Some(Expression::Node);
+    }
+    if compact == DOCKER_HEALTH_CHECK {
+        return Some(Expression::DockerHealthCheck);
+    }
+    if let Some((_, name)) = PREDICATES.into_iter().find(|(call, _)| compact == *call) {
+        return Some(Expression::Predicate(name));
     }
     let (call, raised) = match compact.strip_prefix("rabbit_alarm:set_alarm({") {
         Some(call) => (call.strip_suffix(",[]})")?, true),

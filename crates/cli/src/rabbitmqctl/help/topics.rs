@@ -523,7 +523,9 @@ pub(super) const TOPICS: &[(&str, &[HelpEntry])] = &[
             (
                 "eval",
                 "EXPRESSION",
-                "Evaluate node(), rabbit_alarm:set_alarm, rabbit_alarm:clear_alarm or \
+                "Evaluate node(), rabbit:is_running, rabbit:is_booted, rabbit:is_serving, \
+                 rabbit_nodes:reached_target_cluster_size, the script of \
+                 docker-library/healthcheck, rabbit_alarm:set_alarm, rabbit_alarm:clear_alarm or \
                  rabbit_access_control:check_user_pass_login. Other Erlang expressions are not \
                  supported.",
             ),

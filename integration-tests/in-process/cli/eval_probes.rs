@@ -1,0 +1,37 @@
+//! The Erlang expressions that probes pass to `rabbitmqctl eval`.
+
+use crate::support::Stage;
+
+const DOCKER_HEALTH_CHECK: &str = "
+{ true, rabbit_app_booted_and_running } = { rabbit:is_booted(node()), rabbit_app_booted_and_running },
+{ [], no_alarms } = { rabbit:alarms(), no_alarms },
+[] /= rabbit_networking:active_listeners(),
+rabbitmq_node_is_healthy.
+";
+
+#[test]
+fn predicates_print_the_state_of_the_node() {
+    let stage = Stage::set();
+    let eval = |call: &str| stage.run_words(&["eval", call]);
+    for call in [
+        "rabbit:is_running().",
+        "rabbit:is_booted( node() ).",
+        "rabbit:is_serving().",
+        "rabbit_nodes:reached_target_cluster_size().",
+    ] {
+        assert_eq!(eval(call).ok(), "true\n", "{call}");
+    }
+    stage.run("drain").ok();
+    assert_eq!(eval("rabbit:is_serving().").ok(), "false\n");
+    assert_eq!(eval("rabbit:is_running().").ok(), "true\n");
+    eval("rabbit:is_running('rabbit@other').").fails_with(70);
+}
+
+#[test]
+fn the_docker_health_check_fails_during_an_alarm() {
+    let stage = Stage::set();
+    let eval = || stage.run_words(&["eval", DOCKER_HEALTH_CHECK]);
+    assert_eq!(eval().ok(), "rabbitmq_node_is_healthy\n");
+    stage.raise_disk_alarm();
+    assert!(eval().fails_with(69).contains("not healthy"));
+}
