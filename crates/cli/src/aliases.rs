@@ -10,6 +10,7 @@ use std::path::Path;
 use clap::ValueEnum;
 
 use crate::object_kinds::ObjectKind;
+use crate::rabbitmqadmin::version_1;
 use crate::rabbitmqctl;
 
 /// A command line and the grammar that parses it. The first word is the program's name.
@@ -126,42 +127,14 @@ pub(crate) fn verb_index(words: &[String]) -> Option<usize> {
     None
 }
 
-/// Converts an argument of `rabbitmqadmin` version 1, `name=orders`, to the form of version 2,
-/// `--name orders`.
-fn expand_v1_argument(word: String) -> Vec<String> {
-    let is_name = |name: &str| {
-        let letters = |c: char| c.is_ascii_lowercase() || matches!(c, '_' | '-');
-        name.starts_with(|c: char| c.is_ascii_lowercase()) && name.chars().all(letters)
-    };
-    match word.split_once('=').filter(|(name, _)| is_name(name)) {
-        Some((name, value)) => vec![format!("--{}", name.replace('_', "-")), value.to_owned()],
-        None => vec![word],
-    }
-}
-
 /// Translates a `rabbitmqadmin` command line without its global flags to sluicectl's grammar.
 pub(crate) fn admin_command(words: Vec<String>) -> Vec<String> {
     let is_user = declares_user(&words);
-    let mut translated: Vec<String> = Vec::new();
-    for word in words {
-        // These options take values that often contain an equals sign.
-        let is_value = translated.last().is_some_and(|last| {
-            matches!(
-                last.as_str(),
-                "-p" | "--password"
-                    | "--password-hash"
-                    | "--name"
-                    | "--payload"
-                    | "--pattern"
-                    | "--routing-key"
-            )
-        });
-        match is_value {
-            true => translated.push(word),
-            false => translated.extend(expand_v1_argument(word)),
-        }
-    }
-    for word in &mut translated {
+    let mut translated = version_1::translate(words);
+    for word in translated
+        .iter_mut()
+        .take_while(|word| word.as_str() != "--")
+    {
         let option = word.split('=').next().unwrap_or_default();
         let ours = match option {
             "--destination-type" => "--to",

@@ -6,6 +6,7 @@
 mod address;
 mod config_file;
 mod settings;
+pub(crate) mod version_1;
 
 use std::path::PathBuf;
 
@@ -184,8 +185,12 @@ mod tests {
     #[test]
     fn version_1_arguments_become_options() {
         let (_, rest) = split("x declare binding source=x routing_key=a=b");
-        assert_eq!(rest, "x declare binding --source x --routing-key a=b");
+        assert_eq!(rest, "x declare binding --source=x --routing-key=a=b");
         let (_, rest) = split("x declare user name=bob password=pw");
-        assert_eq!(rest, "x declare user --name bob --secret pw");
+        assert_eq!(rest, "x declare user --name=bob --secret=pw");
+        let (_, rest) = split("x declare vhost_limit value=-1 vhost=v name=max-queues");
+        assert_eq!(rest, "x declare vhost_limit --vhost=v -- max-queues -1");
+        let (_, rest) = split("x declare queue name=q --arg x-expires=5");
+        assert_eq!(rest, "x declare queue --name=q --arg x-expires=5");
     }
 }

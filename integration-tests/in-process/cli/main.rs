@@ -10,6 +10,7 @@ mod local_access;
 mod native;
 mod policies;
 mod rabbitmqadmin;
+mod rabbitmqadmin_1;
 mod rabbitmqctl;
 mod self_signed;
 mod streams;

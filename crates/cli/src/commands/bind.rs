@@ -61,6 +61,11 @@ impl Bind {
         api_path(["bindings", context.vhost(), "e", source, kind, destination])
     }
 
+    /// Returns the path of the binding between the two ends that has this `properties_key`.
+    pub(super) fn path_of(&self, context: &CommandContext, key: &str) -> String {
+        format!("{}/{}", self.path(context), management_api::encoded(key))
+    }
+
     fn describe(&self) -> String {
         format!(
             "binding '{}' -> '{}' with key '{}'",
@@ -94,8 +99,7 @@ impl Bind {
             );
         };
         let key = found["properties_key"].as_str().unwrap_or("~");
-        let path = format!("{}/{}", self.path(context), management_api::encoded(key));
-        client.delete(&path)?;
+        client.delete(&self.path_of(context, key))?;
         context.print_status(format!("{}: removed", self.describe()));
         Ok(())
     }

@@ -38,6 +38,9 @@ enum DeclareTarget {
         #[arg(long, default_value_t = false, num_args = 0..=1, default_missing_value = "true",
               action = clap::ArgAction::Set)]
         auto_delete: bool,
+        /// Fail unless this is the node that serves the request.
+        #[arg(long, hide = true)]
+        node: Option<String>,
         #[command(flatten)]
         arguments: DeclaredArguments,
     },
@@ -79,6 +82,9 @@ enum DeclareTarget {
         /// Queue type used when a declaration does not specify one.
         #[arg(long, value_name = "TYPE")]
         default_queue_type: Option<String>,
+        /// Whether publishes and deliveries are copied to the exchange amq.rabbitmq.trace.
+        #[arg(long)]
+        tracing: Option<bool>,
     },
     /// Create or update a user.
     #[command(alias = "users")]
@@ -97,6 +103,9 @@ enum DeclareTarget {
         /// certificate.
         #[arg(long, value_name = "HASH", conflicts_with = "new_password")]
         password_hash: Option<String>,
+        /// Algorithm of the password hash, such as rabbit_password_hashing_sha512.
+        #[arg(long, value_name = "NAME")]
+        hashing_algorithm: Option<String>,
         /// Comma-separated user tags: management, policymaker, monitoring, administrator.
         #[arg(long, value_delimiter = ',', alias = "tag")]
         tags: Vec<String>,
@@ -252,6 +261,7 @@ impl DeclareTarget {
                 kind,
                 durable,
                 auto_delete,
+                node,
                 arguments,
             } => {
                 let mut arguments = arguments.object()?;
@@ -259,8 +269,11 @@ impl DeclareTarget {
                     arguments.insert("x-queue-type".into(), json!(kind));
                 }
                 let name = named.get();
-                let body =
+                let mut body =
                     json!({"durable": durable, "auto_delete": auto_delete, "arguments": arguments});
+                if let Some(node) = node {
+                    body["node"] = json!(node);
+                }
                 (
                     format!("queue '{name}'"),
                     api_path(["queues", vhost, name]),
@@ -288,9 +301,14 @@ impl DeclareTarget {
                 description,
                 tags,
                 default_queue_type,
+                tracing,
             } => {
                 let name = named.get();
-                let body = vhost_body(description.as_deref(), tags, default_queue_type.as_deref());
+                let mut body =
+                    vhost_body(description.as_deref(), tags, default_queue_type.as_deref());
+                if let Some(tracing) = tracing {
+                    body["tracing"] = json!(tracing);
+                }
                 (
                     format!("virtual host '{name}'"),
                     api_path(["vhosts", name]),
@@ -301,10 +319,14 @@ impl DeclareTarget {
                 named,
                 secret,
                 password_hash,
+                hashing_algorithm,
                 tags,
             } => {
                 let name = named.get();
-                let body = user_body(secret.as_deref(), password_hash.as_deref(), tags)?;
+                let mut body = user_body(secret.as_deref(), password_hash.as_deref(), tags)?;
+                if let Some(algorithm) = hashing_algorithm {
+                    body["hashing_algorithm"] = json!(algorithm);
+                }
                 (format!("user '{name}'"), api_path(["users", name]), body)
             }
             Self::Permissions {

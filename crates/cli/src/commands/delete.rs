@@ -48,7 +48,13 @@ enum DeleteTarget {
     },
     /// Delete a binding.
     #[command(alias = "bindings")]
-    Binding(Bind),
+    Binding {
+        #[command(flatten)]
+        bind: Bind,
+        /// Select the binding by its properties_key instead of its key and arguments.
+        #[arg(long, value_name = "KEY", conflicts_with_all = ["key", "args", "arguments"])]
+        properties_key: Option<String>,
+    },
     /// Delete a virtual host and everything in it.
     #[command(alias = "vhosts")]
     Vhost(NamedObject),
@@ -122,7 +128,19 @@ impl Delete {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let vhost = context.vhost();
         let (what, path, if_there) = match &self.what {
-            DeleteTarget::Binding(bind) => return bind.unbind(context),
+            DeleteTarget::Binding {
+                bind,
+                properties_key,
+            } => {
+                let Some(key) = properties_key else {
+                    return bind.unbind(context);
+                };
+                (
+                    format!("binding '{key}'"),
+                    bind.path_of(context, key),
+                    false,
+                )
+            }
             DeleteTarget::Queue {
                 named,
                 if_empty,

@@ -27,6 +27,9 @@ pub(crate) struct Publish {
         id = "payload_option"
     )]
     payload_option: Option<String>,
+    /// Decode the body from base64.
+    #[arg(long)]
+    base64: bool,
     /// Exchange to publish to; the default exchange if omitted.
     #[arg(short = 'x', long, default_value = "")]
     exchange: String,
@@ -52,10 +55,18 @@ pub(crate) struct Publish {
 
 impl Publish {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
+        let properties = self.properties()?;
+        let mut payload = self.payload()?;
+        if self.base64 {
+            payload.retain(|byte| !byte.is_ascii_whitespace());
+            payload = BASE64_STANDARD.decode(&payload).map_err(|error| {
+                Failure::usage("the message body is not valid base64").why(error.to_string())
+            })?;
+        }
         let body = json!({
-            "properties": self.properties()?,
+            "properties": properties,
             "routing_key": self.key,
-            "payload": BASE64_STANDARD.encode(self.payload()?),
+            "payload": BASE64_STANDARD.encode(payload),
             "payload_encoding": "base64",
         });
         let exchange = exchange_in_path(&self.exchange);
