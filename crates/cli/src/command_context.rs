@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::arguments::GlobalOptions;
 use crate::contexts::{SavedContext, SavedContexts, URL_DEFAULT, USER_DEFAULT};
 use crate::failure::{EX_USAGE, Failure, Result};
+use crate::local_node;
 use crate::output::{self, Column, Format};
 use crate::terminal::{print, print_data, print_error};
 
@@ -68,8 +69,13 @@ impl CommandContext {
         if let Some(client) = self.client.get() {
             return Ok(client);
         }
-        let client = self.api_client(self.client_options()?)?;
+        let client = self.uncached_client()?;
         Ok(self.client.get_or_init(|| client))
+    }
+
+    /// Returns a new client. It finds a local node that has started since the last call.
+    pub(crate) fn uncached_client(&self) -> Result<Client> {
+        self.api_client(self.client_options()?)
     }
 
     /// Returns a client without a timeout, for streams and downloads.
@@ -90,6 +96,7 @@ impl CommandContext {
         self.new_client(ClientOptions {
             url,
             credentials: None,
+            insecure: self.global_options.insecure,
             ..self.client_options()?
         })
     }
@@ -130,16 +137,22 @@ impl CommandContext {
         let user = user.unwrap_or_else(|| USER_DEFAULT.into());
         let password = password.unwrap_or_else(|| USER_DEFAULT.into());
         let ca = shared.ca.clone().or_else(|| self.context.ca.clone());
+        let named_url = self.named_url();
+        let local_url = named_url.is_none().then(local_node::api_url).flatten();
+        // A node's certificate rarely names a loopback address. The address comes from the node's
+        // private file, and is trusted as it is for plain HTTP.
+        let trusts_address =
+            ca.is_none() && local_url.as_deref().is_some_and(local_node::is_loopback);
         let certificates = match ca {
             None => system_ca_certificates(),
             Some(path) => read(&path)?,
         };
         Ok(ClientOptions {
-            url: self.url(),
+            url: first([named_url, local_url]).unwrap_or_else(|| URL_DEFAULT.into()),
             credentials: Some((user, password)),
             timeout: Some(self.timeout()),
             certificates,
-            insecure: shared.insecure,
+            insecure: shared.insecure || trusts_address,
         })
     }
 
@@ -190,10 +203,10 @@ impl CommandContext {
         Some(self.context.url.clone()).filter(|url| !url.is_empty())
     }
 
-    fn url(&self) -> String {
+    /// Returns the URL that an option, the environment or the saved context names.
+    fn named_url(&self) -> Option<String> {
         let of_context = self.saved_url();
         first([self.url_option(), environment("SLUICECTL_URL"), of_context])
-            .unwrap_or_else(|| URL_DEFAULT.into())
     }
 
     pub(crate) fn timeout(&self) -> Duration {

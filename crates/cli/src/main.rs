@@ -13,6 +13,7 @@ mod command_context;
 mod commands;
 mod contexts;
 mod failure;
+mod local_node;
 mod object_kinds;
 mod output;
 mod problems;

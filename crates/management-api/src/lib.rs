@@ -78,7 +78,7 @@ pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, Queued
 pub use move_messages::{MessageFilter, MoveReport, MoveRequest, MoveSample, MoveTarget};
 pub use operator_key::{
     KEY_FILE_NAME, KEY_FILE_ROUTE, KeyFileLocation, OPERATOR, OPERATOR_KEY_HEADER, OperatorKey,
-    new_secret, read_operator_key,
+    new_secret, read_api_urls, read_operator_key,
 };
 pub use page::Page;
 pub use path::{api_path, encoded};

@@ -9,6 +9,9 @@
 //! Any local user can listen on a free port and name a path, so [`read_operator_key`] does not
 //! trust the answer: it returns only the key from a well-formed, private key file that lists the
 //! port being contacted. A false server therefore learns no other file and no other node's key.
+//!
+//! The file also lists the URLs of the HTTP API, for tools that know the data directory but not the
+//! address ([`read_api_urls`]).
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -30,7 +33,7 @@ pub const KEY_FILE_ROUTE: &str = "/auth/operator-key-file";
 /// The name of the key file in the data directory.
 pub const KEY_FILE_NAME: &str = "operator.key";
 
-/// A key file has about 100 bytes.
+/// A key file has about 200 bytes.
 const KEY_FILE_BYTES_MAX: u64 = 4096;
 
 /// Where a node keeps its key file.
@@ -50,6 +53,15 @@ pub struct OperatorKey {
     pub key: String,
 }
 
+/// A key file as it is stored. Releases up to 0.2.0 wrote no URLs, and ignore them.
+#[derive(Serialize, Deserialize)]
+struct KeyFile {
+    ports: Vec<u16>,
+    key: String,
+    #[serde(default)]
+    urls: Vec<String>,
+}
+
 impl OperatorKey {
     /// Generates a key that is not yet valid for any port.
     pub fn generate() -> Self {
@@ -64,6 +76,19 @@ impl OperatorKey {
     /// # Errors
     /// The file cannot be created or written.
     pub fn write(&self, path: &Path) -> io::Result<()> {
+        self.write_with_urls(path, &[])
+    }
+
+    /// Like [`OperatorKey::write`], and records the URLs at which this machine reaches the API.
+    ///
+    /// # Errors
+    /// The file cannot be created or written.
+    pub fn write_with_urls(&self, path: &Path, urls: &[String]) -> io::Result<()> {
+        let contents = KeyFile {
+            ports: self.ports.clone(),
+            key: self.key.clone(),
+            urls: urls.to_vec(),
+        };
         // The earlier file may have other permissions, or be open in another process.
         match fs::remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -75,7 +100,7 @@ impl OperatorKey {
             .create_new(true)
             .mode(0o600)
             .open(path)?;
-        file.write_all(&serde_json::to_vec(self)?)
+        file.write_all(&serde_json::to_vec(&contents)?)
     }
 }
 
@@ -88,6 +113,19 @@ pub fn new_secret() -> String {
 /// Returns the key for the node that serves `port`, if `path` is its key file and belongs to this
 /// process's user. Root may use any user's key file.
 pub fn read_operator_key(path: &Path, port: u16) -> Option<String> {
+    let contents = read_key_file(path)?;
+    contents.ports.contains(&port).then_some(contents.key)
+}
+
+/// Returns the URLs of the HTTP API that a key file records. The list is empty unless
+/// [`read_operator_key`] would trust the file.
+pub fn read_api_urls(path: &Path) -> Vec<String> {
+    read_key_file(path)
+        .map(|file| file.urls)
+        .unwrap_or_default()
+}
+
+fn read_key_file(path: &Path) -> Option<KeyFile> {
     if path.file_name()? != KEY_FILE_NAME {
         return None;
     }
@@ -102,8 +140,7 @@ pub fn read_operator_key(path: &Path, port: u16) -> Option<String> {
     }
     let mut bytes = Vec::new();
     file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
-    let contents: OperatorKey = serde_json::from_slice(&bytes).ok()?;
-    contents.ports.contains(&port).then_some(contents.key)
+    serde_json::from_slice(&bytes).ok()
 }
 
 #[cfg(test)]
@@ -138,6 +175,19 @@ mod tests {
         write_key(&path);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
         assert_eq!(read_operator_key(&path, PORT), None);
+    }
+
+    #[test]
+    fn urls_are_read_from_a_private_file_only() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(KEY_FILE_NAME);
+        let urls = ["https://127.0.0.1:1/mq".to_owned()];
+        OperatorKey::generate()
+            .write_with_urls(&path, &urls)
+            .unwrap();
+        assert_eq!(read_api_urls(&path), urls);
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o666)).unwrap();
+        assert!(read_api_urls(&path).is_empty());
     }
 
     #[test]

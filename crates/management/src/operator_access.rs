@@ -1,6 +1,7 @@
 //! The node's side of the operator key: writing the key file and checking keys.
 //! `management_api::OperatorKey` describes the scheme.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use management_api::{KEY_FILE_NAME, OperatorKey};
@@ -12,6 +13,8 @@ pub(crate) struct OperatorAccess {
     /// The absolute path of the key file; `None` without a data directory.
     path: Option<PathBuf>,
     key: Mutex<OperatorKey>,
+    /// One URL for each listener of the HTTP API.
+    urls: Mutex<Vec<String>>,
 }
 
 impl OperatorAccess {
@@ -20,17 +23,21 @@ impl OperatorAccess {
         Self {
             path: data_dir.map(|dir| dir.join(KEY_FILE_NAME)),
             key: Mutex::new(OperatorKey::generate()),
+            urls: Mutex::default(),
         }
     }
 
-    /// Adds a port of the HTTP API to the key file. A node without the file still serves its users.
-    pub(crate) fn add_port(&self, port: u16) {
+    /// Adds a listener of the HTTP API to the key file. A node without the file still serves its
+    /// users.
+    pub(crate) fn add_listener(&self, address: SocketAddr, is_tls: bool, path_prefix: &str) {
         let Some(path) = &self.path else {
             return;
         };
         let mut key = self.key.lock();
-        key.ports.push(port);
-        if let Err(error) = key.write(path) {
+        let mut urls = self.urls.lock();
+        key.ports.push(address.port());
+        urls.push(local_url(address, is_tls, path_prefix));
+        if let Err(error) = key.write_with_urls(path, &urls) {
             tracing::warn!(
                 path = %path.display(),
                 %error,
@@ -46,5 +53,33 @@ impl OperatorAccess {
     /// Returns whether `key` is the operator key. The comparison takes constant time.
     pub(crate) fn accepts(&self, key: &[u8]) -> bool {
         self.key.lock().key.as_bytes().ct_eq(key).into()
+    }
+}
+
+/// Returns the URL at which this machine reaches a listener.
+fn local_url(mut address: SocketAddr, is_tls: bool, path_prefix: &str) -> String {
+    if address.ip().is_unspecified() {
+        // A listener on all IPv6 interfaces also serves IPv4.
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let scheme = if is_tls { "https" } else { "http" };
+    let url = format!("{scheme}://{address}/{}", path_prefix.trim_matches('/'));
+    url.trim_end_matches('/').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_url_has_the_scheme_the_port_and_the_prefix() {
+        for (address, is_tls, prefix, url) in [
+            ("[::]:15672", false, "", "http://127.0.0.1:15672"),
+            ("0.0.0.0:1", true, "/mq/", "https://127.0.0.1:1/mq"),
+            ("[::1]:2", false, "a/b", "http://[::1]:2/a/b"),
+        ] {
+            let address = address.parse().expect("an address");
+            assert_eq!(local_url(address, is_tls, prefix), url);
+        }
     }
 }

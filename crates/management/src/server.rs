@@ -68,9 +68,14 @@ impl Management {
 
     fn bind_routes(&self, address: SocketAddr, tls: Option<TlsAcceptor>) -> io::Result<HttpServer> {
         self.start_sampling();
+        let is_tls = tls.is_some();
         let server = self.bind(address, routes::api(self.api.clone()), tls)?;
-        let port = server.local_addr()?.port();
-        self.api.operator_access().add_port(port);
+        let access = self.api.operator_access();
+        access.add_listener(
+            server.local_addr()?,
+            is_tls,
+            &self.api.options().path_prefix,
+        );
         Ok(server)
     }
 

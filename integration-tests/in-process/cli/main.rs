@@ -7,6 +7,7 @@ mod eval_probes;
 mod health;
 mod import_report;
 mod local_access;
+mod local_node;
 mod native;
 mod policies;
 mod rabbitmqadmin;

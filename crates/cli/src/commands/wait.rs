@@ -115,7 +115,7 @@ fn queue(context: &CommandContext, name: &str) -> Result<Option<Value>> {
 /// Returns whether the broker serves clients. A broker that is unreachable is not ready.
 pub(crate) fn is_ready(context: &CommandContext) -> Result<bool> {
     match context
-        .client()?
+        .uncached_client()?
         .get("/api/health/checks/ready-to-serve-clients")
     {
         Ok(_) => Ok(true),

@@ -1,0 +1,65 @@
+//! Without a URL, the tools find the API through the node's data directory.
+
+use management_api::{KEY_FILE_NAME, OperatorKey, read_api_urls};
+use rcgen::{CertificateParams, KeyPair};
+use tls::{ClientCertificates, TlsOptions, TlsVersion};
+
+use crate::support::{Ran, Stage};
+
+fn run(stage: &Stage, line: &str) -> Ran {
+    // Otherwise the request would go to the default port, which is not this test's.
+    assert!(!read_api_urls(&stage.folder().join(KEY_FILE_NAME)).is_empty());
+    let mut command = stage.command();
+    command.env("SLUICEMQ__NODE__DATA_DIR", stage.folder());
+    Ran::of(command.args(line.split(' ')).output().expect("the program"))
+}
+
+/// Serves HTTPS with a certificate for another name, and returns the port.
+fn listen_tls(stage: &Stage) -> u16 {
+    let key = KeyPair::generate().expect("a key");
+    let params = CertificateParams::new(vec!["mq.example".to_owned()]).expect("a name");
+    let pem = params.self_signed(&key).expect("a certificate").pem();
+    let certificate = stage.folder().join("server.pem");
+    let private_key = stage.folder().join("server.key");
+    std::fs::write(&certificate, pem).expect("written");
+    std::fs::write(&private_key, key.serialize_pem()).expect("written");
+    stage.listen_tls(&TlsOptions {
+        certificate,
+        private_key,
+        by_name: Vec::new(),
+        client_authorities: None,
+        client_certificates: ClientCertificates::Off,
+        minimum_version: TlsVersion::Tls12,
+        cipher_suites: Vec::new(),
+        revocation_lists: Vec::new(),
+        key_password: None,
+        chain_depth_max: None,
+    })
+}
+
+#[test]
+fn an_api_on_another_port_is_found_unless_a_url_is_given() {
+    let (stage, other) = (Stage::set(), Stage::set());
+    stage.run("delete_user guest").ok();
+    run(&stage, "add_vhost found").ok();
+    assert!(stage.run("list_vhosts").ok().contains("found"));
+    let listed = run(&stage, &format!("list_vhosts --url http://{}", other.api));
+    assert!(!listed.ok().contains("found"));
+}
+
+#[test]
+fn an_api_with_only_tls_is_found_and_a_given_url_or_ca_is_still_verified() {
+    let stage = Stage::set();
+    stage.run("delete_user guest").ok();
+    let url = format!("https://127.0.0.1:{}", listen_tls(&stage));
+    let path = stage.folder().join(KEY_FILE_NAME);
+    let urls = read_api_urls(&path);
+    assert_eq!(urls, [format!("http://{}", stage.api), url.clone()]);
+    // The stage always has a plain listener, so that is removed from the file.
+    let bytes = std::fs::read(&path).expect("the key file");
+    let key: OperatorKey = serde_json::from_slice(&bytes).expect("a key");
+    key.write_with_urls(&path, &urls[1..]).expect("written");
+    run(&stage, "await_online_quorum_plus_one").ok();
+    run(&stage, "list_vhosts --ca server.pem").fails_with(69);
+    assert_ne!(run(&stage, &format!("list_vhosts --url {url}")).code, 0);
+}
