@@ -1,5 +1,7 @@
 //! Routes for bindings.
 
+use std::sync::Arc;
+
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -144,7 +146,7 @@ impl BindingEndpoints {
     }
 
     /// Returns the stored binding that the last segment of a path names.
-    fn find(&self, vhost: &Vhost, name: &str) -> Option<StoredBinding> {
+    fn find(&self, vhost: &Vhost, name: &str) -> Option<Arc<StoredBinding>> {
         let mut bindings = vhost.bindings_to(&self.destination);
         bindings.retain(|binding| binding.source == self.source);
         candidate_keys(name).into_iter().find_map(|name| {
