@@ -12,18 +12,29 @@ const DATA_DIR_DEFAULT: &str = "/var/lib/sluicemq";
 
 /// The volumes of RabbitMQ's images on which `docker/rabbitmq-server` may keep the data instead, in
 /// the directory `sluicemq`.
-const RABBITMQ_VOLUMES: [&str; 3] = [
+const RABBITMQ_VOLUMES: [&str; 6] = [
     "/var/lib/rabbitmq/mnesia",
     "/var/lib/rabbitmq",
     "/bitnami/rabbitmq/mnesia",
+    "/opt/bitnami/rabbitmq/.rabbitmq/mnesia",
+    "/bitnami/rabbitmq",
+    "/bitnami",
+];
+
+/// The variables that name another such volume.
+const VOLUME_VARIABLES: [&str; 3] = [
+    "RABBITMQ_MNESIA_BASE",
+    "RABBITMQ_MNESIA_DIR",
+    "RABBITMQ_DATA_DIR",
 ];
 
 /// Returns the URL that the node has recorded, if this process may read its key file.
 pub(crate) fn api_url() -> Option<String> {
-    let dirs = data_dirs(
-        environment("SLUICEMQ__NODE__DATA_DIR"),
-        environment("RABBITMQ_MNESIA_BASE"),
-    );
+    let volumes: Vec<String> = VOLUME_VARIABLES
+        .into_iter()
+        .filter_map(environment)
+        .collect();
+    let dirs = data_dirs(environment("SLUICEMQ__NODE__DATA_DIR"), &volumes);
     dirs.iter()
         .find_map(|dir| preferred(read_api_urls(&dir.join(KEY_FILE_NAME))))
 }
@@ -34,11 +45,14 @@ pub(crate) fn is_loopback(url: &str) -> bool {
     address.starts_with("127.0.0.1:") || address.starts_with("[::1]:")
 }
 
-fn data_dirs(configured: Option<String>, mnesia_base: Option<String>) -> Vec<PathBuf> {
+fn data_dirs(configured: Option<String>, named_volumes: &[String]) -> Vec<PathBuf> {
     if let Some(dir) = configured.filter(|dir| dir.as_str() != DATA_DIR_DEFAULT) {
         return vec![PathBuf::from(dir)];
     }
-    let volumes = mnesia_base.as_deref().into_iter().chain(RABBITMQ_VOLUMES);
+    let volumes = named_volumes
+        .iter()
+        .map(String::as_str)
+        .chain(RABBITMQ_VOLUMES);
     let mut dirs = vec![PathBuf::from(DATA_DIR_DEFAULT)];
     dirs.extend(volumes.map(|volume| PathBuf::from(volume).join("sluicemq")));
     dirs
@@ -56,7 +70,7 @@ mod tests {
 
     #[test]
     fn a_configured_directory_is_the_only_one_unless_it_is_the_images() {
-        let dirs = |dir: &str| data_dirs(Some(dir.to_owned()), Some("/base".to_owned()));
+        let dirs = |dir: &str| data_dirs(Some(dir.to_owned()), &["/base".to_owned()]);
         assert_eq!(dirs("/data"), [PathBuf::from("/data")]);
         assert_eq!(dirs(DATA_DIR_DEFAULT)[1], PathBuf::from("/base/sluicemq"));
     }
