@@ -17,6 +17,7 @@ mod disk;
 mod events;
 mod federation;
 mod flow;
+mod group_logs;
 mod import;
 mod journal;
 mod links;

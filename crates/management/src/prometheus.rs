@@ -118,6 +118,8 @@ async fn aggregated(State(api): State<Api>) -> Result<Response> {
         storage::write(api, out);
         storage::write_logs(api, &scope, out);
         streams::write(api, &scope, out);
+        streams::write_segments(api, &scope, out);
+        streams::write_consumer_lag(api, &scope, out);
         incidents::write(api, &scope, out);
         links::write(api, &scope, out);
         consumers::write(api, &scope, out);
@@ -145,6 +147,8 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
         storage::write(api, out);
         storage::write_logs(api, &scope, out);
         streams::write(api, &scope, out);
+        streams::write_segments(api, &scope, out);
+        streams::write_consumer_lag(api, &scope, out);
         incidents::write(api, &scope, out);
         links::write(api, &scope, out);
         consumers::write(api, &scope, out);
@@ -180,6 +184,8 @@ const DETAILED_FAMILIES: &[(&[&str], WriteFn)] = &[
         removals::write_queues(&queues::views(api, scope), out);
     }),
     (&["stream_metrics"], streams::write),
+    (&["queue_metrics"], streams::write_segments),
+    (&["stream_consumer_metrics"], streams::write_consumer_lag),
     (&["queue_flow_metrics"], flow::write_queues),
     (&["queue_consumer_metrics"], consumers::write),
     (&["queue_delivery_metrics"], queues::write_deliveries),

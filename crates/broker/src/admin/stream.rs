@@ -127,6 +127,21 @@ impl Broker {
         })
     }
 
+    /// Returns the most retained messages that any consumer of this node's clients has yet to read,
+    /// or `None` if the stream has no such consumer.
+    pub fn stream_consumer_lag(&self, queue: QueueId) -> Option<u64> {
+        let queue = self.node().queue(queue)?;
+        let stream = queue.stream.as_ref()?;
+        let readers = stream.readers();
+        let slowest = readers.iter().map(|reader| reader.position()).min()?;
+        let summary = stream.summary();
+        Some(
+            summary
+                .next_offset
+                .saturating_sub(slowest.max(summary.first_offset)),
+        )
+    }
+
     /// Returns the named offsets of a stream, ordered by name, on any node. Returns `None` if the
     /// stream no longer exists.
     ///

@@ -141,6 +141,11 @@ impl Reader {
         self.state.lock().cursor.unsettled()
     }
 
+    /// Returns the next offset to read.
+    pub(crate) fn position(&self) -> u64 {
+        self.state.lock().cursor.position()
+    }
+
     pub(crate) fn demand(&self) -> Demand {
         self.state.lock().demand()
     }

@@ -36,6 +36,20 @@ pub(super) fn led_records(
     scope: &Scope,
     is_wanted: fn(&QueueRecord) -> bool,
 ) -> Vec<Arc<QueueRecord>> {
+    // rabbitmq: each node reports its own queues, and dashboards sum them
+    records(api, scope, |record| {
+        is_wanted(record)
+            && api.broker().leads_queue(record.id)
+            && api.broker().known_queue_counts(record.id).is_some()
+    })
+}
+
+/// Returns the wanted queues in the scope, sorted by vhost and name.
+pub(super) fn records(
+    api: &Api,
+    scope: &Scope,
+    is_wanted: impl Fn(&QueueRecord) -> bool,
+) -> Vec<Arc<QueueRecord>> {
     let mut records: Vec<Arc<QueueRecord>> = {
         let metadata = api.broker().metadata();
         let vhosts = metadata
@@ -43,14 +57,7 @@ pub(super) fn led_records(
             .filter(|vhost| scope.has_vhost(vhost.name()));
         vhosts.flat_map(|vhost| vhost.queues().cloned()).collect()
     };
-    // rabbitmq: each node reports its own queues, and dashboards sum them
-    let is_told = |record: &Arc<QueueRecord>| {
-        is_wanted(record)
-            && scope.has_queue(record.name.as_str())
-            && api.broker().leads_queue(record.id)
-            && api.broker().known_queue_counts(record.id).is_some()
-    };
-    records.retain(is_told);
+    records.retain(|record| scope.has_queue(record.name.as_str()) && is_wanted(record));
     records
         .sort_unstable_by(|one, other| (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name)));
     records

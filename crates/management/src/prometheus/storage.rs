@@ -3,13 +3,15 @@
 use broker::observe::{LogView, SYNC_BUCKETS_US};
 use broker_core::settings::QueueKind;
 
-use super::exposition::Exposition;
 use super::exposition::MetricType::{self, Counter, Gauge};
+use super::exposition::{Exposition, Labels};
 use super::queues;
 use super::scope::Scope;
 use crate::state::Api;
 
 const US_PER_S: f64 = 1_000_000.0;
+const LATENCY_HELP: &str =
+    "Duration of the last journal sync in seconds. Every commit waits for a sync.";
 
 /// Writes the node's journal and segment metrics.
 pub(super) fn write(api: &Api, out: &mut Exposition) {
@@ -57,8 +59,8 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
 }
 
 /// Writes the log metrics of quorum queues, under the names used by Ra, RabbitMQ's Raft library.
-// rabbitmq: aggregated metrics have only the maximum latency and segment count; names have no
-// `_total`
+// rabbitmq: aggregated metrics have the maximum latency and segment count, and the logs that belong
+// to no single queue; names have no `_total`
 pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
     let system = ("ra_system", "quorum_queues");
     let latency_s = api.broker().journal().sync_times.last_us as f64 / US_PER_S;
@@ -70,33 +72,51 @@ pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
             Some((view.record, log))
         })
         .collect();
-    let help = "Duration of the last journal sync in seconds. Every commit waits for a sync.";
     if scope.is_aggregated() {
         let name = "rabbitmq_raft_max_commit_latency_seconds";
-        out.add(Gauge, name, help, &[system], latency_s);
+        out.add(Gauge, name, LATENCY_HELP, &[system], latency_s);
         let segments = logs.iter().map(|(_, log)| log.segments).max();
         let name = "rabbitmq_raft_max_num_segments";
         let help = "Highest number of segment files of any quorum queue.";
         out.add(Gauge, name, help, &[system], segments.unwrap_or(0));
+        write_groups(api, scope, latency_s, out);
         return;
     }
-    let prefix = scope.prefix();
     for (record, log) in &logs {
         let labels = [
             ("vhost", record.vhost.as_str()),
             ("queue", record.name.as_str()),
         ];
-        let name = format!("{prefix}raft_commit_latency_seconds");
-        out.add(Gauge, &name, help, &labels, latency_s);
-        for (rest, kind, help, number) in LOG_METRICS {
-            out.add(
-                kind,
-                &format!("{prefix}raft_{rest}"),
-                help,
-                &labels,
-                number(log),
-            );
-        }
+        write_log(scope, &labels, log, latency_s, out);
+    }
+}
+
+/// Writes the log of each replica group of which this node is a member.
+fn write_groups(api: &Api, scope: &Scope, latency_s: f64, out: &mut Exposition) {
+    if let Some(log) = api.broker().metadata_log() {
+        let labels = [("ra_system", "coordination"), ("group", "0")];
+        write_log(scope, &labels, &log, latency_s, out);
+    }
+    for (group, log) in api.broker().queue_group_logs() {
+        let group = group.to_string();
+        let labels = [("ra_system", "quorum_queues"), ("group", group.as_str())];
+        write_log(scope, &labels, &log, latency_s, out);
+    }
+}
+
+fn write_log(
+    scope: &Scope,
+    labels: Labels<'_>,
+    log: &LogView,
+    latency_s: f64,
+    out: &mut Exposition,
+) {
+    let prefix = scope.prefix();
+    let name = format!("{prefix}raft_commit_latency_seconds");
+    out.add(Gauge, &name, LATENCY_HELP, labels, latency_s);
+    for (rest, kind, help, number) in LOG_METRICS {
+        let name = format!("{prefix}raft_{rest}");
+        out.add(kind, &name, help, labels, number(log));
     }
 }
 
@@ -113,31 +133,31 @@ const LOG_METRICS: [LogMetric; 6] = [
     (
         "last_written_index",
         Counter,
-        "Last index of the shared Raft log that the queue uses.",
+        "Last index of the Raft log, which the queues of a group share.",
         |log| log.last_index,
     ),
     (
         "commit_index",
         Counter,
-        "Last committed index of the queue's Raft log.",
+        "Last committed index of the Raft log.",
         |log| log.commit_index,
     ),
     (
         "last_applied",
         Gauge,
-        "Last applied index of the queue's Raft log.",
+        "Last applied index of the Raft log.",
         |log| log.applied_index,
     ),
     (
         "snapshot_index",
         Counter,
-        "Last log index included in the queue's checkpoint.",
+        "Last log index included in the newest checkpoint of the queue or group.",
         |log| log.checkpoint_index,
     ),
     (
         "num_segments",
         Gauge,
-        "Segment files of the queue.",
+        "Segment files of the queue, or of the group's queues.",
         |log| log.segments,
     ),
 ];

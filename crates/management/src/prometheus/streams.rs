@@ -1,5 +1,6 @@
 //! Metrics that only streams have. Their messages, bytes and consumers are among those of queues.
 
+use broker_core::metadata::QueueRecord;
 use broker_core::settings::QueueKind;
 
 use super::exposition::Exposition;
@@ -15,7 +16,7 @@ const LAG_HELP: &str = "Retained messages that follow a named offset; if aggrega
 
 pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     let (mut segments, mut lag_max) = (0_u64, 0_u64);
-    for record in queues::led_records(api, scope, |record| record.kind == QueueKind::Stream) {
+    for record in queues::led_records(api, scope, is_stream) {
         let Some(view) = api.broker().stream_view(record.id) else {
             continue;
         };
@@ -43,4 +44,58 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
         out.add(Gauge, SEGMENTS, SEGMENTS_HELP, &[], segments);
         out.add(Gauge, LAG, LAG_HELP, &[], lag_max);
     }
+}
+
+/// Writes the segments of streams under RabbitMQ's name.
+pub(super) fn write_segments(api: &Api, scope: &Scope, out: &mut Exposition) {
+    let name = format!("{}stream_segments", scope.prefix());
+    let mut total = 0_u64;
+    for record in queues::led_records(api, scope, is_stream) {
+        let Some(view) = api.broker().stream_view(record.id) else {
+            continue;
+        };
+        total += view.segments;
+        if !scope.is_aggregated() {
+            out.add(
+                Gauge,
+                &name,
+                SEGMENTS_HELP,
+                &labels_of(&record),
+                view.segments,
+            );
+        }
+    }
+    if scope.is_aggregated() {
+        out.add(Gauge, &name, SEGMENTS_HELP, &[], total);
+    }
+}
+
+/// Writes the greatest lag among the consumers of this node's clients, whichever node leads.
+pub(super) fn write_consumer_lag(api: &Api, scope: &Scope, out: &mut Exposition) {
+    let name = format!("{}stream_consumer_max_offset_lag", scope.prefix());
+    let help = "The most retained messages that any consumer on this node has yet to read.";
+    let mut lag_max = 0_u64;
+    for record in queues::records(api, scope, is_stream) {
+        let Some(lag) = api.broker().stream_consumer_lag(record.id) else {
+            continue;
+        };
+        lag_max = lag_max.max(lag);
+        if !scope.is_aggregated() {
+            out.add(Gauge, &name, help, &labels_of(&record), lag);
+        }
+    }
+    if scope.is_aggregated() {
+        out.add(Gauge, &name, help, &[], lag_max);
+    }
+}
+
+fn is_stream(record: &QueueRecord) -> bool {
+    record.kind == QueueKind::Stream
+}
+
+fn labels_of(record: &QueueRecord) -> [(&str, &str); 2] {
+    [
+        ("vhost", record.vhost.as_str()),
+        ("queue", record.name.as_str()),
+    ]
 }

@@ -6,6 +6,7 @@ mod binding_keys;
 mod clients;
 mod compression;
 mod counts;
+mod dashboards;
 mod definitions;
 mod diagnostics;
 mod disk;

@@ -1,0 +1,104 @@
+//! The Raft and stream metrics that RabbitMQ's Grafana dashboards and alerts read.
+
+use std::time::{Duration, Instant};
+
+use broker::Consume;
+use broker_core::{ConsumerTag, QueueName};
+use serde_json::json;
+
+use crate::support::Stage;
+
+/// Declares the queue `q` with this type, and publishes `count` messages to it.
+async fn fill(stage: &Stage, kind: &str, count: usize) {
+    let admin = stage.admin();
+    let queue = json!({"durable": true, "arguments": {"x-queue-type": kind}});
+    assert!(admin.put("/api/queues/%2F/q", queue).await.status < 300);
+    for _ in 0..count {
+        let message = json!({
+            "properties": {}, "routing_key": "q", "payload": "x", "payload_encoding": "string",
+        });
+        let path = "/api/exchanges/%2F/amq.default/publish";
+        admin.post(path, message).await.expect_status(200);
+    }
+}
+
+/// Returns the labels and the value of a family's only sample.
+async fn sample(stage: &Stage, path: &str, family: &str) -> (String, f64) {
+    let text = stage.scraper().get(path).await.expect_status(200).text;
+    let samples: Vec<&str> = text
+        .lines()
+        .filter_map(|line| line.strip_prefix(family))
+        .filter(|rest| rest.starts_with(['{', ' ']))
+        .collect();
+    assert_eq!(samples.len(), 1, "{family} in {text}");
+    let (labels, value) = samples[0].rsplit_once(' ').expect("a value");
+    (labels.to_owned(), value.parse().expect("a number"))
+}
+
+#[tokio::test]
+async fn the_quorum_queue_dashboard_finds_its_families_with_labels_that_match() {
+    let stage = Stage::set().await;
+    fill(&stage, "quorum", 1).await;
+    for (path, label) in [("/metrics", "group="), ("/metrics/per-object", "queue=")] {
+        // The panels subtract one family from another, which needs equal labels.
+        let (labels, _) = sample(&stage, path, "rabbitmq_raft_last_written_index").await;
+        assert!(labels.contains(label), "{labels}");
+        for name in [
+            "commit_index",
+            "snapshot_index",
+            "term",
+            "commit_latency_seconds",
+        ] {
+            let family = format!("rabbitmq_raft_{name}");
+            assert_eq!(sample(&stage, path, &family).await.0, labels, "{family}");
+        }
+        // Every panel is joined with the node's identity.
+        let (identity, _) = sample(&stage, path, "rabbitmq_identity_info").await;
+        for label in ["rabbitmq_cluster=", "rabbitmq_node=", "rabbitmq_endpoint="] {
+            assert!(identity.contains(label), "{identity}");
+        }
+    }
+    let committed = "rabbitmq_raft_commit_index";
+    let (_, before) = sample(&stage, "/metrics", committed).await;
+    fill(&stage, "quorum", 3).await;
+    let (_, after) = sample(&stage, "/metrics", committed).await;
+    assert!(after > before, "{before} and {after}");
+}
+
+#[tokio::test]
+async fn a_stream_reports_its_segments_and_the_lag_of_its_consumers() {
+    const LAG: &str = "rabbitmq_stream_consumer_max_offset_lag";
+    let stage = Stage::set().await;
+    fill(&stage, "stream", 5).await;
+    for path in ["/metrics", "/metrics/per-object"] {
+        let ours = sample(&stage, path, "sluicemq_stream_segments").await;
+        assert_eq!(sample(&stage, path, "rabbitmq_stream_segments").await, ours);
+    }
+    assert_eq!(sample(&stage, "/metrics", LAG).await.1, 0.0);
+
+    let session = stage.connect(40_001);
+    let mut channel = session.open_channel(1).expect("a channel");
+    channel.qos(0, 2).expect("a prefetch");
+    let consume = Consume {
+        queue: QueueName::new("q"),
+        consumer_tag: ConsumerTag::new("reader"),
+        no_ack: false,
+        exclusive: false,
+        arguments: [("x-stream-offset", amqp::Value::from("first"))]
+            .into_iter()
+            .collect(),
+    };
+    let tag = channel.consume(consume).await.expect("a consumer");
+    channel.start_consumer(&tag);
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while sample(&stage, "/metrics", LAG).await.1 != 3.0 {
+        assert!(
+            Instant::now() < deadline,
+            "the consumer has not read two of five messages"
+        );
+    }
+    let path = "/metrics/detailed?family=stream_consumer_metrics";
+    let family = "rabbitmq_detailed_stream_consumer_max_offset_lag";
+    let labels = r#"{vhost="/",queue="q"}"#.to_owned();
+    assert_eq!(sample(&stage, path, family).await, (labels, 3.0));
+}
