@@ -3,12 +3,15 @@
 mod contexts;
 mod dead_letters;
 mod escaping;
+mod eval_probes;
 mod health;
 mod import_report;
 mod local_access;
+mod local_node;
 mod native;
 mod policies;
 mod rabbitmqadmin;
+mod rabbitmqadmin_1;
 mod rabbitmqctl;
 mod self_signed;
 mod streams;

@@ -2,9 +2,11 @@
 
 mod access;
 mod balance;
+mod binding_keys;
 mod clients;
 mod compression;
 mod counts;
+mod dashboards;
 mod definitions;
 mod diagnostics;
 mod disk;
