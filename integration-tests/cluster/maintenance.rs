@@ -55,3 +55,20 @@ fn a_node_that_is_in_service_keeps_listening_when_it_is_revived_or_resumed() {
         declare_all(&trio.channel(1));
     }
 }
+
+#[test]
+fn a_node_is_drained_and_revived_through_another_node() {
+    let trio = Trio::start();
+    let http = trio.http(2);
+    let actions = format!("/api/nodes/{}/actions", name_of(1));
+    let is_drained = |node| {
+        let own = format!("/api/nodes/{}", name_of(node));
+        http.ok("GET", &own, None)["being_drained"] == true
+    };
+    http.ok("POST", &actions, Some(&json!({"action": "drain"})));
+    assert!(is_drained(1) && !is_drained(2));
+    http.ok("POST", &actions, Some(&json!({"action": "revive"})));
+    assert!(!is_drained(1));
+    let unknown = json!({"action": "restart"});
+    assert_eq!(http.send("POST", &actions, Some(&unknown)).status, 400);
+}

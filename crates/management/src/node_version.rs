@@ -47,6 +47,13 @@ pub(crate) async fn add_of_node(api: &Api, node: u64, mut row: Value) -> Value {
     row
 }
 
+/// Returns whether the node with this number runs 0.2.0, or `None` if it does not respond.
+pub(crate) async fn runs_0_2_0(api: &Api, node: u64) -> Option<bool> {
+    let row = add_of_node(api, node, json!({})).await;
+    let version = row[VERSION].as_str()?;
+    Some(version == UNREPORTED_VERSION)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -65,6 +65,10 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
         PeerQuery::Permission(ticket, request) => {
             return delegation::answer(&api, ticket, request).await;
         }
+        PeerQuery::NodeAction(action) => {
+            routes::nodes::run_local_action(&api, action).await;
+            return vec![Value::Bool(true)];
+        }
         _ => {}
     }
     let shown = tokio::task::spawn_blocking(move || {
@@ -76,6 +80,7 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::Channel(name) => routes::clients::local_channel(&api, user, &name, &query),
             PeerQuery::Consumers(which) => routes::consumers::local_reports_json(&api, &which),
             PeerQuery::Permission(..) => Vec::new(),
+            PeerQuery::NodeAction(_) => Vec::new(),
             PeerQuery::Audit => vec![render::json(&routes::audit::local_records(&api))],
             PeerQuery::ClearAuthCache => routes::auth_cache::clear_local(&api),
             PeerQuery::ClientTotals => vec![routes::overview::client_totals(&api, user)],

@@ -8,6 +8,7 @@
 
 mod consumer_filter;
 pub(crate) mod delegation;
+mod node_action;
 mod problem_filter;
 mod queue_operation;
 mod traffic_selection;
@@ -28,6 +29,7 @@ use crate::list::ListQuery;
 use crate::state::Api;
 
 pub(crate) use consumer_filter::ConsumerFilter;
+pub(crate) use node_action::NodeAction;
 pub(crate) use problem_filter::ProblemFilter;
 pub(crate) use queue_operation::{QueueOperation, QueueOperationKind};
 pub(crate) use traffic_selection::TrafficSelection;
@@ -55,6 +57,8 @@ pub(crate) enum PeerQuery {
     Errand(Box<QueueOperation>),
     /// Whether the caller of an operation that the node has forwarded may do something.
     Permission(delegation::Ticket, AccessRequest<'static>),
+    /// Runs the action on the node. A node of 0.2.0 does not know this query.
+    NodeAction(NodeAction),
     /// The node's recent audit records, as one list.
     Audit,
     /// Empties the cache of the authentication back ends.

@@ -30,7 +30,7 @@ use crate::memory_tree::memory_tree;
 use crate::methods::{get, post, put};
 use crate::node_version;
 use crate::path_params::Path;
-use crate::peers::{self, PeerQuery};
+use crate::peers::{self, NodeAction, PeerQuery};
 use crate::process::ProcessStats;
 use crate::render::{self, stats};
 use crate::request_body::{DEFAULT_BYTES_MAX, RequestBody};
@@ -135,34 +135,47 @@ async fn run_action(
     State(api): State<Api>,
     body: Body,
 ) -> Result<StatusCode> {
-    check_node(&api, &name)?;
+    if name == api.node() {
+        let action = NodeAction::parse(&body.required_text("action")?)?;
+        run_local_action(&api, action).await;
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    let node = api.node_number(&name).ok_or(ApiError::ObjectNotFound)?;
+    let action = NodeAction::parse(&body.required_text("action")?)?;
+    let is_old = node_version::runs_0_2_0(&api, node).await;
+    if is_old.ok_or_else(|| peers::unavailable(&api, node))? {
+        return Err(ApiError::bad_request(format!(
+            "node {name} runs 0.2.0, which takes no action through another node; send the \
+             request to its own HTTP API"
+        )));
+    }
+    let plain = ListQuery::default();
+    peers::query_required::<bool>(&api, node, PeerQuery::NodeAction(action), &plain).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Runs an action on this node.
+pub(crate) async fn run_local_action(api: &Api, action: NodeAction) {
     let broker = api.broker();
-    let audit = |event: &'static str| broker.audit(Action::named(event, None, &name));
-    match body.required_text("action")?.as_str() {
-        "drain" => {
+    let audit = |event: &'static str| broker.audit(Action::named(event, None, api.node()));
+    match action {
+        NodeAction::Drain => {
             audit("node.drained");
             broker.drain().await;
         }
-        "revive" => {
+        NodeAction::Revive => {
             audit("node.revived");
             broker.revive();
         }
-        "suspend_listeners" => {
+        NodeAction::SuspendListeners => {
             audit("node.listeners.suspended");
             broker.set_accepting(false);
         }
-        "resume_listeners" => {
+        NodeAction::ResumeListeners => {
             audit("node.listeners.resumed");
             broker.set_accepting(true);
         }
-        other => {
-            return Err(ApiError::bad_request(format!(
-                "unknown action '{other}'; expected drain, revive, suspend_listeners or \
-                 resume_listeners"
-            )));
-        }
     }
-    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn one(
