@@ -7,12 +7,12 @@ import { HOSTILE_BODY, HOSTILE_NAME } from './scene.mjs';
 /** @import { Test } from './main.mjs' */
 
 /** @type {Test} */
-export async function loginRefusesAWrongPassword({ ui, broker, screenshot }) {
+export async function loginRefusesAWrongPassword({ ui, broker, review }) {
   ui.expectedRefusals.add(/api\/whoami$/);
   await ui.page.goto(broker.nodes[0].http);
   await ui.logIn('guest', 'wrong');
   await ui.sees('Wrong user name or password', ui.page.getByRole('alert'));
-  await screenshot('login');
+  await review('login');
   await ui.logIn('guest', 'guest');
   await ui.isOn('Overview');
   await ui.fill({ 'Refresh interval': 'Refresh every second' }, ui.page.getByRole('banner'));
@@ -108,7 +108,7 @@ export async function aStreamIsDeclaredAndBrowsedFromAnOffset({ ui, broker }) {
 }
 
 /** @type {Test} */
-export async function listsHavePagesColumnsAndBulkActions({ ui, broker, scene, screenshot }) {
+export async function listsHavePagesColumnsAndBulkActions({ ui, broker, scene, review }) {
   for (let index = 10; index < 35; index += 1) {
     await scene.channel.assertQueue(`batch-${index}`, { messageTtl: 60_000 });
   }
@@ -119,7 +119,7 @@ export async function listsHavePagesColumnsAndBulkActions({ ui, broker, scene, s
   await ui.main.getByText('Columns').click();
   await ui.fill({ Size: true });
   await ui.find('columnheader', 'Size').waitFor();
-  await screenshot('queues-columns');
+  await review('queues-columns');
   await ui.fill({ Size: false });
   await ui.page.keyboard.press('Escape');
 
@@ -132,7 +132,7 @@ export async function listsHavePagesColumnsAndBulkActions({ ui, broker, scene, s
   await broker.api('DELETE', 'queues/%2F/batch-34');
   ui.expectedRefusals.add(/batch-34$|queues\?page=2/);
   await ui.press('Delete');
-  await screenshot('queues-bulk-delete');
+  await review('queues-bulk-delete');
   await ui.press('Delete', ui.dialog);
   await ui.sees('Done for 4 of 5 queues.', ui.dialog);
   await ui.sees(/^batch-34 in \/: .*not.found/i, ui.dialog);
@@ -190,7 +190,7 @@ export async function aUserIsEditedWithoutLosingThePassword({ ui, broker }) {
 }
 
 /** @type {Test} */
-export async function thePolicyEditorHasHintsAndShowsRefusals({ ui, broker, screenshot }) {
+export async function thePolicyEditorHasHintsAndShowsRefusals({ ui, broker, review }) {
   const { policy_keys: hints } = await broker.api('GET', 'setting-hints');
   await ui.goTo('Admin', 'Users');
   await ui.openTab('Policies');
@@ -203,7 +203,7 @@ export async function thePolicyEditorHasHintsAndShowsRefusals({ ui, broker, scre
   const refusal = ui.page.waitForResponse((response) => response.request().method() === 'PUT');
   await ui.press('Save');
   await ui.sees((await (await refusal).json()).reason.trim());
-  await screenshot('policy-refused');
+  await review('policy-refused');
   await ui.fill({ 'max-length': 5 });
   await ui.press('Save');
   await ui.isTold('Policy archive saved');
@@ -211,7 +211,7 @@ export async function thePolicyEditorHasHintsAndShowsRefusals({ ui, broker, scre
 }
 
 /** @type {Test} */
-export async function definitionsAreExportedPreviewedAndImported({ ui, broker, screenshot }) {
+export async function definitionsAreExportedPreviewedAndImported({ ui, broker, review }) {
   await ui.goTo('Admin', 'Users');
   await ui.openTab('Definitions');
   const download = ui.page.waitForEvent('download');
@@ -227,7 +227,7 @@ export async function definitionsAreExportedPreviewedAndImported({ ui, broker, s
   await ui.press('Preview');
   await ui.sees('archive', ui.find('region', 'To create'));
   await ui.sees('priority: 0 → 7');
-  await screenshot('definitions-preview');
+  await review('definitions-preview');
   assert.equal((await broker.api('GET', 'policies/%2F/archive')).priority, 0);
   await ui.press('Import');
   await ui.sees('archive', ui.find('region', 'Created'));

@@ -8,7 +8,7 @@ import { eventually } from './broker.mjs';
 const PASSWORD = 'a-secret-password';
 
 /** @type {Test} */
-export async function aShovelIsAddedPausedResumedRestartedAndDeleted({ ui, broker, screenshot }) {
+export async function aShovelIsAddedPausedResumedRestartedAndDeleted({ ui, broker, review }) {
   const name = '<b>a/b</b>';
   await ui.goTo('Admin', 'Users');
   await ui.openTab('Shovels');
@@ -27,7 +27,7 @@ export async function aShovelIsAddedPausedResumedRestartedAndDeleted({ ui, broke
   await ui.sees('(this broker)');
   assert.doesNotMatch(await ui.main.innerHTML(), /guest/);
   assert.equal(await ui.main.locator('b').count(), 0);
-  await screenshot('shovels');
+  await review('shovels');
 
   await ui.press(`Pause shovel ${name}`);
   await ui.sees(/^paused$/);
@@ -47,7 +47,7 @@ export async function aShovelIsAddedPausedResumedRestartedAndDeleted({ ui, broke
 }
 
 /** @type {Test} */
-export async function aFailedFederationLinkShowsItsReasonAndNoPassword({ ui, broker, screenshot }) {
+export async function aFailedFederationLinkShowsItsReasonAndNoPassword({ ui, broker, review }) {
   // The user has no permissions, so the link is refused.
   await broker.api('PUT', 'users/nobody', { password: PASSWORD, tags: [] });
   await ui.openTab('Federation');
@@ -62,7 +62,7 @@ export async function aFailedFederationLinkShowsItsReasonAndNoPassword({ ui, bro
     assert.ok(error && (await ui.main.textContent())?.includes(error));
   });
   assert.ok(!(await ui.main.innerHTML()).includes(PASSWORD));
-  await screenshot('federation');
+  await review('federation');
 
   // The rows move whenever the link tries again, so these buttons are pressed with the keyboard.
   await ui.find('button', 'Restart link of queue federated to east').press('Enter');

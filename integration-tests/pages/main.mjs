@@ -8,7 +8,9 @@
 import { startBroker } from './broker.mjs';
 import * as features from './features.mjs';
 import * as links from './links.mjs';
+import * as maintenance from './maintenance.mjs';
 import { findChromium, openBrowser } from './operator.mjs';
+import { assertFitsAPhone } from './overflow.mjs';
 import { stage } from './scene.mjs';
 import * as tour from './tour.mjs';
 import * as troubleshooting from './troubleshooting.mjs';
@@ -18,7 +20,8 @@ import * as troubleshooting from './troubleshooting.mjs';
  * @property {import('./operator.mjs').Operator} ui
  * @property {import('./broker.mjs').Broker} broker
  * @property {import('./scene.mjs').Scene} scene
- * @property {(name: string) => Promise<void>} screenshot Does nothing unless screenshots are requested.
+ * @property {(name?: string) => Promise<void>} review Checks that the current page fits a phone. If screenshots are
+ *   requested, it saves them under the name.
  *
  * @typedef {(context: Context) => Promise<void>} Test
  */
@@ -42,7 +45,7 @@ const TESTS = [
   features.theThemeAndTheRefreshCanBeChosen,
   troubleshooting.theOverviewListsEachProblem,
   troubleshooting.theDepthChartHasMarksShadingAndATooltip,
-  tour.everyPageOpensAtItsBookmarkAndFits1024Pixels,
+  tour.everyPageOpensAtItsBookmarkAndFitsTheScreen,
   troubleshooting.anOverfullQueueIsFixedByRaisingItsCapacity,
   troubleshooting.aStuckConsumerIsFixedByClosingItsConnection,
   troubleshooting.heldDeadLettersAreReleasedExaminedAndRedriven,
@@ -51,6 +54,10 @@ const TESTS = [
   links.aShovelIsAddedPausedResumedRestartedAndDeleted,
   links.aFailedFederationLinkShowsItsReasonAndNoPassword,
   troubleshooting.aDropIsMarkedAndTheDefaultDeadLetterQueueIsRedriven,
+  maintenance.theHeaderNamesTheClusterAndChoosesTheVirtualHost,
+  maintenance.aBackupIsDownloaded,
+  maintenance.aReplicaIsRemovedAndAdded,
+  maintenance.aNodeIsDrainedAndRevivedOnAPhone,
   features.aUserWithFewRightsSeesReasonsAndNoAdministration,
 ];
 
@@ -59,7 +66,7 @@ const TESTS = [
  * @returns {Promise<number>} How many tests passed.
  */
 async function runTests(context) {
-  const { ui, broker, screenshot } = context;
+  const { ui, broker } = context;
   for (const [index, test] of TESTS.entries()) {
     const started = Date.now();
     await test(context).catch((error) => ui.faults.push(error.stack));
@@ -76,6 +83,8 @@ async function runTests(context) {
 }
 
 const { BINARIES_DIR: binaries = 'target/debug', SLUICEMQ_TEST_PAGES_NODES: nodes = '1', SLUICEMQ_TEST_SCREENSHOTS: directory } = process.env;
+/** @type {(name?: string) => Promise<void>} */
+const screenshot = async (name) => (directory && name ? tour.saveScreenshots(ui, directory, name) : undefined);
 const chromium = findChromium();
 if (!chromium) {
   console.log('SKIPPED: the web UI: Chromium is not installed; set SLUICEMQ_TEST_CHROMIUM to another path');
@@ -88,9 +97,12 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) {
 
 const broker = await startBroker(binaries, Number(nodes));
 const [scene, ui] = await Promise.all([stage(broker), openBrowser(chromium, broker.nodes[0].http)]);
-/** @type {Context['screenshot']} */
-const screenshot = async (name) => (directory ? tour.saveScreenshots(ui, directory, name) : undefined);
-const passed = await runTests({ ui, broker, scene, screenshot });
+/** @type {Context['review']} */
+async function review(name) {
+  await screenshot(name);
+  await assertFitsAPhone(ui);
+}
+const passed = await runTests({ ui, broker, scene, review });
 await ui.close();
 await broker.stop();
 const failed = passed < TESTS.length ? 1 : 0;

@@ -3,26 +3,27 @@
 import assert from 'node:assert/strict';
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { PHONE, nextFrame } from './overflow.mjs';
 
 /** @import { Operator } from './operator.mjs' */
 /** @import { Test } from './main.mjs' */
 
 /**
- * Saves the current page in both themes and both widths.
+ * Saves the current page in both themes and three widths.
  * @param {Operator} ui
  * @param {string} directory
  * @param {string} name
  */
-export async function saveScreenshots({ page }, directory, name) {
+export async function saveScreenshots(ui, directory, name) {
+  const { page } = ui;
   mkdirSync(directory, { recursive: true });
   await page.locator('#notice').evaluate((notice) => notice.replaceChildren());
   // The last combination is the one in which the tests run.
-  for (const width of [1440, 1024]) {
+  for (const width of [PHONE.width, 1440, 1024]) {
     await page.setViewportSize({ width, height: 900 });
     for (const colorScheme of ['dark', 'light']) {
       await page.emulateMedia({ colorScheme });
-      // The charts are redrawn in the next frame.
-      await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
+      await nextFrame(ui);
       const path = join(directory, `${name}-${colorScheme}-${width}.png`);
       // Hiding the caret would need an inline style, which the content security policy forbids.
       await page.screenshot({ path, fullPage: true, caret: 'initial' });
@@ -31,7 +32,7 @@ export async function saveScreenshots({ page }, directory, name) {
 }
 
 /** @type {Test} */
-export async function everyPageOpensAtItsBookmarkAndFits1024Pixels({ ui, broker, screenshot }) {
+export async function everyPageOpensAtItsBookmarkAndFitsTheScreen({ ui, broker, review }) {
   const isCluster = broker.nodes.length > 1;
   if (isCluster) {
     // Only a publisher's own node knows why it is blocked.
@@ -47,7 +48,7 @@ export async function everyPageOpensAtItsBookmarkAndFits1024Pixels({ ui, broker,
     ['overview', '', 'Overview', 'Next step:', 'Longest queues', node],
     ['problems', 'problems', 'Problems', 'Next step:'],
     ['queues', 'queues', 'Queues', 'invoices'],
-    ['queue', 'queues/%2F/orders', 'orders', 'Publishers blocked', 'Capacity', 'no consumers'],
+    ['queue', 'queues/%2F/orders', 'orders', 'Publishers blocked', 'Capacity', 'What limits this queue now'],
     ['queue-consumers', 'queues/%2F/invoices', 'invoices', 'Consumer stuck', 'invoice-mailer'],
     ['queue-messages', 'queues/%2F/invoices/messages', 'invoices', '"amount"'],
     ['queue-dead-letters', 'queues/%2F/invoices/dead-letters', 'invoices', 'holds no dead letters'],
@@ -99,8 +100,6 @@ export async function everyPageOpensAtItsBookmarkAndFits1024Pixels({ ui, broker,
     assert.deepEqual(await ui.main.locator('.refusal').allTextContents(), [], `errors on #/${address}`);
     const overflow = await ui.page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
     assert.ok(overflow <= 0, `#/${address} is ${overflow} px too wide`);
-    if (name) {
-      await screenshot(name);
-    }
+    await review(name);
   }
 }

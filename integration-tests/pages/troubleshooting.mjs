@@ -65,14 +65,14 @@ export async function theDepthChartHasMarksShadingAndATooltip({ ui }) {
 }
 
 /** @type {Test} */
-export async function anOverfullQueueIsFixedByRaisingItsCapacity({ ui, scene, screenshot }) {
+export async function anOverfullQueueIsFixedByRaisingItsCapacity({ ui, scene, review }) {
   await investigate(ui, 'Publishers blocked', 'orders');
   assert.ok(scene.counts.confirmedOrders < ORDERS);
   await ui.follow('Edit policy', 'orders');
   await ui.fill({ 'capacity-messages': 1000 });
   await ui.press('Preview');
   await ui.sees(`${CAPACITY} → 1000`, ui.find('region', '1 queue would change'));
-  await screenshot('policy-preview');
+  await review('policy-preview');
   assert.ok(scene.counts.confirmedOrders < ORDERS, 'a preview changes nothing');
   await ui.press('Save');
   await ui.isOn('Policies');
@@ -94,7 +94,7 @@ export async function aStuckConsumerIsFixedByClosingItsConnection({ ui, scene })
 }
 
 /** @type {Test} */
-export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker, scene, screenshot }) {
+export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker, scene, review }) {
   await investigate(ui, 'Dead letters held', 'payments');
   ui.expectedRefusals.add(/queues\/%2F\/payments\.dead$/);
   await ui.follow('payments.dead', 'payments.dead');
@@ -118,7 +118,7 @@ export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker
   const listed = (count) => eventually(async () => assert.equal(await messages.count(), count));
   await ui.sees(HOSTILE_REASON, ui.find('region', `${REJECTED + EXHAUSTED} dead letters`));
   await listed(25);
-  await screenshot('queue-dead-letters-list');
+  await review('queue-dead-letters-list');
   await ui.press('Next');
   await listed(REJECTED + EXHAUSTED - 25);
 
@@ -126,7 +126,7 @@ export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker
   await listed(EXHAUSTED);
   await messages.first().getByText('3 attempts').click();
   await ui.sees('reject', ui.find('region', 'Delivery attempts'));
-  await screenshot('queue-dead-letters-message');
+  await review('queue-dead-letters-message');
 
   await ui.press(`Show rejected from payments: ${HOSTILE_REASON}`);
   await listed(REJECTED);
@@ -135,7 +135,7 @@ export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker
   await ui.sees('Finished.', ui.dialog);
   await ui.sees(`${REJECTED} messages would be moved`, ui.dialog);
   await ui.sees('queue payments', ui.dialog);
-  await screenshot('redrive-dry-run');
+  await review('redrive-dry-run');
   // This rate takes several requests.
   await ui.fill({ 'Messages per second': REJECTED - 5 }, ui.dialog);
   await ui.press('Redrive', ui.dialog);

@@ -7,7 +7,8 @@ import { link } from './elements.js';
 import { count } from './figures.js';
 import { action, form, live } from './parts.js';
 import { may } from './session.js';
-import { column, columns, list, number, readVhosts, table } from './table.js';
+import { column, columns, list, number, table } from './table.js';
+import { inChosenVhost, readVhosts } from './vhosts.js';
 
 /** The path is made when it is needed: there are names that have none. */
 export const deletion = (what, pathOf) =>
@@ -39,7 +40,7 @@ const LIMITED = { vhost: 'Virtual host', user: 'User' };
 
 export function limitsPage() {
   const lists = Object.keys(LIMITED).filter((kind) => kind === 'vhost' || may('administrator')).map((kind) =>
-    live('Limits', () => get(`${kind}-limits`), (all) => limitsTable(kind, all)));
+    live('Limits', () => get(`${kind}-limits`), (all) => limitsTable(kind, inChosenVhost(all))));
   const set = form('Set a limit', 'Save', [
     ['kind', 'Apply to', { choices: Object.entries(LIMITED) }],
     ['name', 'Name', { required: true }],

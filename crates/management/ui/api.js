@@ -62,7 +62,7 @@ function segment(name) {
 export const get = (path) => ask('GET', path);
 export const put = (path, body = {}) => ask('PUT', path, body);
 export const post = (path, body = {}) => ask('POST', path, body);
-export const remove = (path, headers) => ask('DELETE', path, undefined, headers);
+export const remove = (path, headers, body) => ask('DELETE', path, body, headers);
 
 const ask = async (method, path, body, headers) =>
   parsed(await askForText(method, path, body && JSON.stringify(body), headers));
@@ -77,19 +77,38 @@ export async function askForText(method, path, body, otherHeaders) {
 export const askWithoutLogin = async (path, body) =>
   parsed(await send(body ? 'POST' : 'GET', path, body && JSON.stringify(body), {}));
 
-async function send(method, path, body, headers) {
-  const request = { method, headers, credentials: 'omit', body };
-  const answer = await fetch(`api/${path}`, request).catch(() => {
+/** Returns the body of a POST request as a blob, which the browser may keep on disk. */
+export async function askForBlob(path, signal, onProgress) {
+  await renewLogin();
+  const answer = await begin(path, { method: 'POST', headers: { authorization: sessionStorage.getItem(STORED_LOGIN) ?? '' }, signal });
+  const total = Number(answer.headers.get('content-length'));
+  let received = 0;
+  const counter = new TransformStream({
+    transform(chunk, output) {
+      onProgress((received += chunk.length), total);
+      output.enqueue(chunk);
+    },
+  });
+  return new Response(answer.body.pipeThrough(counter)).blob().catch(() => {
+    throw new Refusal(0, { reason: 'The download is incomplete: the connection was lost, or the browser has no space for it' });
+  });
+}
+
+const send = async (method, path, body, headers) => textOf(await begin(path, { method, headers, body }));
+
+async function begin(path, request) {
+  const answer = await fetch(`api/${path}`, { ...request, credentials: 'omit' }).catch(() => {
     throw new Refusal(0, { reason: 'The broker cannot be reached' });
   });
-  const told = await answer.text().catch(() => {
-    throw new Refusal(0, { reason: 'The connection to the broker was lost during its response' });
-  });
   if (!answer.ok) {
-    throw new Refusal(answer.status, parsed(told));
+    throw new Refusal(answer.status, parsed(await textOf(answer)));
   }
-  return told;
+  return answer;
 }
+
+const textOf = (answer) => answer.text().catch(() => {
+  throw new Refusal(0, { reason: 'The connection to the broker was lost during its response' });
+});
 
 function parsed(text) {
   try {

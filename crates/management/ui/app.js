@@ -1,13 +1,14 @@
 // The frame round all pages: log in and out, choose the page that the address names, keep it fresh.
 
 import { Refusal, askWithoutLogin, forgetLogin, get, isLoggedIn, logIn, setLoginRenewal } from './api.js';
+import { refreshHeader } from './components/header.js';
 import { pageHeader } from './components/layout.js';
 import { refreshInterval, refreshToolbar, setUpToolbar } from './components/toolbar.js';
 import { element } from './elements.js';
 import { pageAt } from './routes.js';
 import { setUser } from './session.js';
 import { beginLogin, endSession, finishLogin, forgetSession, hasSession, isReturning, renewIfDue } from './single-sign-on.js';
-import { readVhosts } from './table.js';
+import { readVhosts } from './vhosts.js';
 
 const login = document.getElementById('login');
 const loginForm = login.querySelector('form');
@@ -28,7 +29,7 @@ async function keepFresh() {
   const own = (watch += 1);
   while (own === watch) {
     if (!document.hidden) {
-      await Promise.all([refreshToolbar(), ...parts.map((part) => part.refresh?.()?.catch(reportError))]);
+      await Promise.all([refreshHeader(), refreshToolbar(), ...parts.map((part) => part.refresh?.()?.catch(reportError))]);
     }
     if (refreshInterval() === 0) {
       return;

@@ -77,7 +77,7 @@ async function readChannels(connection) {
 }
 
 function channelsWithWhy({ channels, whys }) {
-  const held = whys.map((why) => element('div', { class: why.state === 'held' ? 'why held' : 'why' },
+  const held = whys.map((why) => element('div', { class: ['held', 'unknown'].includes(why.state) || why.reasons.length > 0 ? 'why held' : 'why' },
     element('strong', {}, `Publisher ${why.name}: ${why.state === 'held' ? 'blocked' : why.state}`),
     element('p', {}, why.text),
     element('ul', {}, why.reasons.map(({ text }) => element('li', {}, text)))));

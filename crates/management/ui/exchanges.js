@@ -10,7 +10,8 @@ import { delayedMessages } from './components/message-browser.js';
 import { link } from './elements.js';
 import { publishForm } from './messages.js';
 import { action, bareForm, facts, fields, live } from './parts.js';
-import { column, columns, list, number, table, traffic, vhostField } from './table.js';
+import { column, columns, list, number, table, traffic } from './table.js';
+import { vhostField } from './vhosts.js';
 
 export function exchangesPage() {
   const exchanges = list('Exchanges', 'exchanges', [

@@ -49,7 +49,7 @@ export function nodeDiskReport(node) {
     number('Dead', 'dead_bytes', bytes),
     number('Paged', 'paged_bytes', bytes),
     number('Growth', 'forecast.growth_bytes_per_s', growth),
-    { title: 'Pinned by', field: 'pinned_by.0', show: (pin) => (pin ? [`#${pin.entry} `, holder(pin)] : '–') },
+    { title: 'Pinned by', field: 'pinned_by.0', show: (pin) => (pin ? holder(pin) : '–') },
   ];
   return report(() => get(path`nodes/${node}/disk?limit=100`), (/** @type {NodeDisk} */ disk) => [
     tiles([
@@ -71,7 +71,8 @@ export function queueDiskReport(queuePath) {
   /** @type {Column<DiskPin>[]} */
   const columns = [
     { title: 'Segment', field: 'segment' },
-    { title: 'Pinned by', field: 'entry', show: (entry, pin) => [`#${entry} `, holder(pin)] },
+    { title: 'Pinned by', field: 'entry', show: (_, pin) => holder(pin) },
+    { title: 'Entry ID', field: 'entry' },
     { title: 'Delivered at', field: 'held_since', show: (since) => (since ? time(since) : '–') },
     number('Live messages', 'live_messages'),
     number('Live', 'live_bytes', bytes),

@@ -2,9 +2,10 @@
 
 /** @import { Field } from '../types.js' */
 import { Refusal, get } from '../api.js';
+import { element } from '../elements.js';
 import { bareForm, moveOn, tell } from '../parts.js';
 import { openDialog } from './dialog.js';
-import { button } from './layout.js';
+import { button, note } from './layout.js';
 
 /**
  * The dialog stays open and shows the reason if `submit` is refused. Otherwise it closes, shows the
@@ -37,6 +38,29 @@ export function formButton(title, caption, fieldsOf, submit, shortTitle = title)
       isOpening = false;
     }
   }, { 'aria-label': title });
+}
+
+/**
+ * A button for an action that needs an explanation and may take long. The dialog stays open until the
+ * action has ended, and shows the reason if it is refused.
+ * @param {string} caption
+ * @param {string} title The title of the dialog, and the accessible name of the button.
+ * @param {string} consequence
+ * @param {() => Promise<unknown>} act
+ * @param {'danger'} [tone]
+ */
+export function confirmedButton(caption, title, consequence, act, tone) {
+  return button(caption, () => {
+    const form = bareForm(caption, [], async () => {
+      await act();
+      dialog.close();
+      tell(`${title}: done`);
+      return '';
+    });
+    form.querySelector('button').className = tone ? `${tone} solid` : '';
+    form.querySelector('.buttons').prepend(element('button', { type: 'button', autofocus: true, onclick: () => dialog.close() }, 'Cancel'));
+    const dialog = openDialog(`${title}?`, note(consequence), form);
+  }, { class: tone, 'aria-label': title });
 }
 
 /**

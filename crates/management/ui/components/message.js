@@ -115,7 +115,7 @@ function summaryCells({ state, arrived, message, death, delayed_until: due, byte
 export function messageDisclosure(queued, vhost) {
   const { entry, message, death, channel_details: channel } = queued;
   const summary = element('summary', {},
-    element('span', { class: 'quiet' }, `#${entry}`), summaryCells(queued).map((cell) => element('span', {}, cell)));
+    element('span', { class: 'quiet' }, queued.arrived && `Offset ${entry}`), summaryCells(queued).map((cell) => element('span', {}, cell)));
   const details = element('details', {}, summary);
   // A page of large payloads is slow to lay out, so the content is added when it is first opened.
   details.addEventListener('toggle', () => details.append(element('div', { class: 'stack' },
@@ -129,6 +129,7 @@ export function messageDisclosure(queued, vhost) {
       'Delivered at': optionalTime(queued.unacked_since),
       'Delayed until': optionalTime(queued.delayed_until),
       'Expires at': optionalTime(queued.expires_at),
+      'Entry ID': String(entry),
     }) : note('The message has left the queue.'))), { once: true });
   return details;
 }

@@ -71,7 +71,7 @@ async function* batches(address, { limit, ...request }) {
 function outcome({ examined, matched, moved, refused: left, samples }, isDryRun) {
   /** @type {Column<MoveReport['samples'][number]>[]} */
   const columns = [
-    { title: 'Message', field: 'entry', show: (entry) => `#${entry}` },
+    { title: 'Entry ID', field: 'entry' },
     { title: 'Would go to', field: 'to_exchange', show: (exchange, { to_routing_key: key }) =>
       (exchange === '' ? `queue ${key}` : `exchange ${exchange} with routing key ${key}`) },
   ];

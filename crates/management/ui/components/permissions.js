@@ -4,7 +4,8 @@
 import { deletion } from '../admin.js';
 import { path, put } from '../api.js';
 import { element, link } from '../elements.js';
-import { list, vhostField } from '../table.js';
+import { list } from '../table.js';
+import { vhostField } from '../vhosts.js';
 import { formButton } from './form-dialog.js';
 
 /**
@@ -71,7 +72,8 @@ function columnsOf(kind) {
  * @param {string} ownerPath The path of a user or a virtual host with a final slash, or empty for all.
  * @returns {Part[]}
  */
-export const permissionLists = (ownerPath) => KINDS.map((kind) => list(kind.title, ownerPath + kind.route, columnsOf(kind)));
+export const permissionLists = (ownerPath) => KINDS.map((kind) => list(kind.title, ownerPath + kind.route, columnsOf(kind),
+  ownerPath === '' && ((/** @type {string} */ vhost) => `${path`vhosts/${vhost}`}/${kind.route}`)));
 
 /** @param {{user?: string, vhost?: string}} owner */
 export const permissionButtons = (owner) => KINDS.map((kind) => editButton(kind, owner, `Set ${kind.title.toLowerCase()}`));

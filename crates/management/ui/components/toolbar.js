@@ -29,6 +29,11 @@ function applyTheme() {
 applyTheme();
 matchMedia('(prefers-color-scheme: dark)').addEventListener('change', applyTheme);
 
+// A narrow screen shows the preferences only on request.
+byId('more').addEventListener('click', () => {
+  byId('more').ariaExpanded = String(byId('more').ariaExpanded !== 'true');
+});
+
 /** Fills the toolbar for the user who has just logged in. */
 export function setUpToolbar() {
   const { name, tags } = currentUser();

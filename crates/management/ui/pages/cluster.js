@@ -2,7 +2,9 @@
 
 /** @import { BrokerNode, Column, Group, GroupMember, Overview, Page } from '../types.js' */
 import { get, post, put } from '../api.js';
+import { backupButton } from '../components/backup.js';
 import { formButton } from '../components/form-dialog.js';
+import { readClusterName } from '../components/header.js';
 import { badge, button, note } from '../components/layout.js';
 import { NODE_COLUMNS } from '../components/node-table.js';
 import { element } from '../elements.js';
@@ -63,11 +65,12 @@ export function clusterPage() {
     async () => [['name', 'Name', { required: true, value: (await get('cluster-name')).name }]],
     async ({ name }) => {
       await put('cluster-name', { name });
+      await readClusterName();
       return { notice: `Cluster renamed to ${name}` };
     });
   return {
     title: 'Cluster',
-    actions: [may('administrator') && rename],
+    actions: may('administrator') ? [backupButton(), rename] : [],
     parts: [
       live('Members', () => Promise.all([get('nodes'), get('cluster/nodes')]), memberTable),
       live('Replica groups', () => get('cluster/groups'), groupTable),

@@ -3,11 +3,13 @@
 /** @import { Content, Field, ImportReport, Page, Table } from '../types.js' */
 import { Refusal, askForText, path } from '../api.js';
 import { differenceList } from '../components/differences.js';
+import { saveAs } from '../components/download.js';
 import { button, card, group, note, tiles } from '../components/layout.js';
 import { element } from '../elements.js';
 import { bytes, count } from '../figures.js';
 import { bareForm, refused } from '../parts.js';
-import { readVhosts, table, vhostNames } from '../table.js';
+import { table } from '../table.js';
+import { readVhosts, vhostNames } from '../vhosts.js';
 
 /** The largest file that the broker imports. */
 const FILE_MAX = 24 * 1024 * 1024;
@@ -24,10 +26,7 @@ const scopePath = (vhost) => (vhost ? path`/${vhost}` : '');
 async function download({ vhost }) {
   const text = await askForText('GET', `definitions${scopePath(vhost)}`);
   const name = `sluicemq-definitions-${new Date().toISOString().slice(0, 10)}.json`;
-  const href = URL.createObjectURL(new Blob([text], { type: 'application/json' }));
-  element('a', { href, download: name }).click();
-  // The browser reads the blob some time after the click.
-  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  saveAs(new Blob([text], { type: 'application/json' }), name);
   return `Downloaded ${name}`;
 }
 

@@ -9,7 +9,8 @@ import { button, note } from '../components/layout.js';
 import { element, link } from '../elements.js';
 import { live, moveOn, state, tell } from '../parts.js';
 import { may } from '../session.js';
-import { number, table, vhostField } from '../table.js';
+import { number, table } from '../table.js';
+import { inChosenVhost, vhostField } from '../vhosts.js';
 
 const UPSTREAMS = 'parameters/federation-upstream';
 
@@ -120,7 +121,7 @@ function shovelButtons({ vhost, name, type, paused }) {
 
 const addShovel = () => formButton('Add a shovel', 'Add', () => [
   ['name', 'Name', { required: true }],
-  /** @type {Field} */ (vhostField()),
+  vhostField(),
   uriField('src-uri', 'Source URI', { help: 'Leave it empty for this virtual host.' }),
   ['src-queue', 'Source queue'],
   ['src-exchange', 'Source exchange', { help: 'Instead of a queue. It misses what is published while the shovel is down.' }],
@@ -156,7 +157,7 @@ export function shovelsPage() {
   return {
     title: 'Shovels',
     actions: [may('policymaker') && addShovel()],
-    parts: [may('monitoring') ? live('Shovels', () => get('shovels'), draw) : note('The state of shovels needs the tag monitoring.')],
+    parts: [may('monitoring') ? live('Shovels', () => get('shovels').then(inChosenVhost), draw) : note('The state of shovels needs the tag monitoring.')],
   };
 }
 
@@ -183,7 +184,7 @@ function federationLinks() {
     { title: 'Name on the upstream', field: '', show: (_, row) => row.upstream_queue ?? row.upstream_exchange ?? '' },
     ...actionColumn(buttons),
   ];
-  return live('Federation links', () => get('federation-links'), (/** @type {FederationLink[]} */ rows) =>
+  return live('Federation links', () => get('federation-links').then(inChosenVhost), (/** @type {FederationLink[]} */ rows) =>
     table('Federation links', columns, failedFirst(rows, ({ status }) => status === 'error')));
 }
 
@@ -200,12 +201,12 @@ function upstreams() {
       .map(([key, setting]) => `${key}: ${JSON.stringify(setting)}`)) },
     ...actionColumn(buttons),
   ];
-  return live('Upstreams', () => get(UPSTREAMS), (/** @type {Parameter[]} */ rows) => table('Upstreams', columns, rows));
+  return live('Upstreams', () => get(UPSTREAMS).then(inChosenVhost), (/** @type {Parameter[]} */ rows) => table('Upstreams', columns, rows));
 }
 
 const addUpstream = () => formButton('Add an upstream', 'Add', () => [
   ['name', 'Name', { required: true }],
-  /** @type {Field} */ (vhostField()),
+  vhostField(),
   uriField('uri', 'URI', { required: true }),
   ['queue', 'Upstream queue', { help: 'Leave it empty for the local name.' }],
   ['exchange', 'Upstream exchange', { help: 'Leave it empty for the local name.' }],

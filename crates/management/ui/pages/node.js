@@ -5,11 +5,13 @@ import { Refusal, get, path } from '../api.js';
 import { nodeDiskReport } from '../components/disk-report.js';
 import { historyQuery, nodeCharts } from '../components/history.js';
 import { card, loaded, tabs, tiles, usageMeter } from '../components/layout.js';
+import { nodeActions } from '../components/node-actions.js';
 import { nodeState, nodeVersion } from '../components/node-table.js';
 import { problemsOf } from '../components/problems.js';
-import { element, link } from '../elements.js';
+import { element, link, show } from '../elements.js';
 import { bytes, count, duration } from '../figures.js';
 import { facts, live } from '../parts.js';
+import { may } from '../session.js';
 import { number, table } from '../table.js';
 
 /** @param {BrokerNode} node */
@@ -97,8 +99,15 @@ const TABS = new Map([
 export function nodePage(name, tab = 'overview') {
   const [, partsOf] = TABS.get(tab) ?? [];
   const own = path`nodes/${name}`;
+  const actions = element('div', { class: 'buttons' });
+  /** @type {boolean | undefined} */
+  let isClustered;
   const read = async () => {
     const node = await get(tab === 'overview' ? `${own}?${historyQuery('node_stats')}` : own);
+    if (may('administrator')) {
+      isClustered ??= (await get('cluster/nodes')).length > 1;
+      show(actions, nodeActions(node, isClustered));
+    }
     if (!node.running) {
       throw new Refusal(0, { reason: 'It is not running, or the other nodes cannot reach it. Start it, or check its network.' });
     }
@@ -107,6 +116,7 @@ export function nodePage(name, tab = 'overview') {
   return partsOf && {
     title: name,
     trail: [link('Cluster', 'nodes')],
+    actions: [actions],
     parts: [loaded(`Node ${name}`, read, (_, current) => [
       live('State', current, nodeState),
       problemsOf({ type: 'node', name }),

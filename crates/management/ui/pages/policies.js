@@ -5,13 +5,14 @@ import { get, path, post, put, remove } from '../api.js';
 import { confirmed } from '../components/dialog.js';
 import { differenceList } from '../components/differences.js';
 import { requireNewName } from '../components/form-dialog.js';
-import { badge, button, card, counted, group, loaded, note, sentence } from '../components/layout.js';
+import { badge, button, card, counted, group, loaded, note, onDemand, sentence } from '../components/layout.js';
 import { readHints, settingsEditor } from '../components/settings-editor.js';
 import { element, link, show } from '../elements.js';
 import { count } from '../figures.js';
 import { bareForm, facts, moveOn, tell } from '../parts.js';
 import { may } from '../session.js';
-import { list, number, table, vhostField } from '../table.js';
+import { list, number, table } from '../table.js';
+import { vhostField } from '../vhosts.js';
 
 /** @typedef {'policies' | 'operator-policies'} Kind The first segment of the API's path. */
 
@@ -48,7 +49,7 @@ function policyList(kind, title) {
     number('Priority', 'priority'),
     { title: 'Definition', field: 'definition', show: definitionList, isUnsorted: true },
   ];
-  return list(title, kind, columns);
+  return list(title, kind, columns, (/** @type {string} */ vhost) => `${kind}/${path`${vhost}`}`);
 }
 
 /** @returns {Page} */
@@ -103,7 +104,7 @@ function editor(kind, hints, initial, isNew) {
     (!isOperator || hint.operator_policy) && hint.applies_to.some((target) => TARGETS.get(String(valueOf('apply-to')))?.includes(target)));
   const appliesTo = initial['apply-to'] ?? 'queues';
   const targets = [...TARGETS.keys()].filter((target) => !isOperator || !['all', 'exchanges'].includes(target));
-  const [field, label, options] = /** @type {Field} */ (vhostField());
+  const [field, label, options] = vhostField();
   /** @type {Field[]} */
   const identity = [
     ['name', 'Name', { required: true, value: initial.name }],
@@ -164,9 +165,19 @@ export function newPolicyPage(kind, queue) {
   };
 }
 
+/** Only administrators may read the configuration, which has the path. */
+function policyFiles() {
+  const read = async () => (may('administrator') ? (await get('config/effective')).policies?.path : undefined);
+  return onDemand('Policy files', read, (/** @type {string | undefined} */ files) => note(
+    'This policy can be changed only in its file. The broker applies the change within a second. ',
+    files
+      ? ['This node reads ', element('code', {}, files), /\.ya?ml$/.test(files) && [' and ', element('code', {}, files.replace(/\.ya?ml$/, '.d/*.yaml'))], '.'].flat()
+      : ['The setting ', element('code', {}, 'policies.path'), ' names the files.']));
+}
+
 /** @param {Policy} policy */
 const readOnly = (policy) => card('Defined in a policy file',
-  note('This policy can be changed only in its file. The broker applies the change within a second.'),
+  policyFiles(),
   facts({ Pattern: policy.pattern, 'Applies to': policy['apply-to'], Priority: policy.priority, Definition: definitionList(policy.definition) }));
 
 /**

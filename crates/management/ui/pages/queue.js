@@ -1,7 +1,7 @@
 // The page of one queue, with a tab for each aspect.
 
-/** @import { Column, Content, Named, Page, Paged, Part, Queue, QueueWhy, Setting } from '../types.js' */
-import { get, path, post, put, remove } from '../api.js';
+/** @import { Column, Content, Page, Paged, Part, Queue, QueueWhy, Setting } from '../types.js' */
+import { get, path, put, remove } from '../api.js';
 import { bindForm, bindingsList } from '../bindings.js';
 import { queueBadges } from '../components/badges.js';
 import { balanceTable } from '../components/balance.js';
@@ -11,6 +11,7 @@ import { historyQuery, queueCharts } from '../components/history.js';
 import { button, card, counted, loaded, meter, note, sentence, shared, tabs, tiles } from '../components/layout.js';
 import { HEADER_FIELD, messageBrowser } from '../components/message-browser.js';
 import { problemsOf } from '../components/problems.js';
+import { replicas } from '../components/replicas.js';
 import { element, link, show } from '../elements.js';
 import { bytes, count, duration, rate, time } from '../figures.js';
 import { getForm, publishForm } from '../messages.js';
@@ -29,9 +30,16 @@ const HEALTHY = ['idle', 'unused', 'keeping_up', 'consumers_have_room', 'stream'
 /** @param {Queue} queue */
 const isStream = (queue) => queue.type === 'stream';
 
-/** @param {QueueWhy} why */
-const diagnosis = ({ verdict, text, next }) => element('div', { class: HEALTHY.includes(verdict) && !next ? 'why' : 'why held' },
-  element('strong', {}, sentence(text)), next && element('p', {}, `Next step: ${next}`));
+/**
+ * A queue's problems are shown above, with their causes and next steps. The diagnosis would mostly
+ * repeat them, so it then opens on request.
+ * @param {[QueueWhy, Queue]} responses
+ */
+function diagnosis([{ verdict, text, next }, { problems = [] }]) {
+  const box = element('div', { class: HEALTHY.includes(verdict) && !next ? 'why' : 'why held' },
+    element('strong', {}, sentence(text)), next && element('p', {}, `Next step: ${next}`));
+  return problems.length > 0 ? element('details', {}, element('summary', { class: 'quiet' }, 'What limits this queue now'), box) : box;
+}
 
 /** @param {Queue} queue */
 function figures(queue) {
@@ -85,7 +93,7 @@ function knownFigures(queue) {
 function overviewTab(queue, current) {
   const why = shared(() => get(`${queuePath(queue)}/why`));
   return [
-    live('Diagnosis', why, diagnosis),
+    live('Diagnosis', () => Promise.all([why(), current()]), diagnosis),
     live('Figures', current, knownFigures),
     ...(isStream(queue) ? [namedOffsets(queue)] : []),
     queueCharts(current),
@@ -147,35 +155,6 @@ const settingsTab = (queue, current) => [
   card('Details', live('Details', current, details)),
   live('Settings', () => get(`${queuePath(queue)}/settings`), settingTable),
 ];
-
-/**
- * @param {Named} queue
- * @returns {Part}
- */
-function replicas({ vhost, name }) {
-  const own = path`queues/quorum/${vhost}/${name}`;
-  const transfer = (/** @type {string} */ node) => button('Make leader', async () => {
-    await post(`${own}/leader`, { node });
-    tell(`Leadership of ${name} transferred to ${node}`);
-    moveOn();
-  }, { 'aria-label': `Make ${node} the leader` });
-  return live('Replicas', () => get(`${own}/status`), (/** @type {Record<string, any>[]} */ members) => {
-    const leader = members.find((member) => member['Raft State'] === 'leader');
-    /** @type {Column<Record<string, any>>[]} */
-    const columns = [
-      { title: 'Node', field: 'Node Name' },
-      { title: 'Role', field: 'Raft State', show: (role) => (role === 'noproc' ? state('unreachable') : role) },
-      { title: 'Membership', field: 'Membership' },
-      number('Last log index', 'Last Log Index'),
-      number('Applied', 'Last Applied'),
-      number('Lag (entries)', 'Last Applied', (index) => count(Math.max(0, leader?.['Last Applied'] - index))),
-    ];
-    if (may('administrator') && members.length > 1) {
-      columns.push({ title: 'Actions', field: 'Raft State', show: (role, member) => role === 'follower' && transfer(member['Node Name']) });
-    }
-    return table('Replicas', columns, members);
-  });
-}
 
 /** @type {Tab} */
 const storageTab = (queue) => [...(queue.type === 'classic' ? [] : [replicas(queue)]), queueDiskReport(queuePath(queue))];

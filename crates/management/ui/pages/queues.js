@@ -9,7 +9,8 @@ import { readHints, settingsEditor } from '../components/settings-editor.js';
 import { element, link } from '../elements.js';
 import { bytes, duration } from '../figures.js';
 import { state } from '../parts.js';
-import { list, number, traffic, vhostField } from '../table.js';
+import { list, number, traffic } from '../table.js';
+import { vhostField } from '../vhosts.js';
 
 /** @param {Named} queue */
 export const queuePath = ({ vhost, name }) => path`queues/${vhost}/${name}`;
@@ -82,7 +83,7 @@ export function declareQueueButton(title, queue) {
   async function fieldsOf() {
     const hints = (await readHints()).queue_arguments.filter(({ name }) => name !== 'x-queue-type');
     const control = settingsEditor('Arguments', hints, {}, (hint, valueOf) => hint.applies_to.includes(String(valueOf('type'))));
-    const [field, label, options] = /** @type {Field} */ (vhostField());
+    const [field, label, options] = vhostField();
     return [
       ['name', 'Name', { required: true, value: queue?.name }],
       [field, label, { ...options, ...(queue && { value: queue.vhost }) }],

@@ -9,7 +9,7 @@ import { permissionButtons, permissionLists } from '../components/permissions.js
 import { problemsOf } from '../components/problems.js';
 import { link } from '../elements.js';
 import { action, facts, live } from '../parts.js';
-import { readVhosts } from '../table.js';
+import { readVhosts } from '../vhosts.js';
 
 /** @param {Vhost} vhost */
 const details = (vhost) => facts({
