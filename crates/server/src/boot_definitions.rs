@@ -169,7 +169,9 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
     let bytes =
         std::fs::read(path).map_err(|error| SettingsError::unreadable(path, error.to_string()))?;
     hash.update(&bytes);
-    let is_json = bytes.trim_ascii_start().starts_with(b"{");
+    let start = bytes.trim_ascii_start();
+    let has_comment = start.starts_with(b"//") || start.starts_with(b"/*");
+    let is_json = has_comment || start.starts_with(b"{");
     let mut definitions: Definitions = if is_json {
         serde_json::from_slice(&bytes).map_err(|error| {
             let place = TextPosition {
@@ -185,7 +187,12 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
             } else {
                 "JSON"
             };
-            let why = format!("invalid {what}: {text}");
+            let hint = if has_comment {
+                "; remove the comment"
+            } else {
+                ""
+            };
+            let why = format!("invalid {what}: {text}{hint}");
             SettingsError::at(path, place, Problem::Malformed { why })
         })?
     } else {

@@ -117,7 +117,13 @@ pub(crate) fn explain(key: Option<&str>, sources: &Sources) -> Result<(), Failur
     let loaded = settings::load(sources).ok();
     let changed = loaded.map(|loaded| loaded.changed).unwrap_or_default();
     let mut told = String::new();
-    for key in wanted {
+    for mut key in wanted {
+        if settings::explain(&key).is_err()
+            && let Some(own) = settings::key_set_by_rabbitmq_conf(&key)
+        {
+            line(&mut told, format_args!("{key} of rabbitmq.conf sets:"));
+            own.clone_into(&mut key);
+        }
         let explained = settings::explain(&key).map_err(|nearest| Failure::NoSuchKey {
             key: key.clone(),
             nearest,

@@ -21,6 +21,7 @@ mod load;
 mod login_notes;
 mod overlay;
 mod parse_error;
+mod plain_terms;
 mod policy_files;
 mod rabbitmq_conf;
 mod scalar;
@@ -44,7 +45,7 @@ pub use login_notes::login_notes;
 pub use overlay::{ChangedKey, differing_keys};
 pub use parse_error::parse_error_text;
 pub use policy_files::{PolicyFiles, load_policies};
-pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding};
+pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding, key_set_by_rabbitmq_conf};
 pub use scalar::{
     AddressRange, ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
     DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, HttpMethod, Listen, ListenerName,

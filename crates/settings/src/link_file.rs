@@ -15,6 +15,7 @@ use crate::error::{Diagnostic, Problem, SettingsError};
 use crate::key_path::KeyPath;
 use crate::layer::LayerSource;
 use crate::load::read_text;
+use crate::plain_terms::link_fault;
 use crate::policy_files::to_policy_value;
 use crate::yaml::{self, LocateTarget};
 
@@ -110,7 +111,8 @@ fn read_links(
     for (nth, item) in items.iter().enumerate() {
         let found = match read_link(item, file) {
             Ok(link) => {
-                let mut found = check(&link);
+                let refused = check(&link);
+                let mut found: Vec<String> = refused.iter().map(|why| link_fault(why)).collect();
                 let mut earlier = links.iter();
                 if earlier.any(|other| other.vhost == link.vhost && other.name == link.name) {
                     let name = &link.name;

@@ -22,6 +22,7 @@ use crate::key_path::KeyPath;
 use crate::keys;
 use crate::layer::LayerSource;
 use crate::load::{read_text, unreadable, yaml_files};
+use crate::plain_terms::{is_number_or_boolean, without_erlang};
 use crate::scalar::{ByteSize, ScalarError, TimeSpan};
 use crate::yaml::{self, LocateTarget};
 
@@ -417,9 +418,9 @@ impl PolicyFileReader<'_> {
             }
             PolicyError::Priority(value) => {
                 let problem = Problem::BadValue {
-                    found: value.to_string(),
+                    found: shown(value),
                     expected: "a number".to_owned(),
-                    hint: None,
+                    hint: quotes_hint(value),
                 };
                 ("priority", problem)
             }
@@ -455,7 +456,7 @@ impl PolicyFileReader<'_> {
                 let problem = Problem::BadValue {
                     found: shown(value),
                     expected: format!("a valid {noun}"),
-                    hint: None,
+                    hint: quotes_hint(value),
                 };
                 self.report(&path.child(key), LocateTarget::Value, problem);
             }
@@ -464,7 +465,7 @@ impl PolicyFileReader<'_> {
                 self.report(path, LocateTarget::Value, Problem::Refused { why });
             }
             other => {
-                let whole = other.to_string();
+                let whole = without_erlang(&other.to_string());
                 let why = whole
                     .trim_start_matches("Validation failed")
                     .trim()
@@ -509,8 +510,16 @@ pub(crate) fn to_policy_value(value: &Value) -> PolicyValue {
 }
 
 fn shown(term: &PolicyValue) -> String {
-    term.as_text()
-        .map_or_else(|| term.to_string(), |text| format!("{text:?}"))
+    match term.as_text() {
+        Some(text) => format!("{text:?}"),
+        None => without_erlang(&term.to_string()),
+    }
+}
+
+/// Returns a hint for a refused value that is a quoted number or boolean.
+fn quotes_hint(term: &PolicyValue) -> Option<String> {
+    let is_quoted = term.as_text().is_some_and(is_number_or_boolean);
+    is_quoted.then(|| "remove the quotes".to_owned())
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ use crate::layer::{self, Layer, LayerSource};
 use crate::load::Sources;
 use environment::Environment;
 use report::ConfReport;
+use rules::Rule;
 use translation::Translation;
 
 pub use report::{ConfLine, ConfOutcome, Finding};
@@ -97,6 +98,15 @@ impl RabbitMqConfig {
             Some((_, restated)) => restated.clone(),
             None => error,
         }
+    }
+}
+
+/// Returns the key that a key of `rabbitmq.conf` sets, if it sets one.
+pub fn key_set_by_rabbitmq_conf(name: &str) -> Option<&'static str> {
+    let words: Vec<String> = name.split('.').map(str::to_owned).collect();
+    match rules::rule_for(&words)? {
+        Rule::Value(key, _) | Rule::Path(key) | Rule::Combined(key, _) => Some(key),
+        _ => None,
     }
 }
 

@@ -207,3 +207,24 @@ fn completions_and_manual_pages_name_the_subcommands() {
     assert!(pages.join("sluicemq.1").exists() && pages.join("sluicemq-check-data.1").exists());
     assert!(!data.exists());
 }
+
+#[test]
+fn explain_takes_a_key_of_rabbitmq_conf() {
+    let folder = folder();
+    let options = ["explain", "vm_memory_high_watermark.relative"];
+    let (code, told, _) = output(&mut command(folder.path(), &options));
+    assert_eq!(code, Some(0));
+    assert!(told.contains("sets:\nmemory.high_watermark\n"), "{told}");
+}
+
+#[test]
+fn a_comment_before_json_definitions_is_a_json_error() {
+    let folder = folder();
+    let file = folder.path().join("commented.json");
+    std::fs::write(&file, "// exported\n{\"queues\": []}").expect("written");
+    let setting = format!("definitions.path={}", file.display());
+    let options = ["check-config", "--set", setting.as_str()];
+    let (code, _, told) = output(&mut command(folder.path(), &options));
+    assert_eq!(code, Some(78));
+    assert!(told.contains("; remove the comment"), "{told}");
+}

@@ -307,3 +307,10 @@ fn only_the_first_errors_of_a_file_are_reported() {
         "{faults:?}"
     );
 }
+
+#[test]
+fn a_quoted_number_gets_a_hint() {
+    let policy = "{name: p, pattern: q, definition: {delivery-limit: '5'}}";
+    let errors = PolicyDir::new().errors(&format!("vhosts:\n  /:\n    policies: [{policy}]\n"));
+    assert!(errors[0].ends_with("; remove the quotes"), "{errors:?}");
+}
