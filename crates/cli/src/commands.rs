@@ -107,6 +107,9 @@ pub(crate) fn parse(words: Vec<String>) -> Arguments {
         };
         // If printing fails, there is nowhere to report it.
         let _ = error.print();
+        if error.to_string().contains("subcommand 'why'") {
+            eprintln!("\nDid you mean `queue why`, `publisher why` or `policy why`?");
+        }
         std::process::exit(code.into())
     })
 }

@@ -77,6 +77,18 @@ impl Failure {
         self
     }
 
+    /// Converts the error of a request for a list, and names the virtual host if it is missing.
+    pub(crate) fn of_list(error: ClientError, vhost: Option<&str>) -> Self {
+        let is_missing = matches!(error, ClientError::Refused { status: 404, .. });
+        let failure = Self::from(error);
+        match vhost {
+            Some(vhost) if is_missing => failure
+                .while_doing(&format!("read vhost '{vhost}'"))
+                .next_step("sluicectl list vhosts"),
+            _ => failure,
+        }
+    }
+
     /// Returns the headline and the causes as one line.
     pub(crate) fn summary(&self) -> String {
         [std::slice::from_ref(&self.what), &self.why[..]]

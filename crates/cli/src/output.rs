@@ -82,13 +82,18 @@ pub(crate) fn rows(
 pub(crate) fn table_of(rows: &[Value], columns: &[Column]) -> Table {
     let mut table = Table::new(columns.iter().map(|column| column.header.clone()));
     for row in rows {
-        table.push(
-            columns
-                .iter()
-                .map(|column| cell(field_at(row, &column.field))),
-        );
+        table.push(columns.iter().map(|column| table_cell(row, &column.field)));
     }
     table
+}
+
+/// Formats a field for a table, in which rates have one decimal.
+fn table_cell(row: &Value, field: &str) -> String {
+    let value = field_at(row, field);
+    match value.and_then(Value::as_f64) {
+        Some(rate) if field.ends_with("_details.rate") => format!("{rate:.1}"),
+        _ => cell(value),
+    }
 }
 
 /// Formats one object. The table format has one line per field.
@@ -267,6 +272,15 @@ mod tests {
         assert_eq!(count_of(1, "messages"), "1 message");
         assert_eq!(count_of(1, "policies"), "1 policy");
         assert_eq!(count_of(2, "policies"), "2 policies");
+    }
+
+    #[test]
+    fn a_rate_is_rounded_only_in_a_table() {
+        let list = [json!({"ack_details": {"rate": 0.20008}})];
+        let columns = [Column::new("ACK/S", "ack_details.rate")];
+        let text = |format| rows(&list, &columns, "name", format, true).expect("text");
+        assert!(text(Format::Table).ends_with("0.2\n"));
+        assert!(text(Format::Csv).ends_with("0.20008\n"));
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod native;
 mod policies;
 mod rabbitmqadmin;
 mod rabbitmqctl;
+mod readable_output;
 mod self_signed;
 mod streams;
 mod support;

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use broker_core::metadata::{ExchangeRecord, QueueId, QueueRecord};
 use broker_core::policy::SettingSource;
+use broker_core::policy_value::PolicyValue;
 use broker_core::queue::{
     ConsumerState, EntryId, MessageBalance, QueueCounts, RemovalCounts, RemovalReason,
 };
@@ -308,7 +309,16 @@ impl Broker {
     /// default or built-in default), in a fixed order. Empty if the queue no longer exists.
     pub fn explain_queue(&self, record: &QueueRecord) -> Vec<SettingSource> {
         let explained = self.metadata().explain_settings(record);
-        explained.map_or_else(Vec::new, |effective| effective.every_setting())
+        let mut settings = explained.map_or_else(Vec::new, |effective| effective.every_setting());
+        // The default of this key belongs to the node's configuration, not to the metadata.
+        let hold_timeout_ms = self.node().flow.options.hold_timeout_ms;
+        for setting in &mut settings {
+            if setting.key == "hold-timeout" && matches!(setting.value, PolicyValue::Null) {
+                let ms = i64::try_from(hold_timeout_ms).unwrap_or(i64::MAX);
+                setting.value = PolicyValue::Integer(ms);
+            }
+        }
+        settings
     }
 
     /// Returns the statistics that the queue's leader sent, if the leader is another node.

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::command_context::CommandContext;
 use crate::failure::{EX_USAGE, Failure, Result};
+use crate::output::Format;
 
 /// List, add and remove cluster nodes.
 #[derive(Debug, Subcommand)]
@@ -50,6 +51,10 @@ impl Cluster {
             Self::Nodes => {
                 let nodes = context.client()?.get("/api/cluster/nodes")?;
                 let nodes = nodes.as_array().cloned().unwrap_or_default();
+                if nodes.is_empty() && context.format() == Format::Table {
+                    context.print_status("this node is standalone; see `sluicectl list nodes`");
+                    return Ok(());
+                }
                 context.print_rows(&nodes, &COLUMNS, "name")
             }
             Self::Join { node } => {

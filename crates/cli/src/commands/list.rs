@@ -5,7 +5,7 @@ use management_api::encoded;
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::object_kinds::ObjectKind;
 use crate::output::Format;
 
@@ -55,7 +55,9 @@ impl List {
             .limit
             .map_or(self.name.is_some(), |limit| limit <= PAGE_MAX);
         let is_page = self.kind.is_paged() && fits_page;
-        let mut rows = match client.get(&self.with_query(context, path, is_page))? {
+        let listed = client.get(&self.with_query(context, path, is_page));
+        let listed = listed.map_err(|error| Failure::of_list(error, context.explicit_vhost()))?;
+        let mut rows = match listed {
             Value::Array(rows) => rows,
             mut object => {
                 let key = if self.kind == ObjectKind::Listeners {
@@ -130,8 +132,7 @@ impl List {
 /// Compiles a regular expression from the command line.
 pub(super) fn compile_pattern(pattern: &str) -> Result<fancy_regex::Regex> {
     fancy_regex::Regex::new(pattern).map_err(|error| {
-        crate::failure::Failure::usage(format!("invalid regular expression '{pattern}'"))
-            .why(error.to_string())
+        Failure::usage(format!("invalid regular expression '{pattern}'")).why(error.to_string())
     })
 }
 

@@ -348,7 +348,7 @@ impl Peek {
                 context.vhost()
             ))
         })?;
-        let rows: Vec<Value> = seen.as_array().cloned().unwrap_or_default();
+        let mut rows: Vec<Value> = seen.as_array().cloned().unwrap_or_default();
         if rows.first().is_some_and(|row| row["arrived"].is_string()) {
             let of_stream = [
                 ("OFFSET", "entry"),
@@ -360,8 +360,16 @@ impl Peek {
             ];
             return context.print_rows(&rows, &of_stream, "entry");
         }
+        // An entry id means nothing to a reader, so a table numbers its rows instead.
+        let mut first = ("ENTRY", "entry");
+        if context.format() == Format::Table {
+            first = ("#", "row");
+            for (index, row) in rows.iter_mut().filter_map(Value::as_object_mut).enumerate() {
+                row.insert("row".to_owned(), Value::from(index + 1));
+            }
+        }
         let usual = [
-            ("ENTRY", "entry"),
+            first,
             ("STATE", "state"),
             ("BYTES", "message.payload_bytes"),
             ("EXCHANGE", "message.exchange"),

@@ -4,11 +4,13 @@
 //! Files are parsed with the same code as in the broker, so a file that is valid here is valid
 //! there.
 
+mod setting_table;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use management_api::api_path;
+use management_api::{SettingHints, api_path};
 use serde_json::{Value, json};
 
 use super::queue::QueueArgument;
@@ -451,15 +453,13 @@ fn why(context: &CommandContext, about: &QueueArgument) -> Result<()> {
         for (word, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
             text.push_str(&format!("{word}: {}\n", format_value(&settings[key])));
         }
-        let mut table = crate::output::Table::new(["SETTING", "VALUE", "FROM"]);
-        for row in settings["settings"].as_array().into_iter().flatten() {
-            table.push([
-                cell(row.get("key")),
-                cell(row.get("value")),
-                cell(row.get("origin")),
-            ]);
-        }
-        text + &table.to_string()
+        // A broker of 0.1.0 has no hints.
+        let client = context.client().ok();
+        let hints =
+            client.and_then(|client| client.get_as::<SettingHints>("/api/setting-hints").ok());
+        let hints = hints.map(|hints| hints.policy_keys).unwrap_or_default();
+        let rows = settings["settings"].as_array().cloned().unwrap_or_default();
+        text + &setting_table::format(&rows, &hints)
     })
 }
 

@@ -5,7 +5,7 @@ use management_api::encoded;
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 use crate::queue_counts;
 use crate::terminal::watch;
 
@@ -66,7 +66,8 @@ impl Top {
         let size = self.count.clamp(1, 500);
         let sort = encoded(self.by.field());
         let path = format!("{list}?page=1&page_size={size}&sort={sort}&sort_reverse=true");
-        let page = context.client()?.get(&path)?;
+        let page = context.client()?.get(&path);
+        let page = page.map_err(|error| Failure::of_list(error, context.explicit_vhost()))?;
         let rows: Vec<Value> = page["items"].as_array().cloned().unwrap_or_default();
         let usual = [
             ("VHOST", "vhost"),

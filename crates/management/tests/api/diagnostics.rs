@@ -303,6 +303,8 @@ async fn settings_name_who_set_them() {
         origin("message-ttl"),
         Some((json!(5000), json!("policy p")))
     );
+    let two_minutes = Some((json!(120_000), json!("default")));
+    assert_eq!(origin("hold-timeout"), two_minutes);
     assert_eq!(shown["policy"], "p");
 }
 

@@ -154,7 +154,12 @@ pub(super) fn of_source(brokers: &Brokers) -> Result<Queues> {
     let path = api_path(["queues"].into_iter().chain(brokers.only_vhost()));
     // This form is the cheapest, and has counts even if RabbitMQ collects no statistics.
     let path = format!("{path}?disable_stats=true&enable_queue_totals=true");
-    Ok(by_id(&brokers.source.list(&path)?))
+    let listed = brokers.source.list(&path);
+    let listed = listed.map_err(|failure| match brokers.only_vhost() {
+        Some(vhost) => failure.while_doing(&format!("list the queues of vhost '{vhost}'")),
+        None => failure,
+    })?;
+    Ok(by_id(&listed))
 }
 
 pub(super) fn of_target(brokers: &Brokers) -> Result<Queues> {

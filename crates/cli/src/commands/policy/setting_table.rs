@@ -1,0 +1,35 @@
+//! The table of `sluicectl policy why`: the settings that have a value, with their units.
+
+use management_api::SettingHint;
+use serde_json::Value;
+
+use crate::output::{Table, bytes, cell, duration_ms};
+
+/// Formats the rows of a queue's settings. A key without a hint is shown without a unit.
+pub(super) fn format(rows: &[Value], hints: &[SettingHint]) -> String {
+    let mut table = Table::new(["SETTING", "VALUE", "FROM"]);
+    for row in rows {
+        let key = cell(row.get("key"));
+        let hint = hints.iter().find(|hint| hint.name == key);
+        let has_effect = hint.is_none_or(|hint| hint.has_effect);
+        if row["origin"] == "default" && (row["value"].is_null() || !has_effect) {
+            continue;
+        }
+        let unit = hint.and_then(|hint| hint.unit.as_deref());
+        let value = value_text(&key, &row["value"], unit);
+        let remark = if has_effect { "" } else { " (has no effect)" };
+        table.push([key, value, cell(row.get("origin")) + remark]);
+    }
+    table.to_string()
+}
+
+fn value_text(key: &str, value: &Value, unit: Option<&str>) -> String {
+    match (value.as_u64(), unit) {
+        (Some(count), Some("bytes")) => format!("{count} ({})", bytes(count)),
+        (Some(ms), Some("milliseconds")) => format!("{ms} ({})", duration_ms(ms)),
+        _ if value.is_null() => "none".to_owned(),
+        _ if value.as_str() != Some("") => cell(Some(value)),
+        _ if key == "dead-letter-exchange" => "'' (the default exchange)".to_owned(),
+        _ => "''".to_owned(),
+    }
+}

@@ -1,0 +1,38 @@
+//! Output for people has units and names, and no internal numbers.
+
+use crate::support::Stage;
+
+/// Returns the words of the line that starts with `key`, joined by single spaces.
+fn row(text: &str, key: &str) -> Option<String> {
+    let mut lines = text.lines();
+    let line = lines.find(|line| line.split_whitespace().next() == Some(key))?;
+    Some(line.split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn policy_why_has_units_and_leaves_out_what_is_unset() {
+    let stage = Stage::set();
+    stage.run("declare queue q --type quorum").ok();
+    let keys = "--key capacity=104857600 --key queue-leader-locator=balanced";
+    stage.run(&format!("declare policy p {keys}")).ok();
+    let why = stage.run("policy why q").ok();
+    for (key, rest) in [
+        ("capacity", "104857600 (100.0 MiB) policy p"),
+        ("hold-timeout", "120000 (2 min 0 s) default"),
+        ("queue-leader-locator", "balanced policy p (has no effect)"),
+    ] {
+        assert_eq!(row(&why, key), Some(format!("{key} {rest}")), "{why}");
+    }
+    assert_eq!(row(&why, "max-length"), None, "{why}");
+}
+
+#[test]
+fn a_missing_vhost_and_the_commands_for_why_are_named() {
+    let stage = Stage::set();
+    for command in ["list queues --vhost typo", "top --once --vhost typo"] {
+        let error = stage.run(command).fails_with(65);
+        assert!(error.contains("vhost 'typo'"), "{error}");
+    }
+    let error = stage.run("why q").fails_with(64);
+    assert!(error.contains("`queue why`"), "{error}");
+}
