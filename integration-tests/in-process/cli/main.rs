@@ -13,6 +13,7 @@ mod policies;
 mod rabbitmqadmin;
 mod rabbitmqadmin_1;
 mod rabbitmqctl;
+mod readable_output;
 mod self_signed;
 mod streams;
 mod support;
