@@ -34,10 +34,6 @@ export async function saveScreenshots(ui, directory, name) {
 /** @type {Test} */
 export async function everyPageOpensAtItsBookmarkAndFitsTheScreen({ ui, broker, review }) {
   const isCluster = broker.nodes.length > 1;
-  if (isCluster) {
-    // Only a publisher's own node knows why it is blocked.
-    ui.expectedRefusals.add(/api\/publishers\//);
-  }
   const { name: node } = (await broker.api('GET', 'nodes')).at(-1);
   const blocked = (await broker.api('GET', 'channels')).find(({ state }) => state === 'flow');
   const connection = blocked.connection_details.name;

@@ -70,15 +70,14 @@ async function readChannels(connection) {
   const isFree = ({ state }) => state === 'running';
   const publishers = channels.filter((channel) => channel.message_stats?.publish > 0)
     .sort((one, other) => isFree(one) - isFree(other)).slice(0, PUBLISHERS_MAX);
-  // Only a publisher's own node knows what holds it.
-  const whys = publishers.map(({ name, node }) => get(path`publishers/${name}/why`)
-    .catch(({ message }) => ({ name, state: 'unknown', text: `${message}; open the management UI on node ${node}`, reasons: [] })));
+  const whys = publishers.map(({ name }) => get(path`publishers/${name}/why`)
+    .catch(({ message }) => ({ name, state: 'unknown', text: message, reasons: [] })));
   return { channels, whys: await Promise.all(whys) };
 }
 
 function channelsWithWhy({ channels, whys }) {
   const held = whys.map((why) => element('div', { class: ['held', 'unknown'].includes(why.state) || why.reasons.length > 0 ? 'why held' : 'why' },
-    element('strong', {}, `Publisher ${why.name}: ${why.state === 'held' ? 'blocked' : why.state}`),
+    element('strong', {}, `Publisher ${why.name}: ${why.hold?.stage === 'rejecting' ? 'refused' : why.state.replace('held', 'blocked')}`),
     element('p', {}, why.text),
     element('ul', {}, why.reasons.map(({ text }) => element('li', {}, text)))));
   return [...held, table('Channels', CHANNEL_COLUMNS.filter(({ isOptional }) => !isOptional), channels)];

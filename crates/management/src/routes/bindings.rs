@@ -252,7 +252,7 @@ async fn one(
         let stored = ends.find(vhost, &key);
         stored.map(|binding| render::binding(&ends.vhost, &binding))
     };
-    Ok(query.respond_one(render::json(found.ok_or(ApiError::ObjectNotFound)?)))
+    Ok(query.respond_one(render::json(&found.ok_or(ApiError::ObjectNotFound)?)))
 }
 
 /// Returns the `properties_key` values that a decoded path segment can stand for: the segment

@@ -252,7 +252,7 @@ async fn delete(
 /// Returns whether the broker keeps its own state in this global parameter. That state names links
 /// of all vhosts, so only administrators see it.
 pub(super) fn is_internal(name: &str) -> bool {
-    name == Metadata::UNFINISHED_FIRST_USER || name.starts_with(Metadata::SHOVEL_POSITION_PREFIX)
+    name.starts_with("sluicemq_")
 }
 
 fn global(name: &str, value: &PolicyValue) -> GlobalParameter {

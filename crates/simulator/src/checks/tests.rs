@@ -1,12 +1,14 @@
 //! Each rule notices a history that breaks it, and accepts the nearest one that does not.
 
+mod pipelines;
+
 use std::time::Duration;
 
 use super::{Setup, Verdict};
 use crate::history::Step::{
     Acked, Buffered, Confirmed, Keyed, Published, Rejected, Requeued, Returned,
 };
-use crate::history::{Check, ConnectionId, Event, MessageId, Record, Step};
+use crate::history::{Check, ConnectionId, Event, MessageId, Place, Record, Step};
 use crate::queues::{LENGTH_LIMIT, PREFETCH, Queue};
 
 const PUBLISHER: ConnectionId = 1;
@@ -94,6 +96,18 @@ impl History {
         self.steps(PUBLISHER, message, &[Published, Confirmed])
     }
 
+    /// Makes the node the leader of the queue's group.
+    fn led_by(self, leader: u64) -> Self {
+        let (queue, group, term) = (self.queue, 1, 1);
+        self.then(Event::Placed(queue, Place::Group(group)))
+            .then(Event::Elected {
+                group,
+                term,
+                leader,
+            })
+            .wait(200)
+    }
+
     fn fault(self, node: u64) -> Self {
         let (fault, disturbed) = (String::new(), vec![node]);
         let may_stall = vec![node];
@@ -136,15 +150,19 @@ fn a_message_without_another_target_must_reach_the_default_dead_letter_queue() {
 }
 
 #[test]
-fn a_dead_letter_reaches_only_its_own_target_and_twice_only_after_a_fault() {
+fn a_dead_letter_reaches_only_its_own_target_and_twice_only_after_a_failover() {
     let arrived = |source, target| {
-        let dead = History::of(source).confirmed(1).in_queue(target);
+        let dead = History::of(source).led_by(1).confirmed(1).in_queue(target);
         dead.steps(2, 1, &[again(4), Acked])
     };
     arrived(Queue::Retries, Queue::DefaultDeadLetters).violates(&[Check::Invented]);
     arrived(Queue::Unroutable, Queue::DeadLetters).violates(&[Check::Invented]);
     let once = arrived(Queue::Unroutable, Queue::DefaultDeadLetters);
     once.clone()
+        .steps(3, 1, &[again(4)])
+        .violates(&[Check::Duplicate]);
+    once.clone()
+        .fault(3)
         .steps(3, 1, &[again(4)])
         .violates(&[Check::Duplicate]);
     once.fault(1).steps(3, 1, &[again(4)]).violates(&[]);
@@ -255,6 +273,20 @@ fn delivery_counts_rise_up_to_the_limit_and_include_crashes() {
 }
 
 #[test]
+fn only_a_transfer_of_its_own_group_lets_a_crash_go_uncounted() {
+    let held = History::of(Queue::Retries)
+        .led_by(1)
+        .confirmed(1)
+        .steps(2, 1, &[again(2)]);
+    let crashed = held.wait(500).fault(2).then(Event::Ended(2));
+    let redelivered = |event| crashed.clone().then(event).steps(3, 1, &[again(2)]);
+    redelivered(Event::TransferRequested(1)).violates(&[]);
+    redelivered(Event::HandsOver(1)).violates(&[]);
+    redelivered(Event::TransferRequested(2)).violates(&[Check::CrashCount]);
+    redelivered(Event::HandsOver(3)).violates(&[Check::CrashCount]);
+}
+
+#[test]
 fn the_delivery_limit_also_holds_without_a_dead_letter_route() {
     for queue in [Queue::NoExchange, Queue::Unroutable] {
         let delivered = |count| History::of(queue).confirmed(1).steps(2, 1, &[again(count)]);
@@ -291,8 +323,14 @@ fn the_active_consumer_stays_when_another_node_fails() {
 
 #[test]
 fn a_queue_stays_near_its_limit() {
-    let most = (LENGTH_LIMIT + PREFETCH) as u64;
-    let full = (1..=most).fold(History::of(Queue::MaxLength), History::confirmed);
+    // The history has three consumers.
+    let most = (LENGTH_LIMIT + 3 * PREFETCH) as u64;
+    let full = (1..=most).fold(History::of(Queue::MaxLength).led_by(1), History::confirmed);
+    full.clone()
+        .fault(2)
+        .confirmed(most + 1)
+        .violates(&[Check::LengthLimit]);
+    full.clone().fault(1).confirmed(most + 1).violates(&[]);
     full.clone()
         .confirmed(most + 1)
         .violates(&[Check::LengthLimit]);

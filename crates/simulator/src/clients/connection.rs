@@ -128,7 +128,9 @@ impl Outbox for Inbox {
                 } => {
                     self.answer(delivery_tag, multiple, Step::Nacked);
                 }
-                Outgoing::Return { message } | Outgoing::ReturnFull { message, .. } => {
+                // A nack or a failed close must follow.
+                Outgoing::ReturnFull { .. } => {}
+                Outgoing::Return { message } => {
                     self.record_answer(message_of(message.body), Step::Returned);
                 }
                 Outgoing::CommitOk => self.received.with(|own| own.is_committed = true),

@@ -57,17 +57,6 @@ pub(crate) enum Alarm {
     StoreLimit,
 }
 
-impl Fault {
-    /// Returns whether a node loses data that it had synced.
-    pub(crate) fn loses_data(&self) -> bool {
-        use Fault::{LoseDirectory, Replace, RestoreBackup, StaleDirectory};
-        matches!(
-            self,
-            LoseDirectory(_) | RestoreBackup(_) | StaleDirectory(_) | Replace(_)
-        )
-    }
-}
-
 /// The directions in which traffic is affected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {

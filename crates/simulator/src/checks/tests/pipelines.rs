@@ -1,0 +1,148 @@
+//! The rules of a pipeline with two stages.
+
+use std::time::Duration;
+
+use broker_core::queue::RemovalReason;
+
+use super::{FIRST, History};
+use crate::checks::{Setup, judge};
+use crate::history::Step::{Acked, Committed, Committing, Exhausted};
+use crate::history::{Check, Event};
+use crate::pipeline::{
+    Action, Entrance, Hop, Pipeline, Publishing, Setting, Site, Stage, StageKind,
+};
+use crate::queues::Queue;
+
+const LAST: Queue = Queue::Stage(1);
+
+fn pipeline(hop: Hop, settings: &[Setting]) -> Pipeline {
+    let stage = |hop, settings: &[Setting]| Stage {
+        site: Site::East,
+        kind: StageKind::Quorum,
+        entrance: Entrance::Fanout,
+        settings: settings.to_vec(),
+        hop,
+    };
+    Pipeline {
+        publishing: Publishing::Confirms,
+        stages: vec![stage(Some(hop), settings), stage(None, &[])],
+        actions: Vec::new(),
+        action_time: Duration::ZERO,
+        link_prefetch: 1,
+        buffer_type: "quorum",
+        replicas_max: 0,
+    }
+}
+
+fn accepted() -> History {
+    History::of(Queue::Stage(0)).confirmed(1)
+}
+
+fn arrived() -> History {
+    accepted().in_queue(LAST).steps(2, 1, &[FIRST, Acked])
+}
+
+fn violated(pipeline: &Pipeline, history: &History) -> Vec<Check> {
+    let (group_size, pipeline) = (3, Some(pipeline));
+    let verdict = judge(
+        &history.records,
+        Setup {
+            group_size,
+            pipeline,
+        },
+        true,
+    );
+    Vec::from_iter(verdict.violations.iter().map(|own| own.check))
+}
+
+fn removed(reason: RemovalReason, messages: u64) -> Event {
+    Event::Removed(vec![(reason, messages)])
+}
+
+#[test]
+fn an_accepted_message_must_reach_the_end_whatever_fails() {
+    let plain = pipeline(Hop::Shovel, &[]);
+    assert_eq!(violated(&plain, &arrived()), []);
+    assert_eq!(violated(&plain, &accepted().fault(1)), [Check::Lost]);
+}
+
+#[test]
+fn a_drop_needs_a_rule_and_is_counted_exactly_once() {
+    let expiring = pipeline(Hop::Shovel, &[Setting::MessageTtl]);
+    let expired = |messages| accepted().then(removed(RemovalReason::Expired, messages));
+    assert_eq!(violated(&expiring, &expired(0)), [Check::Counts]);
+    assert_eq!(violated(&expiring, &expired(1)), []);
+    assert_eq!(violated(&expiring, &expired(2)), [Check::Counts]);
+    let plain = pipeline(Hop::Shovel, &[]);
+    assert_eq!(violated(&plain, &expired(1)), [Check::Lost, Check::Counts]);
+}
+
+#[test]
+fn a_purge_explains_only_earlier_messages() {
+    let mut purged = pipeline(Hop::Shovel, &[]);
+    purged.actions.push(Action::Purge);
+    let history = accepted()
+        .then(Event::ActionBegan(Action::Purge))
+        .then(Event::ActionEnded)
+        .then(removed(RemovalReason::Purged, 1));
+    assert_eq!(violated(&purged, &history), []);
+    assert_eq!(violated(&purged, &history.confirmed(2)), [Check::Lost]);
+}
+
+#[test]
+fn a_sibling_gets_what_the_last_stage_gets() {
+    let mut forked = pipeline(Hop::Shovel, &[]);
+    forked.stages[1].entrance = Entrance::RejectingSibling;
+    assert_eq!(violated(&forked, &arrived()), [Check::Lost]);
+    let both = arrived()
+        .in_queue(Queue::Sibling)
+        .steps(3, 1, &[FIRST, Acked]);
+    assert_eq!(violated(&forked, &both), []);
+}
+
+#[test]
+fn a_second_copy_needs_a_restart() {
+    let plain = pipeline(Hop::Shovel, &[]);
+    let again = |history: History| violated(&plain, &history.steps(3, 1, &[FIRST, Acked]));
+    assert_eq!(again(arrived()), [Check::Duplicate]);
+    assert_eq!(again(arrived().fault(1)), []);
+}
+
+#[test]
+fn only_a_failure_and_only_in_this_broker_uses_up_the_delivery_limit_of_a_link() {
+    let mut limited = pipeline(Hop::Shovel, &[Setting::LowDeliveryLimit]);
+    let exhausted = |history: History| {
+        let dead = history.in_queue(Queue::SiteDeadLetters(Site::East));
+        dead.steps(2, 1, &[Exhausted(0), FIRST, Acked])
+    };
+    assert_eq!(
+        violated(&limited, &exhausted(accepted())),
+        [Check::WaitCount]
+    );
+    assert_eq!(violated(&limited, &exhausted(accepted().fault(1))), []);
+    limited.stages[0].site = Site::Remote;
+    assert_eq!(
+        violated(&limited, &exhausted(accepted().fault(1))),
+        [Check::WaitCount]
+    );
+}
+
+#[test]
+fn an_answered_commit_loses_nothing() {
+    let worker = pipeline(Hop::Transaction, &[]);
+    let committed = accepted()
+        .fault(2)
+        .steps(2, 1, &[FIRST, Committing, Committed]);
+    assert_eq!(violated(&worker, &committed), [Check::Lost]);
+}
+
+#[test]
+fn no_message_passes_a_ttl_early() {
+    let delayed = pipeline(Hop::Expiry, &[]);
+    assert_eq!(violated(&delayed, &arrived()), [Check::TooEarly]);
+    let late = accepted()
+        .wait(400)
+        .in_queue(LAST)
+        .steps(2, 1, &[FIRST, Acked]);
+    assert_eq!(violated(&delayed, &late), []);
+}
