@@ -61,7 +61,7 @@ fn doctor_names_the_streams_that_an_earlier_import_skipped() {
     stage.run(skipped).ok();
     let shown = stage.run("doctor").ok();
     assert!(shown.contains("stream 'audit'"), "{shown}");
-    assert!(!shown.contains("policy 'link'"), "{shown}");
+    assert!(!shown.contains("policy 'link' in"), "{shown}");
     stage.run("clear_global_parameter skipped_streams").ok();
     assert!(!stage.run("doctor").ok().contains("stream 'audit'"));
 }

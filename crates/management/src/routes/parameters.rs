@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::VhostName;
-use broker_core::metadata::{Metadata, MetadataChange, MetadataOutcome, Vhost};
+use broker_core::metadata::{MetadataChange, MetadataOutcome, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
 use management_api::{GlobalParameter, Parameter};

@@ -74,8 +74,8 @@ export function clusterPage() {
     parts: [
       live('Members', () => Promise.all([get('nodes'), get('cluster/nodes')]), memberTable),
       live('Replica groups', () => get('cluster/groups'), groupTable),
-      live('Listeners', () => get('overview?columns=cluster_name,listeners'), (/** @type {Overview} */ overview) =>
-        table(`Listeners of ${overview.cluster_name}`,
+      live('Listeners', () => get('overview?columns=listeners'), (/** @type {Overview} */ overview) =>
+        table('Listeners',
           [...columns('protocol', 'node'), { title: 'Address', field: 'ip_address' }, ...columns('port')], overview.listeners ?? [])),
     ],
   };

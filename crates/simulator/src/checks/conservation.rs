@@ -14,6 +14,10 @@ use crate::queues::Queue;
 /// Clocks are read in whole milliseconds, once for each delay.
 const CLOCK_RESOLUTION: Duration = Duration::from_millis(5);
 
+/// A link moves back to its node within this time of a recovery, and "for a moment it may run on two
+/// nodes" (`docs/shovels.md`).
+const LINK_MOVE_TIME: Duration = Duration::from_secs(1);
+
 /// What became of a published message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
@@ -186,7 +190,7 @@ impl Message<'_> {
             let since = if self.pipeline.has_hop(Hop::FederatedExchange) {
                 Duration::ZERO
             } else {
-                self.published.at
+                self.published.at.saturating_sub(LINK_MOVE_TIME)
             };
             if let Some(again) = later.find(|own| matches!(own.step, Step::Delivered { .. }))
                 && !self.timeline.has_restart(since..again.at)

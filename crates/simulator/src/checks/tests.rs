@@ -162,7 +162,7 @@ fn a_dead_letter_reaches_only_its_own_target_and_twice_only_after_a_failover() {
         .steps(3, 1, &[again(4)])
         .violates(&[Check::Duplicate]);
     once.clone()
-        .fault(3)
+        .fault(4)
         .steps(3, 1, &[again(4)])
         .violates(&[Check::Duplicate]);
     once.fault(1).steps(3, 1, &[again(4)]).violates(&[]);

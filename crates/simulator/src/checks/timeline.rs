@@ -253,9 +253,17 @@ impl Timeline {
         elections.filter(move |own| place.is_none_or(|place| *place == Place::Group(own.group)))
     }
 
+    /// Returns whether a quorum queue is on a standalone node.
+    pub(super) fn is_standalone(&self, queue: Queue) -> bool {
+        let place = self.places.get(&queue).or(self.places.get(&Queue::Backlog));
+        matches!(place, Some(Place::Node(_)))
+    }
+
     /// Returns the nodes that have led the queue in this time.
     fn leaders_of(&self, queue: Queue, time: &Range<Duration>) -> Vec<u64> {
-        if let Some(Place::Node(home)) = self.places.get(&queue) {
+        if let Some(Place::Node(home)) =
+            self.places.get(&queue).or(self.places.get(&Queue::Backlog))
+        {
             return vec![*home];
         }
         let (mut earlier, mut leaders) = (BTreeMap::new(), Vec::new());

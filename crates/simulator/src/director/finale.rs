@@ -1,5 +1,7 @@
 //! The disasters that can end a run: the loss of two nodes, and a restore of all nodes.
 
+use std::time::Duration;
+
 use broker::RestoreAs;
 use broker::admin::LossConsent;
 
@@ -58,7 +60,14 @@ pub(super) fn restore_all(cluster: &mut Cluster) -> Result<(), Unmet> {
         };
         node.replace_disk(restored_image(&backup.bytes, &role));
     }
-    wait_for(cluster, |cluster| compare_members(cluster, |_| false))?;
+    wait_for(cluster, health)?;
+    wait_for(cluster, |cluster| {
+        compare_members(cluster, |_| false)?;
+        has_restored_all(cluster, backup.requested_at)
+    })
+}
+
+fn has_restored_all(cluster: &Cluster, requested_at: Duration) -> Result<(), Unmet> {
     let contents = cluster.query(Contents::of).map_err(not_live)?;
     if contents[0].active_remote_links > 0 {
         return Err((
@@ -71,9 +80,7 @@ pub(super) fn restore_all(cluster: &mut Cluster) -> Result<(), Unmet> {
         .iter()
         .find_map(|own| own.queues.get(Queue::Backlog.name()));
     let missing = history::read(|records| {
-        let mut earlier = records
-            .iter()
-            .take_while(|own| own.at < backup.requested_at);
+        let mut earlier = records.iter().take_while(|own| own.at < requested_at);
         earlier.find_map(|record| match record.event {
             Event::Message {
                 queue: Queue::Backlog,

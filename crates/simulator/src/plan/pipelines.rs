@@ -79,7 +79,7 @@ fn site(choices: &mut Choices, before: Option<&Stage>) -> Site {
 }
 
 fn hop(choices: &mut Choices, before: Option<&Stage>, site: Site) -> Hop {
-    // A federated queue draws messages only for a consumer.
+    // A federated queue draws messages only for a consumer, and not for another such link.
     let needs_consumer = before.is_some_and(|own| own.hop == Some(Hop::FederatedQueue));
     let (own, passive) = (
         usize::from(site != Site::Remote),
@@ -87,7 +87,7 @@ fn hop(choices: &mut Choices, before: Option<&Stage>, site: Site) -> Hop {
     );
     choices.weighted(&[
         (6, Hop::Shovel),
-        (2, Hop::FederatedQueue),
+        (2 * passive, Hop::FederatedQueue),
         (3 * usize::from(before.is_none()), Hop::FederatedExchange),
         (2 * own * passive, Hop::Expiry),
         (2 * own, Hop::Rejection),

@@ -67,7 +67,7 @@ async fn serve(mut stream: TcpStream, mode: Mode, connections: Arc<AtomicUsize>)
             (_, Mode::Frozen) => continue,
             (BIND, Mode::EndsBindsWith(code)) => done(BIND_DONE, code),
             (BIND, _) => done(BIND_DONE, 0),
-            (SEARCH, Mode::Works(code)) if is_elsewhere => done(SEARCH_DONE, code),
+            (SEARCH, Mode::Works(code @ 1..)) if is_elsewhere => done(SEARCH_DONE, code),
             (SEARCH, _) => {
                 let mut entry = vec![0x30, 9, 2, 1, id, ENTRY, 4, 4, 0, 0x30, 0];
                 entry.extend(done(SEARCH_DONE, 0));
