@@ -247,6 +247,10 @@ impl GroupLogs {
             message,
             logged,
         } = publication;
+        debug_assert!(
+            self.is_open(),
+            "a message before the logs are open would be lost"
+        );
         self.with_group(group, |group| {
             backlog.add(message.blob_len());
             group.staging.stage(*logged, Some(completion), |batch| {

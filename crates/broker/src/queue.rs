@@ -411,6 +411,11 @@ impl Queue {
         if context.is_starting() {
             return;
         }
+        if !context.groups.is_open() {
+            // Neither a removal nor a dead letter could be logged yet.
+            context.unenforced_queues.lock().insert(self.id);
+            return;
+        }
         self.with_machine(context, deferred, QueueMachine::enforce_rules);
     }
 

@@ -9,7 +9,7 @@ use broker_core::queue::{MessageBalance, RemovalReason};
 
 use crate::environment::scheduler::current_node;
 use crate::history::{self, Check};
-use crate::pipeline::Publishing;
+use crate::pipeline::{Pipeline, Publishing};
 use crate::plan::Plan;
 use crate::queues::Queue;
 
@@ -41,18 +41,29 @@ pub(crate) fn check(broker: &Broker, plan: &Plan) {
         }
     }
     let mut drops = broker.recent_drops();
-    // The close of such a publisher fails then, which the rules for clients check.
-    let pipeline = plan.pipeline.as_ref();
-    if pipeline.is_some_and(|own| own.publishing == Publishing::Close) {
-        let is_entrance =
-            |name: &str| [Queue::Stage(0).name(), Queue::Sibling.name()].contains(&name);
-        drops.retain(|own| {
-            own.reason != RemovalReason::DroppedWhileBlocked
-                || !(own.is_delayed_exchange || is_entrance(own.name.as_str()))
-        });
+    if let Some(pipeline) = &plan.pipeline {
+        drops.retain(|dropped| !is_explained(pipeline, dropped));
     }
     for (check, text) in judge(&balances, &drops) {
         history::violation(check, format!("on node {}, {text}", current_node()));
+    }
+}
+
+fn is_explained(pipeline: &Pipeline, dropped: &DroppedMessages) -> bool {
+    let name = dropped.name.as_str();
+    let stage = pipeline.stages().find(|(queue, _)| queue.name() == name);
+    match dropped.reason {
+        // The close of such a publisher fails, which the rules for clients check. It can also
+        // publish to a sibling, a delayed exchange or a federation buffer.
+        RemovalReason::DroppedWhileBlocked => {
+            pipeline.publishing == Publishing::Close
+                && dropped.vhost.as_str() == pipeline.stages[0].site.vhost()
+                && stage.is_none_or(|(queue, _)| queue == Queue::Stage(0))
+        }
+        RemovalReason::DeadLetterRefused | RemovalReason::DeadLetterUnroutable => {
+            stage.is_some_and(|(_, stage)| stage.overflows_dead_letters())
+        }
+        _ => false,
     }
 }
 

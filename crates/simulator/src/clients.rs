@@ -3,6 +3,7 @@
 
 mod administrator;
 mod backup;
+mod caretaker;
 mod connection;
 mod consumer;
 mod pipeline_setup;
@@ -46,6 +47,8 @@ pub(crate) enum Role {
     Topology,
     /// Changes the pipeline, through a connection to this virtual host.
     Administrator(Site),
+    /// Restarts what waits for an operator in this virtual host, after the faults.
+    Caretaker(Site),
     Backup,
 }
 
@@ -56,7 +59,7 @@ impl Role {
             Self::Publisher(own) | Self::Consumer(own) | Self::Poller(own) | Self::Worker(own) => {
                 own
             }
-            Self::Prober | Self::Administrator(_) => Queue::Stage(0),
+            Self::Prober | Self::Administrator(_) | Self::Caretaker(_) => Queue::Stage(0),
             Self::Topology | Self::Backup => Queue::Routed,
         }
     }
@@ -64,7 +67,7 @@ impl Role {
     /// Returns the virtual host of a client of the pipeline.
     pub(crate) fn site(self, plan: &Plan) -> Option<Site> {
         match self {
-            Self::Administrator(site) => Some(site),
+            Self::Administrator(site) | Self::Caretaker(site) => Some(site),
             _ => plan.pipeline.as_ref()?.site_of(self.queue()),
         }
     }
@@ -80,6 +83,7 @@ impl fmt::Display for Role {
             Self::Prober => f.write_str("probes the pipeline"),
             Self::Topology => f.write_str("changes the topology"),
             Self::Administrator(_) => f.write_str("changes the pipeline"),
+            Self::Caretaker(_) => f.write_str("looks after the pipeline"),
             Self::Backup => f.write_str("takes backups"),
         }
     }
@@ -147,6 +151,7 @@ struct WorkloadState {
     is_healed: bool,
     is_finishing: bool,
     is_probing: bool,
+    is_pipeline_drained: bool,
     /// Whether the administrator has undone its last action.
     is_administrator_done: bool,
     /// The number of faults that keep the consumers of the last stage away.
@@ -195,6 +200,10 @@ impl Workload {
         self.state.with(|state| state.is_probing = is_probing);
     }
 
+    pub(crate) fn set_pipeline_drained(&self) {
+        self.state.with(|state| state.is_pipeline_drained = true);
+    }
+
     fn is_probing(&self) -> bool {
         self.state.with(|state| state.is_probing)
     }
@@ -217,6 +226,7 @@ impl Workload {
         match role {
             Role::Publisher(_) | Role::Topology | Role::Backup => self.is_finishing(),
             Role::Prober => !self.is_probing(),
+            Role::Caretaker(_) => self.state.with(|state| state.is_pipeline_drained),
             Role::Administrator(_) => self.state.with(|state| state.is_administrator_done),
             Role::Consumer(_) | Role::Poller(_) | Role::Worker(_) => false,
         }
@@ -226,17 +236,20 @@ impl Workload {
         self.state.with(|state| state.backup.clone())
     }
 
-    /// Returns the part of a long wait after which a client looks whether the faults are over.
-    fn wait_step(&self, left: Duration) -> Option<Duration> {
-        let is_over = self.state.with(|state| state.is_healed);
-        (!is_over || left <= 2 * PUBLISH_INTERVAL_MAX).then(|| left.min(Duration::from_secs(5)))
+    /// Returns the next part of a wait until `end`, or `None` if that has passed. Once the faults are
+    /// over, it shortens the long waits of a long run.
+    fn wait_step(&self, end: &mut Duration) -> Option<Duration> {
+        if self.state.with(|state| state.is_healed) {
+            *end = (*end).min(now() + 2 * PUBLISH_INTERVAL_MAX);
+        }
+        let left = end.checked_sub(now())?;
+        Some(left.clamp(Duration::from_millis(1), Duration::from_secs(5)))
     }
 
-    /// Sleeps. The long waits of a long run end with its faults.
     async fn sleep(&self, time: Duration) {
-        let end = now() + time;
-        while let Some(step) = end.checked_sub(now()).and_then(|left| self.wait_step(left)) {
-            tokio::time::sleep(step.max(Duration::from_millis(1))).await;
+        let mut end = now() + time;
+        while let Some(step) = self.wait_step(&mut end) {
+            tokio::time::sleep(step).await;
         }
     }
 
@@ -259,6 +272,10 @@ pub(crate) async fn run(role: Role, broker: Broker, workload: Arc<Workload>) {
     let retry_after = workload.stretch(RECONNECT_AFTER_ERROR);
     if role == Role::Backup {
         return backup::take(&broker, workload).await;
+    }
+    if let (Role::Caretaker(site), Some(pipeline)) = (role, &plan.pipeline) {
+        let ended = caretaker::run(&broker, workload, pipeline, site).await;
+        return ended.unwrap_or_else(|refusal| history::note(format!("caretaker: {refusal}")));
     }
     if role.queue().is_default_dead_letter_queue() && !has_queue(&broker, role, plan) {
         return workload.sleep(retry_after).await;
@@ -321,7 +338,7 @@ async fn play(
         Role::Administrator(_) => {
             administrator::run(connection, broker, workload, pipeline()).await
         }
-        Role::Backup => unreachable!("it has no connection"),
+        Role::Backup | Role::Caretaker(_) => unreachable!("it has no connection"),
     }
 }
 

@@ -124,7 +124,12 @@ impl Cluster {
     /// Returns a client that still publishes or changes something.
     pub(crate) fn active_writer(&self) -> Option<Role> {
         let mut roles = self.clients.iter().map(|client| client.role);
-        roles.find(|role| !matches!(role, Role::Consumer(_) | Role::Poller(_) | Role::Worker(_)))
+        roles.find(|role| {
+            !matches!(
+                role,
+                Role::Consumer(_) | Role::Poller(_) | Role::Worker(_) | Role::Caretaker(_)
+            )
+        })
     }
 
     /// Lets the cluster run until this time.

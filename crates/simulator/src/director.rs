@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::faults;
 use crate::history::{self, Check, Event, Step};
-use crate::pipeline::{Hop, Pipeline, StageKind};
+use crate::pipeline::{Hop, Pipeline, Setting, StageKind};
 use crate::plan::{FaultKind, Finale, Machine, Plan, REMOTE};
 use crate::queues::Queue;
 
@@ -63,6 +63,7 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
     stop_writers(cluster)?;
     if let Some(pipeline) = &plan.pipeline {
         drain_pipeline(cluster, pipeline)?;
+        cluster.workload.set_pipeline_drained();
     }
     wait_for(cluster, |cluster| {
         compare_members(cluster, |queue| queue != Queue::Backlog)
@@ -120,18 +121,9 @@ fn set_up(cluster: &mut Cluster) -> Result<Status, Unmet> {
         declare(cluster, REMOTE)?;
     }
     declare(cluster, rand::random_range(0..cluster.nodes.len()))?;
-    let pipeline = cluster.plan.pipeline.as_ref();
-    if pipeline.is_some_and(|own| own.has_hop(Hop::FederatedExchange)) {
-        wait_for(cluster, |cluster| {
-            let mut statuses = cluster.query(Status::of).map_err(not_live)?;
-            statuses.extend(cluster.query_remote(Status::of).map_err(not_live)?);
-            let is_bound = statuses.iter().any(|own| own.is_entrance_bound);
-            is_bound
-                .then_some(())
-                .ok_or_else(|| not_live("the link does not bind".to_owned()))
-        })?;
-        // "A message that is published while a link starts can arrive twice."
-        cluster.run_until(now() + Duration::from_secs(1));
+    let plan = Arc::clone(&cluster.plan);
+    if let Some(pipeline) = &plan.pipeline {
+        wait_for_subscriptions(cluster, pipeline)?;
     }
     let status = wait_for(cluster, health)?;
     let remote = cluster.query_remote(Status::of).map_err(not_live)?;
@@ -139,6 +131,30 @@ fn set_up(cluster: &mut Cluster) -> Result<Status, Unmet> {
         history::record(Event::Placed(*queue, *place));
     }
     Ok(status)
+}
+
+/// Waits for the links that get only what is published after their first start.
+fn wait_for_subscriptions(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<(), Unmet> {
+    let needs_binding = pipeline.has_hop(Hop::FederatedExchange);
+    let streams = pipeline
+        .stages()
+        .filter(|(_, own)| own.has(Setting::StartAtNext));
+    if !needs_binding && streams.clone().next().is_none() {
+        return Ok(());
+    }
+    wait_for(cluster, |cluster| {
+        let mut statuses = cluster.query(Status::of).map_err(not_live)?;
+        statuses.extend(cluster.query_remote(Status::of).map_err(not_live)?);
+        let is_read = |queue| statuses.iter().any(|own| own.read_streams.contains(&queue));
+        let has_started = streams.clone().all(|(queue, _)| is_read(queue))
+            && (!needs_binding || statuses.iter().any(|own| own.is_entrance_bound));
+        has_started
+            .then_some(())
+            .ok_or_else(|| not_live("a link does not start".to_owned()))
+    })?;
+    // "A message that is published while a link starts can arrive twice" (`docs/federation.md`).
+    cluster.run_until(now() + Duration::from_secs(1));
+    Ok(())
 }
 
 fn declare(cluster: &mut Cluster, machine: Machine) -> Result<(), Unmet> {
@@ -169,6 +185,10 @@ fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
     })?;
     history::note("the publishers stop".to_owned());
     cluster.workload.finish();
+    let plan = Arc::clone(&cluster.plan);
+    for site in plan.pipeline.iter().flat_map(Pipeline::sites) {
+        cluster.add_client(Role::Caretaker(site));
+    }
     wait_up_to(RETRY_TIMEOUT, cluster, |cluster| {
         match cluster.active_writer() {
             Some(role) => Err(not_live(format!("a client gets no answer: {role}"))),

@@ -261,6 +261,9 @@ impl fmt::Display for Record {
     }
 }
 
+/// Far more than any plan causes. It keeps a client that never waits from filling the memory.
+const RECORDS_MAX: usize = 2_000_000;
+
 static HISTORY: Shared<Vec<Record>> = Shared::new(Vec::new());
 static IS_PRINTED: AtomicBool = AtomicBool::new(false);
 
@@ -283,6 +286,7 @@ pub(crate) fn record(event: Event) {
         let at = now.max(earliest.unwrap_or_default());
         let record = Record { at, event };
         print(&record);
+        assert!(history.len() < RECORDS_MAX, "a client spins: {record}");
         history.push(record);
     });
 }

@@ -94,6 +94,8 @@ pub(crate) enum Setting {
     SingleActive,
     /// It has a replica on every node, whatever the size of the other groups.
     MoreReplicas,
+    /// The shovel of a stream names no offset, so it starts at the end and depends on its position.
+    StartAtNext,
     /// Its dead letters are not retried.
     AtMostOnce,
 }
@@ -114,6 +116,8 @@ pub(crate) enum Action {
     Purge,
     /// Deletes the last stage, and declares its name again.
     Redeclare,
+    /// Deletes the exchange that is federated, and declares its name again.
+    RedeclareExchange,
     /// Gives all stages a small capacity.
     Policy,
     /// Imports the exported definitions of a virtual host.
@@ -122,6 +126,8 @@ pub(crate) enum Action {
     DiskQuota,
     PauseLink,
     EditLink,
+    /// Edits the links more often than a message may be returned by default.
+    EditLinkOften,
 }
 
 #[derive(Clone, Debug)]
@@ -149,6 +155,13 @@ impl Stage {
         self.has(Setting::RejectPublish)
             || self.has(Setting::RejectPublishDlx)
             || self.entrance == Entrance::RejectingSibling
+    }
+
+    /// Returns whether its length limit also bounds its pending dead letters: "beyond that, a message
+    /// that the length limit removes is published once, and dropped if no target accepts it"
+    /// (`docs/reference/quorum-queues.md`).
+    pub(crate) fn overflows_dead_letters(&self) -> bool {
+        self.has(Setting::DropHead) && self.hop.is_some_and(Hop::dead_letters)
     }
 
     /// Returns whether this setting drops messages here, and does not dead-letter them.

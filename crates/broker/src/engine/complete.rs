@@ -50,12 +50,18 @@ pub(crate) fn report_outcomes(
 /// Rejects messages whose queues could not be reached or did not confirm their commit. Unlike a
 /// rejection by a queue's rule, this makes the close of a channel without confirms fail.
 pub(crate) fn report_lost(engine: &Engine, origins: &[Completion]) {
-    for channel in origins.iter().filter_map(Completion::plain_publisher) {
-        channel
-            .plain_publishes
-            .record_loss(|| unconfirmed_by_queue(channel.number));
-    }
+    origins.iter().for_each(record_loss);
     report_outcomes(engine, origins, |_| PublishOutcome::Rejected);
+}
+
+/// Notes that the rejection which follows for these messages is not by a rule of their queue.
+pub(crate) fn record_loss(origin: &Completion) {
+    if let Completion::Peer(receipt, position) = origin {
+        receipt.record_loss(*position);
+    } else if let Some(channel) = origin.plain_publisher() {
+        let publishes = &channel.plain_publishes;
+        publishes.record_loss(|| unconfirmed_by_queue(channel.number));
+    }
 }
 
 /// Answers a `tx.commit` whose last parked message has completed.

@@ -48,6 +48,9 @@ pub(crate) enum Completion {
 pub(crate) trait PeerReceipt: Send + Sync {
     /// Records the outcome of the message at this position of the request.
     fn complete(&self, position: u32, outcome: PublishOutcome);
+
+    /// Notes that the rejection which follows for this message is not by a rule of its queue.
+    fn record_loss(&self, _position: u32) {}
 }
 
 impl Completion {

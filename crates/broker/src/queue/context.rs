@@ -66,6 +66,9 @@ pub(crate) struct QueueContext {
     pub(super) runtime: Option<Handle>,
     pub(super) weak_context: Weak<Self>,
     is_starting: AtomicBool,
+    /// The queues of a standalone node whose settings the replay has changed. They are enforced
+    /// when the queue is loaded.
+    pub(super) unenforced_queues: Mutex<FxHashSet<QueueId>>,
     /// `None` on a standalone node. Weak, because the implementation owns this context.
     peers: Option<Weak<dyn PeerEvents>>,
 }
@@ -100,6 +103,7 @@ impl QueueContext {
             runtime: Handle::try_current().ok(),
             weak_context: weak_context.clone(),
             is_starting: AtomicBool::new(peers.is_some()),
+            unenforced_queues: Mutex::default(),
             peers,
         })
     }

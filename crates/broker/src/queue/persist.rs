@@ -105,8 +105,9 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         drop(self.state.lock());
-        if context.is_clustered() {
-            // The queue's settings may have changed while the node was down.
+        // The settings may have changed while the node was down, or in the journal that was replayed.
+        let is_unenforced = context.unenforced_queues.lock().remove(&self.id);
+        if is_unenforced || context.is_clustered() {
             return self.enforce_rules(context, deferred);
         }
         self.with_machine(context, deferred, |_, _, _| {});

@@ -245,7 +245,8 @@ pub(super) enum Wire {
         number: u64,
         batch: Bytes,
     },
-    /// The result of a `Publish`, with the positions of the rejected messages.
+    /// The result of a `Publish`, with the positions of the rejected messages. `proxy::publish` marks
+    /// those that are lost.
     PublishResult {
         number: u64,
         rejected: Vec<u32>,

@@ -4,6 +4,8 @@ use broker::{Broker, BrokerOptions, OpenError, StorageError, StorageOptions};
 use broker_core::QueueName;
 
 use crate::client::{Client, Left, open, open_with, quorum};
+use crate::disk::wait_until;
+use crate::flow::policy;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn persistent_messages_survive_a_restart_and_transient_ones_do_not() {
@@ -318,4 +320,53 @@ async fn journal_files_that_depend_on_lost_declarations_are_set_aside() {
     let broker = Broker::open(options).await.unwrap();
     assert_eq!(broker.metadata().queues().count(), 1);
     assert_eq!(Client::connect(&broker).drain("kept").await.len(), 5_000);
+}
+
+/// Copies the files of an idle broker, which is what a crash would leave.
+fn copy_files(from: &std::path::Path, to: &std::path::Path) {
+    std::fs::create_dir_all(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let target = to.join(entry.file_name());
+        if entry.file_type().unwrap().is_dir() {
+            copy_files(&entry.path(), &target);
+        } else {
+            std::fs::copy(entry.path(), target).unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_expires_while_a_node_is_down_is_dead_lettered_after_a_replayed_policy() {
+    let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let broker = open(dir.path()).await;
+    let mut client = Client::connect(&broker);
+    let arguments = [
+        ("x-message-ttl", amqp::Value::I64(1_000)),
+        ("x-dead-letter-exchange", "".into()),
+        ("x-dead-letter-routing-key", "dead".into()),
+    ];
+    client.declare("source", true, &arguments).await;
+    client.declare("dead", true, &[]).await;
+    let change = policy("limit", "max-length", 100);
+    broker.apply(&change).await.unwrap();
+    client.channel.confirm_select().unwrap();
+    client.publish("", "source", "late");
+    client.channel.end_turn();
+    client.confirmed(1).await;
+    copy_files(dir.path(), crashed.path());
+    let has_dead_letter = |broker: &Broker| {
+        let dead = broker
+            .metadata()
+            .queues()
+            .find(|own| own.name.as_str() == "dead")
+            .map(|own| own.id);
+        broker.queue_counts(dead.unwrap()).unwrap().ready > 0
+    };
+    wait_until("the message has expired", || has_dead_letter(&broker)).await;
+
+    let restarted = open(crashed.path()).await;
+    wait_until("the dead letter has arrived", || {
+        has_dead_letter(&restarted)
+    })
+    .await;
 }

@@ -273,7 +273,7 @@ async fn both_turns_of_a_queue_and_what_waited_too_long_are_told_as_events() {
 }
 
 /// A policy for every queue, of one number.
-fn policy(name: &str, key: &str, value: i64) -> MetadataChange {
+pub(crate) fn policy(name: &str, key: &str, value: i64) -> MetadataChange {
     policy_of(name, &[(key, value)])
 }
 

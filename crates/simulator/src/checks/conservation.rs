@@ -8,7 +8,7 @@ use broker_core::queue::RemovalReason;
 use super::Violation;
 use super::timeline::{Entry, NEVER, Timeline};
 use crate::history::{Check, Step};
-use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, Site};
+use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, Site, Stage};
 use crate::queues::Queue;
 
 /// Clocks are read in whole milliseconds, once for each delay.
@@ -66,6 +66,7 @@ fn check_origin<'a>(
     violations: &mut Vec<Violation>,
 ) -> Option<&'a Entry> {
     let published = entries.iter().find(|own| own.step == Step::Published);
+    let redeclares = |own: &Action| matches!(own, Action::Redeclare | Action::RedeclareExchange);
     for entry in entries {
         let (check, text) = match entry.step {
             Step::Delivered { .. } if published.is_none_or(|own| own.at > entry.at) => {
@@ -75,7 +76,7 @@ fn check_origin<'a>(
                     (Check::Invented, "was never published")
                 }
             }
-            Step::Returned if !pipeline.actions.contains(&Action::Redeclare) => {
+            Step::Returned if !pipeline.actions.iter().any(redeclares) => {
                 (Check::Topology, "was returned although it had a route")
             }
             _ => continue,
@@ -138,6 +139,10 @@ impl Message<'_> {
         if self.timeline.follows(Action::Redeclare, published_at) || self.is_in_partial_commit() {
             return Some(Fate::Uncounted);
         }
+        // A crash can also lose a dead letter that is published only once.
+        if pipeline.stages.iter().any(Stage::overflows_dead_letters) {
+            return Some(Fate::Uncounted);
+        }
         let has_rule =
             pipeline.drops_by(Setting::MessageTtl) || pipeline.drops_by(Setting::DropHead);
         (has_rule || self.timeline.follows(Action::Purge, published_at)).then_some(Fate::Dropped)
@@ -149,7 +154,7 @@ impl Message<'_> {
         let stages = &self.pipeline.stages;
         let drops = stages[..stages.len() - 1]
             .iter()
-            .any(|stage| stage.drops_by(Setting::MessageTtl) || stage.drops_by(Setting::DropHead));
+            .any(|stage| stage.drops_by(Setting::MessageTtl) || stage.has(Setting::DropHead));
         drops
             || stages.len() > 1 && self.timeline.follows(Action::Purge, self.published.at)
             || self.is_in_partial_commit()

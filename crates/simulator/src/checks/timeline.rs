@@ -321,7 +321,11 @@ impl Timeline {
         let restarts_link = |action| {
             matches!(
                 action,
-                Action::PauseLink | Action::EditLink | Action::Redeclare
+                Action::PauseLink
+                    | Action::EditLink
+                    | Action::EditLinkOften
+                    | Action::Redeclare
+                    | Action::RedeclareExchange
             )
         };
         let (mut actions, mut elections) = (self.actions.iter(), self.elections.iter());

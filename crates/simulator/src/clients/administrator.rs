@@ -1,5 +1,7 @@
 //! An administrator who keeps changing the pipeline while messages pass through it.
 
+use std::time::Duration;
+
 use broker::Broker;
 use broker_core::definitions::{Definitions, ExporterInfo};
 use broker_core::metadata::QueueId;
@@ -16,6 +18,8 @@ use crate::queues::Queue;
 const POLICY: &str = "small-capacity";
 const DISK_LIMIT: &str = "max-disk";
 const DISK_LIMIT_BYTES: i64 = 6 << 10;
+const EDITS: i64 = 25;
+const EDIT_INTERVAL: Duration = Duration::from_millis(150);
 
 /// Runs actions until the workload finishes. The connection is to the last stage's virtual host, if
 /// that is in this cluster.
@@ -93,6 +97,23 @@ impl Administrator<'_> {
                 channel.delete_queue(name, false, false).await?;
                 return Ok(rand::random());
             }
+            Action::RedeclareExchange => {
+                let first = &self.pipeline.stages[0];
+                let deletion = MetadataChange::DeleteExchange {
+                    vhost: VhostName::new(first.site.vhost()),
+                    exchange: first.route(Queue::Stage(0)).0.as_str().into(),
+                    if_unused: false,
+                };
+                self.apply(vec![deletion]).await?;
+                return Ok(rand::random());
+            }
+            Action::EditLinkOften => {
+                for prefetch in 1..=EDITS {
+                    self.apply(self.pipeline.link_changes(prefetch)).await?;
+                    self.connection.pause(around(EDIT_INTERVAL)).await?;
+                }
+                return Ok(false);
+            }
             Action::Import => {
                 self.import(&vhost).await;
                 return Ok(false);
@@ -113,7 +134,7 @@ impl Administrator<'_> {
                 name: DISK_LIMIT.into(),
                 value: DISK_LIMIT_BYTES.into(),
             }],
-            Action::PauseLink => self.link_pauses(true),
+            Action::PauseLink => self.pipeline.link_pauses(true),
             Action::EditLink => self.pipeline.link_changes(rand::random_range(1..10)),
         };
         self.apply(changes).await?;
@@ -133,6 +154,18 @@ impl Administrator<'_> {
             Action::Redeclare => {
                 let (queue, stage) = self.pipeline.last();
                 return pipeline_setup::declare(self.connection, self.pipeline, queue, stage).await;
+            }
+            Action::RedeclareExchange => {
+                let first = &self.pipeline.stages[0];
+                vec![MetadataChange::DeclareExchange {
+                    vhost: VhostName::new(first.site.vhost()),
+                    exchange: first.route(Queue::Stage(0)).0.as_str().into(),
+                    exchange_type: "fanout".into(),
+                    durable: true,
+                    auto_delete: false,
+                    internal: false,
+                    arguments: Default::default(),
+                }]
             }
             Action::Policy => {
                 let has_policy = |vhost: &VhostName| {
@@ -155,8 +188,8 @@ impl Administrator<'_> {
                 };
                 vhosts.map(clear).collect()
             }
-            Action::PauseLink => self.link_pauses(false),
-            Action::Purge | Action::Import | Action::EditLink => Vec::new(),
+            Action::PauseLink => self.pipeline.link_pauses(false),
+            Action::Purge | Action::Import | Action::EditLink | Action::EditLinkOften => Vec::new(),
         };
         self.apply(changes).await
     }
@@ -199,25 +232,5 @@ impl Administrator<'_> {
             vhost.queue(queue.name()).map(|record| record.id)
         };
         queues.filter_map(id_of).collect()
-    }
-
-    fn link_pauses(&self, paused: bool) -> Vec<MetadataChange> {
-        let changes = self.pipeline.link_changes(1).into_iter();
-        let pause = |change| match change {
-            MetadataChange::SetParameter {
-                component,
-                vhost,
-                name,
-                ..
-            } => Some(MetadataChange::SetParameterPaused {
-                component,
-                vhost,
-                name,
-                paused,
-                cause: None,
-            }),
-            _ => None,
-        };
-        changes.filter_map(pause).collect()
     }
 }

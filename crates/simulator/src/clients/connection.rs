@@ -31,7 +31,7 @@ pub(super) struct Received {
     pub(super) unconfirmed: BTreeMap<u64, MessageId>,
     /// Delivery tags with their messages.
     pub(super) deliveries: Vec<(u64, MessageId)>,
-    /// The messages that were nacked or returned since [`Connection::await_answers`] last ended.
+    /// The messages that were nacked or returned and that the client has not handled yet.
     refused: Vec<MessageId>,
     pub(super) is_committed: bool,
     pub(super) is_cancelled: bool,
@@ -326,7 +326,12 @@ impl Connection {
         while self.received(|own| !own.unconfirmed.is_empty()) {
             self.wait(ANSWER_WAIT).await?;
         }
-        Ok(self.received(|own| std::mem::take(&mut own.refused)))
+        Ok(self.take_refused())
+    }
+
+    /// Returns the messages that were nacked or returned since the last call.
+    pub(super) fn take_refused(&self) -> Vec<MessageId> {
+        self.received(|own| std::mem::take(&mut own.refused))
     }
 
     /// Fetches a message with `basic.get`. It is then among the received deliveries.
@@ -391,12 +396,9 @@ impl Connection {
         time: Duration,
         workload: &Workload,
     ) -> Result<(), Refusal> {
-        let end = now() + time;
-        while let Some(step) = end
-            .checked_sub(now())
-            .and_then(|left| workload.wait_step(left))
-        {
-            self.pause(step.max(Duration::from_millis(1))).await?;
+        let mut end = now() + time;
+        while let Some(step) = workload.wait_step(&mut end) {
+            self.pause(step).await?;
         }
         Ok(())
     }

@@ -9,6 +9,8 @@ use super::{Workload, around};
 use crate::history::Step;
 use crate::queues::{PUBLISH_WINDOW, Queue};
 
+/// The longest average time after which a publisher follows a nack with another message.
+const RETRY_AFTER: Duration = Duration::from_millis(400);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Publishes in bursts until the workload finishes, then waits for the confirms.
@@ -31,7 +33,20 @@ pub(super) async fn publish(
                 .publish(message, body_bytes(workload), key)
                 .await?;
         }
-        pause(connection, workload).await?;
+        // Otherwise a long pause after a nack would count as a time without confirms.
+        while queue.always_confirms()
+            && connection.received(|own| !own.unconfirmed.is_empty())
+            && workload.publish_interval() > RETRY_AFTER
+        {
+            connection.wait(RETRY_AFTER).await?;
+        }
+        if queue.always_confirms() && !connection.take_refused().is_empty() {
+            connection
+                .pause(around(RETRY_AFTER.min(workload.publish_interval())))
+                .await?;
+        } else {
+            pause(connection, workload).await?;
+        }
     }
     connection.await_answers().await.map(drop)
 }

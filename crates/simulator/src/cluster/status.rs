@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker::Broker;
-use broker::admin::{GroupView, MessageState, MessageStateFilter, NotReady};
+use broker::admin::{GroupView, MessageState, MessageStateFilter, NotReady, QueuedMessage};
 use broker_core::VhostName;
-use broker_core::metadata::{Feature, MetadataSnapshot};
+use broker_core::metadata::{Feature, MetadataSnapshot, QueueRecord};
 
 use crate::accounting;
 use crate::clients::{VHOST, message_of};
 use crate::environment::scheduler::current_node;
 use crate::history::{MessageId, Place};
+use crate::pipeline::Pipeline;
 use crate::plan::Plan;
 use crate::queues::{Queue, Site};
 
@@ -26,6 +27,8 @@ pub(crate) struct Status {
     pub(crate) places: Vec<(Queue, Place)>,
     /// Whether the exchange of the first stage has a binding. A federation link makes that.
     pub(crate) is_entrance_bound: bool,
+    /// The stages that are streams and have a consumer.
+    pub(crate) read_streams: Vec<Queue>,
 }
 
 impl Status {
@@ -38,6 +41,7 @@ impl Status {
             has_message_accounting,
             groups: groups.chain(broker.queue_groups()).collect(),
             places: places(broker, plan),
+            read_streams: read_streams(broker, plan),
             is_entrance_bound: plan.pipeline.as_ref().is_some_and(|pipeline| {
                 let (first, metadata) = (&pipeline.stages[0], broker.metadata());
                 let (exchange, _) = first.route(Queue::Stage(0));
@@ -48,27 +52,37 @@ impl Status {
     }
 }
 
+fn stages(plan: &Plan) -> impl Iterator<Item = Queue> {
+    let stages = plan.pipeline.iter().flat_map(Pipeline::stages);
+    stages.map(|(queue, _)| queue)
+}
+
+fn record_of(broker: &Broker, plan: &Plan, queue: Queue) -> Option<Arc<QueueRecord>> {
+    let site = plan.pipeline.as_ref().and_then(|own| own.site_of(queue));
+    let vhost = VhostName::new(site.map_or(VHOST, Site::vhost));
+    let metadata = broker.metadata();
+    metadata.vhost(&vhost).ok()?.queue(queue.name()).cloned()
+}
+
 fn places(broker: &Broker, plan: &Plan) -> Vec<(Queue, Place)> {
-    let stages = plan
-        .pipeline
-        .iter()
-        .flat_map(|own| own.stages().map(|(queue, _)| queue));
     let place = |queue: Queue| {
-        let site = plan.pipeline.as_ref().and_then(|own| own.site_of(queue));
-        let vhost = VhostName::new(site.map_or(VHOST, Site::vhost));
-        let record = Arc::clone(broker.metadata().vhost(&vhost).ok()?.queue(queue.name())?);
+        let record = record_of(broker, plan, queue)?;
         Some(match (broker.group_of(record.id), broker.cluster_node()) {
             (_, None) => (queue, Place::Node(current_node())),
             (Some(group), _) => (queue, Place::Group(group.group)),
             (None, _) => (queue, Place::Node(record.home.0)),
         })
     };
-    plan.queues
-        .iter()
-        .copied()
-        .chain(stages)
-        .filter_map(place)
-        .collect()
+    let queues = plan.queues.iter().copied().chain(stages(plan));
+    queues.filter_map(place).collect()
+}
+
+fn read_streams(broker: &Broker, plan: &Plan) -> Vec<Queue> {
+    let is_read = |queue: &Queue| {
+        let view = record_of(broker, plan, *queue).and_then(|own| broker.stream_view(own.id));
+        view.is_some_and(|view| view.readers.values().any(|readers| *readers > 0))
+    };
+    stages(plan).filter(is_read).collect()
 }
 
 /// The data that a node holds.
@@ -79,6 +93,8 @@ pub(crate) struct Contents {
     pub(crate) queues: BTreeMap<String, Vec<Option<MessageId>>>,
     /// Those among them that are delivered and not settled, each with its queue.
     pub(crate) unacked: Vec<(String, MessageId)>,
+    /// For each queue that has messages, the state of the first one.
+    pub(crate) head_states: BTreeMap<String, String>,
     /// The number of messages that wait in delayed exchanges.
     pub(crate) delayed: u64,
     /// The parameters that define links to other brokers and are not paused.
@@ -98,6 +114,7 @@ impl Contents {
                 None => queue.home.0 == me,
             });
         let (mut queues, mut unacked) = (BTreeMap::new(), Vec::new());
+        let mut head_states = BTreeMap::new();
         for queue in replicas {
             let name = match queue.vhost.as_str() {
                 VHOST => queue.name.to_string(),
@@ -108,6 +125,9 @@ impl Contents {
                 let id = message.with_view(|view| message_of(view.body));
                 if let (MessageState::Unacked { .. }, Some(id)) = (&message.state, id) {
                     unacked.push((name.clone(), id));
+                }
+                if ids.is_empty() {
+                    head_states.insert(name.clone(), state_of(&message));
                 }
                 ids.push(id);
             }
@@ -132,8 +152,18 @@ impl Contents {
                 .filter_map(|own| broker.delayed_messages(own))
                 .sum(),
             active_remote_links,
+            head_states,
             queues,
             unacked,
         }
+    }
+}
+
+fn state_of(message: &QueuedMessage) -> String {
+    match message.state {
+        MessageState::Ready => format!("ready, and expires at {:?}", message.expires_at_ms),
+        MessageState::Delayed { until_ms } => format!("delayed until {until_ms}"),
+        MessageState::DeadLettering { .. } => "a pending dead letter".to_owned(),
+        MessageState::Unacked { .. } => "unacknowledged".to_owned(),
     }
 }

@@ -68,14 +68,15 @@ pub(super) fn is_pipeline_empty(cluster: &Cluster) -> Result<(), Unmet> {
             "the delayed exchange still holds messages".to_owned(),
         ));
     }
-    let mut queues = contents.iter().flat_map(|own| &own.queues);
-    match queues.find(|(name, messages)| name.contains('/') && !messages.is_empty()) {
-        Some((name, left)) => Err(not_live(format!(
-            "{name} still holds {}",
-            difference(left, &[])
-        ))),
-        None => Ok(()),
+    for own in &contents {
+        if let Some((name, state)) = own.head_states.iter().find(|(name, _)| name.contains('/')) {
+            let left = difference(&own.queues[name], &[]);
+            return Err(not_live(format!(
+                "{name} still holds {left}; the first is {state}"
+            )));
+        }
     }
+    Ok(())
 }
 
 /// Returns the streams once all nodes show the same messages at the same offsets, without a gap.

@@ -8,7 +8,7 @@ use broker::admin::LossConsent;
 use super::contents::compare_members;
 use super::health::health;
 use super::{Unmet, not_live, wait_for};
-use crate::cluster::{Cluster, Command, Contents};
+use crate::cluster::{Cluster, Command, Contents, Status};
 use crate::history::{self, Check, Event, Step};
 use crate::node::restored_image;
 use crate::queues::Queue;
@@ -60,8 +60,12 @@ pub(super) fn restore_all(cluster: &mut Cluster) -> Result<(), Unmet> {
         };
         node.replace_disk(restored_image(&backup.bytes, &role));
     }
-    wait_for(cluster, health)?;
     wait_for(cluster, |cluster| {
+        // The backup may have caught a group between two changes of its members.
+        for status in cluster.query(Status::of).map_err(not_live)? {
+            let unready = |why| not_live(format!("a restored node is not ready: {why}"));
+            status.readiness.map_err(unready)?;
+        }
         compare_members(cluster, |_| false)?;
         has_restored_all(cluster, backup.requested_at)
     })

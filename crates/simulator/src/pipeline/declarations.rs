@@ -29,6 +29,15 @@ impl Stage {
         }
     }
 
+    /// A link to another broker needs a few returns, for a timeout or a crash while it is not held back.
+    fn low_delivery_limit(&self) -> i64 {
+        if self.site == Site::Remote && self.hop.is_some() {
+            6
+        } else {
+            1
+        }
+    }
+
     /// Returns the arguments of [`Queue::Sibling`].
     pub(crate) fn sibling_arguments(&self) -> Table {
         if self.entrance == Entrance::RejectingSibling {
@@ -93,7 +102,9 @@ impl Pipeline {
                     ("x-delayed-retry-type", "all".into()),
                     ("x-delayed-retry-min", delay_ms.clone()),
                 ],
-                Setting::LowDeliveryLimit => &[("x-delivery-limit", Value::I64(1))],
+                Setting::LowDeliveryLimit => {
+                    &[("x-delivery-limit", Value::I64(stage.low_delivery_limit()))]
+                }
                 Setting::TimeoutClose => &timeout("close"),
                 Setting::TimeoutCancel => &timeout("cancel"),
                 Setting::TimeoutReturn => &timeout("return"),
@@ -103,13 +114,34 @@ impl Pipeline {
                     &[("x-quorum-initial-group-size", replicas)]
                 }
                 // A quorum queue always has priorities.
-                Setting::Priorities | Setting::AtMostOnce => &[],
+                Setting::Priorities | Setting::AtMostOnce | Setting::StartAtNext => &[],
             };
             for (key, value) in arguments {
                 table.push(*key, value.clone());
             }
         }
         table
+    }
+
+    /// Returns the changes that pause or resume all links.
+    pub(crate) fn link_pauses(&self, paused: bool) -> Vec<MetadataChange> {
+        let changes = self.link_changes(1).into_iter();
+        let pause = |change| match change {
+            MetadataChange::SetParameter {
+                component,
+                vhost,
+                name,
+                ..
+            } => Some(MetadataChange::SetParameterPaused {
+                component,
+                vhost,
+                name,
+                paused,
+                cause: None,
+            }),
+            _ => None,
+        };
+        changes.filter_map(pause).collect()
     }
 
     /// Returns the changes that define the links. `prefetch` is that of all links.
@@ -132,6 +164,9 @@ impl Pipeline {
                 ("uri", uri(source.site)),
                 ("prefetch-count", prefetch.into()),
             ];
+            let stated_limit = (source.site == Site::Remote
+                && source.has(Setting::LowDeliveryLimit))
+            .then(|| PolicyValue::from(source.low_delivery_limit()));
             let federated = match source.hop {
                 Some(Hop::Shovel) => {
                     let mut keys = vec![
@@ -146,7 +181,8 @@ impl Pipeline {
                         Entrance::DefaultExchange => ("dest-queue", to.name().into()),
                         _ => ("dest-exchange", target_exchange.as_str().into()),
                     });
-                    if source.kind == StageKind::Stream {
+                    keys.extend(stated_limit.map(|limit| ("src-delivery-limit", limit)));
+                    if source.kind == StageKind::Stream && !source.has(Setting::StartAtNext) {
                         let arguments = map_of([("x-stream-offset", "first".into())]);
                         keys.push(("src-consumer-args", arguments));
                     }
@@ -155,6 +191,7 @@ impl Pipeline {
                 }
                 Some(Hop::FederatedQueue) => {
                     keys.push(("queue", from.name().into()));
+                    keys.extend(stated_limit.map(|limit| ("delivery-limit", limit)));
                     to.name()
                 }
                 Some(Hop::FederatedExchange) => {

@@ -68,7 +68,7 @@ pub(super) fn choose(choices: &mut Choices, conditions: Conditions) -> Pipeline 
 fn site(choices: &mut Choices, before: Option<&Stage>) -> Site {
     use Site::{East, Remote, West};
     match before.map(|own| (own.site, own.hop)) {
-        None => choices.pick(&[East, East, East, West, Remote]),
+        None => choices.pick(&[East, East, West, Remote, Remote]),
         Some((Remote, Some(Hop::Shovel))) => choices.pick(&[East, West]),
         Some((_, Some(Hop::Shovel))) => choices.pick(&[East, West, Remote]),
         // Only the cluster runs links, so it is the downstream.
@@ -150,8 +150,10 @@ fn settings(
     before: Option<&Stage>,
     stage: &Stage,
 ) -> Vec<Setting> {
-    if matches!(stage.kind, StageKind::Stream | StageKind::Exchange) {
-        return Vec::new();
+    match stage.kind {
+        StageKind::Exchange => return Vec::new(),
+        StageKind::Stream => return choices.subset(&[Setting::StartAtNext], 0.5),
+        StageKind::Quorum | StageKind::Classic => {}
     }
     let is_quorum = stage.kind == StageKind::Quorum;
     let may_reject = usize::from(!before.is_some_and(|own| own.hop == Some(Hop::Transaction)));
@@ -168,18 +170,13 @@ fn settings(
         (1, Some(Setting::DropHead)),
     ]);
     let mut settings = Vec::from_iter(limit);
-    // A link cannot know the delivery limit of another broker, and assumes the default.
-    let is_remote_source = stage.site == Site::Remote && stage.hop.is_some();
     let is_rare = |setting| (setting, 0.15);
     let possible = [
         (true, (Setting::ShortHoldTimeout, 0.4)),
         (stage.hop != Some(Hop::Expiry), (Setting::MessageTtl, 0.07)),
         (true, is_rare(Setting::Priorities)),
         (true, is_rare(Setting::DelayedRetry)),
-        (
-            is_quorum && !is_remote_source,
-            (Setting::LowDeliveryLimit, 0.4),
-        ),
+        (is_quorum, (Setting::LowDeliveryLimit, 0.4)),
         (
             stage.hop != Some(Hop::FederatedQueue),
             is_rare(Setting::SingleActive),
@@ -203,11 +200,21 @@ fn settings(
     settings
 }
 
+fn has_low_remote_limit(stage: &Stage) -> bool {
+    stage.site == Site::Remote && stage.has(Setting::LowDeliveryLimit)
+}
+
 fn allows(pipeline: &Pipeline, action: Action) -> bool {
     let (_, last) = pipeline.last();
     let mut hops = pipeline.stages.iter().filter_map(|stage| stage.hop);
     match action {
-        Action::PauseLink | Action::EditLink => hops.any(Hop::is_link),
+        // Each resume of a link that has paused itself near the limit costs a delivery.
+        Action::PauseLink if pipeline.stages.iter().any(has_low_remote_limit) => false,
+        Action::PauseLink | Action::EditLink | Action::EditLinkOften => hops.any(Hop::is_link),
+        Action::RedeclareExchange => {
+            let first = &pipeline.stages[0];
+            first.kind == StageKind::Exchange && first.site != Site::Remote
+        }
         // An import would declare again what the link has deleted since the export.
         Action::Import => !pipeline.has_hop(Hop::FederatedExchange),
         // A delayed exchange drops what has no route, and a sibling hides the missing route.

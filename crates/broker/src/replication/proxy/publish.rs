@@ -28,6 +28,10 @@ use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
+/// A message that is not rejected by a rule of its queue is listed a second time, with this bit set in
+/// its position. Release 0.2.0 neither sets it nor looks for it.
+const LOST: u32 = 1 << 31;
+
 /// A stand-in for a replica group that forwards batches to the classic queues of one other node. It
 /// has no log of its own, because the other node logs the messages.
 pub(crate) struct RemoteGroup {
@@ -166,9 +170,17 @@ impl PeerReceipt for RemoteBatchReceipt {
         }
         self.complete_part();
     }
+
+    fn record_loss(&self, position: u32) {
+        self.rejected.lock().push(position | LOST);
+    }
 }
 
 impl RemoteBatchReceipt {
+    fn reject_as_lost(&self, position: u32) {
+        self.rejected.lock().extend([position, position | LOST]);
+    }
+
     fn add_limited_queues(&self, route: &Route) {
         for queue in route
             .queues()
@@ -223,7 +235,7 @@ impl Replication {
         if let Err(fault) = self.submit_remote_batch(batch, &receipt, &mut place) {
             tracing::error!(node = from.0, %fault, "rejected an unreadable batch from another node");
             let rest = place..publishes_max(batch) as u32;
-            receipt.rejected.lock().extend(rest);
+            rest.for_each(|position| receipt.reject_as_lost(position));
         }
         receipt.complete_part();
     }
@@ -255,7 +267,7 @@ impl Replication {
             // Reject a message for a queue that may not be declared here yet. It would otherwise be
             // confirmed, like a message for a deleted queue.
             if self.is_starting() || ids.any(|queue| !self.is_known_queue(queue)) {
-                receipt.rejected.lock().push(own);
+                receipt.reject_as_lost(own);
                 return Ok(());
             }
             let queues = targets
@@ -268,7 +280,7 @@ impl Replication {
                     .iter()
                     .any(|queue| self.tombstones.contains(QueueId(queue)));
             if is_late {
-                receipt.rejected.lock().push(own);
+                receipt.reject_as_lost(own);
             }
             receipt
                 .pending
@@ -288,6 +300,17 @@ impl Replication {
         let Some(sent) = sent else { return };
         self.write_backlog.remove(message_bytes(&sent.payload));
         self.on_remote_batch_completed(&sent.payload);
+        let mut first = 0;
+        for completion in &sent.completions {
+            let places = first..first + completion.message_count() as u32;
+            first = places.end;
+            if refused
+                .iter()
+                .any(|own| own & LOST != 0 && places.contains(&(own & !LOST)))
+            {
+                complete::record_loss(completion);
+            }
+        }
         complete::report_outcomes(self, &sent.completions, |place| {
             match refused.contains(&(place as u32)) {
                 true => PublishOutcome::Rejected,
