@@ -228,7 +228,7 @@ mod tests {
             37.0
         );
 
-        let manual = include_str!("../../../docs/consumer-pools.md");
+        let manual = include_str!("../../../docs/reference/consumer-pools.md");
         for series in recorded.0.lock().keys() {
             let name = series
                 .split(' ')

@@ -113,7 +113,7 @@ fn the_prefetch_follows_the_concurrency() {
 
 #[test]
 fn the_manual_shows_valid_files_and_the_true_defaults() {
-    let manual = include_str!("../../../../docs/consumer-pools.md");
+    let manual = include_str!("../../../../docs/reference/consumer-pools.md");
     let blocks = manual.split("```yaml\n").skip(1);
     let files: Vec<_> = blocks
         .map(|block| Config::from_yaml(block.split("```").next().unwrap()).unwrap())
