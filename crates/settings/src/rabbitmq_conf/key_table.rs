@@ -1,4 +1,4 @@
-//! Generates the tables of keys in `docs/migrating-from-rabbitmq.md`, and checks that they are
+//! Generates the tables of keys in `docs/reference/rabbitmq-settings.md`, and checks that they are
 //! current.
 
 use std::path::Path;
@@ -44,7 +44,8 @@ fn table(rules: &[(&str, Rule)]) -> String {
 
 #[test]
 fn the_documented_tables_are_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/migrating-from-rabbitmq.md");
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/rabbitmq-settings.md");
     let page = std::fs::read_to_string(&path).expect("the page exists");
     let (head, rest) = page.split_once(BEGIN).expect("the first marker");
     let (_, tail) = rest.split_once(END).expect("the second marker");

@@ -1,6 +1,6 @@
 //! The class of every known key of `rabbitmq.conf`.
 //!
-//! `docs/migrating-from-rabbitmq.md` shows these tables. After a change, regenerate it with
+//! `docs/reference/rabbitmq-settings.md` shows these tables. After a change, regenerate it with
 //! `REGENERATE_DOCS=1 cargo test -p sluicemq-settings key_table`.
 
 mod auth_backends;
