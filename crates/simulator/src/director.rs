@@ -152,7 +152,7 @@ fn wait_for_subscriptions(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<
             .then_some(())
             .ok_or_else(|| not_live("a link does not start".to_owned()))
     })?;
-    // "A message that is published while a link starts can arrive twice" (`docs/federation.md`).
+    // "A message that is published while a link starts can arrive twice" (`docs/reference/federation.md`).
     cluster.run_until(now() + Duration::from_secs(1));
     Ok(())
 }

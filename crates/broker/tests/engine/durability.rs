@@ -6,6 +6,8 @@ use broker_core::QueueName;
 use crate::client::{Client, Left, open, open_with, quorum};
 use crate::disk::wait_until;
 use crate::flow::policy;
+use crate::quorum::counts;
+use crate::streams::copy_files;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn persistent_messages_survive_a_restart_and_transient_ones_do_not() {
@@ -322,19 +324,6 @@ async fn journal_files_that_depend_on_lost_declarations_are_set_aside() {
     assert_eq!(Client::connect(&broker).drain("kept").await.len(), 5_000);
 }
 
-/// Copies the files of an idle broker, which is what a crash would leave.
-fn copy_files(from: &std::path::Path, to: &std::path::Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let target = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy_files(&entry.path(), &target);
-        } else {
-            std::fs::copy(entry.path(), target).unwrap();
-        }
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_expires_while_a_node_is_down_is_dead_lettered_after_a_replayed_policy() {
     let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -354,14 +343,7 @@ async fn what_expires_while_a_node_is_down_is_dead_lettered_after_a_replayed_pol
     client.channel.end_turn();
     client.confirmed(1).await;
     copy_files(dir.path(), crashed.path());
-    let has_dead_letter = |broker: &Broker| {
-        let dead = broker
-            .metadata()
-            .queues()
-            .find(|own| own.name.as_str() == "dead")
-            .map(|own| own.id);
-        broker.queue_counts(dead.unwrap()).unwrap().ready > 0
-    };
+    let has_dead_letter = |broker: &Broker| counts(broker, "dead").ready > 0;
     wait_until("the message has expired", || has_dead_letter(&broker)).await;
 
     let restarted = open(crashed.path()).await;

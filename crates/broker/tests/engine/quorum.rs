@@ -33,7 +33,7 @@ fn record(broker: &Broker, queue: &str) -> Arc<QueueRecord> {
     vhost.queue(queue).unwrap().clone()
 }
 
-fn counts(broker: &Broker, queue: &str) -> QueueCounts {
+pub(crate) fn counts(broker: &Broker, queue: &str) -> QueueCounts {
     broker.queue_counts(record(broker, queue).id).unwrap()
 }
 

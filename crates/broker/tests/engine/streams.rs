@@ -72,7 +72,7 @@ async fn assert_holds(broker: &Broker, offsets: Range<u64>) {
 }
 
 /// Copies the files of a directory, but not its subdirectories.
-fn copy_files(from: &Path, to: &Path) {
+pub(crate) fn copy_files(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -161,7 +161,7 @@ impl Message<'_> {
     }
 
     /// "A commit is still applied in part [...] if a queue's node fails during the commit"
-    /// (`docs/flow-control.md`). A worker's ack may then take effect without its publish.
+    /// (`docs/reference/flow-control.md`). A worker's ack may then take effect without its publish.
     fn is_in_partial_commit(&self) -> bool {
         let mut commits = self
             .entries
@@ -191,7 +191,7 @@ impl Message<'_> {
                 .iter()
                 .filter(|own| own.queue == queue && own.at > acked_at);
             // "A message that is published while a link starts can arrive twice"
-            // (`docs/federation.md`), and a link may start long after its fault.
+            // (`docs/reference/federation.md`), and a link may start long after its fault.
             let since = if self.pipeline.has_hop(Hop::FederatedExchange) {
                 Duration::ZERO
             } else {
@@ -250,7 +250,7 @@ impl Message<'_> {
             Some(Hop::ConfirmThenAck) if is_refused && stage.has_consumer_timeout() => true,
             // A link stops before it reaches the limit of another broker.
             _ if stage.site == Site::Remote => false,
-            // "Unless a node crashes or becomes unreachable" (`docs/shovels.md`).
+            // "Unless a node crashes or becomes unreachable" (`docs/reference/shovels.md`).
             _ => self.timeline.has_disturbance(self.published.at..at),
         }
     }

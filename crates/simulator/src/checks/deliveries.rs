@@ -43,7 +43,7 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
                 &format!("was delivered with count {}", next.count),
             );
         }
-        // "A crash or a failover publishes pending dead letters again" (`docs/quorum-queues.md`), and
+        // "A crash or a failover publishes pending dead letters again" (`docs/reference/quorum-queues.md`), and
         // a target's failover nacks what it may have stored.
         let has_failover = |queue| timeline.has_failover(queue, entries[0].at..next.entry.at);
         if queue.is_dead_letter_target() && (has_failover(entries[0].queue) || has_failover(queue))
@@ -119,7 +119,7 @@ fn is_fetched_before_commit(
 }
 
 /// A standalone node "delivers a requeued message before its count is synced"
-/// (`docs/quorum-queues.md`), so its crash just afterwards can take the count back.
+/// (`docs/reference/quorum-queues.md`), so its crash just afterwards can take the count back.
 fn was_unsynced_at_crash(
     timeline: &Timeline,
     previous: &Delivery<'_>,
