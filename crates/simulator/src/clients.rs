@@ -286,6 +286,7 @@ pub(crate) async fn run(role: Role, broker: Broker, workload: Arc<Workload>) {
     };
     let ended = play(role, &mut connection, &broker, workload).await;
     if let Err(refusal) = &ended {
+        connection.on_refusal();
         history::note(format!(
             "c{} is closed by its node: {refusal}",
             connection.id

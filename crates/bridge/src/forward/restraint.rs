@@ -162,7 +162,8 @@ impl Forwarder<'_> {
 
     /// Returns when the attempt ends to return its messages, unless it makes progress until then.
     pub(super) fn release_at(&self) -> Option<Instant> {
-        let since = self.at_risk_since()?;
+        // A link that takes nothing more is about to end anyway.
+        let since = self.at_risk_since().filter(|_| self.is_taking)?;
         match self.source.margin() {
             Margin::Wide => Some(since + HOLD_MAX),
             // Returning the messages would remove one of them.

@@ -115,6 +115,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             credit,
             byte_credit: self.byte_credit,
             timeout_ms: self.rules.timeout_of(consumer.timeout_ms),
+            is_reservation: false,
             consumer_seq: joined,
             slot_seq: joined,
             priority: consumer.priority,

@@ -41,6 +41,8 @@ pub(super) struct ConsumerSlot {
     /// The slot gets no more deliveries while its unacked ones total at least this many bytes.
     pub(super) byte_credit: u64,
     pub(super) timeout_ms: u64,
+    /// Whether it holds messages that an operator is moving. They have no timeout.
+    pub(super) is_reservation: bool,
     /// Sequence number of the slot's latest consumer, or of the slot itself if it never had one.
     pub(super) consumer_seq: u64,
     /// Sequence number of the slot, which is that of its first consumer.

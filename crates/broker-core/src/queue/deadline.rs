@@ -186,6 +186,15 @@ impl<C: ContentHandle> QueueMachine<C> {
         true
     }
 
+    /// Exempts what this channel holds without a consumer from the timeout. A message that an
+    /// operator is moving would otherwise return to the queue while its copy is under way.
+    pub fn mark_reserved(&mut self, channel: ChannelId) {
+        if let Some(at) = self.slots.fetch_slot_of(channel) {
+            let slot = self.slots.get_mut(at);
+            (slot.is_reservation, slot.timeout_ms) = (true, NO_LIMIT);
+        }
+    }
+
     /// Records that the broker is blocking this channel's client. The deliveries that it holds now
     /// do not count towards the delivery limit if they time out.
     pub fn mark_blocked(&mut self, now: Timestamp, channel: ChannelId) {
@@ -205,7 +214,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Applies a changed queue timeout to the slots that have none of their own, and recomputes the
     /// next timeout.
     pub(super) fn reset_timeouts(&mut self) {
-        for lease in self.slots.iter_mut() {
+        for lease in self.slots.iter_mut().filter(|slot| !slot.is_reservation) {
             let own = lease.consumer().and_then(|consumer| consumer.timeout_ms);
             lease.timeout_ms = self.rules.timeout_of(own);
         }

@@ -369,6 +369,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             credit: NO_LIMIT,
             byte_credit: NO_LIMIT,
             timeout_ms: self.rules.timeout_of(None),
+            is_reservation: false,
             consumer_seq: joined,
             slot_seq: joined,
             priority: 0,

@@ -89,6 +89,11 @@ impl Queue {
         Ok(fetched)
     }
 
+    /// Exempts the channel's reservations from the consumer timeout.
+    pub(crate) fn mark_reserved(&self, channel: &ChannelState) {
+        self.state.lock().machine.mark_reserved(channel.id);
+    }
+
     /// Assigns those of `entries` that are ready to this channel as unacked. Returns the entries
     /// that the channel then has.
     pub(crate) fn reserve_entries(

@@ -360,6 +360,19 @@ impl Timeline {
         let mut homes = self.leaders_of(entry.queue, &time).into_iter();
         disturbed.contains(&self.connection(entry).node)
             || is_on_one_node && homes.any(|home| disturbed.contains(&home))
+            || self.has_isolated_winner(entry.queue, &time)
+    }
+
+    /// Returns whether a node that was cut off in this time has become the queue's leader before it
+    /// had recovered. To that leader, the other nodes are the ones that are cut off.
+    fn has_isolated_winner(&self, queue: Queue, time: &Range<Duration>) -> bool {
+        let mut elections = self.elections_of(queue);
+        elections.any(|election| {
+            let mut isolations = self.isolations.iter();
+            overlap(&election.time, time)
+                && self.disturbed(&election.time).contains(&election.leader)
+                && isolations.any(|(node, own)| *node == election.leader && overlap(own, time))
+        })
     }
 
     /// Returns whether a delivery may have left its queue before `time` and been delayed.

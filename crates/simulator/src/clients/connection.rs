@@ -181,6 +181,7 @@ pub(super) struct Connection {
     is_route_delayed: bool,
     mode: Mode,
     last_sequence: u64,
+    last_publish: Duration,
     is_closing: bool,
 }
 
@@ -231,6 +232,7 @@ impl Connection {
                 .is_some_and(|(_, own)| own.entrance == Entrance::DelayedExchange),
             mode: Mode::Plain(Vec::new()),
             last_sequence: 0,
+            last_publish: now(),
             is_closing: false,
         })
     }
@@ -284,6 +286,10 @@ impl Connection {
             None => (self.route.0.clone(), self.route.1.to_owned()),
         };
         self.channel().await;
+        // A turn has only the frames that had arrived when it began.
+        if std::mem::replace(&mut self.last_publish, now()) != self.last_publish {
+            self.channel.end_turn();
+        }
         if let Some(key) = key {
             self.record(message, Step::Keyed(key));
         }
@@ -407,6 +413,13 @@ impl Connection {
     pub(super) fn begin_closing(&mut self) {
         if !std::mem::replace(&mut self.is_closing, true) {
             history::record(Event::Closing(self.id));
+        }
+    }
+
+    /// Notes that the broker has closed the channel, so that no `close-ok` confirms its publishes.
+    pub(super) fn on_refusal(&mut self) {
+        if let Mode::Plain(published) = &mut self.mode {
+            published.clear();
         }
     }
 

@@ -31,18 +31,23 @@ impl StreamContents {
     async fn read(broker: &Broker, queue: Queue) -> Option<Self> {
         let id = id_of(broker, queue)?;
         let view = broker.stream_view(id)?;
-        let from = BrowseFrom::Offset(view.first_offset);
-        let found = broker.browse_stream(id, from, usize::MAX).await;
         let mut contents = Self {
             queue,
             bounds: (view.first_offset, view.next_offset),
             messages: Vec::new(),
             arrival_times: Vec::new(),
         };
-        for message in found.unwrap_or_default() {
-            let id = message.with_view(|view| message_of(view.body));
-            contents.messages.extend(id.map(|id| (message.offset, id)));
-            contents.arrival_times.push(message.timestamp_ms);
+        let mut next = view.first_offset;
+        while next < view.next_offset {
+            // One call returns a limited number of bytes.
+            let found = broker.browse_stream(id, BrowseFrom::Offset(next), usize::MAX);
+            let found = found.await.unwrap_or_default();
+            next = found.last().map_or(u64::MAX, |last| last.offset + 1);
+            for message in found {
+                let id = message.with_view(|view| message_of(view.body));
+                contents.messages.extend(id.map(|id| (message.offset, id)));
+                contents.arrival_times.push(message.timestamp_ms);
+            }
         }
         Some(contents)
     }

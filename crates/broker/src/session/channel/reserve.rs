@@ -50,6 +50,7 @@ impl Channel {
             .record_queue(queue.id, |id| self.node.has_queue(id));
         let entries: Vec<EntryId> = entries.iter().copied().map(EntryId).collect();
         let held = queue.reserve_entries(&self.node, &self.state, &entries);
+        queue.mark_reserved(&self.state);
         held.into_iter().map(|id| id.0).collect()
     }
 
