@@ -239,7 +239,7 @@ impl Pipeline {
             let gets_nacks = stage.hop == Some(Hop::ConfirmThenAck) || next.site == Site::Remote;
             gets_nacks && next.entrance.has_sibling()
         });
-        // A local link has no timeout, and nobody consumes what expires or is moved.
+        // A local link and a move have no timeout, and nobody consumes what expires.
         let times_out = self.stages.iter().any(|stage| {
             let is_local_link = stage.hop.is_some_and(Hop::is_link) && stage.site != Site::Remote;
             let is_unread = matches!(stage.hop, Some(Hop::Expiry | Hop::Move));

@@ -207,6 +207,10 @@ impl ScriptRunner {
                 self.queue.mark_maybe_delivered(self.ids[rest[0]]);
                 return;
             }
+            "mark-reserved" => {
+                let channel = self.channel(rest[0]);
+                return self.queue.mark_reserved(channel);
+            }
             "hold-again" => {
                 let channel = self.channel(rest[0]);
                 let ids: Vec<_> = rest[1..].iter().map(|name| self.ids[*name]).collect();

@@ -193,3 +193,14 @@ pub(super) fn use_one_cpu() {
     };
     assert_eq!(error, 0, "failed to restrict the simulation to one CPU");
 }
+
+/// Makes the kernel end this process with `SIGXCPU` once it has used this much CPU time. Simulated
+/// time may stand still while a thread spins, so no simulated timeout would end such a run.
+pub(super) fn limit_cpu_time(limit: Duration) {
+    let limit = libc::rlimit {
+        rlim_cur: limit.as_secs(),
+        rlim_max: limit.as_secs() + 1,
+    };
+    // SAFETY: the structure outlives the call. It fails only if a lower limit is already set.
+    unsafe { libc::setrlimit(libc::RLIMIT_CPU, &limit) };
+}

@@ -34,6 +34,8 @@ const SLOW_START_DELAY_MAX: Duration = Duration::from_millis(30);
 const MONOTONIC_START: Duration = Duration::from_secs(100_000);
 const WALL_START: Duration = Duration::from_secs(1_800_000_000);
 const FAR_FUTURE: Duration = Duration::from_secs(1 << 40);
+/// Far more than the longest run needs.
+const CPU_TIME_MAX: Duration = Duration::from_secs(180);
 
 const DIRECTOR: u64 = 0;
 /// The process of the director and the network.
@@ -200,6 +202,7 @@ fn with<T>(work: impl FnOnce(&mut Scheduler) -> T) -> T {
 /// of its hash maps. A process can run only one simulation.
 pub(crate) fn start(seed: u64, jitter: Jitter) {
     interpose::use_one_cpu();
+    interpose::limit_cpu_time(CPU_TIME_MAX);
     let director = Thread {
         id: DIRECTOR,
         process: SIMULATOR,

@@ -177,3 +177,19 @@ fn one_call_takes_back_a_bounded_number_of_late_deliveries() {
         .filter(|effect| matches!(effect, Effect::TimedOut(_)));
     assert_eq!(told.count(), 1);
 }
+
+#[test]
+fn a_reserved_message_has_no_timeout_even_after_a_change_of_settings() {
+    check(
+        "
+        queue quorum timeout=1000 action=return
+        publish a b
+        hold-again mover a
+        mark-reserved mover
+        advance 5000 => -
+        settings timeout=500
+        advance 5000 => -
+        expect ready 1 unacked 1
+        ",
+    );
+}
