@@ -49,6 +49,31 @@ fn a_stated_limit_outlasts_restarts_of_the_node_and_an_early_resume() {
 }
 
 #[test]
+fn the_consumer_timeout_of_a_remote_quorum_queue_does_not_apply_to_a_shovel() {
+    own_broker(|| {
+        let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
+        let queue = QueueSpec::quorum("in")
+            .argument("x-delivery-limit", 2)
+            .argument("x-consumer-timeout", 200)
+            .argument("x-consumer-timeout-action", "return");
+        let source = channel(&far);
+        source.declare(&queue);
+        source.put_all("in", texts(5, 0));
+        declare_full_queue(&near);
+        let shovel = json!({"value": {
+            "src-uri": uri(&far), "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
+        }});
+        http(&near).ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
+        expect_soon("the refusals of several seconds", &true, || {
+            refused_publishes(&near) >= 12
+        });
+        let queue = http(&far).ok("GET", "/api/queues/%2F/in", None);
+        assert_eq!(queue["messages_unacknowledged"], 5);
+        expect_arrival(&near, &texts(5, 0));
+    });
+}
+
+#[test]
 fn a_federated_queue_stays_stopped_until_its_link_is_restarted() {
     own_broker(|| {
         let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());

@@ -47,6 +47,9 @@ pub(crate) const PRIORITY: &str = "x-priority";
 pub(crate) const STREAM_OFFSET: &str = "x-stream-offset";
 pub(crate) const STREAM_OFFSET_NAME: &str = "x-stream-offset-name";
 pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
+/// Like `x-consumer-timeout`, for a consumer that does not know the type of its queue. Other queues
+/// than quorum queues ignore it, and so does RabbitMQ.
+pub const QUORUM_CONSUMER_TIMEOUT: &str = "x-quorum-consumer-timeout";
 
 /// The values that an argument accepts.
 enum ArgumentCheck {
@@ -554,15 +557,16 @@ impl ConsumerArguments {
             Some(value) => integer(value).map_err(|why| fault(PRIORITY, why))?,
             None => 0,
         };
-        let timeout_ms = match arguments.get(CONSUMER_TIMEOUT) {
-            Some(_) if kind == QueueKind::Classic => {
-                return Err(unsupported_argument(CONSUMER_TIMEOUT, kind, queue, vhost));
-            }
-            Some(value) => {
-                let ms = at_least_zero(value).map_err(|why| fault(CONSUMER_TIMEOUT, why))?;
+        if kind == QueueKind::Classic && arguments.contains_key(CONSUMER_TIMEOUT) {
+            return Err(unsupported_argument(CONSUMER_TIMEOUT, kind, queue, vhost));
+        }
+        let mut keys = [CONSUMER_TIMEOUT, QUORUM_CONSUMER_TIMEOUT].into_iter();
+        let timeout_ms = match keys.find_map(|key| Some((key, arguments.get(key)?))) {
+            Some((key, value)) if kind != QueueKind::Classic => {
+                let ms = at_least_zero(value).map_err(|why| fault(key, why))?;
                 u64::try_from(ms).ok()
             }
-            None => None,
+            _ => None,
         };
         Ok(Self {
             priority,

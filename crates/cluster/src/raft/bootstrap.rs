@@ -156,7 +156,22 @@ enum Participation {
     Behind = 2,
 }
 
+/// The first commit index that a member has heard of once stale messages were no longer possible. In
+/// a busy group each request has a higher one, so a member might never have applied the latest.
+#[derive(Default)]
+struct CatchUpTarget(Mutex<Option<u64>>);
+
+impl CatchUpTarget {
+    /// Returns whether the target is among the first `applied` entries. If so, it is forgotten.
+    fn is_reached(&self, commit_index: Option<u64>, applied: u64) -> bool {
+        let mut target = self.0.lock();
+        *target = target.or(commit_index);
+        target.take_if(|index| applied > *index).is_some()
+    }
+}
+
 pub(super) struct Bootstrap {
+    catch_up: CatchUpTarget,
     participation: AtomicU8,
     since: Instant,
     /// The initial members from the configuration, because an empty log names none.
@@ -186,6 +201,7 @@ impl Bootstrap {
         Self {
             participation: AtomicU8::new(part as u8),
             since: Instant::now(),
+            catch_up: CatchUpTarget::default(),
             configured_members: told_members.iter().copied().collect(),
             approved_leader: Mutex::default(),
             incarnation: rand::random_range(UNKNOWN_INCARNATION + 1..=u64::MAX),
@@ -390,6 +406,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     pub(super) async fn mark_behind(&self, why: &str) {
+        self.bootstrap.catch_up.0.lock().take();
         self.bootstrap.set(Participation::Behind);
         tracing::info!(stream = %self.stream, "{why}; it will not vote until it has caught up");
         if let Err(error) = self.log.set_behind(true).await {
@@ -542,14 +559,13 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
     }
 
-    /// Removes the `behind` mark if the log is applied up to the leader's commit index.
+    /// Removes the `behind` mark if the log is applied up to a commit index of the leader.
     pub(super) async fn check_caught_up(&self, commit_index: Option<u64>) {
+        if !self.bootstrap.is_behind() || self.bootstrap.since.elapsed() < STALE_MESSAGE_TIME_MAX {
+            return;
+        }
         let applied = self.applied_index.load(Ordering::Acquire);
-        let has_all = commit_index.is_some_and(|index| applied > index);
-        if !self.bootstrap.is_behind()
-            || !has_all
-            || self.bootstrap.since.elapsed() < STALE_MESSAGE_TIME_MAX
-        {
+        if !self.bootstrap.catch_up.is_reached(commit_index, applied) {
             return;
         }
         match self.log.set_behind(false).await {
@@ -685,6 +701,15 @@ mod tests {
         assert!(member.missing(&BTreeSet::from([NodeId(3)])).is_empty());
         assert!(!ask(7).initialized_with_sender);
         assert!(!ask(8).initialized_with_sender);
+    }
+
+    #[test]
+    fn a_member_catches_up_although_the_commit_index_is_always_ahead() {
+        let target = CatchUpTarget::default();
+        assert!(!target.is_reached(None, 10));
+        assert!(!target.is_reached(Some(10), 10));
+        assert!(target.is_reached(Some(11), 11));
+        assert!(!target.is_reached(Some(12), 12));
     }
 
     #[test]
