@@ -332,7 +332,7 @@ async fn play(
             Some(Hop::Move) => {
                 worker::move_ready(connection, broker, (workload, pipeline()), queue).await
             }
-            _ => worker::confirm_then_ack(connection, workload, queue).await,
+            _ => worker::confirm_then_ack(connection, workload, pipeline(), queue).await,
         },
         Role::Prober => publisher::probe(connection, workload).await,
         Role::Topology => topology::change(connection, workload).await,

@@ -126,7 +126,7 @@ pub(crate) enum Action {
     DiskQuota,
     PauseLink,
     EditLink,
-    /// Edits the links more often than a message may be returned by default.
+    /// Blocks the pipeline, and edits its links more often than a message may be returned.
     EditLinkOften,
 }
 
@@ -148,6 +148,10 @@ impl Stage {
     pub(crate) fn has_consumer_timeout(&self) -> bool {
         use Setting::{TimeoutCancel, TimeoutClose, TimeoutReturn};
         self.has(TimeoutClose) || self.has(TimeoutCancel) || self.has(TimeoutReturn)
+    }
+
+    pub(crate) fn has_low_remote_limit(&self) -> bool {
+        self.site == Site::Remote && self.has(Setting::LowDeliveryLimit)
     }
 
     /// Returns whether it, or its sibling, nacks publishes at a length limit.
@@ -224,6 +228,11 @@ impl Pipeline {
 
     pub(crate) fn has_hop(&self, hop: Hop) -> bool {
         self.stages.iter().any(|stage| stage.hop == Some(hop))
+    }
+
+    /// Returns whether something else than flow control can refuse what is published to this stage.
+    pub(crate) fn may_refuse(&self, stage: &Stage) -> bool {
+        stage.rejects() || self.actions.contains(&Action::Redeclare)
     }
 
     /// Returns whether a stage drops messages by this setting.

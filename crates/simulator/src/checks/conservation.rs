@@ -8,7 +8,7 @@ use broker_core::queue::RemovalReason;
 use super::Violation;
 use super::timeline::{Entry, NEVER, Timeline};
 use crate::history::{Check, Step};
-use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, Site, Stage};
+use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, Site, Stage, StageKind};
 use crate::queues::Queue;
 
 /// Clocks are read in whole milliseconds, once for each delay.
@@ -50,6 +50,7 @@ pub(super) fn check(
         };
         message.check_copies(violations);
         message.check_waits(violations);
+        message.check_worker_counts(violations);
         if is_drained {
             fates.push(message.check_fate(violations));
         }
@@ -235,6 +236,33 @@ impl Message<'_> {
         }
     }
 
+    /// A worker loses a delivery only to flow control or to a fault, and only a fault counts.
+    fn check_worker_counts(&self, violations: &mut Vec<Violation>) {
+        for (queue, stage) in self.pipeline.stages() {
+            let has_worker = matches!(stage.hop, Some(Hop::ConfirmThenAck | Hop::Transaction));
+            let next = self.pipeline.after(queue).filter(|_| has_worker);
+            if stage.kind != StageKind::Quorum
+                || next.is_none_or(|(_, next)| self.pipeline.may_refuse(next))
+            {
+                continue;
+            }
+            let own = self.entries.iter().filter(|own| own.queue == queue);
+            let counts = own.filter_map(|entry| match entry.step {
+                Step::Delivered { count, redelivered } => {
+                    Some((entry, count * u32::from(redelivered)))
+                }
+                _ => None,
+            });
+            for ((first, before), (second, after)) in counts.clone().zip(counts.skip(1)) {
+                // Another copy of the message has a count of its own.
+                if after > before && !self.timeline.has_restart(self.published.at..second.at) {
+                    let text = format!("has counted c{}'s wait as a delivery", first.connection);
+                    violations.push(Violation::of_message(Check::WaitCount, second, &text));
+                }
+            }
+        }
+    }
+
     /// Returns whether requeues that count can have happened in this stage.
     fn may_exhaust(&self, queue: Queue, at: Duration) -> bool {
         let (Some(stage), Some((_, next))) =
@@ -243,7 +271,7 @@ impl Message<'_> {
             // The consumers of the last stage requeue.
             return true;
         };
-        let is_refused = next.rejects() || self.pipeline.actions.contains(&Action::Redeclare);
+        let is_refused = self.pipeline.may_refuse(next);
         match stage.hop {
             Some(Hop::Rejection) => true,
             // Only flow control stops a delivery's timeout from counting.

@@ -15,11 +15,14 @@ use crate::history::{self, Event};
 use crate::pipeline::{Action, Pipeline, Site, Stage, StageKind, map_of};
 use crate::queues::Queue;
 
+const FILL_TIME_MAX: Duration = Duration::from_secs(2);
 const POLICY: &str = "small-capacity";
 const DISK_LIMIT: &str = "max-disk";
 const DISK_LIMIT_BYTES: i64 = 6 << 10;
-const EDITS: i64 = 25;
-const EDIT_INTERVAL: Duration = Duration::from_millis(150);
+/// More edits than the default delivery limit, with the time between them.
+const EDITS: (i64, Duration) = (25, Duration::from_millis(150));
+/// The same for a low limit in another broker. A link needs a second to see that it is held up.
+const REMOTE_EDITS: (i64, Duration) = (8, Duration::from_millis(1_500));
 
 /// Runs actions until the workload finishes. The connection is to the last stage's virtual host, if
 /// that is in this cluster.
@@ -78,10 +81,6 @@ impl Administrator<'_> {
         let changes = match action {
             Action::Pause => {
                 let queue = self.queue_ids().into_iter().choose(&mut rand::rng());
-                let pause = |queue| MetadataChange::SetQueuePaused {
-                    queue,
-                    paused: true,
-                };
                 Vec::from_iter(queue.map(pause))
             }
             Action::Purge => {
@@ -108,27 +107,14 @@ impl Administrator<'_> {
                 return Ok(rand::random());
             }
             Action::EditLinkOften => {
-                for prefetch in 1..=EDITS {
-                    self.apply(self.pipeline.link_changes(prefetch)).await?;
-                    self.connection.pause(around(EDIT_INTERVAL)).await?;
-                }
+                self.edit_blocked_links().await?;
                 return Ok(false);
             }
             Action::Import => {
                 self.import(&vhost).await;
                 return Ok(false);
             }
-            Action::Policy => vec![MetadataChange::SetPolicy {
-                vhost,
-                scope: PolicyScope::Operator,
-                policy: PolicyForm {
-                    name: POLICY.into(),
-                    pattern: Some("^stage-".into()),
-                    apply_to: Some("queues".into()),
-                    definition: Some(map_of([("capacity-messages", 2.into())])),
-                    priority: None,
-                },
-            }],
+            Action::Policy => vec![small_capacity(vhost)],
             Action::DiskQuota => vec![MetadataChange::SetVhostLimit {
                 vhost,
                 name: DISK_LIMIT.into(),
@@ -141,7 +127,36 @@ impl Administrator<'_> {
         Ok(action != Action::EditLink)
     }
 
+    /// Pauses the last queue, lets the ones before it fill up, and restarts the links again and again.
+    async fn edit_blocked_links(&mut self) -> Result<(), Refusal> {
+        let mut changes = Vec::from_iter(self.vhosts().into_iter().map(small_capacity));
+        changes.extend(self.queue_ids().pop().map(pause));
+        self.apply(changes).await?;
+        let sources = &self.pipeline.stages[..self.pipeline.stages.len() - 1];
+        let (edits, interval) = if sources.iter().any(Stage::has_low_remote_limit) {
+            REMOTE_EDITS
+        } else {
+            EDITS
+        };
+        self.connection
+            .pause(self.pipeline.action_time.min(FILL_TIME_MAX))
+            .await?;
+        for prefetch in 1..=edits {
+            self.apply(self.pipeline.link_changes(prefetch)).await?;
+            self.connection.pause(interval).await?;
+        }
+        Ok(())
+    }
+
     async fn undo(&mut self, action: Action) -> Result<(), Refusal> {
+        if action == Action::EditLinkOften {
+            self.revert(Action::Pause).await?;
+            return self.revert(Action::Policy).await;
+        }
+        self.revert(action).await
+    }
+
+    async fn revert(&mut self, action: Action) -> Result<(), Refusal> {
         let vhosts = self.vhosts().into_iter();
         let changes = match action {
             Action::Pause => {
@@ -232,5 +247,26 @@ impl Administrator<'_> {
             vhost.queue(queue.name()).map(|record| record.id)
         };
         queues.filter_map(id_of).collect()
+    }
+}
+
+fn pause(queue: QueueId) -> MetadataChange {
+    MetadataChange::SetQueuePaused {
+        queue,
+        paused: true,
+    }
+}
+
+fn small_capacity(vhost: VhostName) -> MetadataChange {
+    MetadataChange::SetPolicy {
+        vhost,
+        scope: PolicyScope::Operator,
+        policy: PolicyForm {
+            name: POLICY.into(),
+            pattern: Some("^stage-".into()),
+            apply_to: Some("queues".into()),
+            definition: Some(map_of([("capacity-messages", 2.into())])),
+            priority: None,
+        },
     }
 }

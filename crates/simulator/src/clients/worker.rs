@@ -43,12 +43,15 @@ pub(super) async fn commit_each(
     Ok(())
 }
 
-/// Publishes each delivery until it is confirmed, and then acks it.
+/// Publishes each delivery, and acks it after the confirm. After a refusal it publishes again, or
+/// requeues the delivery if only flow control can have refused it.
 pub(super) async fn confirm_then_ack(
     connection: &mut Connection,
     workload: &Workload,
+    pipeline: &Pipeline,
     queue: Queue,
 ) -> Result<(), Refusal> {
+    let (_, target) = pipeline.after(queue).expect("a hop has a next stage");
     connection.confirm_select().await?;
     consumer::subscribe(connection, queue, PREFETCH).await?;
     while !connection.received(|own| own.is_cancelled) {
@@ -58,14 +61,22 @@ pub(super) async fn confirm_then_ack(
                     .publish(message, body_bytes(workload), None)
                     .await?;
                 if connection.await_answers().await?.is_empty() {
+                    connection.channel_now().ack(tag, false)?;
+                    connection.record(message, Step::Acked);
                     break;
+                }
+                let requeues = !pipeline.may_refuse(target) && rand::random();
+                if requeues {
+                    connection.channel().await.nack(tag, false, true)?;
+                    connection.record(message, Step::Requeued);
                 }
                 connection
                     .pause_long(workload.stretch(RETRY_AFTER), workload)
                     .await?;
+                if requeues {
+                    break;
+                }
             }
-            connection.channel_now().ack(tag, false)?;
-            connection.record(message, Step::Acked);
         }
         connection
             .wait_for_delivery(workload.plan.stretch(IDLE_INTERVAL))

@@ -164,9 +164,8 @@ impl Pipeline {
                 ("uri", uri(source.site)),
                 ("prefetch-count", prefetch.into()),
             ];
-            let stated_limit = (source.site == Site::Remote
-                && source.has(Setting::LowDeliveryLimit))
-            .then(|| PolicyValue::from(source.low_delivery_limit()));
+            let limit = || PolicyValue::from(source.low_delivery_limit());
+            let stated_limit = source.has_low_remote_limit().then(limit);
             let federated = match source.hop {
                 Some(Hop::Shovel) => {
                     let mut keys = vec![

@@ -92,7 +92,7 @@ fn hop(choices: &mut Choices, before: Option<&Stage>, site: Site) -> Hop {
         (2 * own * passive, Hop::Expiry),
         (2 * own, Hop::Rejection),
         (2 * own, Hop::Transaction),
-        (own, Hop::ConfirmThenAck),
+        (2 * own, Hop::ConfirmThenAck),
         (own * passive, Hop::Move),
     ])
 }
@@ -200,16 +200,12 @@ fn settings(
     settings
 }
 
-fn has_low_remote_limit(stage: &Stage) -> bool {
-    stage.site == Site::Remote && stage.has(Setting::LowDeliveryLimit)
-}
-
 fn allows(pipeline: &Pipeline, action: Action) -> bool {
     let (_, last) = pipeline.last();
     let mut hops = pipeline.stages.iter().filter_map(|stage| stage.hop);
     match action {
         // Each resume of a link that has paused itself near the limit costs a delivery.
-        Action::PauseLink if pipeline.stages.iter().any(has_low_remote_limit) => false,
+        Action::PauseLink if pipeline.stages.iter().any(Stage::has_low_remote_limit) => false,
         Action::PauseLink | Action::EditLink | Action::EditLinkOften => hops.any(Hop::is_link),
         Action::RedeclareExchange => {
             let first = &pipeline.stages[0];
