@@ -13,16 +13,19 @@ pub mod oauth2;
 
 use std::fmt;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use broker_core::grants::{AccessRequest, Grants};
+use settings::Secret;
+use tls::OutgoingTlsOptions;
 
-pub use http::{HttpBackend, HttpBackendOptions};
-pub use http_client::{HttpClient, HttpClientOptions, HttpError, HttpResponse, HttpUrl};
+pub use http::HttpBackend;
+use http_client::{HttpClient, HttpError, HttpResponse, HttpUrl};
 pub use internal::InternalBackend;
-pub use ldap::{LdapBackend, LdapBackendOptions, LdapGroup};
+pub use ldap::LdapBackend;
 
 /// A source of users and permissions.
 #[async_trait]
@@ -162,4 +165,18 @@ pub enum BackendError {
     /// able to cause it with bad input.
     #[error("{0}")]
     Unavailable(String),
+}
+
+/// Combines the TLS keys that `auth_http` and `auth_ldap` both have.
+fn tls_options(
+    authorities: &Option<PathBuf>,
+    certificate: &Option<PathBuf>,
+    private_key: &Option<PathBuf>,
+    key_password: &Option<Secret>,
+) -> OutgoingTlsOptions {
+    OutgoingTlsOptions {
+        authorities: authorities.clone(),
+        client_certificate: certificate.clone().zip(private_key.clone()),
+        key_password: key_password.as_ref().map(|key| key.reveal().to_owned()),
+    }
 }

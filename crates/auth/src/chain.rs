@@ -9,9 +9,10 @@ mod user;
 use std::sync::Arc;
 use std::time::Duration;
 
+use settings::AuthCache;
+
 use crate::backend::{Backend, BackendError, Identity, InternalBackend, Login};
 
-pub use cache::CacheOptions;
 pub use health::BackendFailure;
 use supervisor::Supervisor;
 use user::Origin;
@@ -103,7 +104,7 @@ pub(crate) struct Chain {
 }
 
 impl Chain {
-    pub(crate) fn new(links: Vec<ChainLink>, cache: Option<CacheOptions>) -> Self {
+    pub(crate) fn new(links: Vec<ChainLink>, cache: Option<&AuthCache>) -> Self {
         let mut backends: Vec<Arc<Supervisor>> = Vec::new();
         let mut supervise = |backend: Arc<dyn Backend>| {
             if let Some(known) = backends.iter().find(|known| known.name() == backend.name()) {

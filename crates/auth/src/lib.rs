@@ -22,8 +22,8 @@ pub use authenticator::{
     LoginExplanation, UserDirectory, UserRecord,
 };
 pub use chain::{
-    Attempt, AuthenticatedUser, BackendFailure, CacheOptions, ChainLink, Permissions, RemoteCheck,
-    Role, SecretRefusal,
+    Attempt, AuthenticatedUser, BackendFailure, ChainLink, Permissions, RemoteCheck, Role,
+    SecretRefusal,
 };
 pub use first_user::{FIRST_USER_FILE_BYTES_MAX, FirstUser, FirstUserError};
 pub use login_throttle::LoginThrottle;

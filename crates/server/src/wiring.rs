@@ -1,4 +1,4 @@
-//! The only place that turns settings into the options of each crate.
+//! Turns settings into the options of the crates that do not read them directly.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};

@@ -3,8 +3,8 @@
 //!
 //! [`load()`] merges these sources over the built-in defaults. It returns the typed [`Settings`],
 //! or every error that it found, each with its position, the key's path and what to do next. This
-//! crate does not touch a running broker: `server` converts the settings into the options of each
-//! crate.
+//! crate does not touch a running broker: `auth` reads the sections of its back ends, and `server`
+//! converts the others into the options of each crate.
 //!
 //! [`load_policies`] reads policy files and validates them with the policy rules of `broker-core`,
 //! so that a file can be checked before a broker sees it. No other crate parses YAML.

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use settings::AuthCache;
+
 use super::{AuthRefusal, Authenticator, LoginClient};
 use crate::backend::Login;
 use crate::chain::{
-    Attempt, AuthenticatedUser, BackendFailure, CacheOptions, CacheUse, Chain, ChainLink,
-    SecretRefusal,
+    Attempt, AuthenticatedUser, BackendFailure, CacheUse, Chain, ChainLink, SecretRefusal,
 };
 
 /// What [`Authenticator::explain`] found.
@@ -21,9 +22,9 @@ impl Authenticator {
     /// Replaces the chain, which at first has only the internal back end. Clones that were made
     /// earlier keep theirs.
     #[must_use]
-    pub fn with_backends(self, links: Vec<ChainLink>, cache: Option<CacheOptions>) -> Self {
+    pub fn with_backends(self, links: Vec<ChainLink>, cache: &AuthCache) -> Self {
         Self {
-            chain: Arc::new(Chain::new(links, cache)),
+            chain: Arc::new(Chain::new(links, Some(cache))),
             ..self
         }
     }

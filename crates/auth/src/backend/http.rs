@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use broker_core::grants::AccessRequest;
-use tls::{OutgoingTlsOptions, TlsError};
+use settings::{AuthHttp, HttpMethod};
 
 use super::{
-    Authorizer, Backend, BackendError, HttpClient, HttpClientOptions, HttpError, HttpResponse,
-    HttpUrl, Identity, Login, RemoteUser,
+    Authorizer, Backend, BackendError, HttpClient, HttpError, HttpResponse, HttpUrl, Identity,
+    Login, RemoteUser, tls_options,
 };
 
 /// The size limit of an answer.
@@ -22,28 +22,17 @@ const REASON_CHARS_MAX: usize = 200;
 /// large. They count as `deny`, so that a client cannot make the back end appear to be down.
 const REJECTIONS: [u16; 6] = [400, 401, 403, 413, 414, 431];
 
-/// The settings of `auth_http`.
-#[derive(Clone)]
-pub struct HttpBackendOptions {
-    /// The URL for logins.
-    pub user_url: HttpUrl,
-    /// The URL for access to a vhost. If unset, that is refused.
-    pub vhost_url: Option<HttpUrl>,
-    /// The URL for permissions on queues and exchanges. If unset, they are refused.
-    pub resource_url: Option<HttpUrl>,
-    /// The URL for the routing keys of topic exchanges. If unset, every key is allowed.
-    pub topic_url: Option<HttpUrl>,
-    /// Whether the parameters are sent as a form with `POST`, and not as the query of a `GET`.
-    pub uses_post: bool,
-    /// The time for one request.
-    pub timeout: Duration,
-    /// The certificates for `https` URLs.
-    pub tls: OutgoingTlsOptions,
-}
-
-/// Asks a web service.
+/// Asks the web service of `auth_http`.
 pub struct HttpBackend {
-    options: HttpBackendOptions,
+    user_url: HttpUrl,
+    /// If unset, access to every vhost is refused.
+    vhost_url: Option<HttpUrl>,
+    /// If unset, access to every queue and exchange is refused.
+    resource_url: Option<HttpUrl>,
+    /// If unset, every routing key is allowed.
+    topic_url: Option<HttpUrl>,
+    method: HttpMethod,
+    timeout: Duration,
     client: HttpClient,
 }
 
@@ -62,21 +51,35 @@ impl HttpBackend {
     /// Creates the back end. It opens no connection yet.
     ///
     /// # Errors
-    /// A certificate or key file cannot be used.
-    pub fn new(options: HttpBackendOptions) -> Result<Self, TlsError> {
-        let others = [
-            &options.vhost_url,
-            &options.resource_url,
-            &options.topic_url,
-        ];
-        let uses_tls =
-            options.user_url.is_https() || others.into_iter().flatten().any(HttpUrl::is_https);
-        let client = HttpClient::new(&HttpClientOptions {
-            timeout: options.timeout,
-            body_bytes_max: ANSWER_BYTES_MAX,
-            tls: uses_tls.then(|| options.tls.clone()),
-        })?;
-        Ok(Self { options, client })
+    /// A URL, a certificate or a key file cannot be used.
+    pub fn new(section: &AuthHttp) -> Result<Self, String> {
+        let url = |key: &str, text: &Option<String>| {
+            let parsed = text.as_deref().map(str::parse::<HttpUrl>).transpose();
+            parsed.map_err(|error| format!("{key}: {error}"))
+        };
+        let user_url = url("user_url", &section.user_url)?.ok_or("user_url is not set")?;
+        let vhost_url = url("vhost_url", &section.vhost_url)?;
+        let resource_url = url("resource_url", &section.resource_url)?;
+        let topic_url = url("topic_url", &section.topic_url)?;
+        let others = [&vhost_url, &resource_url, &topic_url];
+        let uses_tls = user_url.is_https() || others.into_iter().flatten().any(HttpUrl::is_https);
+        let tls = tls_options(
+            &section.authorities,
+            &section.certificate,
+            &section.private_key,
+            &section.key_password,
+        );
+        let timeout = section.timeout.as_duration();
+        let client = HttpClient::new(timeout, ANSWER_BYTES_MAX, uses_tls.then_some(tls));
+        Ok(Self {
+            user_url,
+            vhost_url,
+            resource_url,
+            topic_url,
+            method: section.method,
+            timeout,
+            client: client.map_err(|error| error.to_string())?,
+        })
     }
 
     async fn ask(
@@ -84,9 +87,9 @@ impl HttpBackend {
         url: &HttpUrl,
         parameters: &[(&str, &[u8])],
     ) -> Result<Answer, BackendError> {
-        let response = match self.options.uses_post {
-            true => self.client.post_form(url, parameters).await,
-            false => self.client.get(&url.with_parameters(parameters)).await,
+        let response = match self.method {
+            HttpMethod::Post => self.client.post_form(url, parameters).await,
+            HttpMethod::Get => self.client.get(&url.with_parameters(parameters)).await,
         };
         let answer = match response {
             Ok(response) => parse_answer(&response),
@@ -106,7 +109,7 @@ impl Backend for HttpBackend {
     }
 
     fn timeout(&self) -> Option<Duration> {
-        Some(self.options.timeout)
+        Some(self.timeout)
     }
 
     fn is_cacheable(&self) -> bool {
@@ -119,7 +122,7 @@ impl Backend for HttpBackend {
         if let Some(password) = &login.secret {
             parameters.push(("password", password.as_slice()));
         }
-        let url = &self.options.user_url;
+        let url = &self.user_url;
         match self.ask(url, &parameters).await? {
             Answer::Allow(tags) => Ok(Identity {
                 user: login.user.clone(),
@@ -138,9 +141,9 @@ impl Backend for HttpBackend {
         request: &AccessRequest<'_>,
     ) -> Result<bool, BackendError> {
         let url = match request {
-            AccessRequest::Vhost { .. } => &self.options.vhost_url,
-            AccessRequest::Resource { .. } => &self.options.resource_url,
-            AccessRequest::Topic { .. } => &self.options.topic_url,
+            AccessRequest::Vhost { .. } => &self.vhost_url,
+            AccessRequest::Resource { .. } => &self.resource_url,
+            AccessRequest::Topic { .. } => &self.topic_url,
         };
         let Some(url) = url else {
             return Ok(matches!(request, AccessRequest::Topic { .. }));
@@ -155,7 +158,7 @@ impl Backend for HttpBackend {
     }
 
     async fn check_health(&self) -> Result<(), String> {
-        let url = &self.options.user_url;
+        let url = &self.user_url;
         let connected = self.client.check_connection(url).await;
         connected.map_err(|error| format!("{url}: {error}"))
     }

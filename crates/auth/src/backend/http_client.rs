@@ -34,7 +34,7 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 /// An absolute `http` or `https` URL. Its user name and password are sent as Basic authentication.
 /// It is displayed without them and without its query.
 #[derive(Clone, PartialEq, Eq)]
-pub struct HttpUrl {
+pub(super) struct HttpUrl {
     server: Server,
     /// The host and port as they were written.
     authority: String,
@@ -54,12 +54,12 @@ struct Server {
 
 impl HttpUrl {
     /// Returns whether the scheme is `https`.
-    pub fn is_https(&self) -> bool {
+    pub(super) fn is_https(&self) -> bool {
         self.server.is_https
     }
 
     /// Returns the URL with these parameters encoded and added to its query.
-    pub fn with_parameters(&self, parameters: &[(&str, &[u8])]) -> Self {
+    pub(super) fn with_parameters(&self, parameters: &[(&str, &[u8])]) -> Self {
         let mut url = self.clone();
         if !url.query.is_empty() && !parameters.is_empty() {
             url.query.push('&');
@@ -155,29 +155,18 @@ fn form_encoded(parameters: &[(&str, &[u8])]) -> String {
     pairs.collect::<Vec<_>>().join("&")
 }
 
-/// The settings of an [`HttpClient`].
-#[derive(Clone)]
-pub struct HttpClientOptions {
-    /// The time for a whole request, from connecting to the end of the response.
-    pub timeout: Duration,
-    /// The size limit of a response body.
-    pub body_bytes_max: usize,
-    /// The certificates for `https` URLs. With `None`, only `http` URLs can be used.
-    pub tls: Option<OutgoingTlsOptions>,
-}
-
 /// A complete response, with any status.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HttpResponse {
+pub(super) struct HttpResponse {
     /// The status code.
-    pub status: u16,
+    pub(super) status: u16,
     /// The body.
-    pub body: Vec<u8>,
+    pub(super) body: Vec<u8>,
 }
 
 /// Why there is no response. The text does not name the URL.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HttpError {
+pub(super) enum HttpError {
     /// The text is not a usable URL.
     #[error("expected an http:// or https:// URL, with any user name and password percent-encoded")]
     InvalidUrl,
@@ -205,7 +194,7 @@ struct IdleConnection {
 }
 
 /// Sends requests, and keeps connections open between them.
-pub struct HttpClient {
+pub(super) struct HttpClient {
     timeout: Duration,
     body_bytes_max: usize,
     tls: Option<OutgoingTls>,
@@ -216,13 +205,20 @@ pub struct HttpClient {
 impl HttpClient {
     /// Creates a client. It needs no runtime and opens no connection yet.
     ///
+    /// `timeout` is the time for a whole request, from connecting to the end of the response.
+    /// Without `tls`, only `http` URLs can be used.
+    ///
     /// # Errors
     /// A certificate or key file cannot be used.
-    pub fn new(options: &HttpClientOptions) -> Result<Self, TlsError> {
+    pub(super) fn new(
+        timeout: Duration,
+        body_bytes_max: usize,
+        tls: Option<OutgoingTlsOptions>,
+    ) -> Result<Self, TlsError> {
         Ok(Self {
-            timeout: options.timeout,
-            body_bytes_max: options.body_bytes_max,
-            tls: options.tls.as_ref().map(OutgoingTls::load).transpose()?,
+            timeout,
+            body_bytes_max,
+            tls: tls.as_ref().map(OutgoingTls::load).transpose()?,
             permits: Semaphore::new(REQUESTS_MAX),
             idle: Mutex::default(),
         })
@@ -232,7 +228,7 @@ impl HttpClient {
     ///
     /// # Errors
     /// There is no complete response within the limits.
-    pub async fn get(&self, url: &HttpUrl) -> Result<HttpResponse, HttpError> {
+    pub(super) async fn get(&self, url: &HttpUrl) -> Result<HttpResponse, HttpError> {
         self.within_timeout(self.send(url, None)).await
     }
 
@@ -241,7 +237,7 @@ impl HttpClient {
     ///
     /// # Errors
     /// There is no complete response within the limits.
-    pub async fn post_form(
+    pub(super) async fn post_form(
         &self,
         url: &HttpUrl,
         form: &[(&str, &[u8])],
@@ -254,7 +250,7 @@ impl HttpClient {
     ///
     /// # Errors
     /// The connection or the TLS handshake fails.
-    pub async fn check_connection(&self, url: &HttpUrl) -> Result<(), HttpError> {
+    pub(super) async fn check_connection(&self, url: &HttpUrl) -> Result<(), HttpError> {
         let connected = self.within_timeout(self.connect(&url.server)).await;
         connected.map(drop)
     }
@@ -398,12 +394,7 @@ mod tests {
     #[tokio::test]
     async fn a_login_is_sent_as_basic_authentication_and_is_not_displayed() {
         let address = mock_http::serve(|request| (200, request.to_owned())).await;
-        let options = HttpClientOptions {
-            timeout: Duration::from_secs(60),
-            body_bytes_max: 4096,
-            tls: None,
-        };
-        let client = HttpClient::new(&options).expect("a client");
+        let client = HttpClient::new(Duration::from_secs(60), 4096, None).expect("a client");
         let text = format!("http://svc:k%40y:1@{address}/user");
         let url: HttpUrl = text.parse().expect("a URL");
         let expected = format!(

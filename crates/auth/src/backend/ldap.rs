@@ -13,13 +13,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tls::{OutgoingTlsOptions, TlsError};
+use settings::AuthLdap;
 use tokio::sync::Semaphore;
 
 use super::{Authorizer, Backend, BackendError, Identity, Login};
 use connection::{Connection, Membership};
-use groups::GroupGrants;
-pub use groups::LdapGroup;
+use groups::{Group, GroupGrants};
 use servers::Servers;
 
 /// The most concurrent logins, and so connections to one server. Further logins wait, within their
@@ -30,32 +29,10 @@ const CONNECTIONS_MAX: usize = 64;
 /// bind request, which would look like a failure of the server.
 const CREDENTIAL_BYTES_MAX: usize = 1024;
 
-/// The settings of `auth_ldap`.
-#[derive(Clone)]
-pub struct LdapBackendOptions {
-    /// The servers, as `ldap://HOST[:PORT]` or `ldaps://HOST[:PORT]`.
-    pub servers: Vec<String>,
-    /// Whether connections to `ldap://` servers are upgraded to TLS.
-    pub starttls: bool,
-    /// The certificates for TLS.
-    pub tls: OutgoingTlsOptions,
-    /// The time for one login.
-    pub timeout: Duration,
-    /// The name to bind with, or to look up, with `${username}` in it.
-    pub user_dn_pattern: String,
-    /// The attribute by which a user's entry is found, and the DN below which it is.
-    pub lookup: Option<(String, String)>,
-    /// The DN and the password of the account that searches.
-    pub service_account: Option<(String, String)>,
-    /// The filter that a group's entry matches if the user is a member.
-    pub member_filter: String,
-    /// What the members of each group may do.
-    pub groups: Vec<LdapGroup>,
-}
-
-/// Asks an LDAP directory.
+/// Asks the directory of `auth_ldap`.
 pub struct LdapBackend {
-    options: LdapBackendOptions,
+    section: AuthLdap,
+    groups: Vec<Group>,
     servers: Servers,
     permits: Semaphore,
     /// For each group, whether the log already says that it cannot be read.
@@ -69,23 +46,34 @@ impl LdapBackend {
     /// Creates the back end. It opens no connection yet.
     ///
     /// # Errors
-    /// A certificate or key file cannot be used.
-    pub fn new(options: LdapBackendOptions) -> Result<Self, TlsError> {
+    /// The member filter, a pattern, a certificate or a key file cannot be used.
+    pub fn new(section: &AuthLdap) -> Result<Self, String> {
+        let filter = template::filter(&section.member_filter, "user", "cn=user");
+        if ldap3::parse_filter(filter).is_err() {
+            return Err(
+                "member_filter: expected an LDAP filter, such as (member=${user_dn})".into(),
+            );
+        }
+        let groups = section.groups.iter();
         Ok(Self {
-            servers: Servers::new(&options)?,
-            reported_groups: options
-                .groups
-                .iter()
-                .map(|_| AtomicBool::new(false))
-                .collect(),
-            options,
+            section: section.clone(),
+            groups: groups.clone().map(Group::new).collect::<Result<_, _>>()?,
+            servers: Servers::new(section).map_err(|error| error.to_string())?,
             permits: Semaphore::new(CONNECTIONS_MAX),
+            reported_groups: groups.map(|_| AtomicBool::new(false)).collect(),
         })
     }
 
-    /// Returns whether a `member_filter` is a valid LDAP filter once its variables are replaced.
-    pub fn is_valid_filter(pattern: &str) -> bool {
-        ldap3::parse_filter(template::filter(pattern, "user", "cn=user")).is_ok()
+    /// Returns the attribute by which a user's entry is found, and the DN below which it is.
+    fn lookup(&self) -> Option<(&str, &str)> {
+        let attribute = self.section.lookup_attribute.as_deref()?;
+        Some((attribute, self.section.lookup_base.as_deref()?))
+    }
+
+    /// Returns the DN and the password of the account that searches.
+    fn service_account(&self) -> Option<(&str, &str)> {
+        let password = self.section.bind_password.as_ref()?;
+        Some((self.section.bind_dn.as_deref()?, password.reveal()))
     }
 
     /// Identifies a user. Without a password, the user only has to exist.
@@ -108,13 +96,13 @@ impl LdapBackend {
     ) -> Result<Identity, BackendError> {
         let dn = self.find_and_verify(connection, user, password).await?;
         let mut explanation = vec![format!("{} has the entry {dn:?}", connection.url())];
-        if password.is_some() && !self.options.groups.is_empty() {
+        if password.is_some() && !self.groups.is_empty() {
             self.bind_service_account(connection).await?;
         }
-        let filter = template::filter(&self.options.member_filter, user, &dn);
+        let filter = template::filter(&self.section.member_filter, user, &dn);
         let mut memberships = Vec::new();
-        for (index, group) in self.options.groups.iter().enumerate() {
-            let dn = group.dn.as_str();
+        for (index, group) in self.groups.iter().enumerate() {
+            let dn = group.entry.dn.as_str();
             let membership = connection.membership(dn, &filter).await?;
             explanation.push(match membership {
                 Membership::Member => {
@@ -153,9 +141,9 @@ impl LdapBackend {
         user: &str,
         password: Option<&str>,
     ) -> Result<String, BackendError> {
-        let name = template::bind_name(&self.options.user_dn_pattern, user);
-        let has_lookup = self.options.lookup.is_some();
-        let searches_first = has_lookup && self.options.service_account.is_some();
+        let name = template::bind_name(&self.section.user_dn_pattern, user);
+        let has_lookup = self.lookup().is_some();
+        let searches_first = has_lookup && self.service_account().is_some();
         if let Some(password) = password.filter(|_| !searches_first) {
             connection.bind(&name, password).await?;
             // Active Directory accepts names that are not DNs, and groups list only DNs.
@@ -185,10 +173,10 @@ impl LdapBackend {
         connection: &mut Connection,
         user: &str,
     ) -> Result<Option<String>, BackendError> {
-        let Some((attribute, base)) = &self.options.lookup else {
+        let Some((attribute, base)) = self.lookup() else {
             return Ok(None);
         };
-        let filter = template::lookup_filter(attribute, &self.options.user_dn_pattern, user);
+        let filter = template::lookup_filter(attribute, &self.section.user_dn_pattern, user);
         let mut found = connection.search_below(base, &filter).await?;
         if found.len() > 1 {
             let why = format!("several entries below {base} match {filter:?}");
@@ -208,7 +196,7 @@ impl LdapBackend {
     }
 
     async fn bind_service_account(&self, connection: &mut Connection) -> Result<(), BackendError> {
-        let Some((dn, password)) = &self.options.service_account else {
+        let Some((dn, password)) = self.service_account() else {
             return Ok(());
         };
         connection.bind(dn, password).await.map_err(|error| {
@@ -224,7 +212,7 @@ impl Backend for LdapBackend {
     }
 
     fn timeout(&self) -> Option<Duration> {
-        Some(self.options.timeout)
+        Some(self.section.timeout.as_duration())
     }
 
     fn is_cacheable(&self) -> bool {

@@ -10,7 +10,6 @@ mod endpoint;
 mod jwk;
 mod key;
 mod key_set;
-mod options;
 mod pattern;
 mod provider;
 mod scopes;
@@ -21,16 +20,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use settings::AuthOAuth2;
 use tokio::task::JoinSet;
 
 use super::{Authorizer, Backend, BackendError, Identity, Login};
-use claims::Claims;
+use claims::{Claims, ResourceServer};
 use provider::Provider;
 use scopes::Scopes;
 use token::UnverifiedToken;
 
 pub use browser_login::{Authorization, BrowserLogin, BrowserLoginError, Grant, Tokens};
-pub use options::{BrowserClientOptions, OAuth2Options, ProviderOptions, ResourceServer};
 pub use token::TOKEN_BYTES_MAX;
 
 /// The chain waits this much longer than a fetch may take, so that it reports the fetch's error.
@@ -40,6 +39,7 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 pub struct OAuth2Backend {
     servers: Vec<(ResourceServer, Arc<Provider>)>,
     providers: Vec<Arc<Provider>>,
+    require_exp: bool,
     timeout: Duration,
 }
 
@@ -51,21 +51,23 @@ impl OAuth2Backend {
     ///
     /// # Errors
     /// A file, a URL or an algorithm cannot be used. The text names the setting.
-    pub fn new(options: &OAuth2Options) -> Result<Self, String> {
-        let mut providers: BTreeMap<&str, Arc<Provider>> = BTreeMap::new();
+    pub fn new(section: &AuthOAuth2) -> Result<Self, String> {
+        let mut providers: BTreeMap<String, Arc<Provider>> = BTreeMap::new();
         let mut servers = Vec::new();
-        for (server, described) in &options.resource_servers {
-            let provider = match providers.get(described.section.as_str()) {
+        for (id, entry) in section.servers() {
+            let (path, options) = section.provider_of(&entry);
+            let provider = match providers.get(&path) {
                 Some(provider) => provider.clone(),
-                None => Arc::new(Provider::new(described, options)?),
+                None => Arc::new(Provider::new(&path, &options, section)?),
             };
-            providers.insert(&described.section, provider.clone());
-            servers.push((server.clone(), provider));
+            providers.insert(path, provider.clone());
+            servers.push((ResourceServer::new(id, entry), provider));
         }
         Ok(Self {
             servers,
             providers: providers.into_values().collect(),
-            timeout: options.timeout,
+            require_exp: section.require_exp,
+            timeout: section.timeout.as_duration(),
         })
     }
 
@@ -77,7 +79,7 @@ impl OAuth2Backend {
             .filter(|(server, _)| audiences.contains(&server.id))
             .collect();
         let unchecked: Vec<_> = all()
-            .filter(|(server, _)| !server.verify_audience)
+            .filter(|(server, _)| server.entry.verify_aud == Some(false))
             .collect();
         match (named.as_slice(), unchecked.as_slice()) {
             ([only], _) | ([], [only]) => Ok(*only),
@@ -101,9 +103,9 @@ impl OAuth2Backend {
         let issuer_note = provider
             .check_issuer(claims.text("iss"))
             .map_err(BackendError::Refused)?;
-        let expires_at_ms = claims.check_lifetime(now_ms, server.require_expiry)?;
+        let expires_at_ms = claims.check_lifetime(now_ms, self.require_exp)?;
         let (user, user_note) = claims
-            .user_name(&server.username_claims)
+            .user_name(&server.entry.preferred_username_claims)
             .map_err(BackendError::Refused)?;
         let scopes = Scopes::of(&claims, server).map_err(BackendError::Refused)?;
         let mut explanation = vec![

@@ -4,25 +4,18 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use settings::AuthCache;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
-
-/// The settings of `auth_cache`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CacheOptions {
-    /// How long an answer is used.
-    pub ttl: Duration,
-    /// The most logins, and the most permission checks, that are kept for one back end.
-    pub entries_max: usize,
-    /// Whether refusals are cached too. Failures never are.
-    pub keeps_refusals: bool,
-}
 
 /// The salted hash of a question. It has a fixed size, and the cache holds no password.
 pub(super) type CacheKey = [u8; 32];
 
 pub(super) struct Cache<T> {
-    options: CacheOptions,
+    ttl: Duration,
+    entries_max: usize,
+    /// Whether refusals are cached too. Failures never are.
+    keeps_refusals: bool,
     salt: [u8; 32],
     entries: Mutex<Entries<T>>,
 }
@@ -47,15 +40,18 @@ impl<T> Entries<T> {
 }
 
 impl<T: Clone> Cache<T> {
-    pub(super) fn new(options: CacheOptions) -> Self {
-        Self {
-            options,
+    /// Returns `None` if the settings turn the cache off.
+    pub(super) fn new(section: &AuthCache) -> Option<Self> {
+        Some(Self {
+            ttl: Duration::from_millis(section.ttl.as_ms()?),
+            entries_max: section.max_entries as usize,
+            keeps_refusals: section.refusals,
             salt: rand::random(),
             entries: Mutex::new(Entries {
                 answers: HashMap::new(),
                 order: VecDeque::new(),
             }),
-        }
+        })
     }
 
     pub(super) fn key(&self, parts: &[&[u8]]) -> CacheKey {
@@ -70,7 +66,7 @@ impl<T: Clone> Cache<T> {
 
     pub(super) fn get(&self, key: &CacheKey) -> Option<T> {
         let mut entries = self.entries.lock();
-        entries.evict(self.options.entries_max);
+        entries.evict(self.entries_max);
         entries.answers.get(key).cloned()
     }
 
@@ -79,14 +75,14 @@ impl<T: Clone> Cache<T> {
     }
 
     pub(super) fn insert(&self, key: CacheKey, answer: T, is_refusal: bool) {
-        if is_refusal && !self.options.keeps_refusals {
+        if is_refusal && !self.keeps_refusals {
             return;
         }
         let mut entries = self.entries.lock();
         if entries.answers.insert(key, answer).is_none() {
-            let expiry = Instant::now() + self.options.ttl;
+            let expiry = Instant::now() + self.ttl;
             entries.order.push_back((key, expiry));
         }
-        entries.evict(self.options.entries_max);
+        entries.evict(self.entries_max);
     }
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use broker_core::grants::AccessRequest;
 use parking_lot::Mutex;
+use settings::AuthCache;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::cache::{Cache, CacheOptions};
+use super::cache::Cache;
 use super::health::{BackendFailure, Health};
 use super::{CacheUse, Role};
 use crate::backend::{Backend, BackendError, Identity, Login, RemoteUser};
@@ -28,14 +29,14 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(super) fn new(backend: Arc<dyn Backend>, cache: Option<CacheOptions>) -> Self {
+    pub(super) fn new(backend: Arc<dyn Backend>, cache: Option<&AuthCache>) -> Self {
         let cache = cache.filter(|_| backend.is_cacheable());
         Self {
             backend,
             health: Mutex::default(),
             detached_calls: Arc::new(Semaphore::new(DETACHED_CALLS_MAX)),
-            logins: cache.map(Cache::new),
-            checks: cache.map(Cache::new),
+            logins: cache.and_then(Cache::new),
+            checks: cache.and_then(Cache::new),
         }
     }
 

@@ -5,13 +5,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use broker_core::grants::AccessRequest;
 use parking_lot::Mutex;
+use settings::{TimeSpan, Timeout};
 use tokio::time::Instant;
 
 use super::*;
 use crate::backend::{Authorizer, RemoteUser};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-const TTL: Duration = Duration::from_secs(15);
+const TTL: TimeSpan = TimeSpan::seconds(15);
 
 #[derive(Clone, Copy)]
 enum Mode {
@@ -230,12 +231,12 @@ async fn few_calls_outlive_the_clients_that_gave_up() {
 #[tokio::test(start_paused = true)]
 async fn the_cache_keeps_a_bounded_number_of_acceptances_for_a_time() {
     let backend = Fake::new("a");
-    let cache = CacheOptions {
-        ttl: TTL,
-        entries_max: 2,
-        keeps_refusals: false,
+    let cache = AuthCache {
+        ttl: Timeout::After(TTL),
+        max_entries: 2,
+        refusals: false,
     };
-    let chain = Chain::new(vec![link(&backend)], Some(cache));
+    let chain = Chain::new(vec![link(&backend)], Some(&cache));
     for (user, password, is_accepted, calls) in [
         ("ann", "a", true, 1),
         ("ann", "a", true, 1),
@@ -251,7 +252,7 @@ async fn the_cache_keeps_a_bounded_number_of_acceptances_for_a_time() {
     }
     *backend.mode.lock() = Mode::Fails;
     assert!(log_in(&chain, "ann", "a").await.is_some());
-    tokio::time::advance(TTL).await;
+    tokio::time::advance(TTL.as_duration()).await;
     assert!(log_in(&chain, "ann", "a").await.is_none());
     *backend.mode.lock() = Mode::Works;
     assert!(log_in(&chain, "ann", "a").await.is_some());

@@ -137,24 +137,54 @@ impl Default for OAuth2Provider {
     }
 }
 
+impl OAuth2Provider {
+    /// Returns the issuers that tokens may name. If there is none, the issuer is not checked.
+    pub fn issuers(&self) -> Vec<String> {
+        let all = self.issuer.iter().chain(&self.accepted_issuers);
+        all.cloned().collect()
+    }
+}
+
 impl AuthOAuth2 {
-    /// Returns all resource servers by id, including the section's own.
+    /// Returns all resource servers by id, including the section's own. Each has the section's
+    /// value for every key that it does not set.
     pub fn servers(&self) -> BTreeMap<String, OAuth2ResourceServer> {
         let mut servers = self.resource_servers.clone();
         if let Some(id) = &self.resource_server_id {
             servers.entry(id.clone()).or_default();
         }
+        for server in servers.values_mut() {
+            inherit(&mut server.provider, &self.default_provider);
+            inherit(&mut server.verify_aud, &Some(self.verify_aud));
+            inherit(&mut server.scope_prefix, &self.scope_prefix);
+            inherit(
+                &mut server.additional_scopes_keys,
+                &self.additional_scopes_keys,
+            );
+            inherit(&mut server.scope_aliases, &self.scope_aliases);
+            inherit(
+                &mut server.preferred_username_claims,
+                &self.preferred_username_claims,
+            );
+        }
         servers
     }
 
-    /// Returns the name of a resource server's provider; `None` for the section's own.
-    pub fn provider_name<'a>(&'a self, server: &'a OAuth2ResourceServer) -> Option<&'a str> {
-        let named = server.provider.as_deref();
-        named.or(self.default_provider.as_deref())
+    /// Returns the provider of one of the [`servers`](Self::servers), after the path of its keys.
+    /// The path identifies the provider and appears in errors.
+    pub fn provider_of(&self, server: &OAuth2ResourceServer) -> (String, OAuth2Provider) {
+        match &server.provider {
+            // Validation has ensured that the entry exists. A default one would have no keys.
+            Some(name) => (
+                format!("auth_oauth2.providers.{name}"),
+                self.providers.get(name).cloned().unwrap_or_default(),
+            ),
+            None => ("auth_oauth2".to_owned(), self.own_provider()),
+        }
     }
 
     /// Returns the provider that the section's own keys describe.
-    pub fn own_provider(&self) -> OAuth2Provider {
+    pub(crate) fn own_provider(&self) -> OAuth2Provider {
         OAuth2Provider {
             issuer: self.issuer.clone(),
             accepted_issuers: self.accepted_issuers.clone(),
@@ -253,11 +283,61 @@ pub struct OAuth2Client {
 }
 
 impl ManagementOAuth2 {
-    /// Returns the entry of a resource server, if the login page offers that server.
+    /// Returns the client for a resource server, if the login page offers that server. It has the
+    /// section's value for every key that its entry does not set, so it has an id and scopes.
     pub fn offered_client(&self, resource_server: &str) -> Option<OAuth2Client> {
         let client = self.resource_servers.get(resource_server).cloned();
-        let client = client.unwrap_or_default();
-        let has_id = client.client_id.is_some() || self.client_id.is_some();
-        (self.enabled && has_id && !client.disabled).then_some(client)
+        let mut client = client.unwrap_or_default();
+        inherit(&mut client.label, &self.label);
+        inherit(&mut client.client_id, &self.client_id);
+        inherit(&mut client.scopes, &Some(self.scopes.clone()));
+        inherit(&mut client.provider_url, &self.provider_url);
+        inherit(&mut client.metadata_url, &self.metadata_url);
+        inherit(
+            &mut client.authorization_endpoint_params,
+            &self.authorization_endpoint_params,
+        );
+        inherit(
+            &mut client.token_endpoint_params,
+            &self.token_endpoint_params,
+        );
+        (self.enabled && client.client_id.is_some() && !client.disabled).then_some(client)
+    }
+
+    /// Returns the secret of the client that is offered for a resource server, if it has one.
+    pub fn client_secret_for(&self, resource_server: &str) -> Option<&Secret> {
+        // The section's secret belongs to the section's client.
+        let is_shared = self.offered_client(resource_server)?.client_id == self.client_id;
+        let shared = self.client_secret.as_ref().filter(|_| is_shared);
+        self.client_secrets.get(resource_server).or(shared)
+    }
+}
+
+/// Gives an entry's key the section's value if it is unset or empty.
+fn inherit<T: Clone + Default + PartialEq>(own: &mut T, shared: &T) {
+    if *own == T::default() {
+        own.clone_from(shared);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_inherits_all_but_the_secret_of_another_client() {
+        let yaml = "{enabled: true, client_id: shared, client_secret: hunter2, \
+                    resource_servers: {b: {client_id: own}, c: {disabled: true}}}";
+        let section: ManagementOAuth2 = serde_yaml::from_str(yaml).expect("valid types");
+        for (server, id, secret) in [("a", "shared", Some("hunter2")), ("b", "own", None)] {
+            let client = section.offered_client(server).expect("a client");
+            assert_eq!(client.client_id.as_deref(), Some(id));
+            assert_eq!(client.scopes.as_deref(), Some("openid profile"));
+            assert_eq!(
+                section.client_secret_for(server).map(Secret::reveal),
+                secret
+            );
+        }
+        assert_eq!(section.offered_client("c"), None);
     }
 }

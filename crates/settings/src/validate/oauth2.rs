@@ -68,9 +68,7 @@ fn providers(section: &AuthOAuth2, broken: &mut Vec<Violation>) {
         }
     }
     let servers = section.servers();
-    let uses_own = servers
-        .values()
-        .any(|server| section.provider_name(server).is_none());
+    let uses_own = servers.values().any(|server| server.provider.is_none());
     let holds = !uses_own || has_keys(&section.own_provider());
     require(holds, "auth_oauth2.issuer", NO_KEYS, broken);
 }

@@ -5,11 +5,11 @@ use std::net::{Ipv6Addr, SocketAddr};
 use ldap3::{
     Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, SearchResult, StdStream,
 };
+use settings::AuthLdap;
 use tls::{OutgoingTls, ServerChecks, TlsError};
 use tokio::net::TcpStream;
 
-use super::LdapBackendOptions;
-use crate::backend::BackendError;
+use crate::backend::{BackendError, tls_options};
 
 // Result codes.
 // rfc 4511, appendix A
@@ -41,19 +41,25 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(url: &str, options: &LdapBackendOptions) -> Result<Self, TlsError> {
+    pub(super) fn new(url: &str, section: &AuthLdap) -> Result<Self, TlsError> {
         let is_ldaps = url.starts_with("ldaps:");
         let ipv6 = ipv6_address(url, if is_ldaps { 636 } else { 389 });
         let checks = ServerChecks {
             address: ipv6.map(|address| address.ip()),
             ..ServerChecks::default()
         };
-        let uses_tls = is_ldaps || options.starttls;
-        let tls = uses_tls.then(|| OutgoingTls::load_with(&options.tls, checks));
+        let files = tls_options(
+            &section.authorities,
+            &section.certificate,
+            &section.private_key,
+            &section.key_password,
+        );
+        let uses_tls = is_ldaps || section.starttls;
+        let tls = uses_tls.then(|| OutgoingTls::load_with(&files, checks));
         Ok(Self {
             url: url.to_owned(),
             is_ldaps,
-            starttls: options.starttls,
+            starttls: section.starttls,
             tls: tls.transpose()?,
             ipv6,
         })

@@ -3,31 +3,36 @@
 use broker_core::grants::{AccessRequest, Grants};
 use broker_core::pattern::Pattern;
 use broker_core::refusal::Permission;
+use settings::AuthLdapGroup;
 
 /// The entry of `vhosts` that stands for every vhost.
 const EVERY_VHOST: &str = "*";
 
-/// An entry of `auth_ldap.groups`.
+/// An entry of `auth_ldap.groups` with its patterns compiled.
 #[derive(Clone, Debug)]
-pub struct LdapGroup {
-    /// The DN of the group's entry.
-    pub dn: String,
-    /// The tags of its members.
-    pub tags: Vec<String>,
-    /// The vhosts that its members may use, and that the patterns apply to.
-    pub vhosts: Vec<String>,
-    /// The names that they may declare and delete.
-    pub configure: Pattern,
-    /// The names that they may write to.
-    pub write: Pattern,
-    /// The names that they may read from.
-    pub read: Pattern,
+pub(super) struct Group {
+    pub(super) entry: AuthLdapGroup,
+    configure: Pattern,
+    write: Pattern,
+    read: Pattern,
 }
 
-impl LdapGroup {
+impl Group {
+    pub(super) fn new(entry: &AuthLdapGroup) -> Result<Self, String> {
+        let compile = |pattern: &str| {
+            Pattern::compile_permission(pattern).map_err(|error| format!("{}: {error}", entry.dn))
+        };
+        Ok(Self {
+            entry: entry.clone(),
+            configure: compile(&entry.configure)?,
+            write: compile(&entry.write)?,
+            read: compile(&entry.read)?,
+        })
+    }
+
     fn allows(&self, request: &AccessRequest<'_>) -> bool {
         let covers = |vhost: &String| vhost == EVERY_VHOST || vhost == request.vhost();
-        self.vhosts.iter().any(covers)
+        self.entry.vhosts.iter().any(covers)
             && match request {
                 AccessRequest::Vhost { .. } | AccessRequest::Topic { .. } => true,
                 AccessRequest::Resource {
@@ -43,11 +48,11 @@ impl LdapGroup {
 
 /// The groups of one user, who may do what any of them allows.
 #[derive(Debug)]
-pub(super) struct GroupGrants(pub(super) Vec<LdapGroup>);
+pub(super) struct GroupGrants(pub(super) Vec<Group>);
 
 impl GroupGrants {
     pub(super) fn tags(&self) -> Vec<Box<str>> {
-        let tags = self.0.iter().flat_map(|group| &group.tags);
+        let tags = self.0.iter().flat_map(|group| &group.entry.tags);
         tags.map(|tag| tag.as_str().into()).collect()
     }
 }
@@ -58,12 +63,12 @@ impl Grants for GroupGrants {
     }
 
     fn describe(&self) -> Vec<String> {
-        let groups = self.0.iter().filter(|group| !group.vhosts.is_empty());
+        let groups = self.0.iter().filter(|group| !group.entry.vhosts.is_empty());
         groups
             .map(|group| {
                 format!(
                     "vhosts {:?}: configure {:?}, write {:?}, read {:?}, from {}",
-                    group.vhosts, group.configure, group.write, group.read, group.dn
+                    group.entry.vhosts, group.configure, group.write, group.read, group.entry.dn
                 )
             })
             .collect()

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use settings::AuthLdap;
 use tls::TlsError;
 use tokio::time::Instant;
 
-use super::LdapBackendOptions;
 use super::connection::{Connection, Server};
 use crate::backend::BackendError;
 
@@ -21,11 +21,11 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    pub(super) fn new(options: &LdapBackendOptions) -> Result<Self, TlsError> {
-        let all = options.servers.iter().map(|url| Server::new(url, options));
+    pub(super) fn new(section: &AuthLdap) -> Result<Self, TlsError> {
+        let all = section.servers.iter().map(|url| Server::new(url, section));
         Ok(Self {
             all: all.collect::<Result<_, _>>()?,
-            timeout: options.timeout,
+            timeout: section.timeout.as_duration(),
             preferred: AtomicUsize::new(0),
         })
     }

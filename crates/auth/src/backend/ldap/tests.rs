@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::atomic::AtomicUsize;
 
-use broker_core::pattern::Pattern;
+use settings::{AuthLdapGroup, TimeSpan};
 use tls::{ClientCertificates, TlsAcceptor, TlsOptions, TlsVersion};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -80,31 +80,25 @@ async fn serve(mut stream: TcpStream, mode: Mode, connections: Arc<AtomicUsize>)
 }
 
 /// Has two groups, which give their DN as a tag.
-fn options(servers: &[String], timeout_s: u64) -> LdapBackendOptions {
-    let nothing = || Pattern::compile_permission("").expect("a pattern");
-    let group = |dn: &str| LdapGroup {
+fn section(servers: &[String], timeout_s: u64) -> AuthLdap {
+    let group = |dn: &str| AuthLdapGroup {
         dn: dn.to_owned(),
         tags: vec![dn.to_owned()],
-        vhosts: Vec::new(),
-        configure: nothing(),
-        write: nothing(),
-        read: nothing(),
+        ..AuthLdapGroup::default()
     };
-    LdapBackendOptions {
+    AuthLdap {
         servers: servers.to_vec(),
         starttls: false,
-        tls: OutgoingTlsOptions::default(),
-        timeout: Duration::from_secs(timeout_s),
+        timeout: TimeSpan::seconds(timeout_s),
         user_dn_pattern: "cn=${username}".to_owned(),
-        lookup: None,
-        service_account: None,
         member_filter: "(member=${user_dn})".to_owned(),
         groups: vec![group("dc=other"), group("dc=here")],
+        ..AuthLdap::default()
     }
 }
 
 fn backend(servers: &[String], timeout_s: u64) -> LdapBackend {
-    LdapBackend::new(options(servers, timeout_s)).expect("valid options")
+    LdapBackend::new(&section(servers, timeout_s)).expect("valid settings")
 }
 
 async fn log_in(backend: &LdapBackend) -> Result<Identity, BackendError> {
@@ -185,8 +179,8 @@ async fn the_certificate_of_an_ipv6_server_must_name_its_address() {
         let private_key = directory.path().join("key.pem");
         std::fs::write(&certificate, made.cert.pem()).expect("a file");
         std::fs::write(&private_key, made.signing_key.serialize_pem()).expect("a file");
-        let mut options = options(&[url], 60);
-        options.tls.authorities = Some(certificate.clone());
+        let mut section = section(&[url], 60);
+        section.authorities = Some(certificate.clone());
         let files = TlsOptions {
             certificate,
             private_key,
@@ -200,7 +194,7 @@ async fn the_certificate_of_an_ipv6_server_must_name_its_address() {
             chain_depth_max: None,
         };
         let acceptor = TlsAcceptor::load(&files).expect("valid files");
-        let backend = LdapBackend::new(options).expect("valid options");
+        let backend = LdapBackend::new(&section).expect("valid settings");
         let handshake = async {
             let (stream, _) = listener.accept().await.expect("a connection");
             acceptor.accept(stream).await

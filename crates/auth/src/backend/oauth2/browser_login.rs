@@ -15,11 +15,11 @@ use async_trait::async_trait;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::Value;
+use settings::{OAuth2Client, OAuth2Provider, Secret, Settings};
 use sha2::{Digest, Sha256};
 
 use super::document::{Document, Schedule, Source};
-use super::endpoint::{Endpoint, http_client};
-use super::options::{BrowserClientOptions, is_among};
+use super::endpoint::{Endpoint, http_client, is_among};
 use super::token::quoted;
 use crate::backend::{HttpClient, HttpResponse, HttpUrl};
 
@@ -79,7 +79,9 @@ pub enum BrowserLoginError {
 
 /// Logs users of the web UI in at one provider.
 pub struct BrowserLogin {
-    options: BrowserClientOptions,
+    resource_server: String,
+    options: OAuth2Client,
+    client_secret: Option<Secret>,
     client: Arc<HttpClient>,
     endpoints: Document<Endpoints>,
     /// Whether the provider last accepted the client secret as Basic authentication, and not in
@@ -90,34 +92,50 @@ pub struct BrowserLogin {
 impl fmt::Debug for BrowserLogin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("BrowserLogin")
-            .field("resource_server", &self.options.resource_server)
+            .field("resource_server", &self.resource_server)
             .finish_non_exhaustive()
     }
 }
 
 impl BrowserLogin {
-    /// Reads the file of certificates. This needs no runtime and opens no connection.
+    /// Creates the logins that the web UI offers. This reads the files of certificates, but needs
+    /// no runtime and opens no connection.
     ///
     /// # Errors
     /// A file or a URL cannot be used. The text names the setting.
-    pub fn new(options: BrowserClientOptions, timeout: Duration) -> Result<Self, String> {
-        let source = EndpointSource::new(&options, timeout)?;
+    pub fn offered(settings: &Settings) -> Result<Vec<Self>, String> {
+        let (backend, web_ui) = (&settings.auth_oauth2, &settings.management_oauth2);
         let schedule = Schedule {
-            timeout,
+            timeout: backend.timeout.as_duration(),
             retry_interval: DISCOVERY_RETRY_INTERVAL,
             refresh_interval: DISCOVERY_REFRESH_INTERVAL,
         };
-        Ok(Self {
-            options,
-            client: source.client.clone(),
-            endpoints: Document::<Endpoints>::new(Arc::new(source), schedule),
-            prefers_basic: AtomicBool::new(false),
-        })
+        let mut logins = Vec::new();
+        for (id, server) in backend.servers() {
+            let Some(options) = web_ui.offered_client(&id) else {
+                continue;
+            };
+            let (section, provider) = backend.provider_of(&server);
+            let source = EndpointSource::new(&options, &section, &provider, schedule.timeout)?;
+            logins.push(Self {
+                client_secret: web_ui.client_secret_for(&id).cloned(),
+                resource_server: id,
+                options,
+                client: source.client.clone(),
+                endpoints: Document::<Endpoints>::new(Arc::new(source), schedule),
+                prefers_basic: AtomicBool::new(false),
+            });
+        }
+        Ok(logins)
+    }
+
+    fn client_id(&self) -> &str {
+        self.options.client_id.as_deref().unwrap_or_default()
     }
 
     /// Returns the resource server that the tokens are for.
     pub fn resource_server(&self) -> &str {
-        &self.options.resource_server
+        &self.resource_server
     }
 
     /// Returns the name on the login button.
@@ -135,14 +153,14 @@ impl BrowserLogin {
         let challenge = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(verifier.as_bytes()));
         let mut query = vec![
             ("response_type", "code"),
-            ("client_id", self.options.client_id.as_str()),
-            ("scope", self.options.scopes.as_str()),
+            ("client_id", self.client_id()),
+            ("scope", self.options.scopes.as_deref().unwrap_or_default()),
             ("redirect_uri", redirect_uri),
             ("state", state.as_str()),
             ("code_challenge", challenge.as_str()),
             ("code_challenge_method", "S256"),
         ];
-        query.extend(pairs(&self.options.authorization_parameters));
+        query.extend(pairs(&self.options.authorization_endpoint_params));
         let url = endpoints.authorization.with_query(&query);
         Ok(Authorization {
             url,
@@ -176,12 +194,12 @@ impl BrowserLogin {
                 vec![("grant_type", "refresh_token"), ("refresh_token", token)]
             }
         };
-        form.extend(pairs(&self.options.token_parameters));
+        form.extend(pairs(&self.options.token_endpoint_params));
         let url = &endpoints.token.url;
         // Providers fix the method per client, which the discovery document does not show.
         let uses_basic = self.prefers_basic.load(Ordering::Relaxed);
         let mut response = self.request_tokens(url, &form, uses_basic).await?;
-        if self.options.client_secret.is_some() && refuses_client(&response) {
+        if self.client_secret.is_some() && refuses_client(&response) {
             response = self.request_tokens(url, &form, !uses_basic).await?;
             if response.status == 200 {
                 self.prefers_basic.store(!uses_basic, Ordering::Relaxed);
@@ -203,8 +221,8 @@ impl BrowserLogin {
         for &(name, value) in form {
             fields.push((name, value.as_bytes()));
         }
-        let id = self.options.client_id.as_bytes();
-        match &self.options.client_secret {
+        let id = self.client_id().as_bytes();
+        match self.client_secret.as_ref().map(Secret::reveal) {
             Some(secret) if uses_basic => {
                 let user: String = form_urlencoded::byte_serialize(id).collect();
                 let password: String = form_urlencoded::byte_serialize(secret.as_bytes()).collect();
@@ -231,7 +249,7 @@ impl BrowserLogin {
     ) -> Result<Option<String>, BrowserLoginError> {
         let endpoints = self.endpoints().await?;
         let mut query = vec![
-            ("client_id", self.options.client_id.as_str()),
+            ("client_id", self.client_id()),
             ("post_logout_redirect_uri", redirect_uri),
         ];
         query.extend(id_token.map(|token| ("id_token_hint", token)));
@@ -328,10 +346,14 @@ struct EndpointSource {
 }
 
 impl EndpointSource {
-    fn new(options: &BrowserClientOptions, timeout: Duration) -> Result<Self, String> {
-        let provider = &options.provider;
+    fn new(
+        options: &OAuth2Client,
+        section: &str,
+        provider: &OAuth2Provider,
+        timeout: Duration,
+    ) -> Result<Self, String> {
         let configured =
-            |text: &Option<String>, key: &str| Endpoint::configured(text.as_deref(), provider, key);
+            |text: &Option<String>, key: &str| Endpoint::configured(text.as_deref(), section, key);
         let authorization = configured(&provider.authorization_endpoint, "authorization_endpoint")?;
         let token = configured(&provider.token_endpoint, "token_endpoint")?;
         let end_session = configured(&provider.end_session_endpoint, "end_session_endpoint")?;
@@ -347,14 +369,14 @@ impl EndpointSource {
                 Some(Endpoint::discovery(base, name, provider)?)
             }
             (None, None, Some(base)) => {
-                let name = format!("{}.issuer", provider.section);
+                let name = format!("{section}.issuer");
                 Some(Endpoint::discovery(base, &name, provider)?)
             }
             (None, None, None) => {
                 return Err(format!(
-                    "the web UI's login needs `{0}.issuer` or `management_oauth2.provider_url`, or \
-                     else `{0}.authorization_endpoint` and `{0}.token_endpoint`",
-                    provider.section
+                    "the web UI's login needs `{section}.issuer` or \
+                     `management_oauth2.provider_url`, or else `{section}.authorization_endpoint` \
+                     and `{section}.token_endpoint`"
                 ));
             }
         };
@@ -363,7 +385,7 @@ impl EndpointSource {
             .chain(&token)
             .any(|endpoint| endpoint.url.is_https());
         Ok(Self {
-            client: Arc::new(http_client(provider, uses_https, timeout)?),
+            client: Arc::new(http_client(section, provider, uses_https, timeout)?),
             discovery,
             authorization,
             token,
@@ -407,7 +429,6 @@ mod tests {
 
     use super::*;
     use crate::backend::mock_http;
-    use crate::backend::oauth2::ProviderOptions;
 
     /// Has its endpoints configured, so it fetches nothing.
     fn login() -> BrowserLogin {
@@ -415,19 +436,25 @@ mod tests {
     }
 
     fn login_at(token_endpoint: &str) -> BrowserLogin {
-        let options = BrowserClientOptions {
-            client_id: "ui".to_owned(),
-            client_secret: Some("hunter2".to_owned()),
-            authorization_parameters: [("audience".to_owned(), "mq".to_owned())].into(),
-            provider: ProviderOptions {
-                issuer: Some("http://127.0.0.1:0".to_owned()),
-                authorization_endpoint: Some("http://127.0.0.1:0/auth".to_owned()),
-                token_endpoint: Some(token_endpoint.to_owned()),
-                ..ProviderOptions::default()
+        let settings = serde_json::json!({
+            "auth_oauth2": {
+                "resource_server_id": "mq",
+                "issuer": "http://127.0.0.1:0",
+                "authorization_endpoint": "http://127.0.0.1:0/auth",
+                "token_endpoint": token_endpoint,
+                "timeout": "60s",
             },
-            ..BrowserClientOptions::default()
-        };
-        BrowserLogin::new(options, Duration::from_secs(60)).expect("valid options")
+            "management_oauth2": {
+                "enabled": true,
+                "client_id": "ui",
+                "client_secret": "hunter2",
+                "authorization_endpoint_params": {"audience": "mq"},
+            },
+        });
+        let settings = serde_json::from_value(settings).expect("valid types");
+        BrowserLogin::offered(&settings)
+            .expect("valid settings")
+            .remove(0)
     }
 
     #[tokio::test]

@@ -1,8 +1,8 @@
 //! Reads the claims of a verified token: its lifetime, its user and the names of its scopes.
 
 use serde_json::{Map, Value};
+use settings::OAuth2ResourceServer;
 
-use super::options::ResourceServer;
 use crate::backend::BackendError;
 
 /// How far the provider's clock may be ahead. Providers set `nbf` to the moment of issue, so any
@@ -16,6 +16,25 @@ const UNKNOWN_USER: &str = "unknown";
 
 /// The claims that always hold scopes. The second is that of Keycloak's authorization services.
 const SCOPE_CLAIMS: [&str; 2] = ["scope", "authorization.permissions.scopes"];
+
+/// An audience, and how the claims of its tokens are read.
+pub(super) struct ResourceServer {
+    pub(super) id: String,
+    /// The prefix of the scopes that concern the broker.
+    pub(super) scope_prefix: String,
+    pub(super) entry: OAuth2ResourceServer,
+}
+
+impl ResourceServer {
+    pub(super) fn new(id: String, entry: OAuth2ResourceServer) -> Self {
+        let prefix = entry.scope_prefix.clone();
+        Self {
+            scope_prefix: prefix.unwrap_or_else(|| format!("{id}.")),
+            id,
+            entry,
+        }
+    }
+}
 
 /// The claims of a token whose signature has been verified.
 pub(super) struct Claims(Map<String, Value>);
@@ -91,7 +110,11 @@ impl Claims {
 
     /// Returns the scopes and roles in the token, before aliases and the prefix are applied.
     pub(super) fn scope_names(&self, server: &ResourceServer) -> Vec<String> {
-        let additional = server.scope_claims.iter().map(String::as_str);
+        let additional = server
+            .entry
+            .additional_scopes_keys
+            .iter()
+            .map(String::as_str);
         let mut names = Vec::new();
         for path in additional.chain(SCOPE_CLAIMS) {
             collect_below(&self.0, path, server, &mut names);

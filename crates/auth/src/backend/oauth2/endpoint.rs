@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use hyper::Uri;
 use serde_json::Value;
+use settings::OAuth2Provider;
 use tls::OutgoingTlsOptions;
 
-use super::options::ProviderOptions;
-use crate::backend::{HttpClient, HttpClientOptions, HttpUrl};
+use crate::backend::{HttpClient, HttpUrl};
 
 /// The size limit of a provider's response.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -38,13 +38,13 @@ impl Endpoint {
         })
     }
 
-    /// Parses one of a provider's URLs, if it is set.
+    /// Parses one of a provider's URLs, if it is set. `section` is the path of the provider's keys.
     pub(super) fn configured(
         text: Option<&str>,
-        provider: &ProviderOptions,
+        section: &str,
         key: &str,
     ) -> Result<Option<Self>, String> {
-        let name = format!("{}.{key}", provider.section);
+        let name = format!("{section}.{key}");
         text.map(|text| Self::parse(text, &name)).transpose()
     }
 
@@ -52,12 +52,12 @@ impl Endpoint {
     pub(super) fn discovery(
         issuer: &str,
         name: &str,
-        provider: &ProviderOptions,
+        provider: &OAuth2Provider,
     ) -> Result<Self, String> {
         let base = issuer.trim_end_matches('/');
-        let path = provider.discovery_path.trim_start_matches('/');
+        let path = provider.discovery_endpoint_path.trim_start_matches('/');
         let endpoint = Self::parse(&format!("{base}/{path}"), name)?;
-        let parameters = provider.discovery_parameters.iter();
+        let parameters = provider.discovery_endpoint_params.iter();
         let parameters: Vec<_> = parameters
             .map(|(name, value)| (name.as_str(), value.as_str()))
             .collect();
@@ -96,6 +96,14 @@ impl Endpoint {
     }
 }
 
+/// Returns whether `issuer` is one of `accepted`. Operators often add or omit the final slash.
+pub(super) fn is_among(issuer: &str, accepted: &[String]) -> bool {
+    let issuer = issuer.trim_end_matches('/');
+    accepted
+        .iter()
+        .any(|one| one.trim_end_matches('/') == issuer)
+}
+
 fn is_loopback(url: &str) -> bool {
     let uri = url.parse::<Uri>().ok();
     let host = uri.as_ref().and_then(Uri::host).unwrap_or_default();
@@ -106,7 +114,8 @@ fn is_loopback(url: &str) -> bool {
 /// Creates the client for a provider. Certificates are read only if `uses_https`, or if the
 /// provider has its own, so that a system without any can use a provider on loopback.
 pub(super) fn http_client(
-    provider: &ProviderOptions,
+    section: &str,
+    provider: &OAuth2Provider,
     uses_https: bool,
     timeout: Duration,
 ) -> Result<HttpClient, String> {
@@ -114,13 +123,9 @@ pub(super) fn http_client(
         authorities: provider.authorities.clone(),
         ..OutgoingTlsOptions::default()
     };
-    let options = HttpClientOptions {
-        timeout,
-        body_bytes_max: RESPONSE_BYTES_MAX,
-        tls: (uses_https || provider.authorities.is_some()).then_some(tls),
-    };
-    HttpClient::new(&options)
-        .map_err(|error| format!("`{}.authorities`: {error}", provider.section))
+    let tls = (uses_https || provider.authorities.is_some()).then_some(tls);
+    HttpClient::new(timeout, RESPONSE_BYTES_MAX, tls)
+        .map_err(|error| format!("`{section}.authorities`: {error}"))
 }
 
 #[cfg(test)]
@@ -146,10 +151,9 @@ mod tests {
 
     #[test]
     fn the_discovery_url_is_below_the_issuer() {
-        let provider = ProviderOptions {
-            discovery_path: ".well-known/openid-configuration".to_owned(),
-            discovery_parameters: [("appid".to_owned(), "a&b".to_owned())].into(),
-            ..ProviderOptions::default()
+        let provider = OAuth2Provider {
+            discovery_endpoint_params: [("appid".to_owned(), "a&b".to_owned())].into(),
+            ..OAuth2Provider::default()
         };
         let endpoint = Endpoint::discovery("https://idp.example/realm/", "x", &provider);
         assert_eq!(

@@ -1,15 +1,16 @@
 //! What a provider's tokens are verified with: its keys, algorithms and issuers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use jsonwebtoken::Algorithm;
+use settings::{AuthOAuth2, OAuth2Provider};
 
 use super::document::{Document, Schedule, Source};
-use super::endpoint::{Endpoint, http_client};
+use super::endpoint::{Endpoint, http_client, is_among};
 use super::key::SigningKey;
 use super::key_set::KeySet;
-use super::options::{OAuth2Options, ProviderOptions, is_among};
 use super::token::{UnverifiedToken, quoted};
 use crate::backend::{BackendError, HttpClient};
 
@@ -24,8 +25,12 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    pub(super) fn new(options: &ProviderOptions, common: &OAuth2Options) -> Result<Self, String> {
-        let section = &options.section;
+    /// `section` is the path of the keys in `options`, which errors name.
+    pub(super) fn new(
+        section: &str,
+        options: &OAuth2Provider,
+        common: &AuthOAuth2,
+    ) -> Result<Self, String> {
         let algorithms = options.algorithms.iter().map(|name| {
             name.parse::<Algorithm>().map_err(|_| {
                 format!(
@@ -40,13 +45,13 @@ impl Provider {
                 .map_err(|why| format!("`{section}.signing_keys`: {}: {why}", path.display()))
         });
         let schedule = Schedule {
-            timeout: common.timeout,
-            retry_interval: common.key_fetch_interval,
-            refresh_interval: common.key_refresh_interval,
+            timeout: common.timeout.as_duration(),
+            retry_interval: common.key_fetch_interval.as_duration(),
+            refresh_interval: common.key_refresh_interval.as_duration(),
         };
-        let source = KeySource::new(options, common)?;
+        let source = KeySource::new(section, options, schedule.timeout)?;
         Ok(Self {
-            section: section.clone(),
+            section: section.to_owned(),
             issuers: options.issuers(),
             algorithms: algorithms.collect::<Result<_, _>>()?,
             default_key: options.default_key.clone(),
@@ -171,18 +176,22 @@ struct KeySource {
 }
 
 impl KeySource {
-    fn new(options: &ProviderOptions, common: &OAuth2Options) -> Result<Option<Self>, String> {
-        let direct = Endpoint::configured(options.jwks_uri.as_deref(), options, "jwks_uri")?;
+    fn new(
+        section: &str,
+        options: &OAuth2Provider,
+        timeout: Duration,
+    ) -> Result<Option<Self>, String> {
+        let direct = Endpoint::configured(options.jwks_uri.as_deref(), section, "jwks_uri")?;
         let (endpoint, is_discovery) = match (direct, &options.issuer) {
             (Some(endpoint), _) => (endpoint, false),
             (None, Some(issuer)) => {
-                let name = format!("{}.issuer", options.section);
+                let name = format!("{section}.issuer");
                 (Endpoint::discovery(issuer, &name, options)?, true)
             }
             (None, None) => return Ok(None),
         };
         Ok(Some(Self {
-            client: http_client(options, endpoint.url.is_https(), common.timeout)?,
+            client: http_client(section, options, endpoint.url.is_https(), timeout)?,
             endpoint,
             is_discovery,
         }))

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use broker_core::grants::{AccessRequest, Grants};
 use broker_core::refusal::Permission;
 
-use super::claims::Claims;
-use super::options::ResourceServer;
+use super::claims::{Claims, ResourceServer};
 use super::pattern::Pattern;
 use super::token::quoted;
 
@@ -46,7 +45,7 @@ impl Scopes {
         let prefix = server.scope_prefix.as_str();
         let (mut own, mut foreign) = (BTreeSet::new(), BTreeSet::new());
         for name in &names {
-            let expanded: Vec<&str> = match server.scope_aliases.get(name) {
+            let expanded: Vec<&str> = match server.entry.scope_aliases.get(name) {
                 Some(scopes) => scopes.split_whitespace().collect(),
                 None => vec![name.as_str()],
             };

@@ -7,6 +7,7 @@ use broker_core::refusal::{Permission, ResourceKind};
 use jsonwebtoken::{Algorithm, EncodingKey};
 use rcgen::KeyPair;
 use serde_json::{Value, json};
+use settings::OAuth2ResourceServer;
 use tempfile::TempDir;
 
 use super::*;
@@ -19,8 +20,7 @@ const ISSUER: &str = "https://idp.example";
 /// A provider with one key, and a resource server `mq`.
 struct Setup {
     pair: KeyPair,
-    server: ResourceServer,
-    provider: ProviderOptions,
+    section: AuthOAuth2,
     _directory: TempDir,
 }
 
@@ -40,21 +40,6 @@ fn claims(changes: &Value) -> Value {
     claims
 }
 
-async fn verify(
-    resource_servers: Vec<(ResourceServer, ProviderOptions)>,
-    token: &str,
-) -> Result<Identity, BackendError> {
-    let minute = Duration::from_secs(60);
-    let options = OAuth2Options {
-        resource_servers,
-        timeout: minute,
-        key_fetch_interval: minute,
-        key_refresh_interval: minute,
-    };
-    let backend = OAuth2Backend::new(&options).expect("valid options");
-    backend.verify(token.as_bytes(), NOW * 1000).await
-}
-
 impl Setup {
     fn new() -> Self {
         let pair = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key pair");
@@ -63,18 +48,11 @@ impl Setup {
         std::fs::write(&file, pair.public_key_pem()).expect("a file");
         Self {
             pair,
-            server: ResourceServer {
-                id: "mq".to_owned(),
-                verify_audience: true,
-                require_expiry: true,
-                scope_prefix: "mq.".to_owned(),
-                ..ResourceServer::default()
-            },
-            provider: ProviderOptions {
-                section: "auth_oauth2".to_owned(),
+            section: AuthOAuth2 {
+                resource_server_id: Some("mq".to_owned()),
                 accepted_issuers: vec![format!("{ISSUER}/")],
                 signing_keys: [("k".to_owned(), file)].into(),
-                ..ProviderOptions::default()
+                ..AuthOAuth2::default()
             },
             _directory: directory,
         }
@@ -90,7 +68,8 @@ impl Setup {
     }
 
     async fn verify(&self, token: &str) -> Result<Identity, BackendError> {
-        verify(vec![(self.server.clone(), self.provider.clone())], token).await
+        let backend = OAuth2Backend::new(&self.section).expect("valid settings");
+        backend.verify(token.as_bytes(), NOW * 1000).await
     }
 
     async fn accepted(&self, changes: Value) -> Identity {
@@ -171,9 +150,9 @@ async fn scopes_become_permissions_and_tags() {
 async fn scopes_come_from_further_claims_and_aliases() {
     let mut setup = Setup::new();
     let paths = ["realm_access.roles", "https://corp.example/roles", "extra"];
-    setup.server.scope_claims = paths.map(str::to_owned).to_vec();
+    setup.section.additional_scopes_keys = paths.map(str::to_owned).to_vec();
     let alias = "mq.tag:management mq.tag:monitoring";
-    setup.server.scope_aliases = [("Ops Team".to_owned(), alias.to_owned())].into();
+    setup.section.scope_aliases = [("Ops Team".to_owned(), alias.to_owned())].into();
     let tag = "mq.tag:policymaker";
     for (changes, expected) in [
         (json!({"scope": [tag, 7, tag]}), "policymaker"),
@@ -201,7 +180,7 @@ async fn scopes_come_from_further_claims_and_aliases() {
 #[tokio::test]
 async fn the_user_name_is_the_first_string_among_the_claims() {
     let mut setup = Setup::new();
-    setup.server.username_claims = vec!["email".to_owned()];
+    setup.section.preferred_username_claims = vec!["email".to_owned()];
     for (changes, user) in [
         (json!({"email": "b@corp"}), "b@corp"),
         (json!({"email": 7}), "bob"),
@@ -279,7 +258,7 @@ async fn only_the_providers_signature_is_accepted() {
     ] {
         setup.assert_refused(&token, reason).await;
     }
-    setup.provider.algorithms = vec!["RS256".to_owned()];
+    setup.section.algorithms = vec!["RS256".to_owned()];
     setup.assert_refused(&good, "auth_oauth2.algorithms").await;
 }
 
@@ -288,19 +267,24 @@ async fn a_token_without_a_key_id_gets_the_default_or_only_key() {
     let (mut setup, second) = (Setup::new(), Setup::new());
     let token = setup.token_with_header(&json!({"alg": "ES256"}), &json!({}));
     assert!(setup.verify(&token).await.is_ok());
-    let file = second.provider.signing_keys["k"].clone();
-    setup.provider.signing_keys.insert("a".to_owned(), file);
+    let file = second.section.signing_keys["k"].clone();
+    setup.section.signing_keys.insert("a".to_owned(), file);
     setup.assert_refused(&token, "default_key").await;
-    setup.provider.default_key = Some("k".to_owned());
+    setup.section.default_key = Some("k".to_owned());
     assert!(setup.verify(&token).await.is_ok());
 }
 
 #[tokio::test]
 async fn each_resource_server_trusts_only_its_own_provider() {
-    let (first, mut second) = (Setup::new(), Setup::new());
-    second.server.id = "dev".to_owned();
-    second.server.verify_audience = false;
-    second.provider.section = "auth_oauth2.providers.dev".to_owned();
+    let (mut first, second) = (Setup::new(), Setup::new());
+    let (_, provider) = second.section.provider_of(&OAuth2ResourceServer::default());
+    let server = OAuth2ResourceServer {
+        provider: Some("dev".to_owned()),
+        verify_aud: Some(false),
+        ..OAuth2ResourceServer::default()
+    };
+    first.section.providers = [("dev".to_owned(), provider)].into();
+    first.section.resource_servers = [("dev".to_owned(), server)].into();
     for (signer, audience, is_accepted) in [
         (&first, "mq", true),
         (&second, "dev", true),
@@ -309,9 +293,8 @@ async fn each_resource_server_trusts_only_its_own_provider() {
         (&first, "unlisted", false),
         (&first, "mq dev", false),
     ] {
-        let both = [&first, &second].map(|one| (one.server.clone(), one.provider.clone()));
         let token = signer.token(&json!({"aud": audience}));
-        let verified = verify(both.to_vec(), &token).await;
+        let verified = first.verify(&token).await;
         assert_eq!(verified.is_ok(), is_accepted, "{audience}");
     }
 }

@@ -52,7 +52,7 @@ fn lists_maps_and_entries_are_combined() {
         &section.resource_servers["mq.dev"],
         &section.providers["dev"],
     );
-    assert_eq!(section.provider_name(server), Some("dev"));
+    assert_eq!(section.servers()["mq.dev"].provider.as_deref(), Some("dev"));
     assert_eq!(server.verify_aud, Some(false));
     assert_eq!(provider.authorities.as_deref(), Some(Path::new("/ca.pem")));
     assert_eq!(provider.algorithms, ["ES256"]);

@@ -2,6 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE};
 use parking_lot::Mutex;
+use settings::TimeSpan;
 
 use super::*;
 use crate::backend::mock_http;
@@ -21,18 +22,15 @@ impl Publisher {
             (200, json!({"keys": keys}).to_string())
         })
         .await;
-        let provider = ProviderOptions {
-            section: "auth_oauth2".to_owned(),
+        let section = AuthOAuth2 {
+            resource_server_id: Some("mq".to_owned()),
             jwks_uri: Some(format!("http://{address}/keys")),
-            ..ProviderOptions::default()
+            timeout: TimeSpan::seconds(60),
+            key_fetch_interval: TimeSpan::ms(0),
+            key_refresh_interval: TimeSpan::ms(0),
+            ..AuthOAuth2::default()
         };
-        let options = OAuth2Options {
-            resource_servers: vec![(Setup::new().server, provider)],
-            timeout: Duration::from_secs(60),
-            key_fetch_interval: Duration::ZERO,
-            key_refresh_interval: Duration::ZERO,
-        };
-        let backend = OAuth2Backend::new(&options).expect("valid options");
+        let backend = OAuth2Backend::new(&section).expect("valid settings");
         Self { keys, backend }
     }
 
