@@ -153,8 +153,8 @@ mod tests {
     }
 
     #[test]
-    fn without_variables_the_settings_hold() {
-        assert_eq!(with(&[]).expect("nothing to fault"), settings());
+    fn settings_apply_without_variables() {
+        assert_eq!(with(&[]).expect("no errors"), settings());
         assert_eq!(
             with(&[("RABBITMQ_DEFAULT_USER", "")]).expect("empty is unset"),
             settings()
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_file_holds_the_value_with_or_without_a_line_break() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("secret");
         for (content, password) in [
             ("a b", "a b"),
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_empty_file_is_told_with_variable_and_path() {
+    fn a_missing_or_empty_file_is_reported_with_variable_and_path() {
         let missing = with(&[("RABBITMQ_DEFAULT_USER_FILE", "/nowhere/user")]);
         assert_eq!(
             missing.expect_err("no such file").to_string(),

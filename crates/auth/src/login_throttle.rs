@@ -69,50 +69,53 @@ mod tests {
 
     #[test]
     fn the_first_failures_are_answered_at_once_and_further_ones_wait() {
-        let mut brake = LoginThrottle::default();
+        let mut throttle = LoginThrottle::default();
         let waits: Vec<_> = (0..7)
-            .map(|_| brake.record_failure(REMOTE, NOW_MS, DELAY))
+            .map(|_| throttle.record_failure(REMOTE, NOW_MS, DELAY))
             .collect();
         let zero = Duration::ZERO;
         assert_eq!(waits, [zero, zero, zero, zero, zero, DELAY, DELAY]);
         assert_eq!(
-            brake.record_failure(REMOTE, NOW_MS + FAILURE_EXPIRY_MS, DELAY),
+            throttle.record_failure(REMOTE, NOW_MS + FAILURE_EXPIRY_MS, DELAY),
             zero,
             "it was quiet"
         );
     }
 
     #[test]
-    fn one_address_does_not_slow_another_down_and_this_machine_never_waits() {
-        let mut brake = LoginThrottle::default();
+    fn throttling_is_per_address_and_exempts_loopback() {
+        let mut throttle = LoginThrottle::default();
         for _ in 0..100 {
-            brake.record_failure(REMOTE, NOW_MS, DELAY);
+            throttle.record_failure(REMOTE, NOW_MS, DELAY);
         }
         for other in [
             IpAddr::V4(Ipv4Addr::new(192, 0, 2, 8)),
             Ipv4Addr::LOCALHOST.into(),
         ] {
-            assert_eq!(brake.record_failure(other, NOW_MS, DELAY), Duration::ZERO);
+            assert_eq!(
+                throttle.record_failure(other, NOW_MS, DELAY),
+                Duration::ZERO
+            );
         }
         for _ in 0..100 {
-            let wait = brake.record_failure(Ipv4Addr::LOCALHOST.into(), NOW_MS, DELAY);
+            let wait = throttle.record_failure(Ipv4Addr::LOCALHOST.into(), NOW_MS, DELAY);
             assert_eq!(wait, Duration::ZERO);
         }
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
-        let mut brake = LoginThrottle::default();
+    fn the_table_of_addresses_is_bounded() {
+        let mut throttle = LoginThrottle::default();
         for n in 0..20_000_u32 {
-            brake.record_failure(IpAddr::V4((0x0a00_0000 + n).into()), NOW_MS, DELAY);
+            throttle.record_failure(IpAddr::V4((0x0a00_0000 + n).into()), NOW_MS, DELAY);
         }
-        assert_eq!(brake.by_address.len(), ADDRESSES_MAX);
+        assert_eq!(throttle.by_address.len(), ADDRESSES_MAX);
         assert_eq!(
-            brake.record_failure(REMOTE, NOW_MS, DELAY),
+            throttle.record_failure(REMOTE, NOW_MS, DELAY),
             DELAY,
             "a flood does not lift the throttle"
         );
-        brake.record_failure(REMOTE, NOW_MS + FAILURE_EXPIRY_MS, DELAY);
-        assert_eq!(brake.by_address.len(), 1);
+        throttle.record_failure(REMOTE, NOW_MS + FAILURE_EXPIRY_MS, DELAY);
+        assert_eq!(throttle.by_address.len(), 1);
     }
 }

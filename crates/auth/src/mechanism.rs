@@ -106,7 +106,7 @@ impl Mechanism {
 /// rabbitmq: an authorization identity before the first zero byte is an error, although the RFC
 /// allows one. A third zero byte is also an error.
 fn read_plain(response: &[u8]) -> Result<Credentials, MalformedResponse> {
-    let mut parts = response.split(|octet| *octet == 0);
+    let mut parts = response.split(|byte| *byte == 0);
     match (parts.next(), parts.next(), parts.next(), parts.next()) {
         (Some([]), Some(user), Some(password), None) => Ok(Credentials::Password {
             user: user.to_vec(),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_is_two_texts_behind_zero_octets() {
+    fn plain_has_user_and_password_after_nul_bytes() {
         let read = |response: &[u8]| Mechanism::Plain.parse_response(response);
         assert_eq!(read(b"\0guest\0secret"), claim(b"guest", b"secret"));
         assert_eq!(read(b"\0guest\0"), claim(b"guest", b""));
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn amqplain_that_is_no_table_is_malformed() {
+    fn amqplain_that_is_not_a_table_is_malformed() {
         let good = [
             entry("LOGIN", b'S', b"guest"),
             entry("PASSWORD", b'S', b"x"),

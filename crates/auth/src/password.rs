@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_documented_hash_takes_its_password_and_no_other() {
+    fn the_documented_hash_matches_only_its_password() {
         let stored = HashedPassword::parse(HashingAlgorithm::Sha256, DOCUMENTED).expect("a hash");
         assert!(stored.matches(b"test12"));
         for wrong in ["", "test1", "test123", "Test12", "test12\0"] {
@@ -214,16 +214,16 @@ mod tests {
     const OTHER: &str = "pässwörd €";
 
     #[test]
-    fn hashes_of_another_implementation_are_written_and_taken_by_every_algorithm() {
+    fn every_algorithm_matches_hashes_of_another_implementation() {
         for (algorithm, documented, other) in KNOWN {
             for (salt, password, stored) in
                 [(SALT, "test12", documented), (OTHER_SALT, OTHER, other)]
             {
-                let ours = HashedPassword::with_salt(algorithm, salt, password.as_bytes());
-                assert_eq!(ours.to_string(), stored, "{algorithm:?}");
-                let theirs = HashedPassword::parse(algorithm, stored).expect("a hash");
-                assert!(theirs.matches(password.as_bytes()), "{algorithm:?}");
-                assert!(!theirs.matches(b"test13"), "{algorithm:?}");
+                let computed = HashedPassword::with_salt(algorithm, salt, password.as_bytes());
+                assert_eq!(computed.to_string(), stored, "{algorithm:?}");
+                let parsed = HashedPassword::parse(algorithm, stored).expect("a hash");
+                assert!(parsed.matches(password.as_bytes()), "{algorithm:?}");
+                assert!(!parsed.matches(b"test13"), "{algorithm:?}");
             }
         }
     }

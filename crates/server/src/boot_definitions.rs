@@ -139,9 +139,9 @@ fn read(path: &Path) -> Result<(Vec<(PathBuf, Definitions)>, String), SettingsEr
     let hash = hash
         .finalize()
         .iter()
-        .fold(String::new(), |mut text, octet| {
+        .fold(String::new(), |mut text, byte| {
             // Writing to a string cannot fail.
-            let _ = write!(text, "{octet:02x}");
+            let _ = write!(text, "{byte:02x}");
             text
         });
     Ok((files, hash))

@@ -14,45 +14,45 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
     let loaded = settings::load(sources)?;
     let settings = &loaded.settings;
     wiring::first_user(settings, |name| std::env::var(name).ok())?;
-    let mut told = String::new();
-    describe_sources(&loaded, &mut told);
+    let mut output = String::new();
+    describe_sources(&loaded, &mut output);
     if let Some(path) = &settings.policies.path {
         let files = settings::load_policies(path).map_err(Failure::Policies)?;
         line(
-            &mut told,
+            &mut output,
             format_args!("policies: {} in these files:", files.policies.len()),
         );
         for file in &files.files {
-            line(&mut told, format_args!("  {}", file.display()));
+            line(&mut output, format_args!("  {}", file.display()));
         }
         for blank in &files.blank_files {
-            line(&mut told, format_args!("  warning: {blank}"));
+            line(&mut output, format_args!("  warning: {blank}"));
         }
         let change = broker_core::MetadataChange::ReplaceFilePolicies {
             policies: files.policies,
             defaults: files.defaults,
         };
         for warning in config_warnings::of_change(&change) {
-            line(&mut told, format_args!("  warning: {warning}"));
+            line(&mut output, format_args!("  warning: {warning}"));
         }
     }
     for (kind, path) in crate::links::files(settings) {
         let entries = crate::links::read_file(kind, path).map_err(Failure::LinkFile)?;
         let (key, count) = (kind.key(), entries.as_ref().map_or(0, Vec::len));
         line(
-            &mut told,
+            &mut output,
             format_args!("{key}: {count} in {}", path.display()),
         );
         if entries.is_none() {
             let blank = BlankFile::new(path, FileKind::Links(kind));
-            line(&mut told, format_args!("  warning: {blank}"));
+            line(&mut output, format_args!("  warning: {blank}"));
         }
     }
     if let Some(path) = &settings.definitions.path {
         let warnings = boot_definitions::check(path, settings)?;
-        line(&mut told, format_args!("definitions: {}", path.display()));
+        line(&mut output, format_args!("definitions: {}", path.display()));
         for warning in warnings {
-            line(&mut told, format_args!("  warning: {warning}"));
+            line(&mut output, format_args!("  warning: {warning}"));
         }
     }
     let sections = [
@@ -63,7 +63,7 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
         if let Some(options) = options {
             tls::TlsAcceptor::load(&options)?;
             line(
-                &mut told,
+                &mut output,
                 format_args!("{name}: the certificate matches the private key"),
             );
         }
@@ -72,39 +72,39 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
     let errors = loaded.findings().into_iter().filter(|found| found.is_error);
     let errors: Vec<String> = errors.map(|found| found.text).collect();
     if !errors.is_empty() {
-        write_stdout(&told);
+        write_stdout(&output);
         return Err(Failure::UnsupportedSecurity(errors));
     }
-    write_stdout(&format!("the configuration is valid\n{told}"));
+    write_stdout(&format!("the configuration is valid\n{output}"));
     Ok(())
 }
 
-fn describe_sources(loaded: &LoadedSettings, told: &mut String) {
+fn describe_sources(loaded: &LoadedSettings, output: &mut String) {
     for file in &loaded.files {
-        line(told, format_args!("read: {}", file.display()));
+        line(output, format_args!("read: {}", file.display()));
     }
     for ChangedKey { key, value, origin } in &loaded.changed {
-        line(told, format_args!("set: {key} = {value} ({origin})"));
+        line(output, format_args!("set: {key} = {value} ({origin})"));
     }
     for conf in &loaded.rabbitmq_conf {
-        line(told, format_args!("{conf}"));
+        line(output, format_args!("{conf}"));
     }
     for finding in &loaded.other_findings {
         let severity = if finding.is_error { "error" } else { "warning" };
-        line(told, format_args!("{severity}: {}", finding.text));
+        line(output, format_args!("{severity}: {}", finding.text));
     }
     for warning in loaded.settings.unused_section_warnings() {
-        line(told, format_args!("warning: {warning}"));
+        line(output, format_args!("warning: {warning}"));
     }
     for note in config_warnings::of_compatibility(loaded) {
-        line(told, format_args!("note: {note}"));
+        line(output, format_args!("note: {note}"));
     }
     for note in settings::login_notes(loaded) {
-        line(told, format_args!("note: {note}"));
+        line(output, format_args!("note: {note}"));
     }
     for name in &loaded.unknown_variables {
         line(
-            told,
+            output,
             format_args!("environment: {name} is not supported and is ignored"),
         );
     }
@@ -119,12 +119,12 @@ pub(crate) fn explain(key: Option<&str>, sources: &Sources) -> Result<(), Failur
     // Configured values are shown only if the whole configuration is valid.
     let loaded = settings::load(sources).ok();
     let changed = loaded.map(|loaded| loaded.changed).unwrap_or_default();
-    let mut told = String::new();
+    let mut output = String::new();
     for mut key in wanted {
         if settings::explain(&key).is_err()
             && let Some(own) = settings::key_set_by_rabbitmq_conf(&key)
         {
-            line(&mut told, format_args!("{key} of rabbitmq.conf sets:"));
+            line(&mut output, format_args!("{key} of rabbitmq.conf sets:"));
             own.clone_into(&mut key);
         }
         let explained = settings::explain(&key).map_err(|nearest| Failure::NoSuchKey {
@@ -132,40 +132,40 @@ pub(crate) fn explain(key: Option<&str>, sources: &Sources) -> Result<(), Failur
             nearest,
         })?;
         for explanation in &explained {
-            describe_key(explanation, &changed, &mut told);
+            describe_key(explanation, &changed, &mut output);
         }
     }
-    write_stdout(&told);
+    write_stdout(&output);
     Ok(())
 }
 
-fn describe_key(explained: &Explanation, changed: &[ChangedKey], told: &mut String) {
+fn describe_key(explained: &Explanation, changed: &[ChangedKey], output: &mut String) {
     let key = &explained.key;
-    line(told, format_args!("{key}"));
-    for words in &explained.description {
-        line(told, format_args!("  {words}"));
+    line(output, format_args!("{key}"));
+    for text in &explained.description {
+        line(output, format_args!("  {text}"));
     }
     if let Some(default) = &explained.default {
-        line(told, format_args!("  default: {default}"));
+        line(output, format_args!("  default: {default}"));
     }
     if let Some(found) = changed.iter().find(|changed| changed.key == *key) {
         line(
-            told,
+            output,
             format_args!("  configured: {} ({})", found.value, found.origin),
         );
     }
     if let Some(variable) = &explained.variable {
-        line(told, format_args!("  environment: {variable}"));
+        line(output, format_args!("  environment: {variable}"));
     }
-    told.push('\n');
+    output.push('\n');
 }
 
-fn line(told: &mut String, words: std::fmt::Arguments<'_>) {
+fn line(output: &mut String, text: std::fmt::Arguments<'_>) {
     // Writing to a string cannot fail.
-    let _ = writeln!(told, "{words}");
+    let _ = writeln!(output, "{text}");
 }
 
-fn write_stdout(words: &str) {
+fn write_stdout(text: &str) {
     // If standard output is closed, there is nowhere to report that.
-    let _ = stdout().write_all(words.as_bytes());
+    let _ = stdout().write_all(text.as_bytes());
 }

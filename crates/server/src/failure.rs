@@ -244,7 +244,7 @@ impl Failure {
 }
 
 fn next_step(why: &OpenError, data_dir: &Path, is_clustered: bool) -> String {
-    let folder = data_dir.display();
+    let directory = data_dir.display();
     match why {
         OpenError::CreateDataDir { source, .. } => io_step(source),
         OpenError::Storage(storage) => storage_step(storage, data_dir, is_clustered),
@@ -253,13 +253,13 @@ fn next_step(why: &OpenError, data_dir: &Path, is_clustered: bool) -> String {
             "nothing was changed; give this node its own data directory, or set `cluster.node` to {stored}"
         ),
         OpenError::Identity(_) => {
-            format!("check that {folder} is writable and its disk is not full")
+            format!("check that {directory} is writable and its disk is not full")
         }
         OpenError::UnfinishedRestore => "run `sluicemq restore` again".to_owned(),
         OpenError::FewerGroups { .. } => "then restart the node".to_owned(),
         OpenError::Thread(_) => "check this user's process limit (ulimit -u)".to_owned(),
         OpenError::MetadataFormat { .. } => {
-            format!("run the release that wrote {folder}, or choose another directory")
+            format!("run the release that wrote {directory}, or choose another directory")
         }
         OpenError::Clustered => {
             "or start a standalone node in another directory with --data-dir DIR".to_owned()
@@ -290,18 +290,18 @@ fn loss_step(data_dir: &Path, is_clustered: bool) -> String {
 /// from a copy: it would forget entries that it acknowledged, and its vote could then make the
 /// others drop confirmed messages.
 pub(crate) fn damage_step(data_dir: &Path, is_clustered: bool) -> String {
-    let folder = data_dir.display();
+    let directory = data_dir.display();
     if is_clustered {
         return format!(
             "nothing was changed; never restore a member of a cluster from a copy of its files. Run \
-             `sluicemq accept-loss {folder}`, which keeps what is readable of its classic queues and \
+             `sluicemq accept-loss {directory}`, which keeps what is readable of its classic queues and \
              sets the old files aside, then start it while the other nodes run: it fetches \
              definitions and quorum queues from them before it votes"
         );
     }
     format!(
-        "nothing was changed; move {folder} aside and run `sluicemq restore` with a backup, or save the \
-         readable messages with `sluicemq check-data {folder} --salvage NEW-DIR` and start in another directory with \
+        "nothing was changed; move {directory} aside and run `sluicemq restore` with a backup, or save the \
+         readable messages with `sluicemq check-data {directory} --salvage NEW-DIR` and start in another directory with \
          --data-dir DIR"
     )
 }
@@ -360,13 +360,13 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(failure: Failure, exit_code: u8, words: &str) {
-        assert_eq!(failure.to_string(), words);
+    fn check(failure: Failure, exit_code: u8, expected: &str) {
+        assert_eq!(failure.to_string(), expected);
         assert_eq!(failure.exit_code(), exit_code);
     }
 
     #[test]
-    fn a_folder_in_use_is_freed_or_left_to_the_other() {
+    fn data_directory_in_use_has_a_next_step() {
         check(
             open(StorageError::Locked {
                 dir: "data".into(),
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_without_rights_is_opened_up_or_left_alone() {
+    fn data_directory_without_permission_has_a_next_step() {
         check(
             open(io(io::ErrorKind::PermissionDenied)),
             69,
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_needs_room() {
+    fn a_full_disk_asks_for_free_space() {
         check(
             open(io(io::ErrorKind::StorageFull)),
             69,
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_with_its_place_and_nothing_is_thrown_away() {
+    fn damage_is_reported_with_its_position_and_nothing_is_deleted() {
         let damaged = StorageError::Corrupt {
             path: "data/journal/1".into(),
             offset: 512,
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_node_names_the_command_that_accepts_a_loss() {
+    fn a_standalone_node_suggests_accept_loss() {
         check(
             open(lost()),
             70,
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_a_cluster_is_told_to_refetch_and_never_from_a_copy() {
+    fn a_damaged_cluster_member_is_advised_to_refetch_and_not_to_restore_a_copy() {
         let missing = OpenError::Storage(StorageError::Missing {
             path: "data/checkpoints".into(),
         });
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_another_release_is_left_to_it() {
+    fn data_directory_of_another_release_has_a_next_step() {
         check(
             open(OpenError::MetadataFormat { found: 9 }),
             70,
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_that_is_cut_short_says_that_nothing_confirmed_is_lost() {
+    fn an_interrupted_shutdown_reports_that_nothing_confirmed_is_lost() {
         for failure in [Failure::ShutdownTimedOut, Failure::ShutdownInterrupted] {
             assert!(
                 failure

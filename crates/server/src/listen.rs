@@ -93,7 +93,7 @@ mod tests {
     const KEY: &str = "listeners.amqp";
 
     fn listen(text: &str) -> Listen {
-        text.parse().expect("a place to listen")
+        text.parse().expect("a listen address")
     }
 
     #[test]
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_taken_is_told_with_what_to_do() {
+    fn a_port_in_use_is_reported_with_a_next_step() {
         let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = taken.local_addr().expect("bound");
         let error = bind(KEY, Listen::Address(address), TcpListener::bind).expect_err("taken");
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_another_machine_is_told_with_what_to_do() {
+    fn an_address_of_another_machine_is_reported_with_a_next_step() {
         let error = bind(KEY, listen("192.0.2.1:5672"), TcpListener::bind).expect_err("not ours");
         assert_eq!(
             error.to_string(),

@@ -40,10 +40,11 @@ impl Addresses {
 
 impl fmt::Display for Addresses {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        let told = |address: Option<SocketAddr>| {
+        let address_or_off = |address: Option<SocketAddr>| {
             address.map_or_else(|| "off".to_owned(), |address| address.to_string())
         };
-        let [amqp, management, metrics] = [self.amqp, self.management, self.metrics].map(told);
+        let [amqp, management, metrics] =
+            [self.amqp, self.management, self.metrics].map(address_or_off);
         write!(
             f,
             "ready amqp={amqp} management={management} metrics={metrics}"
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_listeners_are_told_to_stop_and_waited_for() {
+    async fn stop_cancels_and_awaits_all_listeners() {
         let ended = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
         let mut serving = ListenerTasks::default();
         for key in ["listeners.amqp", "listeners.management"] {

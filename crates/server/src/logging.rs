@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn every_level_that_the_settings_take_is_a_level_of_the_log() {
+    fn the_logger_accepts_every_valid_log_level() {
         for level in [
             "off",
             "error",
@@ -200,11 +200,11 @@ mod tests {
         let log = tracing_subscriber::registry().with(lines);
         let earlier = std::panic::take_hook();
         std::panic::set_hook(Box::new(log_panic));
-        let broken = tracing::subscriber::with_default(log, || {
+        let outcome = tracing::subscriber::with_default(log, || {
             std::panic::catch_unwind(|| panic!("queue {} is upside down", 7))
         });
         std::panic::set_hook(earlier);
-        assert!(broken.is_err());
+        assert!(outcome.is_err());
         let text = buffer.text();
         assert_eq!(text.lines().count(), 1, "{text}");
         assert!(

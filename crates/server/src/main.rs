@@ -47,7 +47,7 @@ use options::{Options, Task};
 fn main() -> ExitCode {
     let options = match Options::try_parse() {
         Ok(options) => options,
-        Err(told) => return print_clap_error(&told),
+        Err(error) => return print_clap_error(&error),
     };
     if !matches!(options.task, Some(Task::ManPages { .. })) {
         platform::keep_new_files_private();
@@ -122,10 +122,10 @@ fn start(options: &Options) -> Result<(), Failure> {
 }
 
 /// Prints the help, the version or a usage error, and returns the exit code.
-fn print_clap_error(told: &clap::Error) -> ExitCode {
+fn print_clap_error(error: &clap::Error) -> ExitCode {
     // If standard output is closed, there is nowhere to report that.
-    let _ = told.print();
-    match told.kind() {
+    let _ = error.print();
+    match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,
         _ => ExitCode::from(failure::EXIT_USAGE),
     }

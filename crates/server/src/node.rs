@@ -79,15 +79,15 @@ pub(crate) async fn run(
         }
     };
     let (handle, requests) = management::reload_channel();
-    let begun = prepare_and_bind(&loaded, &broker, first_user, handle, level).await;
-    let started = match begun {
-        Ok((begun, parts)) => {
+    let sockets = prepare_and_bind(&loaded, &broker, first_user, handle, level).await;
+    let started = match sockets {
+        Ok((sockets, parts)) => {
             let mut reload = Reloader::new(sources, &loaded, parts, requests);
-            reload.apply_initial().await.map(|()| (begun, reload))
+            reload.apply_initial().await.map(|()| (sockets, reload))
         }
         Err(failure) => Err(failure),
     };
-    let (begun, mut reload) = match started {
+    let (sockets, mut reload) = match started {
         Ok(started) => started,
         Err(failure) => {
             stop(serving, &broker, audit_file).await?;
@@ -102,8 +102,8 @@ pub(crate) async fn run(
         }
     };
     reload.set_links(links.clone());
-    begun.management.register_links(links.clone());
-    let addresses = begun.serve(settings, &mut serving);
+    sockets.management.register_links(links.clone());
+    let addresses = sockets.serve(settings, &mut serving);
     addresses.log_amqp_listeners();
     // rabbitmq: Testcontainers and scripts wait for this exact text
     tracing::info!("Server startup complete");
@@ -274,9 +274,9 @@ async fn prepare_and_bind(
         https,
         broker: broker.clone(),
     };
-    let begun = bind(settings, &parts, &management)?;
-    management.register_listeners(wiring::listener_infos(&begun.addresses));
-    Ok((begun, parts))
+    let sockets = bind(settings, &parts, &management)?;
+    management.register_listeners(wiring::listener_infos(&sockets.addresses));
+    Ok((sockets, parts))
 }
 
 async fn prepare(
@@ -312,7 +312,7 @@ fn bind(
     management: &Management,
 ) -> Result<BoundListeners, Failure> {
     let listeners = &settings.listeners;
-    let mut begun = BoundListeners {
+    let mut sockets = BoundListeners {
         management: management.clone(),
         addresses: Addresses {
             cluster: parts.broker.cluster_listener(),
@@ -326,47 +326,47 @@ fn bind(
         AmqpServer::bind(address, broker, authenticator, parts.amqp.clone())
     };
     if let Some(server) = listen::bind(AMQP, listeners.amqp, plain)? {
-        begun.addresses.amqp = server.local_addr().ok();
-        begun.amqp.push((AMQP, server));
+        sockets.addresses.amqp = server.local_addr().ok();
+        sockets.amqp.push((AMQP, server));
         let more = &listeners.additional_amqp;
-        begun.addresses.additional_amqp =
-            bind_additional(ADDITIONAL_AMQP, more, plain, &mut begun.amqp)?;
+        sockets.addresses.additional_amqp =
+            bind_additional(ADDITIONAL_AMQP, more, plain, &mut sockets.amqp)?;
     }
     let bound = listen::bind(MANAGEMENT, listeners.management, |address| {
         management.bind_api(address)
     })?;
     if let Some(server) = bound {
-        begun.addresses.management = server.local_addr().ok();
-        begun.http.push((MANAGEMENT, server));
+        sockets.addresses.management = server.local_addr().ok();
+        sockets.http.push((MANAGEMENT, server));
     }
     let bound = listen::bind(METRICS, listeners.metrics, |address| {
         management.bind_metrics(address)
     })?;
     if let Some(server) = bound {
-        begun.addresses.metrics = server.local_addr().ok();
-        begun.http.push((METRICS, server));
+        sockets.addresses.metrics = server.local_addr().ok();
+        sockets.http.push((METRICS, server));
     }
     management.watch_certificates(parts.tls.iter().chain(&parts.https).cloned().collect());
     if let Some(acceptor) = &parts.tls {
-        bind_amqps(settings, parts, acceptor, &mut begun)?;
+        bind_amqps(settings, parts, acceptor, &mut sockets)?;
     }
     if let Some(acceptor) = &parts.https {
         let bound = listen::bind(MANAGEMENT_TLS, listeners.management_tls, |address| {
             management.bind_api_tls(address, acceptor.clone())
         })?;
         if let Some(server) = bound {
-            begun.addresses.management_tls = server.local_addr().ok();
-            begun.http.push((MANAGEMENT_TLS, server));
+            sockets.addresses.management_tls = server.local_addr().ok();
+            sockets.http.push((MANAGEMENT_TLS, server));
         }
     }
-    Ok(begun)
+    Ok(sockets)
 }
 
 fn bind_amqps(
     settings: &Settings,
     parts: &LiveComponents,
     acceptor: &TlsAcceptor,
-    begun: &mut BoundListeners,
+    sockets: &mut BoundListeners,
 ) -> Result<(), Failure> {
     let listeners = &settings.listeners;
     let handle = ListenerTls {
@@ -379,11 +379,11 @@ fn bind_amqps(
         AmqpServer::bind_tls(address, broker, authenticator, options, handle.clone())
     };
     if let Some(server) = listen::bind(AMQPS, listeners.amqps, encrypted)? {
-        begun.addresses.amqps = server.local_addr().ok();
-        begun.amqp.push((AMQPS, server));
+        sockets.addresses.amqps = server.local_addr().ok();
+        sockets.amqp.push((AMQPS, server));
         let more = &listeners.additional_amqps;
-        begun.addresses.additional_amqps =
-            bind_additional(ADDITIONAL_AMQPS, more, encrypted, &mut begun.amqp)?;
+        sockets.addresses.additional_amqps =
+            bind_additional(ADDITIONAL_AMQPS, more, encrypted, &mut sockets.amqp)?;
     }
     Ok(())
 }
@@ -421,7 +421,7 @@ async fn run_until_stop(
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            wish = signals.next() => match wish {
+            action = signals.next() => match action {
                 SignalAction::Reload => reload.reload_all().await,
                 SignalAction::Stop => return None,
             },

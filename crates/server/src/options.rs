@@ -147,15 +147,15 @@ mod tests {
     }
 
     #[test]
-    fn the_data_dir_option_wins_over_set() {
+    fn the_data_dir_option_overrides_set() {
         let options = parsed(&["--data-dir", "here", "--set", "node.data_dir=there"]);
         let sources = options.expect("valid").sources();
-        let settings = settings::load(&sources).expect("no faults").settings;
+        let settings = settings::load(&sources).expect("no errors").settings;
         assert_eq!(settings.node.data_dir, PathBuf::from("here"));
     }
 
     #[test]
-    fn unknown_options_and_words_are_refused() {
+    fn unknown_options_and_arguments_are_refused() {
         for arguments in [&["--bogus"][..], &["serve"], &["--set"], &["--config"]] {
             let error = parsed(arguments).expect_err("refused");
             assert!(error.use_stderr(), "{arguments:?}: {error}");
@@ -163,11 +163,11 @@ mod tests {
     }
 
     #[test]
-    fn the_version_is_told_without_starting() {
-        let told = parsed(&["--version"]).expect_err("ends early");
-        assert!(!told.use_stderr());
+    fn the_version_is_printed_without_starting() {
+        let error = parsed(&["--version"]).expect_err("ends early");
+        assert!(!error.use_stderr());
         assert_eq!(
-            told.to_string(),
+            error.to_string(),
             format!("sluicemq {}\n", env!("BUILD_VERSION"))
         );
     }

@@ -108,7 +108,7 @@ impl<'a> Reloader<'a> {
     pub(crate) fn new(
         sources: &'a Sources,
         loaded: &LoadedSettings,
-        parts: LiveComponents,
+        components: LiveComponents,
         requests: ReloadRequests,
     ) -> Self {
         let settings = loaded.settings.clone();
@@ -129,7 +129,7 @@ impl<'a> Reloader<'a> {
             are_policies_due: false,
             vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,
-            components: parts,
+            components,
             requests,
             is_configuration_waiting_for_tls: false,
             pending_policies: None,
@@ -545,10 +545,10 @@ async fn read_policies(path: Option<PathBuf>) -> Result<PolicyFiles, SettingsErr
         return Ok(PolicyFiles::default());
     };
     let reading = tokio::task::spawn_blocking(move || settings::load_policies(&path));
-    reading.await.unwrap_or_else(|broken| {
+    reading.await.unwrap_or_else(|join_error| {
         Err(SettingsError::unreadable(
             Path::new("policies.path"),
-            broken.to_string(),
+            join_error.to_string(),
         ))
     })
 }

@@ -79,42 +79,42 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Duration::from_secs(30);
 
     #[tokio::test(start_paused = true)]
-    async fn work_that_ends_is_drained_wholly() {
+    async fn drain_waits_for_work_that_finishes() {
         let work = async {
-            tokio::time::sleep(PATIENCE - Duration::from_millis(1)).await;
+            tokio::time::sleep(TIMEOUT - Duration::from_millis(1)).await;
             7
         };
         assert_eq!(
-            drain(work, pending(), PATIENCE).await,
+            drain(work, pending(), TIMEOUT).await,
             DrainOutcome::Completed(7)
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn work_that_hangs_is_cut_short_when_the_time_is_up() {
+    async fn drain_times_out_on_work_that_hangs() {
         let began = tokio::time::Instant::now();
         assert_eq!(
-            drain(pending::<()>(), pending(), PATIENCE).await,
+            drain(pending::<()>(), pending(), TIMEOUT).await,
             DrainOutcome::TimedOut
         );
-        assert_eq!(began.elapsed(), PATIENCE);
+        assert_eq!(began.elapsed(), TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_second_wish_cuts_work_short_at_once() {
+    async fn a_second_signal_interrupts_the_drain() {
         let began = tokio::time::Instant::now();
         assert_eq!(
-            drain(pending::<()>(), ready(()), PATIENCE).await,
+            drain(pending::<()>(), ready(()), TIMEOUT).await,
             DrainOutcome::Interrupted
         );
         assert!(began.elapsed().is_zero());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_patience_still_lets_finished_work_count() {
+    async fn finished_work_counts_with_a_drain_timeout_of_zero() {
         assert_eq!(
             drain(ready(1), ready(()), Duration::ZERO).await,
             DrainOutcome::Completed(1)

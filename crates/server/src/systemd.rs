@@ -23,7 +23,7 @@ pub(crate) fn stopping() {
     notify("STOPPING=1\n");
 }
 
-fn notify(words: &str) {
+fn notify(message: &str) {
     let Some(name) = std::env::var_os(SOCKET) else {
         return;
     };
@@ -32,9 +32,9 @@ fn notify(words: &str) {
         [b'@', name @ ..] => platform::abstract_socket_address(name),
         _ => SocketAddr::from_pathname(&name),
     };
-    let told = address
-        .and_then(|address| UnixDatagram::unbound()?.send_to_addr(words.as_bytes(), &address));
-    if let Err(error) = told {
+    let sent = address
+        .and_then(|address| UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address));
+    if let Err(error) = sent {
         tracing::warn!(%error, "failed to notify the service manager of the broker's state");
     }
 }

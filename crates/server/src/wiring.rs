@@ -150,28 +150,27 @@ pub(crate) fn flow_policy(settings: &Settings) -> FlowPolicy {
         obeys_flow: client.obeys_flow,
         stops_acks: client.stops_acks_when_blocked,
     });
-    let users = flow.users.iter().map(|(user, said)| {
-        let word = UserOverride {
-            channel_flow: said.channel_flow.map(when),
-            blocked_notice: said.blocked_notice.map(when),
+    let users = flow.users.iter().map(|(user, entry)| {
+        let signals = UserOverride {
+            channel_flow: entry.channel_flow.map(signal_mode),
+            blocked_notice: entry.blocked_notice.map(signal_mode),
         };
-        (UserName::new(user), word)
+        (UserName::new(user), signals)
     });
-    let vhosts = flow
-        .vhosts
-        .iter()
-        .filter_map(|(vhost, said)| Some((VhostName::new(vhost), when(said.channel_flow?))));
+    let vhosts = flow.vhosts.iter().filter_map(|(vhost, entry)| {
+        Some((VhostName::new(vhost), signal_mode(entry.channel_flow?)))
+    });
     FlowPolicy {
-        channel_flow: when(flow.channel_flow),
-        blocked_notice: when(flow.blocked_notice),
+        channel_flow: signal_mode(flow.channel_flow),
+        blocked_notice: signal_mode(flow.blocked_notice),
         libraries: libraries.collect(),
         users: users.collect(),
         vhosts: vhosts.collect(),
     }
 }
 
-fn when(lever: FlowSignalMode) -> SignalMode {
-    match lever {
+fn signal_mode(mode: FlowSignalMode) -> SignalMode {
+    match mode {
         FlowSignalMode::Auto => SignalMode::Auto,
         FlowSignalMode::Always => SignalMode::Always,
         FlowSignalMode::Never => SignalMode::Never,
@@ -429,10 +428,10 @@ pub(crate) fn configuration_findings(loaded: &LoadedSettings) -> Vec<Configurati
 
 /// Returns the settings as JSON for operators, without secrets, also those in URLs.
 pub(crate) fn masked(settings: &Settings) -> serde_json::Value {
-    let shown = serde_json::to_value(settings)
+    let json = serde_json::to_value(settings)
         .and_then(serde_json::from_value)
         .and_then(|value| serde_json::to_value(broker_core::secrets::masked("", &value)));
-    shown.unwrap_or_default()
+    json.unwrap_or_default()
 }
 
 /// Returns the open listeners in the form that the HTTP API reports.

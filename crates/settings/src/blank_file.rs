@@ -66,7 +66,7 @@ mod tests {
     use crate::{Sources, load, load_links, load_policies};
 
     #[test]
-    fn every_loader_tells_a_blank_file_from_an_explicitly_empty_one() {
+    fn every_loader_distinguishes_a_blank_file_from_an_explicitly_empty_one() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("file.yaml");
         let sources = Sources {

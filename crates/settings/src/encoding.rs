@@ -20,7 +20,7 @@ fn decode_utf8(bytes: Vec<u8>) -> Result<String, String> {
     String::from_utf8(bytes).map_err(|error| {
         let valid = error.utf8_error().valid_up_to();
         let before = error.as_bytes().get(..valid).unwrap_or_default();
-        let line = 1 + before.iter().filter(|octet| **octet == b'\n').count();
+        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
         format!("line {line} is not valid UTF-8; save the file as UTF-8")
     })
 }
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_editors_and_shells_save_is_the_same_text() {
+    fn utf16_and_byte_order_marks_are_decoded() {
         let text = "naïve: ☕\n";
         let units: Vec<u16> = std::iter::once(0xFEFF).chain(text.encode_utf16()).collect();
         let little = units.iter().flat_map(|unit| unit.to_le_bytes()).collect();
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_text_is_told_with_its_line() {
+    fn invalid_encoding_is_reported_with_its_line() {
         let why = decode_text(b"a: 1\nb: caf\xE9\n".to_vec()).unwrap_err();
         assert!(why.starts_with("line 2 is not valid UTF-8"), "{why}");
         assert!(decode_text(vec![0xFF, 0xFE, 0x61]).is_err());

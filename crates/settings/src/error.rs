@@ -29,12 +29,12 @@ impl SettingsError {
     }
 
     /// Returns a single error at a position in a file.
-    pub fn at(path: &Path, place: TextPosition, problem: Problem) -> Self {
+    pub fn at(path: &Path, position: TextPosition, problem: Problem) -> Self {
         Self {
             errors: vec![Diagnostic {
                 origin: ConfigOrigin::File {
                     path: path.to_owned(),
-                    position: Some(place),
+                    position: Some(position),
                 },
                 key: None,
                 problem,
@@ -45,9 +45,9 @@ impl SettingsError {
 
 impl fmt::Display for SettingsError {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        for (nth, fault) in self.errors.iter().enumerate() {
-            let break_line = if nth == 0 { "" } else { "\n" };
-            write!(f, "{break_line}{fault}")?;
+        for (nth, error) in self.errors.iter().enumerate() {
+            let separator = if nth == 0 { "" } else { "\n" };
+            write!(f, "{separator}{error}")?;
         }
         Ok(())
     }

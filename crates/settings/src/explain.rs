@@ -101,12 +101,15 @@ mod tests {
     fn every_key_is_explained() {
         for key in Keys::new().all() {
             let explained = explain(&key).expect("the key exists");
-            assert!(!explained[0].description.is_empty(), "{key} has no words");
+            assert!(
+                !explained[0].description.is_empty(),
+                "{key} has no description"
+            );
         }
     }
 
     #[test]
-    fn a_key_is_told_with_its_default_and_its_variable() {
+    fn explain_shows_the_default_and_the_variable() {
         let [found] = &explain("limits.heartbeat").expect("the key exists")[..] else {
             panic!("one key")
         };
@@ -133,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_key_is_told_with_the_nearest() {
+    fn explain_suggests_the_nearest_key() {
         assert_eq!(
             explain("limits.hartbeat"),
             Err(Some("limits.heartbeat".to_owned()))

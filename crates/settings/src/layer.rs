@@ -46,13 +46,13 @@ pub(crate) enum LayerSource {
 }
 
 impl LayerSource {
-    pub(crate) fn origin(&self, place: Option<TextPosition>) -> ConfigOrigin {
+    pub(crate) fn origin(&self, position: Option<TextPosition>) -> ConfigOrigin {
         match self {
             Self::Default => ConfigOrigin::Default,
             Self::Compatibility => ConfigOrigin::Compatibility,
             Self::File { path, .. } => ConfigOrigin::File {
                 path: path.clone(),
-                position: place,
+                position,
             },
             Self::RabbitMq { origin, .. } => origin.clone(),
             Self::Variable(name) => ConfigOrigin::Variable(name.clone()),
@@ -69,9 +69,9 @@ impl LayerSource {
     }
 
     /// Returns where this source sets the key.
-    pub(crate) fn origin_of(&self, path: &KeyPath, aim: LocateTarget) -> ConfigOrigin {
+    pub(crate) fn origin_of(&self, path: &KeyPath, target: LocateTarget) -> ConfigOrigin {
         match self {
-            Self::File { text, .. } => self.origin(yaml::locate(text, path, aim)),
+            Self::File { text, .. } => self.origin(yaml::locate(text, path, target)),
             _ => self.origin(None),
         }
     }
@@ -79,11 +79,11 @@ impl LayerSource {
 
 /// Returns the source of the last layer that sets the key.
 pub(crate) fn winning_source<'a>(layers: &'a [Layer], key: &KeyPath) -> &'a LayerSource {
-    let says = |layer: &&Layer| key.value(&layer.tree).is_some();
+    let sets_key = |layer: &&Layer| key.value(&layer.tree).is_some();
     layers
         .iter()
         .rev()
-        .find(says)
+        .find(sets_key)
         .map_or(&LayerSource::Default, |layer| &layer.source)
 }
 
@@ -134,7 +134,7 @@ pub(crate) fn from_text(
             errors.push(
                 UnlocatedError {
                     path,
-                    aim: LocateTarget::Key,
+                    target: LocateTarget::Key,
                     problem,
                 }
                 .locate_in(&source),
@@ -231,7 +231,7 @@ fn validate_layer(
 /// An error whose position in the source has not been looked up yet.
 struct UnlocatedError {
     path: KeyPath,
-    aim: LocateTarget,
+    target: LocateTarget,
     problem: Problem,
 }
 
@@ -239,7 +239,7 @@ impl UnlocatedError {
     fn locate_in(self, source: &LayerSource) -> Diagnostic {
         let key = (!self.path.steps().is_empty()).then(|| source.name_of(&self.path));
         Diagnostic {
-            origin: source.origin_of(&self.path, self.aim),
+            origin: source.origin_of(&self.path, self.target),
             key,
             problem: self.problem,
         }
@@ -269,7 +269,7 @@ fn prune(keys: &Keys, section: &KeyPath, tree: &mut Value, found: &mut Vec<Unloc
             };
             found.push(UnlocatedError {
                 path: section.clone(),
-                aim: LocateTarget::Value,
+                target: LocateTarget::Value,
                 problem,
             });
             return;
@@ -283,7 +283,7 @@ fn prune(keys: &Keys, section: &KeyPath, tree: &mut Value, found: &mut Vec<Unloc
             };
             found.push(UnlocatedError {
                 path,
-                aim: LocateTarget::Value,
+                target: LocateTarget::Value,
                 problem,
             });
             return false;
@@ -308,7 +308,7 @@ fn prune(keys: &Keys, section: &KeyPath, tree: &mut Value, found: &mut Vec<Unloc
                 let problem = unknown_key(keys, section, &path);
                 found.push(UnlocatedError {
                     path,
-                    aim: LocateTarget::Key,
+                    target: LocateTarget::Key,
                     problem,
                 });
                 false
@@ -334,7 +334,7 @@ fn prune_entries(keys: &Keys, key: &KeyPath, value: &mut Value, found: &mut Vec<
                 let problem = not_a_name(name);
                 found.push(UnlocatedError {
                     path,
-                    aim: LocateTarget::Key,
+                    target: LocateTarget::Key,
                     problem,
                 });
             }
@@ -386,7 +386,7 @@ fn check_types(tree: &Value) -> Result<Settings, UnlocatedError> {
         let problem = bad_value(&path, tree, &error.inner().to_string());
         UnlocatedError {
             path,
-            aim: LocateTarget::Value,
+            target: LocateTarget::Value,
             problem,
         }
     })

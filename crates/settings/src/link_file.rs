@@ -15,7 +15,7 @@ use crate::error::{Diagnostic, Problem, SettingsError};
 use crate::key_path::KeyPath;
 use crate::layer::LayerSource;
 use crate::load::read_text;
-use crate::plain_terms::link_fault;
+use crate::plain_terms::link_error_text;
 use crate::policy_files::to_policy_value;
 use crate::yaml::{self, LocateTarget};
 
@@ -52,7 +52,7 @@ pub struct DeclaredLink {
     pub value: PolicyValue,
 }
 
-/// Reads a file. `check` returns the faults in the keys of one entry. Returns `None` for a
+/// Reads a file. `check` returns the errors in the keys of one entry. Returns `None` for a
 /// [blank file](crate::BlankFile).
 ///
 /// # Errors
@@ -81,8 +81,8 @@ pub fn load_links(
     if tree.is_null() {
         return Ok(None);
     }
-    let (links, faults) = read_links(kind, &tree, path, &check);
-    for (at, why) in faults.into_iter().take(yaml::ERRORS_MAX) {
+    let (links, problems) = read_links(kind, &tree, path, &check);
+    for (at, why) in problems.into_iter().take(yaml::ERRORS_MAX) {
         errors.push(Diagnostic {
             origin: source.origin_of(&at, LocateTarget::Value),
             key: (!at.steps().is_empty()).then(|| at.to_string()),
@@ -107,12 +107,13 @@ fn read_links(
         return (Vec::new(), vec![(KeyPath::default(), why)]);
     };
     let mut links: Vec<DeclaredLink> = Vec::new();
-    let mut faults = Vec::new();
+    let mut problems = Vec::new();
     for (nth, item) in items.iter().enumerate() {
         let found = match read_link(item, file) {
             Ok(link) => {
                 let refused = check(&link);
-                let mut found: Vec<String> = refused.iter().map(|why| link_fault(why)).collect();
+                let mut found: Vec<String> =
+                    refused.iter().map(|why| link_error_text(why)).collect();
                 let mut earlier = links.iter();
                 if earlier.any(|other| other.vhost == link.vhost && other.name == link.name) {
                     let name = &link.name;
@@ -124,9 +125,9 @@ fn read_links(
             Err(why) => vec![why],
         };
         let at = KeyPath::dotted(key).item(nth);
-        faults.extend(found.into_iter().map(|why| (at.clone(), why)));
+        problems.extend(found.into_iter().map(|why| (at.clone(), why)));
     }
-    (links, faults)
+    (links, problems)
 }
 
 fn list_of<'a>(tree: &'a Value, key: &str) -> Option<&'a [Value]> {
@@ -187,20 +188,20 @@ mod tests {
 
     fn read(text: &str) -> (Vec<DeclaredLink>, Vec<String>) {
         let tree: Value = serde_yaml::from_str(text).unwrap();
-        let no_faults = |_: &DeclaredLink| Vec::new();
-        let (shovels, faults) = read_links(
+        let no_problems = |_: &DeclaredLink| Vec::new();
+        let (shovels, problems) = read_links(
             LinkFile::Shovels,
             &tree,
             Path::new("/etc/shovels.yaml"),
-            &no_faults,
+            &no_problems,
         );
-        (shovels, faults.into_iter().map(|(_, why)| why).collect())
+        (shovels, problems.into_iter().map(|(_, why)| why).collect())
     }
 
     #[test]
-    fn the_vhost_has_a_default_and_secrets_lie_beside_the_file() {
-        let (shovels, faults) = read("shovels: [{name: s, src-password-file: secret}]");
-        assert_eq!(faults, [""; 0]);
+    fn vhost_has_a_default_and_secret_paths_are_relative_to_the_file() {
+        let (shovels, problems) = read("shovels: [{name: s, src-password-file: secret}]");
+        assert_eq!(problems, [""; 0]);
         assert_eq!(shovels[0].vhost.as_str(), "/");
         let path = shovels[0].value.get("src-password-file");
         assert_eq!(path, Some(&PolicyValue::text("/etc/secret")));
@@ -209,14 +210,14 @@ mod tests {
 
     #[test]
     fn a_wrong_layout_is_explained() {
-        for (text, fault) in [
+        for (text, expected) in [
             ("shovel: []", "one key"),
             ("shovels: [amqp]", "must be a map"),
             ("shovels: [{src-queue: q}]", "needs `name`"),
             ("shovels: [{name: 1}]", "must be a string"),
             ("shovels: [{name: s}, {name: s, vhost: /}]", "twice"),
         ] {
-            assert!(read(text).1.concat().contains(fault), "{text}");
+            assert!(read(text).1.concat().contains(expected), "{text}");
         }
     }
 }

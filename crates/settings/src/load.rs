@@ -108,17 +108,17 @@ impl LoadedSettings {
 pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
     let keys = Keys::new();
     // These layers are read first, because they can supply what a rabbitmq.conf lacks.
-    let (mut later, mut later_files, mut later_faults) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut later, mut later_files, mut later_errors) = (Vec::new(), Vec::new(), Vec::new());
     let mut blank_files = Vec::new();
     if let Some(file) = &sources.file {
-        for path in config_files(file, &mut later_faults) {
-            if let Some(text) = read_text(&path, &mut later_faults) {
+        for path in config_files(file, &mut later_errors) {
+            if let Some(text) = read_text(&path, &mut later_errors) {
                 later.extend(layer::from_file(
                     &keys,
                     &path,
                     text,
                     &mut blank_files,
-                    &mut later_faults,
+                    &mut later_errors,
                 ));
             }
             later_files.push(path);
@@ -127,16 +127,16 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
     later.extend(variable_layers(
         &keys,
         &sources.variables,
-        &mut later_faults,
+        &mut later_errors,
     ));
     later.extend(assignment_layers(
         &keys,
         &sources.assignments,
-        &mut later_faults,
+        &mut later_errors,
     ));
     let mut errors = Vec::new();
     let mut rabbitmq = rabbitmq_conf::read(&keys, sources, &later, &mut errors);
-    errors.extend(later_faults);
+    errors.extend(later_errors);
     fail_if_any(errors)?;
 
     let mut layers = vec![Layer {
@@ -158,7 +158,9 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
     fail_if_any(
         whole
             .into_iter()
-            .map(|broken| rabbitmq.reword_error(broken.into_diagnostic(&keys, &layers, &settings)))
+            .map(|violation| {
+                rabbitmq.reword_error(violation.into_diagnostic(&keys, &layers, &settings))
+            })
             .collect(),
     )?;
     let changed = overlay::changed_keys(&keys, &layers, &settings);
@@ -242,7 +244,7 @@ fn read_bounded_text(path: &Path, bytes_max: u64, errors: &mut Vec<Diagnostic>) 
         Ok(None) => Err(too_large(path, bytes_max)),
         Err(error) => Err(unreadable(path, error.to_string())),
     };
-    text.map_err(|fault| errors.push(fault)).ok()
+    text.map_err(|error| errors.push(error)).ok()
 }
 
 fn too_large(path: &Path, max_bytes: u64) -> Diagnostic {
@@ -284,14 +286,14 @@ fn variable_layers(
     errors: &mut Vec<Diagnostic>,
 ) -> Vec<Layer> {
     // Sort by name, because the order of the environment is arbitrary.
-    let ours: BTreeMap<&str, &OsString> = variables
+    let prefixed: BTreeMap<&str, &OsString> = variables
         .iter()
         .filter_map(|(name, value)| Some((name.to_str()?, value)))
         .filter(|(name, _)| name.starts_with(VARIABLE_PREFIX))
         .filter(|(name, value)| !is_service_link(name, &value.to_string_lossy()))
         .collect();
     let mut layers = Vec::new();
-    for (name, value) in ours {
+    for (name, value) in prefixed {
         let key = name[VARIABLE_PREFIX.len()..]
             .to_ascii_lowercase()
             .replace("__", ".");
@@ -424,11 +426,11 @@ pub fn read_structured<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T,
     let Some(text) = read_bounded_text(path, STRUCTURED_BYTES_MAX, &mut errors) else {
         return Err(SettingsError { errors });
     };
-    let fault = |place, key, problem| SettingsError {
+    let error_at = |position, key, problem| SettingsError {
         errors: vec![Diagnostic {
             origin: ConfigOrigin::File {
                 path: path.to_owned(),
-                position: place,
+                position,
             },
             key,
             problem,
@@ -436,10 +438,10 @@ pub fn read_structured<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T,
     };
     // The YAML parser also reads large JSON files, so that both formats get the same error
     // messages.
-    let tree = yaml::read(&text).map_err(|why| fault(why.position, why.key, why.problem))?;
+    let tree = yaml::read(&text).map_err(|why| error_at(why.position, why.key, why.problem))?;
     serde_path_to_error::deserialize(tree).map_err(|error| {
         let at = KeyPath::from(error.path());
-        fault(
+        error_at(
             yaml::locate(&text, &at, yaml::LocateTarget::Value),
             (!at.steps().is_empty()).then(|| at.to_string()),
             Problem::Refused {

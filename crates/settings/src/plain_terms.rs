@@ -28,16 +28,16 @@ pub(crate) fn is_number_or_boolean(text: &str) -> bool {
     text.parse::<f64>().is_ok_and(f64::is_finite) || text.parse::<bool>().is_ok()
 }
 
-/// Returns a fault of a shovel or an upstream, with a hint if quotes are its likely cause.
-pub(crate) fn link_fault(fault: &str) -> String {
-    if let Some(pairs) = fault.strip_prefix("Unrecognised terms ") {
+/// Returns an error of a shovel or an upstream, with a hint if quotes are its likely cause.
+pub(crate) fn link_error_text(message: &str) -> String {
+    if let Some(pairs) = message.strip_prefix("Unrecognised terms ") {
         let pairs = pairs.split("{<<\"");
         let pairs: Vec<String> = pairs
             .map(|pair| pair.replacen("\">>,", "\": ", 1))
             .collect();
         return format!("unknown keys {}", without_erlang(&pairs.join("{\"")));
     }
-    let plain = without_erlang(fault);
+    let plain = without_erlang(message);
     let hint = match plain.split_once(", actually was ") {
         Some((rule, found)) if is_number_or_boolean(found.trim_matches('"')) => {
             let wants_no_string = rule.ends_with("a number") || rule.ends_with("boolean");
@@ -59,8 +59,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_of_links_have_no_erlang_terms() {
-        for (fault, plain) in [
+    fn link_errors_have_no_erlang_terms() {
+        for (message, plain) in [
             (
                 r#"count should be a number, actually was <<"1200">>"#,
                 r#"count should be a number, actually was "1200"; remove the quotes"#,
@@ -78,7 +78,7 @@ mod tests {
                 r#"unknown keys [{"a": 1},{"b": "x"}] in s"#,
             ),
         ] {
-            assert_eq!(link_fault(fault), plain);
+            assert_eq!(link_error_text(message), plain);
         }
     }
 }

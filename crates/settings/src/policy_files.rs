@@ -142,7 +142,7 @@ const POLICY_KEYS: [&str; 6] = [
 ];
 
 impl PolicyFileReader<'_> {
-    fn report(&mut self, path: &KeyPath, aim: LocateTarget, problem: Problem) {
+    fn report(&mut self, path: &KeyPath, target: LocateTarget, problem: Problem) {
         self.error_count += 1;
         if self.error_count == yaml::ERRORS_MAX + 1 {
             self.errors.push(Diagnostic {
@@ -156,7 +156,7 @@ impl PolicyFileReader<'_> {
         }
         let key = (!path.steps().is_empty()).then(|| path.to_string());
         self.errors.push(Diagnostic {
-            origin: self.source.origin_of(path, aim),
+            origin: self.source.origin_of(path, target),
             key,
             problem,
         });
@@ -187,13 +187,13 @@ impl PolicyFileReader<'_> {
             match key.as_str() {
                 Some(text) => texts.push((text, value)),
                 None => {
-                    let shown = yaml::format_key(key);
+                    let formatted = yaml::format_key(key);
                     let problem = Problem::BadValue {
-                        hint: Some(format!("put it in quotes: \"{shown}\"")),
-                        found: shown.clone(),
+                        hint: Some(format!("put it in quotes: \"{formatted}\"")),
+                        found: formatted.clone(),
                         expected: "a string".to_owned(),
                     };
-                    self.report(&path.child(&shown), LocateTarget::Key, problem);
+                    self.report(&path.child(&formatted), LocateTarget::Key, problem);
                 }
             }
         }
@@ -256,7 +256,7 @@ impl PolicyFileReader<'_> {
     }
 
     fn policy(&mut self, path: &KeyPath, vhost: &VhostName, scope: PolicyScope, value: &Value) {
-        let faults_before = self.error_count;
+        let errors_before = self.error_count;
         let mut form = PolicyForm::default();
         let mut name = None;
         for (key, value) in self.section(path, value, &POLICY_KEYS) {
@@ -277,14 +277,14 @@ impl PolicyFileReader<'_> {
             ("pattern", form.pattern.is_none()),
             ("definition", form.definition.is_none()),
         ];
-        if self.error_count > faults_before {
+        if self.error_count > errors_before {
             return;
         }
         for (key, _) in missing.into_iter().filter(|(_, missing)| *missing) {
             let why = format!("a policy needs `{key}`; add it");
             self.report(path, LocateTarget::Value, Problem::Refused { why });
         }
-        let Some(name) = name.filter(|_| self.error_count == faults_before) else {
+        let Some(name) = name.filter(|_| self.error_count == errors_before) else {
             return;
         };
         form.name = name.as_str().into();
@@ -319,10 +319,10 @@ impl PolicyFileReader<'_> {
     }
 
     fn defaults(&mut self, path: &KeyPath, vhost: &VhostName, value: &Value) {
-        let faults_before = self.error_count;
+        let errors_before = self.error_count;
         let definition = self.definition(path, PolicyScope::User, value);
         let is_empty = matches!(&definition, PolicyValue::Map(entries) if entries.is_empty());
-        if is_empty || self.error_count > faults_before {
+        if is_empty || self.error_count > errors_before {
             return;
         }
         // Validate the defaults as a policy with an empty pattern.
@@ -418,7 +418,7 @@ impl PolicyFileReader<'_> {
             }
             PolicyError::Priority(value) => {
                 let problem = Problem::BadValue {
-                    found: shown(value),
+                    found: formatted(value),
                     expected: "a number".to_owned(),
                     hint: quotes_hint(value),
                 };
@@ -454,7 +454,7 @@ impl PolicyFileReader<'_> {
             }
             PolicyError::Value { key, value, noun } => {
                 let problem = Problem::BadValue {
-                    found: shown(value),
+                    found: formatted(value),
                     expected: format!("a valid {noun}"),
                     hint: quotes_hint(value),
                 };
@@ -509,7 +509,7 @@ pub(crate) fn to_policy_value(value: &Value) -> PolicyValue {
     }
 }
 
-fn shown(term: &PolicyValue) -> String {
+fn formatted(term: &PolicyValue) -> String {
     match term.as_text() {
         Some(text) => format!("{text:?}"),
         None => without_erlang(&term.to_string()),

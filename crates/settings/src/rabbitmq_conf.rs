@@ -105,8 +105,8 @@ impl RabbitMqConfig {
 
 /// Returns the key that a key of `rabbitmq.conf` sets, if it sets one.
 pub fn key_set_by_rabbitmq_conf(name: &str) -> Option<&'static str> {
-    let words: Vec<String> = name.split('.').map(str::to_owned).collect();
-    match rules::rule_for(&words)? {
+    let segments: Vec<String> = name.split('.').map(str::to_owned).collect();
+    match rules::rule_for(&segments)? {
         Rule::Value(key, _) | Rule::Path(key) | Rule::Combined(key, _) => Some(key),
         _ => None,
     }

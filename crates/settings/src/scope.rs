@@ -262,14 +262,14 @@ mod tests {
     fn every_key_has_one_scope_and_the_reference_names_it() {
         let keys = key_names();
         for key in &keys {
-            let words = match Scope::of(key) {
+            let expected = match Scope::of(key) {
                 Some(Scope::Local) => "Scope: local.",
                 Some(Scope::Shared) => "Scope: shared.",
                 Some(Scope::FixedAtCreation) => "Scope: fixed at creation.",
                 None => panic!("add {key} to one of the lists in scope.rs"),
             };
             let comment = explain(key).unwrap()[0].description.join(" ");
-            assert!(comment.contains(words), "{key} lacks `{words}`");
+            assert!(comment.contains(expected), "{key} lacks `{expected}`");
         }
         let listed: usize = LISTS.iter().map(|(_, keys)| keys.len()).sum();
         assert_eq!(listed, keys.len(), "a key is listed twice or is unknown");

@@ -235,10 +235,10 @@ impl Cluster {
         for node in &self.nodes {
             let (numbers, address) = node.split_once('@')?;
             let (host, port) = address.rsplit_once(':')?;
-            let sound = !host.is_empty() && port.parse::<u16>().is_ok();
+            let is_valid = !host.is_empty() && port.parse::<u16>().is_ok();
             let (first, last) = numbers.split_once('-').unwrap_or((numbers, numbers));
             let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
-            if !sound || first == 0 || last < first || last > NODE_MAX {
+            if !is_valid || first == 0 || last < first || last > NODE_MAX {
                 return None;
             }
             members.extend((first..=last).map(|number| (number, address.to_owned())));

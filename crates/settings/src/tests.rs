@@ -18,12 +18,12 @@ struct ConfigDir(TempDir);
 
 impl ConfigDir {
     fn new() -> Self {
-        Self(tempfile::tempdir().expect("a temporary folder"))
+        Self(tempfile::tempdir().expect("a temporary directory"))
     }
 
     fn with(self, name: &str, text: &str) -> Self {
         let path = self.path(name);
-        fs::create_dir_all(path.parent().expect("files lie in a folder")).expect("folder made");
+        fs::create_dir_all(path.parent().expect("a parent directory")).expect("a directory");
         fs::write(path, text).expect("file written");
         self
     }
@@ -58,7 +58,7 @@ fn error_text(text: &str) -> String {
     let dir = ConfigDir::new().with("broker.yaml", text);
     without_directory(
         &dir,
-        &load(&dir.sources()).expect_err("the text has a fault"),
+        &load(&dir.sources()).expect_err("the text has an error"),
     )
 }
 
@@ -69,7 +69,7 @@ fn without_directory(dir: &ConfigDir, error: &SettingsError) -> String {
 
 fn error_text_of(sources: &Sources) -> String {
     load(sources)
-        .expect_err("the sources have a fault")
+        .expect_err("the sources have an error")
         .to_string()
 }
 

@@ -71,67 +71,77 @@ impl Violation {
 
 /// Returns every rule that the merged settings violate.
 pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
-    let mut broken = Vec::new();
-    proxy_protocol(settings, &mut broken);
-    tls(settings, &mut broken);
-    management_tls(settings, &mut broken);
-    auth(settings, &mut broken);
-    auth_backends::check(settings, &mut broken);
-    oauth2::check(settings, &mut broken);
-    patterns(settings, &mut broken);
-    disk(settings, &mut broken);
-    storage(settings, &mut broken);
-    memory(settings, &mut broken);
-    flow(settings, &mut broken);
-    limits(settings, &mut broken);
-    quorum(settings, &mut broken);
-    cluster(settings, &mut broken);
-    log(settings, &mut broken);
-    audit(settings, &mut broken);
-    broken
+    let mut violations = Vec::new();
+    proxy_protocol(settings, &mut violations);
+    tls(settings, &mut violations);
+    management_tls(settings, &mut violations);
+    auth(settings, &mut violations);
+    auth_backends::check(settings, &mut violations);
+    oauth2::check(settings, &mut violations);
+    patterns(settings, &mut violations);
+    disk(settings, &mut violations);
+    storage(settings, &mut violations);
+    memory(settings, &mut violations);
+    flow(settings, &mut violations);
+    limits(settings, &mut violations);
+    quorum(settings, &mut violations);
+    cluster(settings, &mut violations);
+    log(settings, &mut violations);
+    audit(settings, &mut violations);
+    violations
 }
 
 const AUDIT_FILE_BYTES: (u64, u64) = (1 << 20, 1 << 40);
 const AUDIT_FILES_MAX: u32 = 1_000;
 
-fn audit(settings: &Settings, broken: &mut Vec<Violation>) {
+fn audit(settings: &Settings, violations: &mut Vec<Violation>) {
     let audit = &settings.audit;
-    require_size_within(audit.file_size, AUDIT_FILE_BYTES, "audit.file_size", broken);
+    require_size_within(
+        audit.file_size,
+        AUDIT_FILE_BYTES,
+        "audit.file_size",
+        violations,
+    );
     require(
         (1..=AUDIT_FILES_MAX).contains(&audit.files_kept),
         "audit.files_kept",
         format!("it must be from 1 to {AUDIT_FILES_MAX}"),
-        broken,
+        violations,
     );
 }
 
-fn memory(settings: &Settings, broken: &mut Vec<Violation>) {
+fn memory(settings: &Settings, violations: &mut Vec<Violation>) {
     let percent = settings.memory.producer_percent;
     let rule = "it must be a percentage from 0 to 100";
-    require(percent <= 100, "memory.producer_percent", rule, broken);
+    require(percent <= 100, "memory.producer_percent", rule, violations);
 }
 
-fn flow(settings: &Settings, broken: &mut Vec<Violation>) {
+fn flow(settings: &Settings, violations: &mut Vec<Violation>) {
     let list = KeyPath::dotted("flow.clients");
     for (index, client) in settings.flow.clients.iter().enumerate() {
-        let fault = |rule: &str| Violation {
+        let violation = |rule: &str| Violation {
             path: list.item(index),
             rule: rule.to_owned(),
         };
         if client.product.is_empty() {
-            broken.push(fault(
+            violations.push(violation(
                 "set product to the product name that the client announces",
             ));
         }
         if client.obeys_flow.is_none() && client.stops_acks_when_blocked.is_none() {
-            broken.push(fault("set obeys_flow, stops_acks_when_blocked or both"));
+            violations.push(violation("set obeys_flow, stops_acks_when_blocked or both"));
         }
     }
 }
 
-fn require(holds: bool, key: &'static str, rule: impl Into<String>, broken: &mut Vec<Violation>) {
+fn require(
+    holds: bool,
+    key: &'static str,
+    rule: impl Into<String>,
+    violations: &mut Vec<Violation>,
+) {
     if !holds {
-        broken.push(Violation {
+        violations.push(Violation {
             path: KeyPath::dotted(key),
             rule: rule.into(),
         });
@@ -142,7 +152,7 @@ fn require_size_within(
     size: ByteSize,
     (min, max): (u64, u64),
     key: &'static str,
-    broken: &mut Vec<Violation>,
+    violations: &mut Vec<Violation>,
 ) {
     let [min_size, max_size] = [min, max].map(ByteSize::bytes);
     let holds = (min..=max).contains(&size.as_bytes());
@@ -150,54 +160,54 @@ fn require_size_within(
         holds,
         key,
         format!("it must be from {min_size} to {max_size}"),
-        broken,
+        violations,
     );
 }
 
-fn proxy_protocol(settings: &Settings, broken: &mut Vec<Violation>) {
+fn proxy_protocol(settings: &Settings, violations: &mut Vec<Violation>) {
     let proxy = &settings.proxy_protocol;
     require(
         proxy.listeners.is_empty() || !proxy.trusted_sources.is_empty(),
         "proxy_protocol.trusted_sources",
         "proxy_protocol.listeners is set, so list the addresses or networks of the proxies",
-        broken,
+        violations,
     );
     require(
         proxy.trusted_sources.is_empty() || !proxy.listeners.is_empty(),
         "proxy_protocol.listeners",
         "proxy_protocol.trusted_sources is set, so list the listeners that the proxies connect to",
-        broken,
+        violations,
     );
 }
 
-fn tls(settings: &Settings, broken: &mut Vec<Violation>) {
+fn tls(settings: &Settings, violations: &mut Vec<Violation>) {
     let tls = &settings.tls;
     let listeners = &settings.listeners;
     let https = &settings.management_tls;
     let has_own_files = https.certificate.is_some() || https.private_key.is_some();
     let is_served = listeners.amqps != Listen::Off
         || (listeners.management_tls != Listen::Off && !has_own_files);
-    chain_depth(tls.chain_depth_max, "tls.chain_depth_max", broken);
+    chain_depth(tls.chain_depth_max, "tls.chain_depth_max", violations);
     let rule = "a TLS listener is enabled, so set it to a PEM file, or set listeners.amqps and \
          listeners.management_tls to off";
     require(
         !is_served || tls.certificate.is_some(),
         "tls.certificate",
         rule,
-        broken,
+        violations,
     );
     require(
         !is_served || tls.private_key.is_some(),
         "tls.private_key",
         rule,
-        broken,
+        violations,
     );
     require(
         tls.client_certificates == ClientCertificates::Off || tls.client_authorities.is_some(),
         "tls.client_authorities",
         "tls.client_certificates is enabled, so set it to a PEM file of the CA certificates that \
          verify clients",
-        broken,
+        violations,
     );
     require(
         tls.certificates_by_name
@@ -205,23 +215,28 @@ fn tls(settings: &Settings, broken: &mut Vec<Violation>) {
             .all(|entry| Tls::named_certificate(entry).is_some()),
         "tls.certificates_by_name",
         "write each entry as NAME=CERTIFICATE_FILE:KEY_FILE",
-        broken,
+        violations,
     );
 }
 
-fn chain_depth(depth: CountLimit, key: &'static str, broken: &mut Vec<Violation>) {
+fn chain_depth(depth: CountLimit, key: &'static str, violations: &mut Vec<Violation>) {
     let holds = depth
         .limit()
         .is_none_or(|depth| depth <= u32::from(u8::MAX));
-    require(holds, key, "it must be from 0 to 255, or unlimited", broken);
+    require(
+        holds,
+        key,
+        "it must be from 0 to 255, or unlimited",
+        violations,
+    );
 }
 
-fn management_tls(settings: &Settings, broken: &mut Vec<Violation>) {
+fn management_tls(settings: &Settings, violations: &mut Vec<Violation>) {
     let tls = &settings.management_tls;
     chain_depth(
         tls.chain_depth_max,
         "management_tls.chain_depth_max",
-        broken,
+        violations,
     );
     if settings.listeners.management_tls == Listen::Off {
         return;
@@ -232,24 +247,24 @@ fn management_tls(settings: &Settings, broken: &mut Vec<Violation>) {
         has_certificate || !has_key,
         "management_tls.certificate",
         rule,
-        broken,
+        violations,
     );
     require(
         has_key || !has_certificate,
         "management_tls.private_key",
         rule,
-        broken,
+        violations,
     );
     require(
         tls.client_certificates == ClientCertificates::Off || tls.client_authorities.is_some(),
         "management_tls.client_authorities",
         "management_tls.client_certificates is enabled, so set it to a PEM file of the CA \
          certificates that verify clients",
-        broken,
+        violations,
     );
 }
 
-fn patterns(settings: &Settings, broken: &mut Vec<Violation>) {
+fn patterns(settings: &Settings, violations: &mut Vec<Violation>) {
     let auth = &settings.auth;
     let permissions = [
         (
@@ -271,14 +286,14 @@ fn patterns(settings: &Settings, broken: &mut Vec<Violation>) {
                 false,
                 key,
                 format!("it must be a regular expression: {why}"),
-                broken,
+                violations,
             );
         }
     }
     for limits in &settings.limits.vhost_defaults {
         if let Err(why) = Pattern::compile(&limits.pattern) {
             let rule = format!("{:?} must be a regular expression: {why}", limits.pattern);
-            require(false, "limits.vhost_defaults", rule, broken);
+            require(false, "limits.vhost_defaults", rule, violations);
         }
     }
 }
@@ -286,17 +301,17 @@ fn patterns(settings: &Settings, broken: &mut Vec<Violation>) {
 /// The greatest multiple of the machine's memory that can be required as free disk space.
 const DISK_FACTOR_MAX: f64 = 1000.0;
 
-fn disk(settings: &Settings, broken: &mut Vec<Violation>) {
+fn disk(settings: &Settings, violations: &mut Vec<Violation>) {
     let factor = settings.disk.free_limit_relative.unwrap_or(0.0);
     require(
         (0.0..=DISK_FACTOR_MAX).contains(&factor),
         "disk.free_limit_relative",
         format!("it must be from 0 to {DISK_FACTOR_MAX}"),
-        broken,
+        violations,
     );
 }
 
-fn auth(settings: &Settings, broken: &mut Vec<Violation>) {
+fn auth(settings: &Settings, violations: &mut Vec<Violation>) {
     let auth = &settings.auth;
     let known = auth
         .mechanisms
@@ -307,41 +322,46 @@ fn auth(settings: &Settings, broken: &mut Vec<Violation>) {
         known,
         "auth.mechanisms",
         format!("valid mechanisms are {choice}"),
-        broken,
+        violations,
     );
     let some = !auth.mechanisms.is_empty();
     require(
         some,
         "auth.mechanisms",
         format!("list at least one of {choice}"),
-        broken,
+        violations,
     );
     let named = !auth.default_user.is_empty();
-    require(named, "auth.default_user", "set it to a user name", broken);
+    require(
+        named,
+        "auth.default_user",
+        "set it to a user name",
+        violations,
+    );
     let named = !auth.default_vhost.is_empty();
     require(
         named,
         "auth.default_vhost",
         "set it to a virtual host name",
-        broken,
+        violations,
     );
 }
 
-fn storage(settings: &Settings, broken: &mut Vec<Violation>) {
+fn storage(settings: &Settings, violations: &mut Vec<Violation>) {
     let storage = &settings.storage;
     let file_range = (JOURNAL_FILE_BYTES_MIN, JOURNAL_FILE_BYTES_MAX);
     require_size_within(
         storage.journal_file_size,
         file_range,
         "storage.journal_file_size",
-        broken,
+        violations,
     );
     let segment_range = (SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
     require_size_within(
         storage.segment_size,
         segment_range,
         "storage.segment_size",
-        broken,
+        violations,
     );
     let least = storage
         .journal_file_size
@@ -356,40 +376,40 @@ fn storage(settings: &Settings, broken: &mut Vec<Violation>) {
             storage.journal_file_size,
             ByteSize::bytes(JOURNAL_CAP_BYTES_MAX)
         ),
-        broken,
+        violations,
     );
 }
 
-fn limits(settings: &Settings, broken: &mut Vec<Violation>) {
+fn limits(settings: &Settings, violations: &mut Vec<Violation>) {
     let limits = &settings.limits;
     require_size_within(
         limits.frame_max,
         (FRAME_BYTES_MIN, FRAME_BYTES_MAX),
         "limits.frame_max",
-        broken,
+        violations,
     );
     require_size_within(
         limits.max_message_size,
         (1, MESSAGE_BYTES_MAX),
         "limits.max_message_size",
-        broken,
+        violations,
     );
     require(
         limits.channel_max >= 1,
         "limits.channel_max",
         "it must be from 1 to 65535",
-        broken,
+        violations,
     );
     let connections = (1..=CONNECTIONS_MAX).contains(&limits.max_connections);
     let rule = format!("it must be from 1 to {CONNECTIONS_MAX}");
-    require(connections, "limits.max_connections", rule, broken);
+    require(connections, "limits.max_connections", rule, violations);
     let timeout_ms = limits.handshake_timeout.as_ms();
     let rule = "it must be greater than 0; the default is 10s";
-    require(timeout_ms > 0, "limits.handshake_timeout", rule, broken);
-    heartbeat(limits.heartbeat, broken);
+    require(timeout_ms > 0, "limits.handshake_timeout", rule, violations);
+    heartbeat(limits.heartbeat, violations);
 }
 
-fn heartbeat(heartbeat: Timeout, broken: &mut Vec<Violation>) {
+fn heartbeat(heartbeat: Timeout, violations: &mut Vec<Violation>) {
     let ms = heartbeat.as_ms().unwrap_or(0);
     let whole_seconds = ms.is_multiple_of(1000);
     require(
@@ -397,24 +417,24 @@ fn heartbeat(heartbeat: Timeout, broken: &mut Vec<Violation>) {
         "limits.heartbeat",
         "it must be whole seconds, at most 65535s; a plain number means milliseconds, so write \
          60s for a minute",
-        broken,
+        violations,
     );
 }
 
-fn quorum(settings: &Settings, broken: &mut Vec<Violation>) {
+fn quorum(settings: &Settings, violations: &mut Vec<Violation>) {
     let groups = settings.quorum.groups;
     let rule = format!("it must be from 1 to {GROUPS_MAX}");
     require(
         (1..=GROUPS_MAX).contains(&groups),
         "quorum.groups",
         rule,
-        broken,
+        violations,
     );
-    delayed_retry(&settings.quorum, broken);
-    default_dead_letter_queue(&settings.quorum, broken);
+    delayed_retry(&settings.quorum, violations);
+    default_dead_letter_queue(&settings.quorum, violations);
 }
 
-fn default_dead_letter_queue(quorum: &Quorum, broken: &mut Vec<Violation>) {
+fn default_dead_letter_queue(quorum: &Quorum, violations: &mut Vec<Violation>) {
     let limits = [
         (
             "quorum.default_dead_letter_queue_max_size",
@@ -432,43 +452,43 @@ fn default_dead_letter_queue(quorum: &Quorum, broken: &mut Vec<Violation>) {
     for (key, limit) in limits {
         let rule =
             "it must be above 0; to keep nothing, set quorum.default_dead_letter_queue to false";
-        require(limit > 0, key, rule, broken);
+        require(limit > 0, key, rule, violations);
     }
 }
 
 /// The largest factor by which the retry delay can grow with one requeue.
 const RETRY_MULTIPLIER_MAX: f64 = 1000.0;
 
-fn delayed_retry(quorum: &Quorum, broken: &mut Vec<Violation>) {
+fn delayed_retry(quorum: &Quorum, violations: &mut Vec<Violation>) {
     let (min, max) = (quorum.delayed_retry_min, quorum.delayed_retry_max);
     require(
         min.as_ms() > 0,
         "quorum.delayed_retry_min",
         "it must be at least 1ms",
-        broken,
+        violations,
     );
     require(
         max.as_ms() >= min.as_ms(),
         "quorum.delayed_retry_max",
         "it must not be less than quorum.delayed_retry_min",
-        broken,
+        violations,
     );
     let multiplier = quorum.delayed_retry_multiplier.unwrap_or(1.0);
     require(
         (1.0..=RETRY_MULTIPLIER_MAX).contains(&multiplier),
         "quorum.delayed_retry_multiplier",
         format!("it must be from 1 to {RETRY_MULTIPLIER_MAX}"),
-        broken,
+        violations,
     );
     require(
         quorum.delayed_retry_jitter <= 100,
         "quorum.delayed_retry_jitter",
         "it must be from 0 to 100 percent",
-        broken,
+        violations,
     );
 }
 
-fn cluster(settings: &Settings, broken: &mut Vec<Violation>) {
+fn cluster(settings: &Settings, violations: &mut Vec<Violation>) {
     let cluster = &settings.cluster;
     if cluster.nodes.is_empty() {
         return;
@@ -478,7 +498,7 @@ fn cluster(settings: &Settings, broken: &mut Vec<Violation>) {
             "write each node as NUMBER@HOST:PORT, such as 1@10.0.0.1:25672, or nodes that share \
              one DNS name as 1-3@NAME:PORT; numbers go up to {NODE_MAX}"
         );
-        return require(false, "cluster.nodes", rule, broken);
+        return require(false, "cluster.nodes", rule, violations);
     };
     let mut numbers: Vec<u64> = members.iter().map(|(number, _)| *number).collect();
     numbers.sort_unstable();
@@ -487,25 +507,25 @@ fn cluster(settings: &Settings, broken: &mut Vec<Violation>) {
         numbers.len() == members.len(),
         "cluster.nodes",
         "each node must have a unique number",
-        broken,
+        violations,
     );
     require(
         numbers.contains(&cluster.node),
         "cluster.node",
         "it must be this node's number in cluster.nodes",
-        broken,
+        violations,
     );
     require(
         !cluster.secret.reveal().is_empty(),
         "cluster.secret",
         "a cluster needs a secret; set the same one on every node",
-        broken,
+        violations,
     );
     require(
         settings.listeners.cluster != Listen::Off,
         "listeners.cluster",
         "the other nodes must be able to connect to this one; set a port, usually 25672",
-        broken,
+        violations,
     );
     let tls = &settings.tls;
     let files = [&tls.certificate, &tls.private_key, &tls.client_authorities];
@@ -513,19 +533,19 @@ fn cluster(settings: &Settings, broken: &mut Vec<Violation>) {
         !cluster.tls || files.iter().all(|file| file.is_some()),
         "cluster.tls",
         "it needs tls.certificate, tls.private_key and tls.client_authorities",
-        broken,
+        violations,
     );
     require(
         (1..=9).contains(&cluster.group_size),
         "cluster.group_size",
         "it must be from 1 to 9",
-        broken,
+        violations,
     );
 }
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-fn log(settings: &Settings, broken: &mut Vec<Violation>) {
+fn log(settings: &Settings, violations: &mut Vec<Violation>) {
     let is_level = |word: &str| LEVELS.contains(&word);
     let is_rule = |rule: &str| match rule.split_once('=') {
         Some((target, level)) => !target.is_empty() && is_level(level),
@@ -540,5 +560,5 @@ fn log(settings: &Settings, broken: &mut Vec<Violation>) {
         "use one of {}, optionally followed by levels for components, as in info,storage=debug",
         LEVELS.join(", ")
     );
-    require(holds, "log.level", rule, broken);
+    require(holds, "log.level", rule, violations);
 }

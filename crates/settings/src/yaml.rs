@@ -116,9 +116,9 @@ fn position_of(error: &serde_yaml::Error) -> Option<TextPosition> {
 const DUPLICATE: &str = "duplicate entry with key ";
 
 fn yaml_error(text: &str, error: &serde_yaml::Error) -> YamlError {
-    let place = position_of(error);
+    let position = position_of(error);
     let whole = parse_error_text(error);
-    // The parser repeats the place, and names the section of a duplicate, in its message.
+    // The parser repeats the position, and names the section of a duplicate, in its message.
     let why = whole.split(" at line ").next().unwrap_or(&whole);
     if let Some(at) = why.find(DUPLICATE) {
         let key = why[at + DUPLICATE.len()..].trim_matches('"');
@@ -129,17 +129,17 @@ fn yaml_error(text: &str, error: &serde_yaml::Error) -> YamlError {
             format!("{section}.{key}")
         };
         // The parser points at the section's start.
-        let place =
-            locate_written(text, &KeyPath::dotted(&path), LocateTarget::DuplicateKey).or(place);
+        let position =
+            locate_written(text, &KeyPath::dotted(&path), LocateTarget::DuplicateKey).or(position);
         return YamlError {
-            position: place,
+            position,
             key: Some(path),
             problem: Problem::DuplicateKey,
         };
     }
-    let hint = syntax_hint(text, place, why);
+    let hint = syntax_hint(text, position, why);
     YamlError {
-        position: place,
+        position,
         key: None,
         problem: Problem::Syntax {
             why: why.to_owned(),
@@ -148,11 +148,11 @@ fn yaml_error(text: &str, error: &serde_yaml::Error) -> YamlError {
     }
 }
 
-fn syntax_hint(text: &str, place: Option<TextPosition>, why: &str) -> Option<String> {
+fn syntax_hint(text: &str, position: Option<TextPosition>, why: &str) -> Option<String> {
     if why.contains("more than one document") {
         return Some("remove the `---` separator from the middle of the file".to_owned());
     }
-    let line = text.lines().nth(place?.line.checked_sub(1)?)?;
+    let line = text.lines().nth(position?.line.checked_sub(1)?)?;
     let indent: String = line.chars().take_while(|c| c.is_whitespace()).collect();
     indent
         .contains('\t')
@@ -170,20 +170,20 @@ pub(crate) enum LocateTarget {
 
 /// Returns the position of the path's key or value in `text`; `None` if the path is not there. A
 /// merged key is located in the mapping that it was merged from.
-pub(crate) fn locate(text: &str, path: &KeyPath, aim: LocateTarget) -> Option<TextPosition> {
-    let place = locate_written(text, path, aim);
-    if place.is_some() || !merge::is_used(text) {
-        return place;
+pub(crate) fn locate(text: &str, path: &KeyPath, target: LocateTarget) -> Option<TextPosition> {
+    let position = locate_written(text, path, target);
+    if position.is_some() || !merge::is_used(text) {
+        return position;
     }
     let unmerged: Value = serde_yaml::from_str(text).ok()?;
-    locate_written(text, &merge::written_path(&unmerged, path)?, aim)
+    locate_written(text, &merge::written_path(&unmerged, path)?, target)
 }
 
 /// Locates a path in which merge keys are ordinary steps.
-fn locate_written(text: &str, path: &KeyPath, aim: LocateTarget) -> Option<TextPosition> {
+fn locate_written(text: &str, path: &KeyPath, target: LocateTarget) -> Option<TextPosition> {
     let seek = Seek {
         steps: path.steps(),
-        target: aim,
+        target,
     };
     let error = seek
         .deserialize(serde_yaml::Deserializer::from_str(text))

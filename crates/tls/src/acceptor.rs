@@ -89,13 +89,13 @@ impl TlsAcceptor {
             .and_then(|version| version.as_str())
             .unwrap_or("TLS");
         let cipher_suite = session.negotiated_cipher_suite();
-        let shown = session.peer_certificates().and_then(<[_]>::first);
+        let presented = session.peer_certificates().and_then(<[_]>::first);
         Ok(TlsConnection {
             protocol: protocol.replacen("TLSv1_", "TLSv1.", 1),
             cipher_suite: cipher_suite
                 .map(|suite| format!("{:?}", suite.suite()).replacen("TLS13_", "TLS_", 1))
                 .unwrap_or_default(),
-            certificate: shown.and_then(|der| PeerCertificate::from_der(der)),
+            certificate: presented.and_then(|der| PeerCertificate::from_der(der)),
             stream,
         })
     }

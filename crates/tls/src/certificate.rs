@@ -129,7 +129,7 @@ fn text(bytes: &[u8]) -> Option<String> {
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|octet| format!("{octet:02x}")).collect()
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn alternative_name(name: GeneralName) -> Option<(SanKind, String)> {

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be used.
-    #[error("{}: {fault}", path.display())]
+    #[error("{}: {reason}", path.display())]
     File {
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
-        fault: TlsFileError,
+        reason: TlsFileError,
     },
     /// The TLS library does not support a configured cipher suite.
     #[error("unknown cipher suite {name}; the supported suites are {}", known.join(", "))]
@@ -65,10 +65,10 @@ impl fmt::Display for TlsFileError {
     }
 }
 
-pub(crate) fn file_error(path: &Path, fault: TlsFileError) -> TlsError {
+pub(crate) fn file_error(path: &Path, reason: TlsFileError) -> TlsError {
     TlsError::File {
         path: path.to_owned(),
-        fault,
+        reason,
     }
 }
 

@@ -32,7 +32,7 @@ fn users() -> Arc<Users> {
         password_hash: "kI3G".into(),
         ..record(sha256, "x")
     };
-    let strange = UserRecord {
+    let unknown_algorithm = UserRecord {
         hashing_algorithm: "rot13".into(),
         ..record(sha256, "x")
     };
@@ -44,7 +44,7 @@ fn users() -> Arc<Users> {
         ("empty", record(sha256, "")),
         ("certificate", UserRecord::default()),
         ("damaged", damaged),
-        ("strange", strange),
+        ("strange", unknown_algorithm),
     ])))
 }
 
@@ -65,7 +65,7 @@ fn refused(outcome: AuthOutcome) -> AuthRefusal {
 }
 
 #[test]
-fn a_right_password_of_any_algorithm_logs_in() {
+fn a_correct_password_logs_in_with_any_hash_algorithm() {
     for (user, password) in [("alice", "wonderland"), ("bob", "builder"), ("old", "age")] {
         let outcome = plain(&format!("\0{user}\0{password}"), REMOTE);
         let tags = vec!["monitoring".into()];
@@ -80,7 +80,7 @@ fn a_right_password_of_any_algorithm_logs_in() {
 }
 
 #[test]
-fn refusals_say_why_to_the_log() {
+fn refusals_have_a_reason_for_the_log() {
     let cases = [
         (
             "\0alice\0looking-glass",
@@ -105,15 +105,15 @@ fn refusals_say_why_to_the_log() {
             "user \"strange\" cannot log in: unknown password hashing algorithm \"rot13\"",
         ),
     ];
-    for (response, words) in cases {
+    for (response, expected) in cases {
         let refusal = refused(plain(response, LOOPBACK));
-        assert_eq!(refusal.to_string(), words);
-        assert!(refusal.is_access_refused(), "{words}");
+        assert_eq!(refusal.to_string(), expected);
+        assert!(refusal.is_access_refused(), "{expected}");
     }
 }
 
 #[test]
-fn a_name_that_is_no_text_is_an_unknown_user() {
+fn a_name_that_is_not_utf8_is_an_unknown_user() {
     let outcome =
         authenticator(AuthPolicy::default()).authenticate("PLAIN", b"\0\xff\0x", LOOPBACK);
     let user = "\u{fffd}".to_owned();
@@ -121,15 +121,15 @@ fn a_name_that_is_no_text_is_an_unknown_user() {
 }
 
 #[test]
-fn loopback_users_come_from_this_machine_only() {
+fn loopback_users_log_in_from_loopback_only() {
     let mapped = Ipv4Addr::LOCALHOST.to_ipv6_mapped();
-    let at_home = [
+    let loopback_peers = [
         LOOPBACK,
         "127.9.9.9".parse().expect("an address"),
         Ipv6Addr::LOCALHOST.into(),
         mapped.into(),
     ];
-    for peer in at_home {
+    for peer in loopback_peers {
         assert!(
             matches!(
                 plain("\0guest\0guest", peer),
@@ -154,7 +154,7 @@ fn loopback_users_come_from_this_machine_only() {
 }
 
 #[test]
-fn a_wrong_password_from_away_does_not_tell_of_the_loopback_rule() {
+fn a_wrong_remote_password_does_not_reveal_the_loopback_rule() {
     let refusal = refused(plain("\0guest\0wrong", REMOTE));
     assert_eq!(
         refusal,
@@ -165,7 +165,7 @@ fn a_wrong_password_from_away_does_not_tell_of_the_loopback_rule() {
 }
 
 #[test]
-fn an_empty_list_of_loopback_users_lets_everybody_come_from_anywhere() {
+fn empty_loopback_users_allows_remote_logins() {
     let policy = AuthPolicy {
         loopback_users: vec![],
         ..AuthPolicy::default()
@@ -204,7 +204,7 @@ fn anonymous_logs_in_as_the_configured_user_and_is_bound_by_its_rules() {
 }
 
 #[test]
-fn the_offer_is_in_rabbitmqs_order_and_holds_what_can_work() {
+fn usable_mechanisms_are_offered_in_rabbitmqs_order() {
     let offer = |policy| authenticator(policy).offered_mechanisms(true);
     assert_eq!(offer(AuthPolicy::default()), "ANONYMOUS AMQPLAIN PLAIN");
     let anonymous = None;
@@ -226,7 +226,7 @@ fn the_offer_is_in_rabbitmqs_order_and_holds_what_can_work() {
 }
 
 #[test]
-fn what_is_not_on_offer_is_a_fault_of_form() {
+fn a_mechanism_that_is_not_offered_is_a_protocol_error() {
     let mechanisms = vec![Mechanism::AmqPlain];
     let narrow = authenticator(AuthPolicy {
         mechanisms,
@@ -243,7 +243,7 @@ fn what_is_not_on_offer_is_a_fault_of_form() {
 }
 
 #[test]
-fn a_malformed_response_is_a_fault_of_form() {
+fn a_malformed_sasl_response_is_a_protocol_error() {
     let refusal = refused(plain("guest\0guest\0guest", LOOPBACK));
     assert_eq!(refusal, AuthRefusal::Malformed(MalformedResponse::Plain));
     assert!(!refusal.is_access_refused());
@@ -296,14 +296,14 @@ fn certified(name: &str, address: IpAddr) -> LoginClient {
 }
 
 #[test]
-fn external_is_on_offer_to_those_with_a_certificate_only() {
+fn external_is_offered_only_with_a_client_certificate() {
     let external = with_external();
     assert_eq!(external.offered_mechanisms(false), "PLAIN");
     assert_eq!(external.offered_mechanisms(true), "PLAIN EXTERNAL");
 }
 
 #[test]
-fn external_logs_in_whom_the_certificate_names_without_a_password() {
+fn external_logs_in_the_certificates_user_without_a_password() {
     let external = with_external();
     let log_in = |client: LoginClient| external.authenticate("EXTERNAL", b"ignored", client);
     let AuthOutcome::Authenticated { user, .. } = log_in(certified("certificate", REMOTE)) else {
@@ -314,8 +314,11 @@ fn external_logs_in_whom_the_certificate_names_without_a_password() {
     assert!(unknown.is_access_refused(), "{unknown}");
     let unnamed = refused(log_in(REMOTE.into()));
     assert_eq!(unnamed, AuthRefusal::NoCertificateName);
-    let far = refused(log_in(certified("guest", REMOTE)));
-    assert!(matches!(far, AuthRefusal::LoopbackOnly { .. }), "{far}");
+    let refusal = refused(log_in(certified("guest", REMOTE)));
+    assert!(
+        matches!(refusal, AuthRefusal::LoopbackOnly { .. }),
+        "{refusal}"
+    );
 }
 
 #[test]
@@ -348,7 +351,7 @@ fn external_uses_the_legacy_name_only_if_no_user_has_the_current_one() {
 }
 
 #[test]
-fn another_policy_counts_for_every_clone_at_once() {
+fn set_policy_applies_to_every_clone() {
     let one = authenticator(AuthPolicy::default());
     let other = one.clone();
     one.set_policy(AuthPolicy {

@@ -86,8 +86,8 @@ impl Supervisor {
         if let Some(answer) = slot.and_then(|(cache, key)| cache.get(&key)) {
             return answer;
         }
-        let (backend, asker) = (self.backend.clone(), user.clone());
-        let call = async move { backend.allows(&asker, &request).await };
+        let (backend, remote_user) = (self.backend.clone(), user.clone());
+        let call = async move { backend.allows(&remote_user, &request).await };
         match self.run(call).await {
             Ok(answer) => {
                 if let Some((cache, key)) = slot {

@@ -45,8 +45,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_counts_when_the_file_has_come_to_rest_and_only_once() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+    fn a_change_is_reported_once_after_the_file_is_stable() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let file = dir.path().join("x.yaml");
         let print = |path: &Path| Fingerprint::of_files([path]);
         let mut watched = ChangeDetector::new(print(&file));
@@ -60,22 +60,22 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_is_turned_is_a_change() {
-        let dir = tempfile::tempdir().expect("a temporary folder");
+    fn a_retargeted_symlink_is_a_change() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
         let at = |name: &str| dir.path().join(name);
         for version in ["v1", "v2"] {
-            std::fs::create_dir(at(version)).expect("a folder");
+            std::fs::create_dir(at(version)).expect("a directory");
             std::fs::write(at(version).join("p.yaml"), "same").expect("written");
         }
-        let turn = |to: &str| {
+        let point_link_at = |to: &str| {
             let _ = std::fs::remove_file(at("..data"));
             std::os::unix::fs::symlink(at(to), at("..data")).expect("a link");
         };
-        turn("v1");
+        point_link_at("v1");
         std::os::unix::fs::symlink(at("..data").join("p.yaml"), at("p.yaml")).expect("a link");
         let print = || Fingerprint::of_policies(dir.path());
         let mut watched = ChangeDetector::new(print());
-        turn("v2");
+        point_link_at("v2");
         assert!(!watched.changed(print()));
         assert!(watched.changed(print()));
     }

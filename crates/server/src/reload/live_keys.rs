@@ -33,7 +33,6 @@ const LIVE_PREFIXES: &[&str] = &[
     "quorum.consumer_timeout",
     "quorum.dead_letter_strategy",
     "quorum.default_dead_letter_queue",
-    "quorum.default_dead_letter_queue",
     "quorum.delayed_retry",
     "quorum.delivery_limit",
     "quorum.expire_anywhere",

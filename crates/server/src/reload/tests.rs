@@ -140,7 +140,7 @@ fn with(key: &str, value: &str) -> Settings {
 }
 
 #[test]
-fn what_is_live_is_taken_over_and_all_else_stays() {
+fn merge_live_applies_only_live_keys() {
     let old = Settings::default();
     let mut new = old.clone();
     new.log.level = "debug".to_owned();
@@ -155,7 +155,7 @@ fn what_is_live_is_taken_over_and_all_else_stays() {
 }
 
 #[test]
-fn every_key_that_is_taken_over_is_called_live_and_no_other() {
+fn is_live_agrees_with_merge_live() {
     let old = Settings::default();
     for (key, value) in NON_DEFAULT_VALUES {
         let new = with(key, value);

@@ -8,33 +8,33 @@ fn the_defaults_of_the_settings_are_those_of_the_crates() {
     assert_eq!(auth_policy(&settings), AuthPolicy::default());
     assert_eq!(quorum_defaults(&settings), core::QuorumDefaults::default());
 
-    let (ours, theirs) = (amqp_options(&settings), AmqpServerOptions::default());
-    assert_eq!(ours.frame_max, theirs.frame_max);
-    assert_eq!(ours.channel_max, theirs.channel_max);
-    assert_eq!(ours.heartbeat_s, theirs.heartbeat_s);
-    assert_eq!(ours.max_message_size, theirs.max_message_size);
-    assert_eq!(ours.connections_max, theirs.connections_max);
-    assert_eq!(ours.handshake_timeout, theirs.handshake_timeout);
-    assert_eq!(ours.refusal_delay, theirs.refusal_delay);
-    assert_eq!(ours.identity.product, theirs.identity.product);
+    let (wired, default) = (amqp_options(&settings), AmqpServerOptions::default());
+    assert_eq!(wired.frame_max, default.frame_max);
+    assert_eq!(wired.channel_max, default.channel_max);
+    assert_eq!(wired.heartbeat_s, default.heartbeat_s);
+    assert_eq!(wired.max_message_size, default.max_message_size);
+    assert_eq!(wired.connections_max, default.connections_max);
+    assert_eq!(wired.handshake_timeout, default.handshake_timeout);
+    assert_eq!(wired.refusal_delay, default.refusal_delay);
+    assert_eq!(wired.identity.product, default.identity.product);
 
-    let ours = broker_options(&settings);
-    let theirs = BrokerOptions::new("data");
-    assert_eq!(ours.data_dir, theirs.data_dir);
-    assert_eq!(ours.groups, theirs.groups);
-    assert_eq!(ours.defaults, theirs.defaults);
+    let wired = broker_options(&settings);
+    let default = BrokerOptions::new("data");
+    assert_eq!(wired.data_dir, default.data_dir);
+    assert_eq!(wired.groups, default.groups);
+    assert_eq!(wired.defaults, default.defaults);
     assert_eq!(
-        ours.storage.journal_file_bytes,
-        theirs.storage.journal_file_bytes
+        wired.storage.journal_file_bytes,
+        default.storage.journal_file_bytes
     );
     assert_eq!(
-        ours.storage.journal_bytes_max,
-        theirs.storage.journal_bytes_max
+        wired.storage.journal_bytes_max,
+        default.storage.journal_bytes_max
     );
-    assert_eq!(ours.storage.segment_bytes, theirs.storage.segment_bytes);
+    assert_eq!(wired.storage.segment_bytes, default.storage.segment_bytes);
     assert_eq!(
-        ours.storage.record_bytes_max,
-        theirs.storage.record_bytes_max
+        wired.storage.record_bytes_max,
+        default.storage.record_bytes_max
     );
 }
 
@@ -331,23 +331,24 @@ fn wired_options(settings: &Settings) -> String {
 }
 
 #[test]
-fn no_key_is_dead() {
+fn every_key_has_an_effect() {
     let plain = wired_options(&Settings::default());
     let tried = crate::reload::tests::NON_DEFAULT_VALUES;
     for key in settings::key_names() {
         let second = tried.iter().find(|(tried, _)| *tried == key);
-        let arrives = second.is_some_and(|(key, value)| wired_options(&with(key, value)) != plain);
-        let seen = COVERED_BY.iter().any(|(seen, ..)| *seen == key);
-        let seen = seen || crate::oauth2::tests::acts_on(&key);
+        let is_wired = second.is_some_and(|(key, value)| wired_options(&with(key, value)) != plain);
+        let is_covered = COVERED_BY.iter().any(|(covered, ..)| *covered == key);
+        let is_covered = is_covered || crate::oauth2::tests::acts_on(&key);
         // `auth` reads these sections itself, so there is no copy that could omit a key.
         let section = key.split('.').next();
-        let seen = seen || matches!(section, Some("auth_cache" | "auth_http" | "auth_ldap"));
-        assert!(arrives || seen, "nobody acts on {key}");
+        let is_covered =
+            is_covered || matches!(section, Some("auth_cache" | "auth_http" | "auth_ldap"));
+        assert!(is_wired || is_covered, "{key} has no effect");
     }
 }
 
 #[test]
-fn the_tests_that_see_keys_act_are_there() {
+fn the_tests_listed_in_covered_by_exist() {
     for (key, file, test) in COVERED_BY {
         let head = format!("#[test]\nfn {test}()");
         assert!(file.contains(&head), "{key}: no test {test}");
@@ -355,7 +356,7 @@ fn the_tests_that_see_keys_act_are_there() {
 }
 
 #[test]
-fn settings_of_the_amqp_side_arrive() {
+fn amqp_settings_are_wired() {
     let options = |key, value| amqp_options(&with(key, value));
     assert_eq!(options("limits.frame_max", "16KiB").frame_max, 16384);
     assert_eq!(options("limits.channel_max", "7").channel_max, 7);
@@ -386,7 +387,7 @@ fn settings_of_the_amqp_side_arrive() {
 }
 
 #[test]
-fn settings_of_the_engine_arrive() {
+fn broker_settings_are_wired() {
     let options = |key, value| broker_options(&with(key, value));
     assert_eq!(
         options("node.data_dir", "there").data_dir.to_str(),
@@ -413,7 +414,7 @@ fn settings_of_the_engine_arrive() {
 }
 
 #[test]
-fn settings_of_levers_arrive() {
+fn flow_policy_settings_are_wired() {
     let library = &flow_policy(&with(
         "flow.clients",
         "[{product: x, platform: y, obeys_flow: false, stops_acks_when_blocked: true}]",
@@ -424,18 +425,18 @@ fn settings_of_levers_arrive() {
     assert_eq!(traits, (Some(false), Some(true)));
 
     let users = flow_policy(&with("flow.users", "{batch: {channel_flow: never}}")).users;
-    let word = users[&UserName::new("batch")];
-    assert_eq!(word.channel_flow, Some(SignalMode::Never));
-    assert_eq!(word.blocked_notice, None);
+    let signals = users[&UserName::new("batch")];
+    assert_eq!(signals.channel_flow, Some(SignalMode::Never));
+    assert_eq!(signals.blocked_notice, None);
 
     let vhosts = "{bulk: {channel_flow: always}, silent: {}}";
     let vhosts = flow_policy(&with("flow.vhosts", vhosts)).vhosts;
-    let said: Vec<_> = vhosts.into_iter().collect();
-    assert_eq!(said, [(VhostName::new("bulk"), SignalMode::Always)]);
+    let modes: Vec<_> = vhosts.into_iter().collect();
+    assert_eq!(modes, [(VhostName::new("bulk"), SignalMode::Always)]);
 }
 
 #[test]
-fn settings_of_the_cluster_arrive() {
+fn cluster_settings_are_wired() {
     let mut settings = with("cluster.group_size", "5");
     settings.cluster.node = 2;
     settings.cluster.nodes = vec!["1@a:25672".to_owned(), "2@b:25673".to_owned()];
@@ -451,7 +452,7 @@ fn settings_of_the_cluster_arrive() {
 }
 
 #[test]
-fn settings_of_quorum_queues_arrive() {
+fn quorum_settings_are_wired() {
     let defaults = |key, value| quorum_defaults(&with(key, value));
     assert_eq!(
         defaults("quorum.delivery_limit", "unlimited").delivery_limit,
@@ -469,17 +470,17 @@ fn settings_of_quorum_queues_arrive() {
         defaults("quorum.consumer_timeout", "2s").consumer_timeout_ms,
         Some(2000)
     );
-    let action = |word| defaults("quorum.consumer_timeout_action", word).consumer_timeout_action;
+    let action = |value| defaults("quorum.consumer_timeout_action", value).consumer_timeout_action;
     assert_eq!(action("close"), core::ConsumerTimeoutAction::Close);
     assert_eq!(action("cancel"), core::ConsumerTimeoutAction::Cancel);
     assert_eq!(action("return"), core::ConsumerTimeoutAction::Return);
-    let counts = |word| defaults("quorum.delivery_limit_counts", word).delivery_limit_counts;
+    let counts = |value| defaults("quorum.delivery_limit_counts", value).delivery_limit_counts;
     assert_eq!(counts("returns"), core::DeliveryLimitCounts::Returns);
     assert_eq!(counts("failures"), core::DeliveryLimitCounts::Failures);
 }
 
 #[test]
-fn settings_of_logins_arrive() {
+fn auth_settings_are_wired() {
     let policy = |key, value| auth_policy(&with(key, value));
     let offered = policy("auth.mechanisms", "PLAIN").mechanisms;
     assert_eq!(offered, [Mechanism::Plain]);
@@ -492,9 +493,9 @@ fn settings_of_logins_arrive() {
 }
 
 #[test]
-fn the_environment_of_container_images_wins_over_the_settings_for_the_first_user() {
+fn rabbitmq_default_user_overrides_the_settings() {
     let settings = with("auth.default_user", "from-settings");
-    let nothing = first_user(&settings, |_| None).expect("nothing to fault");
+    let nothing = first_user(&settings, |_| None).expect("no errors");
     assert_eq!(nothing.user, "from-settings");
     let variable =
         |name: &str| (name == "RABBITMQ_DEFAULT_USER").then(|| "from-environment".to_owned());

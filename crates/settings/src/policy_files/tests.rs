@@ -10,12 +10,12 @@ struct PolicyDir(TempDir);
 
 impl PolicyDir {
     fn new() -> Self {
-        Self(tempfile::tempdir().expect("a temporary folder"))
+        Self(tempfile::tempdir().expect("a temporary directory"))
     }
 
     fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.0.path().join(name);
-        fs::create_dir_all(path.parent().expect("below the folder")).expect("a folder");
+        fs::create_dir_all(path.parent().expect("a parent directory")).expect("a directory");
         fs::write(&path, text).expect("written");
         path
     }
@@ -23,11 +23,11 @@ impl PolicyDir {
     /// Returns the error messages for a single file, with the directory removed from its path.
     fn errors(&self, text: &str) -> Vec<String> {
         let path = self.write("policies.yaml", text);
-        let error = load_policies(&path).expect_err("faults");
+        let error = load_policies(&path).expect_err("errors");
         let dir = format!("{}/", self.0.path().display());
         let errors = error.errors.iter();
         errors
-            .map(|fault| fault.to_string().replace(&dir, ""))
+            .map(|error| error.to_string().replace(&dir, ""))
             .collect()
     }
 }
@@ -50,9 +50,9 @@ vhosts:
 ";
 
 #[test]
-fn the_example_of_the_design_is_read_with_its_units() {
+fn policy_values_are_read_with_their_units() {
     let dir = PolicyDir::new();
-    let read = load_policies(&dir.write("policies.yaml", ORDERS)).expect("no faults");
+    let read = load_policies(&dir.write("policies.yaml", ORDERS)).expect("no errors");
     let [policy] = read.policies.as_slice() else {
         panic!("{read:?}")
     };
@@ -78,13 +78,13 @@ fn the_example_of_the_design_is_read_with_its_units() {
 }
 
 #[test]
-fn a_folder_is_read_by_name_and_hidden_entries_are_left_alone() {
+fn a_directory_is_read_in_name_order_without_hidden_entries() {
     let dir = PolicyDir::new();
     dir.write("d/b.yaml", &ORDERS.replace("orders", "b"));
     dir.write("d/a.yaml", &ORDERS.replace("orders", "a"));
     dir.write("d/.hidden.yaml", "not: [valid");
     dir.write("d/notes.txt", "not: [valid");
-    let read = load_policies(&dir.0.path().join("d")).expect("no faults");
+    let read = load_policies(&dir.0.path().join("d")).expect("no errors");
     let names: Vec<_> = read
         .policies
         .iter()
@@ -94,11 +94,11 @@ fn a_folder_is_read_by_name_and_hidden_entries_are_left_alone() {
 }
 
 #[test]
-fn the_folder_beside_a_file_is_read_with_it() {
+fn the_directory_beside_a_policy_file_is_read_with_it() {
     let dir = PolicyDir::new();
     let file = dir.write("policies.yaml", ORDERS);
     dir.write("policies.d/more.yaml", &ORDERS.replace("orders", "more"));
-    assert_eq!(load_policies(&file).expect("no faults").policies.len(), 2);
+    assert_eq!(load_policies(&file).expect("no errors").policies.len(), 2);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn an_empty_file_and_empty_sections_hold_nothing() {
         "vhosts:\n  /:\n    policies:\n",
         "# nothing\n",
     ] {
-        let read = load_policies(&dir.write("policies.yaml", text)).expect("no faults");
+        let read = load_policies(&dir.write("policies.yaml", text)).expect("no errors");
         assert_eq!(read.policies, [], "{text:?}");
     }
 }
@@ -119,7 +119,7 @@ fn an_empty_file_and_empty_sections_hold_nothing() {
 fn vhost_defaults_are_a_definition_without_a_pattern() {
     let dir = PolicyDir::new();
     let text = "vhosts:\n  /:\n    defaults:\n      message-ttl: 1m\n";
-    let read = load_policies(&dir.write("policies.yaml", text)).expect("no faults");
+    let read = load_policies(&dir.write("policies.yaml", text)).expect("no errors");
     let definition = PolicyValue::Map(vec![("message-ttl".into(), PolicyValue::Integer(60_000))]);
     assert_eq!(
         read.defaults,
@@ -131,8 +131,8 @@ fn vhost_defaults_are_a_definition_without_a_pattern() {
 }
 
 #[test]
-fn every_fault_is_told_with_line_column_path_and_what_to_do() {
-    let faults = PolicyDir::new().errors(
+fn every_policy_error_has_line_column_path_and_hint() {
+    let errors = PolicyDir::new().errors(
         "\
 vhosts:
   /:
@@ -177,27 +177,27 @@ vhosts:
         "policies.yaml:25:40: `vhosts./.policies[6].definition.max-length-bytes`: found \"10M\", expected a size",
         "policies.yaml:29:22: `vhosts./.operator_policies[0].definition.dead-letter-exchange`: this key is not allowed in operator policies",
     ];
-    assert_eq!(faults.len(), expected.len(), "{faults:#?}");
-    for (fault, expected) in faults.iter().zip(expected) {
-        assert!(fault.starts_with(expected), "{fault}\n{expected}");
+    assert_eq!(errors.len(), expected.len(), "{errors:#?}");
+    for (error, expected) in errors.iter().zip(expected) {
+        assert!(error.starts_with(expected), "{error}\n{expected}");
     }
 }
 
 #[test]
-fn a_name_that_is_written_twice_is_a_fault_even_across_files() {
+fn a_duplicate_policy_name_is_an_error_even_across_files() {
     let dir = PolicyDir::new();
     dir.write("d/a.yaml", ORDERS);
     dir.write("d/b.yaml", ORDERS);
-    let error = load_policies(&dir.0.path().join("d")).expect_err("a fault");
-    let told = error.to_string();
+    let error = load_policies(&dir.0.path().join("d")).expect_err("an error");
+    let message = error.to_string();
     assert!(
-        told.contains("b.yaml:4:15") && told.contains("defined twice, first in"),
-        "{told}"
+        message.contains("b.yaml:4:15") && message.contains("defined twice, first in"),
+        "{message}"
     );
 }
 
 #[test]
-fn a_duplicate_key_and_a_tab_are_faults_of_the_text() {
+fn a_duplicate_key_and_a_tab_are_syntax_errors() {
     let dir = PolicyDir::new();
     let twice = dir.errors("vhosts:\n  /: {}\n  /: {}\n");
     assert!(twice[0].contains("appears twice"), "{twice:?}");
@@ -206,9 +206,9 @@ fn a_duplicate_key_and_a_tab_are_faults_of_the_text() {
 }
 
 #[test]
-fn an_absent_file_is_told() {
+fn a_missing_policy_file_is_reported() {
     let dir = PolicyDir::new();
-    let error = load_policies(&dir.0.path().join("none.yaml")).expect_err("a fault");
+    let error = load_policies(&dir.0.path().join("none.yaml")).expect_err("an error");
     assert!(error.to_string().contains("cannot be read"), "{error}");
 }
 
@@ -225,7 +225,7 @@ fn the_example_file_holds_every_key_and_is_valid_with_and_without_its_comments()
         .filter_map(|line| line.strip_prefix("# "))
         .fold(String::new(), |text, line| text + line + "\n");
     let dir = PolicyDir::new();
-    let read = load_policies(&dir.write("p.yaml", &uncommented)).expect("no faults");
+    let read = load_policies(&dir.write("p.yaml", &uncommented)).expect("no errors");
     let definition = read.policies[0].policy.definition.as_ref();
     for key in policy_key_names(PolicyScope::User) {
         let value = definition.and_then(|definition| definition.get(key));
@@ -248,7 +248,7 @@ fn federation_keys_that_the_first_release_accepted_still_load() {
         for section in [policy, format!("defaults: {{{keys}}}")] {
             let dir = PolicyDir::new();
             let path = dir.write("p.yaml", &format!("vhosts:\n  /:\n    {section}\n"));
-            let read = load_policies(&path).expect("no faults");
+            let read = load_policies(&path).expect("no errors");
             assert_eq!(read.policies.len() + read.defaults.len(), 1);
         }
     }
@@ -260,9 +260,9 @@ fn a_definition_that_is_nested_too_deep_names_the_limit() {
     for levels in [100, 200] {
         let value = format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         let text = ORDERS.replace("limit: 5", &format!("limit: {value}"));
-        let faults = PolicyDir::new().errors(&text);
-        assert_eq!(faults.len(), 1, "{faults:?}");
-        assert!(faults[0].contains("the limit of 100 levels"), "{faults:?}");
+        let errors = PolicyDir::new().errors(&text);
+        assert_eq!(errors.len(), 1, "{errors:?}");
+        assert!(errors[0].contains("the limit of 100 levels"), "{errors:?}");
     }
 }
 
@@ -281,7 +281,7 @@ vhosts:
         definition: {<<: *limits, max-length: 2}
 ";
     let dir = PolicyDir::new();
-    let read = load_policies(&dir.write("policies.yaml", text)).expect("no faults");
+    let read = load_policies(&dir.write("policies.yaml", text)).expect("no errors");
     let second = &read.policies[1].policy;
     assert_eq!(
         (&*second.name, &second.pattern),
@@ -299,12 +299,12 @@ vhosts:
 fn only_the_first_errors_of_a_file_are_reported() {
     let policy = "      - {name: p, patern: x, definition: {max-length: 1}}\n";
     let text = format!("vhosts:\n  /:\n    policies:\n{}", policy.repeat(100));
-    let faults = PolicyDir::new().errors(&text);
-    assert_eq!(faults.len(), 21, "{faults:?}");
-    assert!(faults[19].starts_with("policies.yaml:23:"), "{faults:?}");
+    let errors = PolicyDir::new().errors(&text);
+    assert_eq!(errors.len(), 21, "{errors:?}");
+    assert!(errors[19].starts_with("policies.yaml:23:"), "{errors:?}");
     assert!(
-        faults[20].contains("only the first 20 errors"),
-        "{faults:?}"
+        errors[20].contains("only the first 20 errors"),
+        "{errors:?}"
     );
 }
 

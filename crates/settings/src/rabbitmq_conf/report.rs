@@ -43,7 +43,7 @@ pub enum ConfOutcome {
 pub struct Finding {
     /// Whether the broker is less protected than the configuration asks.
     pub is_error: bool,
-    /// The place, the cause and the consequence.
+    /// The position, the cause and the consequence.
     pub text: String,
 }
 

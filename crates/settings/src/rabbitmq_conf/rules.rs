@@ -51,24 +51,24 @@ pub(super) enum Rule {
 }
 
 /// Returns the rule of a key; `None` if the key is unknown.
-pub(super) fn rule_for(words: &[String]) -> Option<Rule> {
-    let found = KEYS.iter().find_map(|table| first_match(table, words));
-    found.or_else(|| tls_rule(words))
+pub(super) fn rule_for(segments: &[String]) -> Option<Rule> {
+    let found = KEYS.iter().find_map(|table| first_match(table, segments));
+    found.or_else(|| tls_rule(segments))
 }
 
-fn first_match(rules: &[(&str, Rule)], words: &[String]) -> Option<Rule> {
-    let applies = |patterns: &str| patterns.split(' ').any(|one| key_matches(one, words));
+fn first_match(rules: &[(&str, Rule)], segments: &[String]) -> Option<Rule> {
+    let applies = |patterns: &str| patterns.split(' ').any(|one| key_matches(one, segments));
     let found = rules.iter().find(|(patterns, _)| applies(patterns));
     found.map(|(_, rule)| *rule)
 }
 
-fn tls_rule(words: &[String]) -> Option<Rule> {
+fn tls_rule(segments: &[String]) -> Option<Rule> {
     for scope in &SCOPES {
         for prefix in scope.prefixes {
-            if !key_matches(&format!("{prefix}.**"), words) {
+            if !key_matches(&format!("{prefix}.**"), segments) {
                 continue;
             }
-            let option = &words[prefix.split('.').count()..];
+            let option = &segments[prefix.split('.').count()..];
             return Some(match first_match(TLS_OPTIONS, option) {
                 Some(Rule::Value(key, convert)) => Rule::Value(scope.key(key), convert),
                 Some(Rule::Path(key)) => Rule::Path(scope.key(key)),

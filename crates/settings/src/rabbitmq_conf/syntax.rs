@@ -29,9 +29,9 @@ pub(super) struct ConfEntry {
 impl ConfEntry {
     pub(super) fn new(name: String, value: String, origin: ConfigOrigin) -> Self {
         let escaped = name.replace("\\.", "\0");
-        let words = escaped.split('.').map(|word| word.replace('\0', "."));
+        let segments = escaped.split('.').map(|segment| segment.replace('\0', "."));
         Self {
-            segments: words.collect(),
+            segments: segments.collect(),
             name,
             value,
             origin,
@@ -58,16 +58,16 @@ impl ConfEntry {
 }
 
 /// Returns whether a key matches a pattern, in which `*` is one part and a final `**` one or more.
-pub(super) fn key_matches(pattern: &str, words: &[String]) -> bool {
-    let mut words = words.iter();
+pub(super) fn key_matches(pattern: &str, segments: &[String]) -> bool {
+    let mut segments = segments.iter();
     for wanted in pattern.split('.') {
-        match words.next() {
+        match segments.next() {
             Some(_) if wanted == "**" => return true,
-            Some(word) if wanted == "*" || wanted == word.as_str() => {}
+            Some(segment) if wanted == "*" || wanted == segment.as_str() => {}
             _ => return false,
         }
     }
-    words.next().is_none()
+    segments.next().is_none()
 }
 
 /// Marks all but the last of the entries that have the same key.

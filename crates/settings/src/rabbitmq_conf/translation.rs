@@ -59,10 +59,10 @@ impl<'a> Translation<'a> {
             errors: Vec::new(),
         };
         for (index, entry) in entries.iter().enumerate() {
-            let yields = PRECEDENCE
+            let is_superseded = PRECEDENCE
                 .iter()
                 .any(|(winner, loser)| *loser == entry.name && translation.find(winner).is_some());
-            if !entry.is_overridden && !yields {
+            if !entry.is_overridden && !is_superseded {
                 let outcome = translation.apply_rule(index);
                 translation.outcomes[index] = outcome;
             }
@@ -246,9 +246,7 @@ impl<'a> Translation<'a> {
                 report.close(&entry.origin, closes);
             }
             let line = match &entry.origin {
-                ConfigOrigin::File {
-                    position: place, ..
-                } => place.map_or(0, |place| place.line),
+                ConfigOrigin::File { position, .. } => position.map_or(0, |position| position.line),
                 _ => 0,
             };
             lines.push(ConfLine {

@@ -52,19 +52,19 @@ impl FromStr for ByteSize {
     type Err = ScalarError;
 
     fn from_str(text: &str) -> Result<Self, ScalarError> {
-        let fault = || ScalarError::new(text, Self::EXPECTED);
+        let invalid = || ScalarError::new(text, Self::EXPECTED);
         let split = text
             .find(|c: char| !c.is_ascii_digit() && c != '.')
             .unwrap_or(text.len());
         let (number, unit) = text.split_at(split);
         let scale = unit_scale(unit.trim_start()).map_err(|hint| match hint {
-            Some(hint) => fault().hint(hint),
-            None => fault(),
+            Some(hint) => invalid().hint(hint),
+            None => invalid(),
         })?;
         if scale == 1 && number.contains('.') {
-            return Err(fault());
+            return Err(invalid());
         }
-        scaled(number, scale).map(Self).ok_or_else(fault)
+        scaled(number, scale).map(Self).ok_or_else(invalid)
     }
 }
 

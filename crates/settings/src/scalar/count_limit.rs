@@ -36,15 +36,17 @@ impl FromStr for CountLimit {
         if text == "unlimited" {
             return Ok(Self::Unlimited);
         }
-        let fault = || ScalarError::new(text, Self::EXPECTED);
+        let invalid = || ScalarError::new(text, Self::EXPECTED);
         let number: i64 = text.parse().map_err(|_| match text {
-            "infinity" | "none" | "off" => fault().hint("use unlimited"),
-            _ => fault(),
+            "infinity" | "none" | "off" => invalid().hint("use unlimited"),
+            _ => invalid(),
         })?;
         if number < 0 {
             return Ok(Self::Unlimited);
         }
-        u32::try_from(number).map(Self::AtMost).map_err(|_| fault())
+        u32::try_from(number)
+            .map(Self::AtMost)
+            .map_err(|_| invalid())
     }
 }
 

@@ -56,7 +56,7 @@ impl FromStr for TimeSpan {
     type Err = ScalarError;
 
     fn from_str(text: &str) -> Result<Self, ScalarError> {
-        let fault = || ScalarError::new(text, Self::EXPECTED);
+        let invalid = || ScalarError::new(text, Self::EXPECTED);
         let ms = match text.parse::<u64>() {
             Ok(ms) => Some(ms),
             Err(_) => sum_of_parts(text),
@@ -64,8 +64,8 @@ impl FromStr for TimeSpan {
         ms.filter(|ms| *ms <= SPAN_MS_MAX)
             .map(Self::ms)
             .ok_or_else(|| match unit_hint(text) {
-                Some(hint) => fault().hint(hint),
-                None => fault(),
+                Some(hint) => invalid().hint(hint),
+                None => invalid(),
             })
     }
 }
@@ -82,10 +82,10 @@ fn sum_of_parts(text: &str) -> Option<u64> {
             .find(|c: char| c.is_ascii_digit())
             .unwrap_or(after.len());
         let (unit, after) = after.split_at(letters);
-        let place = units.iter().position(|(name, _)| *name == unit.trim())?;
-        let part = number.parse::<u64>().ok()?.checked_mul(units[place].1)?;
+        let index = units.iter().position(|(name, _)| *name == unit.trim())?;
+        let part = number.parse::<u64>().ok()?.checked_mul(units[index].1)?;
         total = total.checked_add(part)?;
-        units = &units[place + 1..];
+        units = &units[index + 1..];
         rest = after;
     }
     (!text.is_empty()).then_some(total)

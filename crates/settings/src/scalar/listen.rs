@@ -32,7 +32,7 @@ impl FromStr for Listen {
     type Err = ScalarError;
 
     fn from_str(text: &str) -> Result<Self, ScalarError> {
-        let fault = || ScalarError::new(text, Self::EXPECTED);
+        let invalid = || ScalarError::new(text, Self::EXPECTED);
         if is_off(text) {
             return Ok(Self::Off);
         }
@@ -40,18 +40,18 @@ impl FromStr for Listen {
         if port_text.bytes().all(|b| b.is_ascii_digit()) {
             return port(port_text)
                 .map(Self::AllInterfaces)
-                .map_err(|hint| fault().hint(hint));
+                .map_err(|hint| invalid().hint(hint));
         }
         if let Ok(address) = text.parse::<SocketAddr>() {
             return Ok(Self::Address(address));
         }
         if let Some(port_text) = text.strip_prefix("localhost:") {
             let at = |port| Self::Address(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port));
-            return port(port_text).map(at).map_err(|hint| fault().hint(hint));
+            return port(port_text).map(at).map_err(|hint| invalid().hint(hint));
         }
         Err(match address_hint(text) {
-            Some(hint) => fault().hint(hint),
-            None => fault(),
+            Some(hint) => invalid().hint(hint),
+            None => invalid(),
         })
     }
 }

@@ -61,7 +61,7 @@ fn sizes_count_bytes_with_and_without_units() {
 }
 
 #[test]
-fn sizes_that_could_mean_two_things_are_refused() {
+fn ambiguous_sizes_are_refused() {
     refuses::<ByteSize>(&[
         "",
         "B",
@@ -102,7 +102,7 @@ fn sizes_print_in_the_largest_unit_that_is_exact() {
 }
 
 #[test]
-fn spans_count_milliseconds_with_and_without_units() {
+fn durations_count_milliseconds_with_and_without_units() {
     reads(&[
         ("0", TimeSpan::ms(0)),
         ("1500", TimeSpan::ms(1500)),
@@ -119,7 +119,7 @@ fn spans_count_milliseconds_with_and_without_units() {
 }
 
 #[test]
-fn spans_without_order_or_measure_are_refused() {
+fn malformed_durations_are_refused() {
     refuses::<TimeSpan>(&[
         "",
         "s",
@@ -177,7 +177,7 @@ fn listeners_are_ports_addresses_or_off() {
 }
 
 #[test]
-fn listeners_without_a_clear_place_are_refused() {
+fn ambiguous_listen_addresses_are_refused() {
     refuses::<Listen>(&[
         "",
         ":",
@@ -237,7 +237,7 @@ fn watermarks_are_shares_or_sizes_with_units() {
 }
 
 #[test]
-fn caps_may_be_unlimited() {
+fn count_limits_may_be_unlimited() {
     reads(&[
         ("20", CountLimit::AtMost(20)),
         ("0", CountLimit::AtMost(0)),
@@ -249,7 +249,7 @@ fn caps_may_be_unlimited() {
 }
 
 #[test]
-fn words_are_read_as_they_are_written() {
+fn enum_values_must_be_spelled_exactly() {
     reads(&[
         ("close", TimeoutAction::Close),
         ("return", TimeoutAction::Return),

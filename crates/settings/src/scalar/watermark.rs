@@ -35,22 +35,22 @@ impl FromStr for Watermark {
     type Err = ScalarError;
 
     fn from_str(text: &str) -> Result<Self, ScalarError> {
-        let fault = || ScalarError::new(text, Self::EXPECTED);
+        let invalid = || ScalarError::new(text, Self::EXPECTED);
         if text.ends_with(|c: char| c.is_ascii_alphabetic()) {
             return text
                 .parse()
                 .map(Self::Absolute)
                 .map_err(|e: ScalarError| match e.hint {
-                    Some(hint) => fault().hint(hint),
-                    None => fault(),
+                    Some(hint) => invalid().hint(hint),
+                    None => invalid(),
                 });
         }
         if let Some(percent) = text.strip_suffix('%').and_then(|p| p.parse::<f64>().ok()) {
-            return Err(fault().hint(format!("write it as the fraction {}", percent / 100.0)));
+            return Err(invalid().hint(format!("write it as the fraction {}", percent / 100.0)));
         }
         match text.parse::<f64>() {
             Ok(share) if (0.0..=1.0).contains(&share) => Ok(Self::Relative(share)),
-            _ => Err(fault()),
+            _ => Err(invalid()),
         }
     }
 }

@@ -47,7 +47,7 @@ fn a_key_in_the_wrong_section_is_found_in_the_right_one() {
 }
 
 #[test]
-fn a_key_like_no_other_gets_the_list_of_its_section() {
+fn an_unknown_key_without_a_near_match_lists_the_keys_of_its_section() {
     check(
         "log: {zebra: 1}",
         "broker.yaml:1:7: unknown key `log.zebra`; valid keys are log.level, log.format",
@@ -68,7 +68,7 @@ fn a_key_with_dots_in_a_file_is_shown_nested() {
 }
 
 #[test]
-fn a_key_that_appears_twice_is_told_where_it_repeats() {
+fn a_duplicate_key_is_reported_where_it_repeats() {
     check(
         "log:\n  level: info\n  format: text\n  level: debug\n",
         "broker.yaml:4:3: `log.level` appears twice; keep one of them",
@@ -80,7 +80,7 @@ fn a_key_that_appears_twice_is_told_where_it_repeats() {
 }
 
 #[test]
-fn text_that_is_no_yaml_names_line_and_column() {
+fn a_yaml_syntax_error_names_line_and_column() {
     check(
         "log:\n  level: [a\n",
         "broker.yaml:3:1: not valid YAML: did not find expected ',' or ']'",
@@ -104,7 +104,7 @@ fn text_that_is_no_yaml_names_line_and_column() {
 }
 
 #[test]
-fn a_tab_is_called_a_tab() {
+fn a_syntax_error_names_a_tab() {
     check(
         "log:\n\tlevel: info\n",
         "broker.yaml:2:1: not valid YAML: found character that cannot start any token; indent \
@@ -122,7 +122,7 @@ fn several_documents_are_refused() {
 }
 
 #[test]
-fn anchors_that_multiply_are_refused() {
+fn exponential_alias_expansion_is_refused() {
     let mut text = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
     for n in 1..9 {
         let item = format!("*a{}, ", n - 1).repeat(10);
@@ -185,11 +185,11 @@ fn numbers_that_yaml_reads_otherwise_are_explained() {
         ("[1]", format!("found [1], {expected}")),
         ("yes", format!("found \"yes\", {expected}")),
     ];
-    for (value, words) in cases {
+    for (value, expected) in cases {
         let text = format!("limits:\n  channel_max: {value}\n");
         check(
             &text,
-            &format!("broker.yaml:2:16: `limits.channel_max`: {words}"),
+            &format!("broker.yaml:2:16: `limits.channel_max`: {expected}"),
         );
     }
 }
@@ -204,7 +204,7 @@ fn a_key_without_a_value_is_explained() {
 }
 
 #[test]
-fn truth_values_and_numbers_are_never_taken_for_texts() {
+fn booleans_and_numbers_are_not_accepted_as_strings() {
     check(
         "node:\n  product: true\n",
         "broker.yaml:2:12: `node.product`: found true, expected a string; put it in quotes: \
@@ -223,8 +223,8 @@ fn truth_values_and_numbers_are_never_taken_for_texts() {
 }
 
 #[test]
-fn the_words_that_other_yaml_readers_take_for_truth_values_stay_words() {
-    let settings = load_text("node:\n  product: no\n  name: on\n").expect("no faults");
+fn yaml_1_1_booleans_stay_strings() {
+    let settings = load_text("node:\n  product: no\n  name: on\n").expect("no errors");
     assert_eq!(settings.node.product, "no");
     assert_eq!(settings.node.name.as_deref(), Some("on"));
 }
@@ -236,7 +236,7 @@ fn false_is_read_as_off_since_helm_turns_one_into_the_other() {
             "listeners: {{metrics: {word}}}\nlimits: {{heartbeat: {word}}}\nlog: {{level: {word}}}\n\
              quorum: {{consumer_timeout: {word}}}\ntls: {{client_certificates: {word}}}\n"
         ))
-        .expect("no faults")
+        .expect("no errors")
     };
     assert_eq!(with("false"), with("off"));
     assert_eq!(with("'false'"), with("off"));
@@ -255,7 +255,7 @@ fn switching_off_with_another_word_is_explained() {
 }
 
 #[test]
-fn a_list_is_asked_for_where_one_belongs() {
+fn a_list_setting_requires_a_list() {
     check(
         "auth:\n  loopback_users: guest\n",
         "broker.yaml:2:19: `auth.loopback_users`: found \"guest\", \
@@ -264,7 +264,7 @@ fn a_list_is_asked_for_where_one_belongs() {
 }
 
 #[test]
-fn scalars_tell_what_they_read() {
+fn scalar_errors_show_the_value_and_the_expected_form() {
     check(
         "quorum:\n  consumer_timeout_action: kill\n",
         "broker.yaml:2:28: `quorum.consumer_timeout_action`: found \"kill\", \
@@ -304,7 +304,7 @@ fn tags_are_refused() {
 }
 
 #[test]
-fn a_faulty_password_is_not_shown() {
+fn an_invalid_password_is_not_shown() {
     check(
         "auth:\n  default_password: 12345\n",
         "broker.yaml:2:21: `auth.default_password`: found (hidden), expected a string; put it in \
@@ -313,7 +313,7 @@ fn a_faulty_password_is_not_shown() {
 }
 
 #[test]
-fn every_fault_of_every_layer_is_told_at_once() {
+fn errors_of_all_layers_are_reported_together() {
     let dir = ConfigDir::new()
         .with(
             "broker.yaml",
@@ -329,7 +329,7 @@ fn every_fault_of_every_layer_is_told_at_once() {
         ],
         ..dir.sources()
     };
-    let error = load(&sources).expect_err("faults everywhere");
+    let error = load(&sources).expect_err("errors in every layer");
     assert_eq!(
         without_directory(&dir, &error),
         format!(
@@ -352,7 +352,7 @@ fn every_fault_of_every_layer_is_told_at_once() {
 }
 
 #[test]
-fn a_variable_that_is_no_text_is_refused() {
+fn a_variable_that_is_not_utf8_is_refused() {
     use std::os::unix::ffi::OsStringExt;
     let value = OsString::from_vec(vec![b'a', 0xff]);
     let variables = vec![("SLUICEMQ__NODE__NAME".into(), value)];
@@ -367,7 +367,7 @@ fn a_variable_that_is_no_text_is_refused() {
 }
 
 #[test]
-fn a_missing_file_is_told_with_its_path() {
+fn a_missing_file_is_reported_with_its_path() {
     let sources = Sources {
         file: Some("/nowhere/broker.yaml".into()),
         ..Sources::default()
@@ -380,7 +380,7 @@ fn a_missing_file_is_told_with_its_path() {
 }
 
 #[test]
-fn a_file_that_is_no_text_is_told_so() {
+fn a_file_that_is_not_text_is_reported() {
     let dir = ConfigDir::new();
     fs::write(dir.path("broker.yaml"), [0xff, 0xfe, 0x00]).expect("file written");
     let error = load(&dir.sources()).expect_err("no text");
@@ -436,7 +436,7 @@ fn values_that_the_broker_cannot_run_with_are_refused_where_they_were_set() {
 }
 
 #[test]
-fn a_value_that_a_later_layer_replaces_is_not_held_against_anybody() {
+fn an_overridden_value_is_not_validated() {
     let dir = ConfigDir::new().with("broker.yaml", "limits: {frame_max: 4096}");
     let sources = Sources {
         assignments: vec![set("limits.frame_max=16KiB")],
@@ -456,7 +456,7 @@ fn a_value_that_a_later_layer_replaces_is_not_held_against_anybody() {
 }
 
 #[test]
-fn parts_of_a_fault_are_data() {
+fn a_diagnostic_has_its_origin_key_and_problem_as_fields() {
     let dir = ConfigDir::new().with("broker.yaml", "limits:\n  channel_maxx: 7\n");
     let error = load(&dir.sources()).expect_err("an unknown key");
     let Diagnostic {
@@ -464,12 +464,12 @@ fn parts_of_a_fault_are_data() {
         key,
         problem,
     } = &error.errors[0];
-    let place = Some(TextPosition { line: 2, column: 3 });
+    let position = Some(TextPosition { line: 2, column: 3 });
     assert_eq!(
         *origin,
         ConfigOrigin::File {
             path: dir.path("broker.yaml"),
-            position: place
+            position
         }
     );
     assert_eq!(key.as_deref(), Some("limits.channel_maxx"));
@@ -507,7 +507,7 @@ fn an_unknown_key_of_an_entry_names_the_nearest_one_beside_it() {
 }
 
 #[test]
-fn values_of_entries_are_judged_like_all_others() {
+fn values_of_entries_are_validated() {
     check(
         "flow:\n  users:\n    a: {channel_flow: nevr}\n    b: {blocked_notice: 1}\n",
         "broker.yaml:3:23: `flow.users.a.channel_flow`: found \"nevr\", \
@@ -533,7 +533,7 @@ fn values_of_entries_are_judged_like_all_others() {
 }
 
 #[test]
-fn entries_that_say_nothing_are_refused() {
+fn entries_without_settings_are_refused() {
     check(
         "flow:\n  clients:\n    - {product: x}\n    - {platform: Java, obeys_flow: true}\n",
         "broker.yaml:3:7: `flow.clients[0]` is {product: \"x\", platform: \"\"}; set obeys_flow, \
@@ -544,7 +544,7 @@ fn entries_that_say_nothing_are_refused() {
 }
 
 #[test]
-fn lists_and_names_are_asked_for_where_they_belong() {
+fn entries_must_be_a_list_or_a_mapping_as_their_key_requires() {
     let names = "expected a map of names to settings, as in {name: {key: value}}";
     check(
         "flow:\n  users: [batch]\n",

@@ -3,15 +3,15 @@
 use super::*;
 
 #[test]
-fn without_any_source_the_defaults_hold() {
-    let loaded = load(&Sources::default()).expect("no faults");
+fn defaults_apply_without_any_source() {
+    let loaded = load(&Sources::default()).expect("no errors");
     assert_eq!(loaded.settings, Settings::default());
     assert_eq!(loaded.files, Vec::<PathBuf>::new());
 }
 
 #[test]
 fn an_empty_file_and_empty_sections_leave_the_defaults() {
-    assert_eq!(load_text("").expect("no faults"), Settings::default());
+    assert_eq!(load_text("").expect("no errors"), Settings::default());
     assert_eq!(
         load_text("listeners:\nlog:\n  # level: debug\n").unwrap(),
         Settings::default()
@@ -19,14 +19,14 @@ fn an_empty_file_and_empty_sections_leave_the_defaults() {
 }
 
 #[test]
-fn each_layer_wins_over_the_one_before() {
+fn each_layer_overrides_the_previous_one() {
     let dir = ConfigDir::new()
         .with("broker.yaml", "listeners: {amqp: 1}\nlog: {level: debug}")
         .with("conf.d/20.yaml", "listeners: {amqp: 3}")
         .with("conf.d/10.yaml", "listeners: {amqp: 2}")
         .with("conf.d/30.yaml.off", "listeners: {amqp: 9}");
     let mut sources = dir.sources();
-    let port = |sources: &Sources| load(sources).expect("no faults").settings.listeners.amqp;
+    let port = |sources: &Sources| load(sources).expect("no errors").settings.listeners.amqp;
     assert_eq!(port(&sources), Listen::AllInterfaces(3));
 
     sources
@@ -38,7 +38,7 @@ fn each_layer_wins_over_the_one_before() {
     assert_eq!(port(&sources), Listen::AllInterfaces(5));
 
     sources.assignments.push(set("listeners.amqp=6"));
-    let loaded = load(&sources).expect("no faults");
+    let loaded = load(&sources).expect("no errors");
     assert_eq!(loaded.settings.listeners.amqp, Listen::AllInterfaces(6));
     assert_eq!(loaded.settings.log.level, "debug");
     let files = ["broker.yaml", "conf.d/10.yaml", "conf.d/20.yaml"];
@@ -84,14 +84,14 @@ fn options_take_texts_as_they_are_written() {
         .to_vec(),
         ..Sources::default()
     };
-    let settings = load(&sources).expect("no faults").settings;
+    let settings = load(&sources).expect("no errors").settings;
     assert_eq!(settings.node.product, "true");
     assert_eq!(settings.auth.default_password.reveal(), "012=x");
     assert_eq!(settings.node.name.as_deref(), Some("7"));
 }
 
 #[test]
-fn variables_without_the_prefix_are_not_ours() {
+fn variables_without_the_prefix_are_ignored() {
     let variables = vec![
         variable("SLUICEMQ_TEST_AMQP", "x"),
         variable("PATH", "/bin"),
@@ -106,7 +106,7 @@ fn variables_without_the_prefix_are_not_ours() {
 }
 
 #[test]
-fn a_null_takes_an_optional_value_away() {
+fn null_unsets_an_optional_value() {
     let dir = ConfigDir::new()
         .with("broker.yaml", "auth: {anonymous_user: somebody}")
         .with("conf.d/1.yaml", "auth: {anonymous_user: null}");
@@ -133,7 +133,7 @@ fn a_policies_file_beside_the_configuration_file_is_the_default() {
 }
 
 #[test]
-fn what_differs_from_the_defaults_is_told_with_its_origin() {
+fn changed_keys_are_reported_with_their_origin() {
     let dir = ConfigDir::new().with("broker.yaml", "log:\n  level: debug\n  format: auto\n");
     let mut sources = dir.sources();
     sources
@@ -144,13 +144,13 @@ fn what_differs_from_the_defaults_is_told_with_its_origin() {
         key: "node.data_dir",
         value: "elsewhere".to_owned(),
     });
-    let changed = load(&sources).expect("no faults").changed;
-    let told: Vec<String> = changed
+    let changed = load(&sources).expect("no errors").changed;
+    let reported: Vec<String> = changed
         .iter()
         .map(|ChangedKey { key, value, origin }| format!("{key} = {value} ({origin})"))
         .collect();
     assert_eq!(
-        told,
+        reported,
         [
             "node.data_dir = elsewhere (option --data-dir)".to_owned(),
             "auth.default_password = (hidden) \
@@ -165,14 +165,14 @@ fn what_differs_from_the_defaults_is_told_with_its_origin() {
 }
 
 #[test]
-fn the_secret_of_a_cluster_is_not_told() {
+fn the_cluster_secret_is_hidden_in_changed_keys() {
     let sources = Sources {
         variables: vec![variable("SLUICEMQ__CLUSTER__SECRET", "hunter2")],
         ..Sources::default()
     };
-    let changed = load(&sources).expect("no faults").changed;
-    let told = changed.iter().find(|one| one.key == "cluster.secret");
-    assert_eq!(told.expect("it differs").value, "(hidden)");
+    let changed = load(&sources).expect("no errors").changed;
+    let reported = changed.iter().find(|one| one.key == "cluster.secret");
+    assert_eq!(reported.expect("it differs").value, "(hidden)");
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn a_secret_does_not_print_in_a_dump_of_the_settings() {
         assignments: vec![set("auth.default_password=hunter2")],
         ..Sources::default()
     };
-    let settings = load(&sources).expect("no faults").settings;
+    let settings = load(&sources).expect("no errors").settings;
     assert!(!format!("{settings:?}").contains("hunter2"));
 }
 
@@ -193,24 +193,24 @@ fn a_factor_is_a_number_in_files_and_a_text_in_options() {
         let loaded = load(sources)?;
         Ok::<_, SettingsError>(loaded.settings.quorum.delayed_retry_multiplier)
     };
-    assert_eq!(factor(&sources).expect("no faults"), Some(2.0));
+    assert_eq!(factor(&sources).expect("no errors"), Some(2.0));
     sources
         .assignments
         .push(set("quorum.delayed_retry_multiplier=1.5"));
-    assert_eq!(factor(&sources).expect("no faults"), Some(1.5));
+    assert_eq!(factor(&sources).expect("no errors"), Some(1.5));
     sources
         .assignments
         .push(set("quorum.delayed_retry_multiplier=null"));
-    assert_eq!(factor(&sources).expect("no faults"), None);
+    assert_eq!(factor(&sources).expect("no errors"), None);
     sources
         .assignments
         .push(set("quorum.delayed_retry_multiplier=twice"));
-    let fault = factor(&sources).expect_err("a fault").to_string();
-    assert!(fault.contains("expected a number or null"), "{fault}");
+    let error = factor(&sources).expect_err("an error").to_string();
+    assert!(error.contains("expected a number or null"), "{error}");
 }
 
 #[test]
-fn names_come_to_names_and_their_keys_to_keys() {
+fn named_entries_are_merged_key_by_key() {
     let dir = ConfigDir::new()
         .with(
             "broker.yaml",
@@ -228,27 +228,27 @@ fn names_come_to_names_and_their_keys_to_keys() {
     sources
         .assignments
         .push(set("flow.users={last: {blocked_notice: never}}"));
-    let users = load(&sources).expect("no faults").settings.flow.users;
-    let word = |channel_flow, blocked_notice| FlowUser {
+    let users = load(&sources).expect("no errors").settings.flow.users;
+    let entry = |channel_flow, blocked_notice| FlowUser {
         channel_flow,
         blocked_notice,
     };
     let expected = [
-        ("7", word(None, None)),
+        ("7", entry(None, None)),
         (
             "A.b",
-            word(Some(FlowSignalMode::Always), Some(FlowSignalMode::Never)),
+            entry(Some(FlowSignalMode::Always), Some(FlowSignalMode::Never)),
         ),
-        ("batch", word(None, Some(FlowSignalMode::Always))),
-        ("c[0]", word(Some(FlowSignalMode::Auto), None)),
-        ("last", word(None, Some(FlowSignalMode::Never))),
+        ("batch", entry(None, Some(FlowSignalMode::Always))),
+        ("c[0]", entry(Some(FlowSignalMode::Auto), None)),
+        ("last", entry(None, Some(FlowSignalMode::Never))),
     ];
-    let expected = expected.map(|(name, word)| (name.to_owned(), word));
+    let expected = expected.map(|(name, entry)| (name.to_owned(), entry));
     assert_eq!(users, expected.into_iter().collect());
 }
 
 #[test]
-fn entries_are_told_with_what_they_say() {
+fn changed_entries_are_reported_with_their_values() {
     let clients = "flow.clients=[{product: x, obeys_flow: true}]";
     let sources = Sources {
         assignments: vec![
@@ -257,7 +257,7 @@ fn entries_are_told_with_what_they_say() {
         ],
         ..Sources::default()
     };
-    let changed = load(&sources).expect("no faults").changed;
+    let changed = load(&sources).expect("no errors").changed;
     let values: Vec<&str> = changed.iter().map(|one| one.value.as_str()).collect();
     assert_eq!(
         values,
@@ -269,15 +269,15 @@ fn entries_are_told_with_what_they_say() {
 }
 
 #[test]
-fn nodes_of_a_cluster_are_named_one_by_one_or_all_by_one_name() {
+fn cluster_nodes_are_listed_singly_or_as_a_range() {
     let members = |nodes: &[&str]| {
         let mut settings = Settings::default();
         settings.cluster.nodes = nodes.iter().map(|node| (*node).to_owned()).collect();
         settings.cluster.members()
     };
     let at = |number, address: &str| (number, address.to_owned());
-    let apart = vec![at(1, "a:1"), at(2, "b:2")];
-    assert_eq!(members(&["1@a:1", "2@b:2"]), Some(apart));
+    let separate = vec![at(1, "a:1"), at(2, "b:2")];
+    assert_eq!(members(&["1@a:1", "2@b:2"]), Some(separate));
     let together = vec![at(2, "mq:1"), at(3, "mq:1"), at(4, "mq:1")];
     assert_eq!(members(&["2-4@mq:1"]), Some(together));
     for wrong in [

@@ -9,12 +9,12 @@ fn text() -> String {
 }
 
 #[test]
-fn the_reference_file_says_exactly_the_defaults() {
+fn the_reference_file_has_exactly_the_defaults() {
     let loaded = load(&Sources {
         file: Some(reference_file()),
         ..Sources::default()
     })
-    .expect("no faults");
+    .expect("no errors");
     // A policies.yaml that lies beside the reference file is an example, not a default.
     let policies = Policies::default();
     assert_eq!(

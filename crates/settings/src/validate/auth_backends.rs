@@ -11,7 +11,7 @@ const BACKENDS: [&str; 4] = ["internal", "oauth2", "ldap", "http"];
 
 const CACHE_ENTRIES_MAX: u32 = 1_000_000;
 
-pub(super) fn check(settings: &Settings, broken: &mut Vec<Violation>) {
+pub(super) fn check(settings: &Settings, violations: &mut Vec<Violation>) {
     let auth = &settings.auth;
     let is_known = |name: &str| BACKENDS.contains(&name);
     let are_known = auth
@@ -25,36 +25,36 @@ pub(super) fn check(settings: &Settings, broken: &mut Vec<Violation>) {
              first and authorize with the second",
             BACKENDS.join(", ")
         ),
-        broken,
+        violations,
     );
     require(
         (1..=CACHE_ENTRIES_MAX).contains(&settings.auth_cache.max_entries),
         "auth_cache.max_entries",
         format!("it must be from 1 to {CACHE_ENTRIES_MAX}"),
-        broken,
+        violations,
     );
     if auth.uses("http") {
-        http(settings, broken);
+        http(settings, violations);
     }
     if auth.uses("ldap") {
-        ldap(settings, broken);
+        ldap(settings, violations);
     }
 }
 
-fn timeout(timeout: TimeSpan, key: &'static str, broken: &mut Vec<Violation>) {
+fn timeout(timeout: TimeSpan, key: &'static str, violations: &mut Vec<Violation>) {
     let rule = "it must be greater than 0; the default is 5s";
-    require(timeout.as_ms() > 0, key, rule, broken);
+    require(timeout.as_ms() > 0, key, rule, violations);
 }
 
 /// Requires that both of two keys are set, or neither.
-fn together(keys: [(&'static str, bool); 2], broken: &mut Vec<Violation>) {
+fn together(keys: [(&'static str, bool); 2], violations: &mut Vec<Violation>) {
     let [(first, has_first), (second, has_second)] = keys;
     let unset = if has_first { second } else { first };
     let rule = format!("set both {first} and {second}, or neither");
-    require(has_first == has_second, unset, rule, broken);
+    require(has_first == has_second, unset, rule, violations);
 }
 
-fn http(settings: &Settings, broken: &mut Vec<Violation>) {
+fn http(settings: &Settings, violations: &mut Vec<Violation>) {
     let http = &settings.auth_http;
     let authorizes = settings.auth.authorizes_with("http");
     for (key, url, is_needed) in [
@@ -63,31 +63,31 @@ fn http(settings: &Settings, broken: &mut Vec<Violation>) {
         ("auth_http.resource_url", &http.resource_url, authorizes),
     ] {
         let rule = "auth.backends needs it, so set it to an http:// or https:// URL";
-        require(url.is_some() || !is_needed, key, rule, broken);
+        require(url.is_some() || !is_needed, key, rule, violations);
     }
-    timeout(http.timeout, "auth_http.timeout", broken);
+    timeout(http.timeout, "auth_http.timeout", violations);
     let client_files = [
         ("auth_http.certificate", http.certificate.is_some()),
         ("auth_http.private_key", http.private_key.is_some()),
     ];
-    together(client_files, broken);
+    together(client_files, violations);
 }
 
-fn ldap(settings: &Settings, broken: &mut Vec<Violation>) {
+fn ldap(settings: &Settings, violations: &mut Vec<Violation>) {
     let ldap = &settings.auth_ldap;
     require(
         !ldap.servers.is_empty() && ldap.servers.iter().all(|url| is_ldap_url(url)),
         "auth_ldap.servers",
         "list one or more servers, each as ldaps://HOST[:PORT] or ldap://HOST[:PORT]",
-        broken,
+        violations,
     );
-    timeout(ldap.timeout, "auth_ldap.timeout", broken);
+    timeout(ldap.timeout, "auth_ldap.timeout", violations);
     let has_any = |pattern: &str, names: &[&str]| names.iter().any(|name| pattern.contains(*name));
     require(
         has_any(&ldap.user_dn_pattern, &["${username}", "${ad_user}"]),
         "auth_ldap.user_dn_pattern",
         "it must contain ${username} or ${ad_user}",
-        broken,
+        violations,
     );
     require(
         has_any(
@@ -96,7 +96,7 @@ fn ldap(settings: &Settings, broken: &mut Vec<Violation>) {
         ),
         "auth_ldap.member_filter",
         "it must contain ${user_dn}, ${username} or ${ad_user}",
-        broken,
+        violations,
     );
     let is_name_part = |letter: char| letter.is_ascii_alphanumeric() || "-.".contains(letter);
     let attribute = ldap.lookup_attribute.as_deref();
@@ -104,7 +104,7 @@ fn ldap(settings: &Settings, broken: &mut Vec<Violation>) {
         attribute.is_none_or(|name| !name.is_empty() && name.chars().all(is_name_part)),
         "auth_ldap.lookup_attribute",
         "it must be the name of an attribute, such as uid",
-        broken,
+        violations,
     );
     let password = ldap.bind_password.as_ref();
     let has_password = password.is_some_and(|password| !password.reveal().is_empty());
@@ -122,16 +122,16 @@ fn ldap(settings: &Settings, broken: &mut Vec<Violation>) {
             ("auth_ldap.private_key", ldap.private_key.is_some()),
         ],
     ] {
-        together(pair, broken);
+        together(pair, violations);
     }
     require(
         !ldap.groups.is_empty() || !settings.auth.authorizes_with("ldap"),
         "auth_ldap.groups",
         "no LDAP user would have any permission; list groups, or write ldap+internal in \
          auth.backends to use the permissions that the broker stores",
-        broken,
+        violations,
     );
-    groups(ldap, broken);
+    groups(ldap, violations);
 }
 
 fn is_ldap_url(url: &str) -> bool {
@@ -150,12 +150,12 @@ fn is_ldap_url(url: &str) -> bool {
     !host.is_empty() && host.chars().all(is_host_part)
 }
 
-fn groups(ldap: &AuthLdap, broken: &mut Vec<Violation>) {
+fn groups(ldap: &AuthLdap, violations: &mut Vec<Violation>) {
     let list = KeyPath::dotted("auth_ldap.groups");
     for (index, group) in ldap.groups.iter().enumerate() {
         let mut violate = |key: &str, rule: String| {
             let path = list.item(index).child(key);
-            broken.push(Violation { path, rule });
+            violations.push(Violation { path, rule });
         };
         if !group.dn.contains('=') {
             let rule = "set it to the group's DN, such as \"cn=ops,ou=groups,dc=example,dc=com\"";
@@ -181,9 +181,11 @@ mod tests {
 
     fn violated_keys(yaml: &str) -> Vec<String> {
         let settings: Settings = serde_yaml::from_str(yaml).expect("valid types");
-        let mut broken = Vec::new();
-        check(&settings, &mut broken);
-        let paths = broken.iter().map(|violation| violation.path.to_string());
+        let mut violations = Vec::new();
+        check(&settings, &mut violations);
+        let paths = violations
+            .iter()
+            .map(|violation| violation.path.to_string());
         paths.collect()
     }
 

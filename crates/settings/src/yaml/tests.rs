@@ -17,7 +17,7 @@ c:
 ";
 
 #[test]
-fn own_keys_win_over_merged_ones_and_earlier_merges_over_later_ones() {
+fn own_keys_override_merge_keys_and_earlier_merges_override_later_ones() {
     let tree = read(MERGED).expect("valid");
     assert_eq!(tree["c"], read("{x: 1, y: 2, z: 3, w: 4}").expect("valid"));
 }
@@ -25,8 +25,8 @@ fn own_keys_win_over_merged_ones_and_earlier_merges_over_later_ones() {
 #[test]
 fn a_merged_key_is_located_where_it_is_written() {
     for (path, line) in [("c.x", 1), ("c.y", 4), ("c.z", 6), ("c.w", 7)] {
-        let place = locate(MERGED, &KeyPath::dotted(path), LocateTarget::Key);
-        assert_eq!(place.map(|place| place.line), Some(line), "{path}");
+        let position = locate(MERGED, &KeyPath::dotted(path), LocateTarget::Key);
+        assert_eq!(position.map(|position| position.line), Some(line), "{path}");
     }
     assert_eq!(
         locate(MERGED, &KeyPath::dotted("c.v"), LocateTarget::Key),

@@ -460,19 +460,23 @@ mod tests {
     #[tokio::test]
     async fn the_login_page_gets_the_challenge_and_no_secret() {
         let login = login();
-        let begun = login.authorize("http://mq/?&a=b").await.expect("a URL");
-        let (_, query) = begun.url.split_once('?').expect("a query");
+        let authorization = login.authorize("http://mq/?&a=b").await.expect("a URL");
+        let (_, query) = authorization.url.split_once('?').expect("a query");
         let query: BTreeMap<String, String> = form_urlencoded::parse(query.as_bytes())
             .into_owned()
             .collect();
-        let challenge = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(begun.verifier.as_bytes()));
+        let challenge =
+            BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(authorization.verifier.as_bytes()));
         assert_eq!(query["code_challenge"], challenge);
-        assert_eq!(query["state"], begun.state);
+        assert_eq!(query["state"], authorization.state);
         assert_eq!(query["redirect_uri"], "http://mq/?&a=b");
         assert_eq!(query["audience"], "mq");
-        assert!(!begun.url.contains("hunter2") && !begun.url.contains(&begun.verifier));
+        assert!(
+            !authorization.url.contains("hunter2")
+                && !authorization.url.contains(&authorization.verifier)
+        );
         let again = login.authorize("http://mq/").await.expect("a URL");
-        assert_ne!(again.state, begun.state);
+        assert_ne!(again.state, authorization.state);
     }
 
     #[tokio::test]

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn new_content_is_found_at_once_and_vain_searches_are_limited() {
+    async fn new_content_is_found_at_once_and_failed_searches_are_rate_limited() {
         let (counter, document) = document(u32::MAX, HOUR);
         let together = tokio::join!(has(&document, 1), has(&document, 1));
         assert_eq!(together, (Ok(true), Ok(true)));
