@@ -69,9 +69,32 @@ impl Violation {
     }
 }
 
+/// Collects violations in the order of the checks.
+#[derive(Default)]
+struct Violations(Vec<Violation>);
+
+impl Violations {
+    fn add(&mut self, path: KeyPath, rule: impl Into<String>) {
+        let rule = rule.into();
+        self.0.push(Violation { path, rule });
+    }
+
+    fn require(&mut self, holds: bool, key: &'static str, rule: impl Into<String>) {
+        if !holds {
+            self.add(KeyPath::dotted(key), rule);
+        }
+    }
+
+    fn require_size_within(&mut self, size: ByteSize, (min, max): (u64, u64), key: &'static str) {
+        let [min_size, max_size] = [min, max].map(ByteSize::bytes);
+        let rule = format!("it must be from {min_size} to {max_size}");
+        self.require((min..=max).contains(&size.as_bytes()), key, rule);
+    }
+}
+
 /// Returns every rule that the merged settings violate.
 pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
-    let mut violations = Vec::new();
+    let mut violations = Violations::default();
     proxy_protocol(settings, &mut violations);
     tls(settings, &mut violations);
     management_tls(settings, &mut violations);
@@ -88,99 +111,57 @@ pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     cluster(settings, &mut violations);
     log(settings, &mut violations);
     audit(settings, &mut violations);
-    violations
+    violations.0
 }
 
 const AUDIT_FILE_BYTES: (u64, u64) = (1 << 20, 1 << 40);
 const AUDIT_FILES_MAX: u32 = 1_000;
 
-fn audit(settings: &Settings, violations: &mut Vec<Violation>) {
+fn audit(settings: &Settings, violations: &mut Violations) {
     let audit = &settings.audit;
-    require_size_within(
-        audit.file_size,
-        AUDIT_FILE_BYTES,
-        "audit.file_size",
-        violations,
-    );
-    require(
+    violations.require_size_within(audit.file_size, AUDIT_FILE_BYTES, "audit.file_size");
+    violations.require(
         (1..=AUDIT_FILES_MAX).contains(&audit.files_kept),
         "audit.files_kept",
         format!("it must be from 1 to {AUDIT_FILES_MAX}"),
-        violations,
     );
 }
 
-fn memory(settings: &Settings, violations: &mut Vec<Violation>) {
+fn memory(settings: &Settings, violations: &mut Violations) {
     let percent = settings.memory.producer_percent;
     let rule = "it must be a percentage from 0 to 100";
-    require(percent <= 100, "memory.producer_percent", rule, violations);
+    violations.require(percent <= 100, "memory.producer_percent", rule);
 }
 
-fn flow(settings: &Settings, violations: &mut Vec<Violation>) {
+fn flow(settings: &Settings, violations: &mut Violations) {
     let list = KeyPath::dotted("flow.clients");
     for (index, client) in settings.flow.clients.iter().enumerate() {
-        let violation = |rule: &str| Violation {
-            path: list.item(index),
-            rule: rule.to_owned(),
-        };
         if client.product.is_empty() {
-            violations.push(violation(
-                "set product to the product name that the client announces",
-            ));
+            let rule = "set product to the product name that the client announces";
+            violations.add(list.item(index), rule);
         }
         if client.obeys_flow.is_none() && client.stops_acks_when_blocked.is_none() {
-            violations.push(violation("set obeys_flow, stops_acks_when_blocked or both"));
+            let rule = "set obeys_flow, stops_acks_when_blocked or both";
+            violations.add(list.item(index), rule);
         }
     }
 }
 
-fn require(
-    holds: bool,
-    key: &'static str,
-    rule: impl Into<String>,
-    violations: &mut Vec<Violation>,
-) {
-    if !holds {
-        violations.push(Violation {
-            path: KeyPath::dotted(key),
-            rule: rule.into(),
-        });
-    }
-}
-
-fn require_size_within(
-    size: ByteSize,
-    (min, max): (u64, u64),
-    key: &'static str,
-    violations: &mut Vec<Violation>,
-) {
-    let [min_size, max_size] = [min, max].map(ByteSize::bytes);
-    let holds = (min..=max).contains(&size.as_bytes());
-    require(
-        holds,
-        key,
-        format!("it must be from {min_size} to {max_size}"),
-        violations,
-    );
-}
-
-fn proxy_protocol(settings: &Settings, violations: &mut Vec<Violation>) {
+fn proxy_protocol(settings: &Settings, violations: &mut Violations) {
     let proxy = &settings.proxy_protocol;
-    require(
+    violations.require(
         proxy.listeners.is_empty() || !proxy.trusted_sources.is_empty(),
         "proxy_protocol.trusted_sources",
         "proxy_protocol.listeners is set, so list the addresses or networks of the proxies",
-        violations,
     );
-    require(
+    violations.require(
         proxy.trusted_sources.is_empty() || !proxy.listeners.is_empty(),
         "proxy_protocol.listeners",
         "proxy_protocol.trusted_sources is set, so list the listeners that the proxies connect to",
-        violations,
     );
 }
 
-fn tls(settings: &Settings, violations: &mut Vec<Violation>) {
+fn tls(settings: &Settings, violations: &mut Violations) {
     let tls = &settings.tls;
     let listeners = &settings.listeners;
     let https = &settings.management_tls;
@@ -190,48 +171,39 @@ fn tls(settings: &Settings, violations: &mut Vec<Violation>) {
     chain_depth(tls.chain_depth_max, "tls.chain_depth_max", violations);
     let rule = "a TLS listener is enabled, so set it to a PEM file, or set listeners.amqps and \
          listeners.management_tls to off";
-    require(
+    violations.require(
         !is_served || tls.certificate.is_some(),
         "tls.certificate",
         rule,
-        violations,
     );
-    require(
+    violations.require(
         !is_served || tls.private_key.is_some(),
         "tls.private_key",
         rule,
-        violations,
     );
-    require(
+    violations.require(
         tls.client_certificates == ClientCertificates::Off || tls.client_authorities.is_some(),
         "tls.client_authorities",
         "tls.client_certificates is enabled, so set it to a PEM file of the CA certificates that \
          verify clients",
-        violations,
     );
-    require(
+    violations.require(
         tls.certificates_by_name
             .iter()
             .all(|entry| Tls::named_certificate(entry).is_some()),
         "tls.certificates_by_name",
         "write each entry as NAME=CERTIFICATE_FILE:KEY_FILE",
-        violations,
     );
 }
 
-fn chain_depth(depth: CountLimit, key: &'static str, violations: &mut Vec<Violation>) {
+fn chain_depth(depth: CountLimit, key: &'static str, violations: &mut Violations) {
     let holds = depth
         .limit()
         .is_none_or(|depth| depth <= u32::from(u8::MAX));
-    require(
-        holds,
-        key,
-        "it must be from 0 to 255, or unlimited",
-        violations,
-    );
+    violations.require(holds, key, "it must be from 0 to 255, or unlimited");
 }
 
-fn management_tls(settings: &Settings, violations: &mut Vec<Violation>) {
+fn management_tls(settings: &Settings, violations: &mut Violations) {
     let tls = &settings.management_tls;
     chain_depth(
         tls.chain_depth_max,
@@ -243,28 +215,25 @@ fn management_tls(settings: &Settings, violations: &mut Vec<Violation>) {
     }
     let rule = "set both management_tls.certificate and management_tls.private_key, or neither";
     let (has_certificate, has_key) = (tls.certificate.is_some(), tls.private_key.is_some());
-    require(
+    violations.require(
         has_certificate || !has_key,
         "management_tls.certificate",
         rule,
-        violations,
     );
-    require(
+    violations.require(
         has_key || !has_certificate,
         "management_tls.private_key",
         rule,
-        violations,
     );
-    require(
+    violations.require(
         tls.client_certificates == ClientCertificates::Off || tls.client_authorities.is_some(),
         "management_tls.client_authorities",
         "management_tls.client_certificates is enabled, so set it to a PEM file of the CA \
          certificates that verify clients",
-        violations,
     );
 }
 
-fn patterns(settings: &Settings, violations: &mut Vec<Violation>) {
+fn patterns(settings: &Settings, violations: &mut Violations) {
     let auth = &settings.auth;
     let permissions = [
         (
@@ -282,18 +251,17 @@ fn patterns(settings: &Settings, violations: &mut Vec<Violation>) {
     ];
     for (key, pattern) in permissions {
         if let Err(why) = Pattern::compile_permission(pattern) {
-            require(
+            violations.require(
                 false,
                 key,
                 format!("it must be a regular expression: {why}"),
-                violations,
             );
         }
     }
     for limits in &settings.limits.vhost_defaults {
         if let Err(why) = Pattern::compile(&limits.pattern) {
             let rule = format!("{:?} must be a regular expression: {why}", limits.pattern);
-            require(false, "limits.vhost_defaults", rule, violations);
+            violations.require(false, "limits.vhost_defaults", rule);
         }
     }
 }
@@ -301,73 +269,54 @@ fn patterns(settings: &Settings, violations: &mut Vec<Violation>) {
 /// The greatest multiple of the machine's memory that can be required as free disk space.
 const DISK_FACTOR_MAX: f64 = 1000.0;
 
-fn disk(settings: &Settings, violations: &mut Vec<Violation>) {
+fn disk(settings: &Settings, violations: &mut Violations) {
     let factor = settings.disk.free_limit_relative.unwrap_or(0.0);
-    require(
+    violations.require(
         (0.0..=DISK_FACTOR_MAX).contains(&factor),
         "disk.free_limit_relative",
         format!("it must be from 0 to {DISK_FACTOR_MAX}"),
-        violations,
     );
 }
 
-fn auth(settings: &Settings, violations: &mut Vec<Violation>) {
+fn auth(settings: &Settings, violations: &mut Violations) {
     let auth = &settings.auth;
     let known = auth
         .mechanisms
         .iter()
         .all(|name| MECHANISMS.contains(&name.as_str()));
     let choice = MECHANISMS.join(", ");
-    require(
+    violations.require(
         known,
         "auth.mechanisms",
         format!("valid mechanisms are {choice}"),
-        violations,
     );
     let some = !auth.mechanisms.is_empty();
-    require(
+    violations.require(
         some,
         "auth.mechanisms",
         format!("list at least one of {choice}"),
-        violations,
     );
     let named = !auth.default_user.is_empty();
-    require(
-        named,
-        "auth.default_user",
-        "set it to a user name",
-        violations,
-    );
+    violations.require(named, "auth.default_user", "set it to a user name");
     let named = !auth.default_vhost.is_empty();
-    require(
-        named,
-        "auth.default_vhost",
-        "set it to a virtual host name",
-        violations,
-    );
+    violations.require(named, "auth.default_vhost", "set it to a virtual host name");
 }
 
-fn storage(settings: &Settings, violations: &mut Vec<Violation>) {
+fn storage(settings: &Settings, violations: &mut Violations) {
     let storage = &settings.storage;
     let file_range = (JOURNAL_FILE_BYTES_MIN, JOURNAL_FILE_BYTES_MAX);
-    require_size_within(
+    violations.require_size_within(
         storage.journal_file_size,
         file_range,
         "storage.journal_file_size",
-        violations,
     );
     let segment_range = (SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
-    require_size_within(
-        storage.segment_size,
-        segment_range,
-        "storage.segment_size",
-        violations,
-    );
+    violations.require_size_within(storage.segment_size, segment_range, "storage.segment_size");
     let least = storage
         .journal_file_size
         .as_bytes()
         .saturating_mul(JOURNAL_FILES_MIN);
-    require(
+    violations.require(
         (least..=JOURNAL_CAP_BYTES_MAX).contains(&storage.journal_cap.as_bytes()),
         "storage.journal_cap",
         format!(
@@ -376,65 +325,55 @@ fn storage(settings: &Settings, violations: &mut Vec<Violation>) {
             storage.journal_file_size,
             ByteSize::bytes(JOURNAL_CAP_BYTES_MAX)
         ),
-        violations,
     );
 }
 
-fn limits(settings: &Settings, violations: &mut Vec<Violation>) {
+fn limits(settings: &Settings, violations: &mut Violations) {
     let limits = &settings.limits;
-    require_size_within(
+    violations.require_size_within(
         limits.frame_max,
         (FRAME_BYTES_MIN, FRAME_BYTES_MAX),
         "limits.frame_max",
-        violations,
     );
-    require_size_within(
+    violations.require_size_within(
         limits.max_message_size,
         (1, MESSAGE_BYTES_MAX),
         "limits.max_message_size",
-        violations,
     );
-    require(
+    violations.require(
         limits.channel_max >= 1,
         "limits.channel_max",
         "it must be from 1 to 65535",
-        violations,
     );
     let connections = (1..=CONNECTIONS_MAX).contains(&limits.max_connections);
     let rule = format!("it must be from 1 to {CONNECTIONS_MAX}");
-    require(connections, "limits.max_connections", rule, violations);
+    violations.require(connections, "limits.max_connections", rule);
     let timeout_ms = limits.handshake_timeout.as_ms();
     let rule = "it must be greater than 0; the default is 10s";
-    require(timeout_ms > 0, "limits.handshake_timeout", rule, violations);
+    violations.require(timeout_ms > 0, "limits.handshake_timeout", rule);
     heartbeat(limits.heartbeat, violations);
 }
 
-fn heartbeat(heartbeat: Timeout, violations: &mut Vec<Violation>) {
+fn heartbeat(heartbeat: Timeout, violations: &mut Violations) {
     let ms = heartbeat.as_ms().unwrap_or(0);
     let whole_seconds = ms.is_multiple_of(1000);
-    require(
+    violations.require(
         whole_seconds && ms <= HEARTBEAT_MS_MAX,
         "limits.heartbeat",
         "it must be whole seconds, at most 65535s; a plain number means milliseconds, so write \
          60s for a minute",
-        violations,
     );
 }
 
-fn quorum(settings: &Settings, violations: &mut Vec<Violation>) {
+fn quorum(settings: &Settings, violations: &mut Violations) {
     let groups = settings.quorum.groups;
     let rule = format!("it must be from 1 to {GROUPS_MAX}");
-    require(
-        (1..=GROUPS_MAX).contains(&groups),
-        "quorum.groups",
-        rule,
-        violations,
-    );
+    violations.require((1..=GROUPS_MAX).contains(&groups), "quorum.groups", rule);
     delayed_retry(&settings.quorum, violations);
     default_dead_letter_queue(&settings.quorum, violations);
 }
 
-fn default_dead_letter_queue(quorum: &Quorum, violations: &mut Vec<Violation>) {
+fn default_dead_letter_queue(quorum: &Quorum, violations: &mut Violations) {
     let limits = [
         (
             "quorum.default_dead_letter_queue_max_size",
@@ -452,43 +391,39 @@ fn default_dead_letter_queue(quorum: &Quorum, violations: &mut Vec<Violation>) {
     for (key, limit) in limits {
         let rule =
             "it must be above 0; to keep nothing, set quorum.default_dead_letter_queue to false";
-        require(limit > 0, key, rule, violations);
+        violations.require(limit > 0, key, rule);
     }
 }
 
 /// The largest factor by which the retry delay can grow with one requeue.
 const RETRY_MULTIPLIER_MAX: f64 = 1000.0;
 
-fn delayed_retry(quorum: &Quorum, violations: &mut Vec<Violation>) {
+fn delayed_retry(quorum: &Quorum, violations: &mut Violations) {
     let (min, max) = (quorum.delayed_retry_min, quorum.delayed_retry_max);
-    require(
+    violations.require(
         min.as_ms() > 0,
         "quorum.delayed_retry_min",
         "it must be at least 1ms",
-        violations,
     );
-    require(
+    violations.require(
         max.as_ms() >= min.as_ms(),
         "quorum.delayed_retry_max",
         "it must not be less than quorum.delayed_retry_min",
-        violations,
     );
     let multiplier = quorum.delayed_retry_multiplier.unwrap_or(1.0);
-    require(
+    violations.require(
         (1.0..=RETRY_MULTIPLIER_MAX).contains(&multiplier),
         "quorum.delayed_retry_multiplier",
         format!("it must be from 1 to {RETRY_MULTIPLIER_MAX}"),
-        violations,
     );
-    require(
+    violations.require(
         quorum.delayed_retry_jitter <= 100,
         "quorum.delayed_retry_jitter",
         "it must be from 0 to 100 percent",
-        violations,
     );
 }
 
-fn cluster(settings: &Settings, violations: &mut Vec<Violation>) {
+fn cluster(settings: &Settings, violations: &mut Violations) {
     let cluster = &settings.cluster;
     if cluster.nodes.is_empty() {
         return;
@@ -498,54 +433,48 @@ fn cluster(settings: &Settings, violations: &mut Vec<Violation>) {
             "write each node as NUMBER@HOST:PORT, such as 1@10.0.0.1:25672, or nodes that share \
              one DNS name as 1-3@NAME:PORT; numbers go up to {NODE_MAX}"
         );
-        return require(false, "cluster.nodes", rule, violations);
+        return violations.require(false, "cluster.nodes", rule);
     };
     let mut numbers: Vec<u64> = members.iter().map(|(number, _)| *number).collect();
     numbers.sort_unstable();
     numbers.dedup();
-    require(
+    violations.require(
         numbers.len() == members.len(),
         "cluster.nodes",
         "each node must have a unique number",
-        violations,
     );
-    require(
+    violations.require(
         numbers.contains(&cluster.node),
         "cluster.node",
         "it must be this node's number in cluster.nodes",
-        violations,
     );
-    require(
+    violations.require(
         !cluster.secret.reveal().is_empty(),
         "cluster.secret",
         "a cluster needs a secret; set the same one on every node",
-        violations,
     );
-    require(
+    violations.require(
         settings.listeners.cluster != Listen::Off,
         "listeners.cluster",
         "the other nodes must be able to connect to this one; set a port, usually 25672",
-        violations,
     );
     let tls = &settings.tls;
     let files = [&tls.certificate, &tls.private_key, &tls.client_authorities];
-    require(
+    violations.require(
         !cluster.tls || files.iter().all(|file| file.is_some()),
         "cluster.tls",
         "it needs tls.certificate, tls.private_key and tls.client_authorities",
-        violations,
     );
-    require(
+    violations.require(
         (1..=9).contains(&cluster.group_size),
         "cluster.group_size",
         "it must be from 1 to 9",
-        violations,
     );
 }
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-fn log(settings: &Settings, violations: &mut Vec<Violation>) {
+fn log(settings: &Settings, violations: &mut Violations) {
     let is_level = |word: &str| LEVELS.contains(&word);
     let is_rule = |rule: &str| match rule.split_once('=') {
         Some((target, level)) => !target.is_empty() && is_level(level),
@@ -560,5 +489,5 @@ fn log(settings: &Settings, violations: &mut Vec<Violation>) {
         "use one of {}, optionally followed by levels for components, as in info,storage=debug",
         LEVELS.join(", ")
     );
-    require(holds, "log.level", rule, violations);
+    violations.require(holds, "log.level", rule);
 }

@@ -2,7 +2,7 @@
 
 use broker_core::pattern::Pattern;
 
-use super::{Violation, require};
+use super::Violations;
 use crate::key_path::KeyPath;
 use crate::scalar::TimeSpan;
 use crate::sections::{AuthLdap, Settings};
@@ -11,13 +11,13 @@ const BACKENDS: [&str; 4] = ["internal", "oauth2", "ldap", "http"];
 
 const CACHE_ENTRIES_MAX: u32 = 1_000_000;
 
-pub(super) fn check(settings: &Settings, violations: &mut Vec<Violation>) {
+pub(super) fn check(settings: &Settings, violations: &mut Violations) {
     let auth = &settings.auth;
     let is_known = |name: &str| BACKENDS.contains(&name);
     let are_known = auth
         .chain()
         .all(|(first, second)| is_known(first) && second.is_none_or(is_known));
-    require(
+    violations.require(
         are_known && !auth.backends.is_empty(),
         "auth.backends",
         format!(
@@ -25,13 +25,11 @@ pub(super) fn check(settings: &Settings, violations: &mut Vec<Violation>) {
              first and authorize with the second",
             BACKENDS.join(", ")
         ),
-        violations,
     );
-    require(
+    violations.require(
         (1..=CACHE_ENTRIES_MAX).contains(&settings.auth_cache.max_entries),
         "auth_cache.max_entries",
         format!("it must be from 1 to {CACHE_ENTRIES_MAX}"),
-        violations,
     );
     if auth.uses("http") {
         http(settings, violations);
@@ -41,20 +39,20 @@ pub(super) fn check(settings: &Settings, violations: &mut Vec<Violation>) {
     }
 }
 
-fn timeout(timeout: TimeSpan, key: &'static str, violations: &mut Vec<Violation>) {
+fn timeout(timeout: TimeSpan, key: &'static str, violations: &mut Violations) {
     let rule = "it must be greater than 0; the default is 5s";
-    require(timeout.as_ms() > 0, key, rule, violations);
+    violations.require(timeout.as_ms() > 0, key, rule);
 }
 
 /// Requires that both of two keys are set, or neither.
-fn together(keys: [(&'static str, bool); 2], violations: &mut Vec<Violation>) {
+fn together(keys: [(&'static str, bool); 2], violations: &mut Violations) {
     let [(first, has_first), (second, has_second)] = keys;
     let unset = if has_first { second } else { first };
     let rule = format!("set both {first} and {second}, or neither");
-    require(has_first == has_second, unset, rule, violations);
+    violations.require(has_first == has_second, unset, rule);
 }
 
-fn http(settings: &Settings, violations: &mut Vec<Violation>) {
+fn http(settings: &Settings, violations: &mut Violations) {
     let http = &settings.auth_http;
     let authorizes = settings.auth.authorizes_with("http");
     for (key, url, is_needed) in [
@@ -63,7 +61,7 @@ fn http(settings: &Settings, violations: &mut Vec<Violation>) {
         ("auth_http.resource_url", &http.resource_url, authorizes),
     ] {
         let rule = "auth.backends needs it, so set it to an http:// or https:// URL";
-        require(url.is_some() || !is_needed, key, rule, violations);
+        violations.require(url.is_some() || !is_needed, key, rule);
     }
     timeout(http.timeout, "auth_http.timeout", violations);
     let client_files = [
@@ -73,38 +71,34 @@ fn http(settings: &Settings, violations: &mut Vec<Violation>) {
     together(client_files, violations);
 }
 
-fn ldap(settings: &Settings, violations: &mut Vec<Violation>) {
+fn ldap(settings: &Settings, violations: &mut Violations) {
     let ldap = &settings.auth_ldap;
-    require(
+    violations.require(
         !ldap.servers.is_empty() && ldap.servers.iter().all(|url| is_ldap_url(url)),
         "auth_ldap.servers",
         "list one or more servers, each as ldaps://HOST[:PORT] or ldap://HOST[:PORT]",
-        violations,
     );
     timeout(ldap.timeout, "auth_ldap.timeout", violations);
     let has_any = |pattern: &str, names: &[&str]| names.iter().any(|name| pattern.contains(*name));
-    require(
+    violations.require(
         has_any(&ldap.user_dn_pattern, &["${username}", "${ad_user}"]),
         "auth_ldap.user_dn_pattern",
         "it must contain ${username} or ${ad_user}",
-        violations,
     );
-    require(
+    violations.require(
         has_any(
             &ldap.member_filter,
             &["${user_dn}", "${username}", "${ad_user}"],
         ),
         "auth_ldap.member_filter",
         "it must contain ${user_dn}, ${username} or ${ad_user}",
-        violations,
     );
     let is_name_part = |letter: char| letter.is_ascii_alphanumeric() || "-.".contains(letter);
     let attribute = ldap.lookup_attribute.as_deref();
-    require(
+    violations.require(
         attribute.is_none_or(|name| !name.is_empty() && name.chars().all(is_name_part)),
         "auth_ldap.lookup_attribute",
         "it must be the name of an attribute, such as uid",
-        violations,
     );
     let password = ldap.bind_password.as_ref();
     let has_password = password.is_some_and(|password| !password.reveal().is_empty());
@@ -124,12 +118,11 @@ fn ldap(settings: &Settings, violations: &mut Vec<Violation>) {
     ] {
         together(pair, violations);
     }
-    require(
+    violations.require(
         !ldap.groups.is_empty() || !settings.auth.authorizes_with("ldap"),
         "auth_ldap.groups",
         "no LDAP user would have any permission; list groups, or write ldap+internal in \
          auth.backends to use the permissions that the broker stores",
-        violations,
     );
     groups(ldap, violations);
 }
@@ -150,13 +143,11 @@ fn is_ldap_url(url: &str) -> bool {
     !host.is_empty() && host.chars().all(is_host_part)
 }
 
-fn groups(ldap: &AuthLdap, violations: &mut Vec<Violation>) {
+fn groups(ldap: &AuthLdap, violations: &mut Violations) {
     let list = KeyPath::dotted("auth_ldap.groups");
     for (index, group) in ldap.groups.iter().enumerate() {
-        let mut violate = |key: &str, rule: String| {
-            let path = list.item(index).child(key);
-            violations.push(Violation { path, rule });
-        };
+        let mut violate =
+            |key: &str, rule: String| violations.add(list.item(index).child(key), rule);
         if !group.dn.contains('=') {
             let rule = "set it to the group's DN, such as \"cn=ops,ou=groups,dc=example,dc=com\"";
             violate("dn", rule.to_owned());
@@ -181,9 +172,10 @@ mod tests {
 
     fn violated_keys(yaml: &str) -> Vec<String> {
         let settings: Settings = serde_yaml::from_str(yaml).expect("valid types");
-        let mut violations = Vec::new();
+        let mut violations = Violations::default();
         check(&settings, &mut violations);
         let paths = violations
+            .0
             .iter()
             .map(|violation| violation.path.to_string());
         paths.collect()
