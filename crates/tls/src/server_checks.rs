@@ -32,7 +32,6 @@ pub struct ServerChecks {
 pub(crate) struct AdjustedVerifier {
     /// `None` accepts any certificate.
     verifier: Option<ServerVerifier>,
-    trusted: Vec<CertificateDer<'static>>,
     checks: ServerChecks,
     provider: Arc<CryptoProvider>,
 }
@@ -46,21 +45,13 @@ impl AdjustedVerifier {
     ) -> Result<Self, Error> {
         let verifier = match checks.accept_any {
             true => None,
-            false => Some(ServerVerifier::new(trusted.clone(), provider.clone())?),
+            false => Some(ServerVerifier::new(trusted, provider.clone())?),
         };
         Ok(Self {
             verifier,
-            trusted,
             checks,
             provider,
         })
-    }
-
-    fn is_too_long(&self, intermediates: &[CertificateDer<'_>]) -> bool {
-        let is_untrusted =
-            |sent: &&CertificateDer<'_>| self.trusted.iter().all(|known| known[..] != sent[..]);
-        let limit = self.checks.intermediates_max;
-        limit.is_some_and(|limit| intermediates.iter().filter(is_untrusted).count() > limit)
     }
 }
 
@@ -76,7 +67,9 @@ impl ServerCertVerifier for AdjustedVerifier {
         let Some(verifier) = &self.verifier else {
             return Ok(ServerCertVerified::assertion());
         };
-        if self.is_too_long(intermediates) {
+        let untrusted = intermediates.iter().filter(|sent| !verifier.trusts(sent));
+        let limit = self.checks.intermediates_max;
+        if limit.is_some_and(|limit| untrusted.count() > limit) {
             let why = "the server's certificate chain is longer than `depth` allows";
             return Err(Error::General(why.to_owned()));
         }

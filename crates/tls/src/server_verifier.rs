@@ -6,16 +6,12 @@
 
 use std::sync::Arc;
 
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
+use tokio_rustls::rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{WebPkiServerVerifier, verify_server_name};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-};
+use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
 use x509_cert::der::Decode;
 
 /// Accepts a certificate that a trusted one has issued, or that is itself trusted.
@@ -41,10 +37,16 @@ impl ServerVerifier {
             .map_err(|error| Error::General(error.to_string()))?;
         Ok(Self { trusted, chains })
     }
-}
 
-impl ServerCertVerifier for ServerVerifier {
-    fn verify_server_cert(
+    /// Returns whether the certificate is one of the trusted ones.
+    pub(crate) fn trusts(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.trusted
+            .iter()
+            .any(|known| known[..] == certificate[..])
+    }
+
+    /// Verifies a server's certificate chain and its name.
+    pub(crate) fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -55,40 +57,12 @@ impl ServerCertVerifier for ServerVerifier {
         let verified =
             self.chains
                 .verify_server_cert(certificate, intermediates, name, ocsp_response, now);
-        let is_trusted = self
-            .trusted
-            .iter()
-            .any(|trusted| trusted[..] == certificate[..]);
         match verified {
-            Err(error) if is_trusted && is_about_issuer_or_name(&error) => {
+            Err(error) if self.trusts(certificate) && is_about_issuer_or_name(&error) => {
                 verify_name(certificate, name).map(|()| ServerCertVerified::assertion())
             }
             other => other,
         }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains
-            .verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains
-            .verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
     }
 }
 
