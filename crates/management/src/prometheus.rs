@@ -20,6 +20,7 @@ mod removals;
 mod scope;
 mod storage;
 mod streams;
+mod table;
 mod totals;
 mod usage;
 
@@ -98,47 +99,25 @@ async fn render_metrics(
 async fn default_metrics(state: State<Api>) -> Result<Response> {
     match state.options().metrics_per_object {
         true => per_object(state).await,
-        false => aggregated(state).await,
+        false => all_metrics(state.0, "aggregated", Grouping::Aggregated).await,
     }
 }
 
-async fn aggregated(State(api): State<Api>) -> Result<Response> {
-    render_metrics(api, "aggregated", |api, out| {
-        let scope = Scope::everything(Grouping::Aggregated);
-        totals::write(api, out);
-        node::write(api, out);
-        reload::write(api, out);
-        problems::write(api, &scope, out);
-        queues::write_all(api, &scope, out);
-        channels::write_all(api, &scope, out);
-        exchanges::write_all(api, &scope, out);
-        totals::write_global(api, out);
-        extensions::write_ages(api, &scope, out);
-        extensions::write_flow(api, out);
-        storage::write(api, out);
-        storage::write_logs(api, &scope, out);
-        streams::write(api, &scope, out);
-        streams::write_segments(api, &scope, out);
-        streams::write_consumer_lag(api, &scope, out);
-        incidents::write(api, &scope, out);
-        links::write(api, &scope, out);
-        consumers::write(api, &scope, out);
-        flow::write_queues(api, &scope, out);
-        flow::write_meters(api, out);
-        usage::write(api, out);
-    })
-    .await
+async fn per_object(State(api): State<Api>) -> Result<Response> {
+    all_metrics(api, "per-object", Grouping::PerObject).await
 }
 
-async fn per_object(State(api): State<Api>) -> Result<Response> {
-    render_metrics(api, "per-object", |api, out| {
-        let scope = Scope::everything(Grouping::PerObject);
+async fn all_metrics(api: Api, endpoint: &'static str, grouping: Grouping) -> Result<Response> {
+    render_metrics(api, endpoint, move |api, out| {
+        let scope = Scope::everything(grouping);
         totals::write(api, out);
         node::write(api, out);
         reload::write(api, out);
         problems::write(api, &scope, out);
         queues::write_all(api, &scope, out);
-        queues::write_info(api, &scope, out);
+        if !scope.is_aggregated() {
+            queues::write_info(api, &scope, out);
+        }
         channels::write_all(api, &scope, out);
         exchanges::write_all(api, &scope, out);
         totals::write_global(api, out);
@@ -205,17 +184,17 @@ const DETAILED_FAMILIES: &[(&[&str], WriteFn)] = &[
         &["connection_metrics", "connection_coarse_metrics"],
         channels::write_connections,
     ),
-    (&["connection_churn_metrics"], |api, _, out| {
-        totals::write_churn(api, "detailed_", out);
+    (&["connection_churn_metrics"], |api, scope, out| {
+        totals::write_churn(api, scope.prefix(), out);
     }),
-    (&["node_coarse_metrics"], |api, _, out| {
-        node::write_coarse(api, "detailed_", out);
+    (&["node_coarse_metrics"], |api, scope, out| {
+        node::write_coarse(api, scope.prefix(), out);
     }),
-    (&["node_metrics"], |api, _, out| {
-        node::write_limits(api, "detailed_", out);
+    (&["node_metrics"], |api, scope, out| {
+        node::write_limits(api, scope.prefix(), out);
     }),
-    (&["auth_attempt_metrics"], |api, _, out| {
-        node::write_logins(api, "detailed_", out);
+    (&["auth_attempt_metrics"], |api, scope, out| {
+        node::write_logins(api, scope.prefix(), out);
     }),
     (&["ra_metrics"], storage::write_logs),
     (&["link_metrics"], links::write),

@@ -8,10 +8,68 @@ use std::collections::HashMap;
 use broker::observe::{ChannelView, ConnectionView, SocketCounts, TrafficCounts};
 use broker_core::metadata::QueueId;
 
-use super::exposition::MetricType::{Counter, Gauge};
+use super::exposition::MetricType::Counter;
 use super::exposition::{Exposition, Labels};
 use super::scope::{Labelled, Scope};
+use super::table::{Metric, counter, gauge};
 use crate::state::Api;
+
+#[rustfmt::skip]
+const GAUGES: &[Metric<ChannelMetrics>] = &[
+    gauge("channel_consumers", |c| c.consumers, "Consumers."),
+    gauge("channel_messages_unacked", |c| c.unacked,
+        "Messages delivered but not yet acknowledged."),
+    gauge("channel_messages_unconfirmed", |c| c.unconfirmed,
+        "Messages published but not yet confirmed."),
+    gauge("channel_messages_uncommitted", |c| c.uncommitted,
+        "Messages published in a transaction that is not yet committed."),
+    gauge("channel_acks_uncommitted", |c| c.uncommitted_acks,
+        "Messages acknowledged in a transaction that is not yet committed."),
+    gauge("consumer_prefetch", |c| c.prefetch, "Prefetch count for new consumers."),
+    gauge("channel_prefetch", |_| 0, "Always 0: global (per-channel) prefetch is not supported."),
+];
+
+#[rustfmt::skip]
+const PUBLISHES: &[Metric<LabelledTraffic>] = &[
+    counter("channel_messages_published_total", |c| c.traffic.publish, "Messages published."),
+    counter("channel_messages_confirmed_total", |c| c.traffic.confirm, "Messages confirmed."),
+    counter("channel_messages_unroutable_returned_total", |c| c.traffic.return_unroutable,
+        "Unroutable messages returned."),
+    counter("channel_messages_unroutable_dropped_total", |c| c.traffic.drop_unroutable,
+        "Unroutable messages dropped."),
+];
+
+#[rustfmt::skip]
+const DELIVERIES: &[Metric<LabelledTraffic>] = &[
+    counter("channel_get_ack_total", |c| c.traffic.get,
+        "Messages fetched with basic.get in manual acknowledgement mode."),
+    counter("channel_get_total", |c| c.traffic.get_no_ack,
+        "Messages fetched with basic.get in automatic acknowledgement mode."),
+    counter("channel_get_empty_total", |c| c.traffic.get_empty,
+        "Number of basic.get calls that found the queue empty."),
+    counter("channel_messages_delivered_ack_total", |c| c.traffic.deliver,
+        "Messages delivered to consumers in manual acknowledgement mode."),
+    counter("channel_messages_delivered_total", |c| c.traffic.deliver_no_ack,
+        "Messages delivered to consumers in automatic acknowledgement mode."),
+    counter("channel_messages_redelivered_total", |c| c.traffic.redeliver, "Messages redelivered."),
+    counter("channel_messages_acked_total", |c| c.traffic.ack, "Messages acknowledged."),
+];
+
+#[rustfmt::skip]
+const CONNECTIONS: &[Metric<ConnectionMetrics>] = &[
+    gauge("connection_channels", |c| c.channels, "Open channels."),
+    gauge("connection_pending_packets", |c| c.pending_bytes, "Bytes waiting to be sent."),
+];
+
+#[rustfmt::skip]
+const SOCKETS: &[Metric<SocketCounts>] = &[
+    counter("connection_incoming_bytes_total", |s| s.received, "Bytes received from clients."),
+    counter("connection_outgoing_bytes_total", |s| s.sent, "Bytes sent to clients."),
+    counter("connection_incoming_packets_total", |s| s.reads,
+        "Socket reads on client connections."),
+    counter("connection_outgoing_packets_total", |s| s.writes,
+        "Socket writes on client connections."),
+];
 
 /// A snapshot of a channel's gauges.
 struct ChannelMetrics {
@@ -25,8 +83,8 @@ struct ChannelMetrics {
 }
 
 impl Labelled for ChannelMetrics {
-    fn with_labels(&self, use_them: impl FnOnce(Labels<'_>)) {
-        use_them(&[("channel", &self.name)]);
+    fn with_labels(&self, write: impl FnOnce(Labels<'_>)) {
+        write(&[("channel", &self.name)]);
     }
 }
 
@@ -37,10 +95,10 @@ struct LabelledTraffic {
 }
 
 impl Labelled for LabelledTraffic {
-    fn with_labels(&self, use_them: impl FnOnce(Labels<'_>)) {
+    fn with_labels(&self, write: impl FnOnce(Labels<'_>)) {
         let labels = self.labels.iter();
         let labels: Vec<_> = labels.map(|(name, value)| (*name, &value[..])).collect();
-        use_them(&labels);
+        write(&labels);
     }
 }
 
@@ -68,8 +126,8 @@ impl LabelledTraffic {
 
     fn by_queue(view: &ChannelView, names: &QueueNames) -> Vec<Self> {
         let vhost = view.connection().vhost().to_string();
-        let taken = view.traffic_by_queue().into_iter();
-        taken
+        let delivered = view.traffic_by_queue().into_iter();
+        delivered
             .filter_map(|(queue, traffic)| {
                 let labels = vec![
                     ("channel", view.name()),
@@ -116,8 +174,8 @@ struct ConnectionMetrics {
 
 impl Labelled for ConnectionMetrics {
     // rabbitmq: the label of connections is called channel
-    fn with_labels(&self, use_them: impl FnOnce(Labels<'_>)) {
-        use_them(&[("channel", &self.name)]);
+    fn with_labels(&self, write: impl FnOnce(Labels<'_>)) {
+        write(&[("channel", &self.name)]);
     }
 }
 
@@ -150,7 +208,7 @@ pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
     add_channel_gauges(api, &channels, scope, out);
     add_exchange_traffic(&channels, scope, out);
     match scope.is_aggregated() {
-        true => add_delivery_counters(&total_traffic(&channels), scope, out),
+        true => scope.write(out, DELIVERIES, &total_traffic(&channels)),
         false => {
             let names = QueueNames::in_scope(api, scope);
             add_queue_traffic(&channels, &names, scope, out);
@@ -186,14 +244,14 @@ fn total_traffic(channels: &[ChannelView]) -> Vec<LabelledTraffic> {
 }
 
 fn add_exchange_traffic(channels: &[ChannelView], scope: &Scope, out: &mut Exposition) {
-    let dealings = match scope.is_aggregated() {
+    let traffic = match scope.is_aggregated() {
         true => total_traffic(channels),
         false => channels
             .iter()
             .flat_map(LabelledTraffic::by_exchange)
             .collect(),
     };
-    add_publish_counters(&dealings, scope, out);
+    scope.write(out, PUBLISHES, &traffic);
 }
 
 fn add_queue_traffic(
@@ -205,7 +263,7 @@ fn add_queue_traffic(
     let by_queue = channels
         .iter()
         .flat_map(|view| LabelledTraffic::by_queue(view, names));
-    add_delivery_counters(&by_queue.collect::<Vec<_>>(), scope, out);
+    scope.write(out, DELIVERIES, &by_queue.collect::<Vec<_>>());
 }
 
 fn add_routed_traffic(
@@ -241,148 +299,7 @@ fn add_channel_gauges(api: &Api, channels: &[ChannelView], scope: &Scope, out: &
         .iter()
         .map(|view| channel_metrics(api, view))
         .collect();
-    let channels = &channels[..];
-    let help = "Consumers.";
-    scope.write(out, Gauge, "channel_consumers", help, channels, |c| {
-        c.consumers
-    });
-    let help = "Messages delivered but not yet acknowledged.";
-    scope.write(
-        out,
-        Gauge,
-        "channel_messages_unacked",
-        help,
-        channels,
-        |c| c.unacked,
-    );
-    let help = "Messages published but not yet confirmed.";
-    scope.write(
-        out,
-        Gauge,
-        "channel_messages_unconfirmed",
-        help,
-        channels,
-        |c| c.unconfirmed,
-    );
-    let help = "Messages published in a transaction that is not yet committed.";
-    scope.write(
-        out,
-        Gauge,
-        "channel_messages_uncommitted",
-        help,
-        channels,
-        |c| c.uncommitted,
-    );
-    let help = "Messages acknowledged in a transaction that is not yet committed.";
-    scope.write(
-        out,
-        Gauge,
-        "channel_acks_uncommitted",
-        help,
-        channels,
-        |c| c.uncommitted_acks,
-    );
-    let help = "Prefetch count for new consumers.";
-    scope.write(out, Gauge, "consumer_prefetch", help, channels, |c| {
-        c.prefetch
-    });
-    let help = "Always 0: global (per-channel) prefetch is not supported.";
-    scope.write(out, Gauge, "channel_prefetch", help, channels, |_| 0);
-}
-
-fn add_publish_counters(channels: &[LabelledTraffic], scope: &Scope, out: &mut Exposition) {
-    let help = "Messages published.";
-    scope.write(
-        out,
-        Counter,
-        "channel_messages_published_total",
-        help,
-        channels,
-        |c| c.traffic.publish,
-    );
-    let help = "Messages confirmed.";
-    scope.write(
-        out,
-        Counter,
-        "channel_messages_confirmed_total",
-        help,
-        channels,
-        |c| c.traffic.confirm,
-    );
-    let help = "Unroutable messages returned.";
-    scope.write(
-        out,
-        Counter,
-        "channel_messages_unroutable_returned_total",
-        help,
-        channels,
-        |c| c.traffic.return_unroutable,
-    );
-    let help = "Unroutable messages dropped.";
-    scope.write(
-        out,
-        Counter,
-        "channel_messages_unroutable_dropped_total",
-        help,
-        channels,
-        |c| c.traffic.drop_unroutable,
-    );
-}
-
-fn add_delivery_counters(channels: &[LabelledTraffic], scope: &Scope, out: &mut Exposition) {
-    let help = "Messages fetched with basic.get in manual acknowledgement mode.";
-    scope.write(out, Counter, "channel_get_ack_total", help, channels, |c| {
-        c.traffic.get
-    });
-    let help = "Messages fetched with basic.get in automatic acknowledgement mode.";
-    scope.write(out, Counter, "channel_get_total", help, channels, |c| {
-        c.traffic.get_no_ack
-    });
-    let help = "Number of basic.get calls that found the queue empty.";
-    scope.write(
-        out,
-        Counter,
-        "channel_get_empty_total",
-        help,
-        channels,
-        |c| c.traffic.get_empty,
-    );
-    let help = "Messages delivered to consumers in manual acknowledgement mode.";
-    scope.write(
-        out,
-        Counter,
-        "channel_messages_delivered_ack_total",
-        help,
-        channels,
-        |c| c.traffic.deliver,
-    );
-    let help = "Messages delivered to consumers in automatic acknowledgement mode.";
-    scope.write(
-        out,
-        Counter,
-        "channel_messages_delivered_total",
-        help,
-        channels,
-        |c| c.traffic.deliver_no_ack,
-    );
-    let help = "Messages redelivered.";
-    scope.write(
-        out,
-        Counter,
-        "channel_messages_redelivered_total",
-        help,
-        channels,
-        |c| c.traffic.redeliver,
-    );
-    let help = "Messages acknowledged.";
-    scope.write(
-        out,
-        Counter,
-        "channel_messages_acked_total",
-        help,
-        channels,
-        |c| c.traffic.ack,
-    );
+    scope.write(out, GAUGES, &channels);
 }
 
 pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) {
@@ -396,47 +313,17 @@ pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) 
             pending_bytes: view.sent().pending_bytes,
         })
         .collect();
-    let help = "Open channels.";
-    scope.write(out, Gauge, "connection_channels", help, &connections, |c| {
-        c.channels
-    });
-    let help = "Bytes waiting to be sent.";
-    scope.write(
-        out,
-        Gauge,
-        "connection_pending_packets",
-        help,
-        &connections,
-        |c| c.pending_bytes,
-    );
-    // Use the node's totals, so that the sum does not decrease when a connection closes.
-    let closed = scope.is_aggregated().then(|| api.broker().socket_counts());
-    let all = closed.map(|bytes| {
-        vec![ConnectionMetrics {
-            name: String::new(),
-            channels: 0,
-            socket_counts: bytes,
-            pending_bytes: 0,
-        }]
-    });
-    let counted = all.as_deref().unwrap_or(&connections);
-    let mut count = |name: &str, help: &str, of: fn(&SocketCounts) -> u64| {
-        scope.write(out, Counter, name, help, counted, |c| of(&c.socket_counts));
-    };
-    let help = "Bytes received from clients.";
-    count("connection_incoming_bytes_total", help, |bytes| {
-        bytes.received
-    });
-    let help = "Bytes sent to clients.";
-    count("connection_outgoing_bytes_total", help, |bytes| bytes.sent);
-    let help = "Socket reads on client connections.";
-    count("connection_incoming_packets_total", help, |bytes| {
-        bytes.reads
-    });
-    let help = "Socket writes on client connections.";
-    count("connection_outgoing_packets_total", help, |bytes| {
-        bytes.writes
-    });
+    scope.write(out, CONNECTIONS, &connections);
+    let prefix = scope.prefix();
+    if scope.is_aggregated() {
+        // Use the node's totals, so that the sum does not decrease when a connection closes.
+        out.add_table(prefix, SOCKETS, &[], &api.broker().socket_counts());
+        return;
+    }
+    for connection in &connections {
+        let counts = &connection.socket_counts;
+        connection.with_labels(|labels| out.add_table(prefix, SOCKETS, labels, counts));
+    }
 }
 
 fn socket_counts(view: &ConnectionView) -> SocketCounts {

@@ -7,7 +7,7 @@ use broker_core::{Millis, Timestamp};
 use super::exposition::Exposition;
 use super::exposition::MetricType::{Counter, Gauge};
 use super::queues;
-use super::scope::{Labelled, Scope};
+use super::scope::Scope;
 use crate::state::Api;
 use crate::time::now_ms;
 
@@ -44,10 +44,9 @@ fn write_at_prefetch(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Ex
     let now = Timestamp(now_ms());
     for view in views {
         let total = seconds(view.at_prefetch.total(now));
-        view.with_labels(|labels| {
-            out.add(Gauge, name, help, labels, limited(view));
-            out.add(Counter, total_name, total_help, labels, total);
-        });
+        let labels = queues::labels(&view.record);
+        out.add(Gauge, name, help, &labels, limited(view));
+        out.add(Counter, total_name, total_help, &labels, total);
     }
 }
 
@@ -65,9 +64,8 @@ fn write_highest(
         return;
     }
     for view in views {
-        if let Some(duration) = of(view) {
-            view.with_labels(|labels| out.add(Gauge, name, help, labels, seconds(duration)));
-        }
+        let labels = queues::labels(&view.record);
+        out.add(Gauge, name, help, &labels, of(view).map(seconds));
     }
 }
 

@@ -6,31 +6,40 @@ use broker::observe::ExchangeOutcomes;
 use broker_core::{ExchangeName, VhostName};
 
 use super::channels::QueueNames;
+use super::exposition::Exposition;
 use super::exposition::MetricType::{Counter, Gauge};
-use super::exposition::{Exposition, Labels};
-use super::scope::{Labelled, Scope};
+use super::scope::Scope;
+use super::table::{Metric, counter};
 use crate::delayed_counts::delayed_exchanges;
 use crate::state::Api;
+
+#[rustfmt::skip]
+const PUBLISHES: &[Metric<PublishCounts>] = &[
+    counter("exchange_messages_published_total", |x| x.published,
+        "Messages published to the exchange."),
+    counter("exchange_messages_confirmed_total", |x| x.confirmed, "Messages confirmed."),
+    counter("exchange_messages_unroutable_returned_total", |x| x.returned,
+        "Unroutable mandatory messages returned to publishers."),
+    counter("exchange_messages_unroutable_dropped_total", |x| x.dropped,
+        "Unroutable messages dropped."),
+];
+
+/// The publishes to one exchange or to all, and their outcomes.
+struct PublishCounts {
+    published: u64,
+    confirmed: u64,
+    returned: u64,
+    dropped: u64,
+}
 
 /// A snapshot of an exchange's counters.
 struct ExchangeMetrics {
     vhost: VhostName,
     name: ExchangeName,
-    published: u64,
+    counts: PublishCounts,
     /// Messages routed to queues, counted once per queue.
     routed: u64,
-    returned: u64,
-    dropped: u64,
-    reach: ExchangeOutcomes,
-}
-
-impl Labelled for ExchangeMetrics {
-    fn with_labels(&self, use_them: impl FnOnce(Labels<'_>)) {
-        use_them(&[
-            ("vhost", self.vhost.as_str()),
-            ("exchange", self.name.as_str()),
-        ]);
-    }
+    outcomes: ExchangeOutcomes,
 }
 
 fn exchanges(api: &Api, scope: &Scope) -> Vec<ExchangeMetrics> {
@@ -48,7 +57,7 @@ fn exchanges(api: &Api, scope: &Scope) -> Vec<ExchangeMetrics> {
         of_vhost.collect()
     };
     // Aggregated metrics need only the exchanges' own totals, not the breakdown by queue.
-    let mut reach = match scope.is_aggregated() {
+    let mut outcomes = match scope.is_aggregated() {
         true => HashMap::new(),
         false => api.broker().exchange_outcomes(),
     };
@@ -56,15 +65,20 @@ fn exchanges(api: &Api, scope: &Scope) -> Vec<ExchangeMetrics> {
         let (published, routed) = api.broker().exchange_traffic(&vhost, name.as_str())?;
         let unroutable = api.broker().exchange_unroutable(&vhost, name.as_str());
         let (returned, dropped) = unroutable.unwrap_or_default();
-        let reach = reach.remove(&(vhost.clone(), name.as_str().into()));
+        let outcomes = outcomes.remove(&(vhost.clone(), name.as_str().into()));
+        let outcomes = outcomes.unwrap_or_default();
+        let counts = PublishCounts {
+            published,
+            confirmed: outcomes.confirmed,
+            returned,
+            dropped,
+        };
         Some(ExchangeMetrics {
             vhost,
             name,
-            published,
+            counts,
             routed,
-            returned,
-            dropped,
-            reach: reach.unwrap_or_default(),
+            outcomes,
         })
     });
     counted.collect()
@@ -122,42 +136,27 @@ fn add_publish_counters(
     scope: &Scope,
     out: &mut Exposition,
 ) {
-    let name = "exchange_messages_published_total";
-    let help = "Messages published to the exchange.";
-    let (past, _) = api.broker().traffic_of_deleted_exchanges();
-    scope.write_counter(out, name, help, exchanges, past, |x| x.published);
-    let confirmed = ("exchange_messages_confirmed_total", "Messages confirmed.");
-    let returned = (
-        "exchange_messages_unroutable_returned_total",
-        "Unroutable mandatory messages returned to publishers.",
-    );
-    let dropped = (
-        "exchange_messages_unroutable_dropped_total",
-        "Unroutable messages dropped.",
-    );
     if !scope.is_aggregated() {
-        let mut write = |(name, help), of: fn(&ExchangeMetrics) -> u64| {
-            scope.write(out, Counter, name, help, exchanges, of);
-        };
-        write(confirmed, |x| x.reach.confirmed);
-        write(returned, |x| x.returned);
-        write(dropped, |x| x.dropped);
+        for exchange in exchanges {
+            let labels = [
+                ("vhost", exchange.vhost.as_str()),
+                ("exchange", exchange.name.as_str()),
+            ];
+            out.add_table(scope.prefix(), PUBLISHES, &labels, &exchange.counts);
+        }
         return;
     }
-    // The node's totals include deleted exchanges.
+    // The totals include deleted exchanges.
+    let (past, _) = api.broker().traffic_of_deleted_exchanges();
     let (_, traffic) = api.broker().traffic();
-    let mut add = |(name, help), count: u64| {
-        out.add(
-            Counter,
-            &format!("{}{name}", scope.prefix()),
-            help,
-            &[],
-            count,
-        );
+    let published: u64 = exchanges.iter().map(|one| one.counts.published).sum();
+    let totals = PublishCounts {
+        published: past + published,
+        confirmed: traffic.confirm,
+        returned: traffic.return_unroutable,
+        dropped: traffic.drop_unroutable,
     };
-    add(confirmed, traffic.confirm);
-    add(returned, traffic.return_unroutable);
-    add(dropped, traffic.drop_unroutable);
+    out.add_table(scope.prefix(), PUBLISHES, &[], &totals);
 }
 
 fn add_routed_traffic(
@@ -176,7 +175,7 @@ fn add_routed_traffic(
     }
     let names = QueueNames::in_scope(api, scope);
     for exchange in exchanges {
-        for (queue, count) in &exchange.reach.to_queues {
+        for (queue, count) in &exchange.outcomes.to_queues {
             if let Some(queue) = names.get(*queue) {
                 let labels = [
                     ("vhost", exchange.vhost.as_str()),

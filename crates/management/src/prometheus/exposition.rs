@@ -5,6 +5,8 @@
 use std::collections::HashMap;
 use std::fmt::{Display, Write};
 
+use super::table::Metric;
+
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The type of a metric family.
@@ -35,11 +37,12 @@ pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 pub(super) struct Exposition {
     families: Vec<Family>,
     by_name: HashMap<String, usize>,
+    /// Reused to join prefixes and names, so that a sample needs no allocation.
+    name_buffer: String,
 }
 
 #[derive(Debug)]
 struct Family {
-    name: String,
     head: String,
     samples: String,
 }
@@ -50,36 +53,67 @@ pub(super) enum SampleValue {
     Float(f64),
 }
 
-impl From<u64> for SampleValue {
-    fn from(number: u64) -> Self {
-        Self::Integer(number)
+/// A value of a metric: a number, or an `Option` for a sample that can be absent.
+pub(super) trait MetricValue {
+    fn sample(self) -> Option<SampleValue>;
+}
+
+impl MetricValue for u64 {
+    fn sample(self) -> Option<SampleValue> {
+        Some(SampleValue::Integer(self))
     }
 }
 
-impl From<usize> for SampleValue {
-    fn from(number: usize) -> Self {
-        Self::Integer(number as u64)
+impl MetricValue for usize {
+    fn sample(self) -> Option<SampleValue> {
+        (self as u64).sample()
     }
 }
 
-impl From<f64> for SampleValue {
-    fn from(number: f64) -> Self {
-        Self::Float(number)
+impl MetricValue for f64 {
+    fn sample(self) -> Option<SampleValue> {
+        Some(SampleValue::Float(self))
+    }
+}
+
+impl<V: MetricValue> MetricValue for Option<V> {
+    fn sample(self) -> Option<SampleValue> {
+        self?.sample()
     }
 }
 
 impl Exposition {
-    /// Adds a sample. The first sample of a family creates the family.
+    /// Adds a sample, unless the value is `None`. The first sample of a family creates the family.
     pub(super) fn add(
         &mut self,
         kind: MetricType,
         name: &str,
         help: &str,
         labels: Labels<'_>,
-        number: impl Into<SampleValue>,
+        value: impl MetricValue,
     ) {
-        let family = self.family(kind, name, help);
-        write_sample(&mut family.samples, name, labels, number.into());
+        if let Some(number) = value.sample() {
+            let family = self.family(kind, name, help);
+            write_sample(&mut family.samples, name, labels, number);
+        }
+    }
+
+    /// Adds one object's sample of each metric in `table`, with `prefix` before the metric's name.
+    pub(super) fn add_table<T, V: MetricValue>(
+        &mut self,
+        prefix: &str,
+        table: &[Metric<T, V>],
+        labels: Labels<'_>,
+        object: &T,
+    ) {
+        let mut name = std::mem::take(&mut self.name_buffer);
+        for metric in table {
+            name.clear();
+            name.extend([prefix, metric.name]);
+            let value = (metric.value)(object);
+            self.add(metric.kind, &name, metric.help, labels, value);
+        }
+        self.name_buffer = name;
     }
 
     /// Adds a histogram. `classes` holds each bucket's upper bound and its own count, which is not
@@ -91,45 +125,31 @@ impl Exposition {
         labels: Labels<'_>,
         classes: &[(impl Display, u64)],
         above: u64,
-        sum: impl Into<SampleValue>,
+        sum: SampleValue,
     ) {
-        let family = self.family(MetricType::Histogram, name, help);
-        let mut cumulative = 0;
+        let samples = &mut self.family(MetricType::Histogram, name, help).samples;
         let bucket = format!("{name}_bucket");
-        for (bound, count) in classes {
-            cumulative += *count;
-            let bound = bound.to_string();
-            let labels: Vec<_> = labels
-                .iter()
-                .copied()
-                .chain([("le", bound.as_str())])
-                .collect();
-            write_sample(&mut family.samples, &bucket, &labels, cumulative.into());
+        let bounded = classes
+            .iter()
+            .map(|(bound, count)| (bound.to_string(), *count));
+        let mut cumulative = 0;
+        for (bound, count) in bounded.chain([("+Inf".to_owned(), above)]) {
+            cumulative += count;
+            let labels = [labels, &[("le", &bound)]].concat();
+            write_sample(samples, &bucket, &labels, SampleValue::Integer(cumulative));
         }
-        cumulative += above;
-        let unbounded: Vec<_> = labels.iter().copied().chain([("le", "+Inf")]).collect();
-        write_sample(&mut family.samples, &bucket, &unbounded, cumulative.into());
-        write_sample(
-            &mut family.samples,
-            &format!("{name}_count"),
-            labels,
-            cumulative.into(),
-        );
-        write_sample(
-            &mut family.samples,
-            &format!("{name}_sum"),
-            labels,
-            sum.into(),
-        );
+        let count = SampleValue::Integer(cumulative);
+        write_sample(samples, &format!("{name}_count"), labels, count);
+        write_sample(samples, &format!("{name}_sum"), labels, sum);
     }
 
     fn family(&mut self, kind: MetricType, name: &str, help: &str) -> &mut Family {
         let at = match self.by_name.get(name) {
             Some(at) => *at,
             None => {
+                debug_assert!(!name.is_empty(), "a family has a name");
                 let head = format!("# TYPE {name} {}\n# HELP {name} {help}\n", kind.name());
                 self.families.push(Family {
-                    name: name.to_owned(),
                     head,
                     samples: String::new(),
                 });
@@ -149,7 +169,6 @@ impl Exposition {
             .map(|family| family.head.len() + family.samples.len());
         let mut text = String::with_capacity(bytes.sum());
         for family in self.families {
-            debug_assert!(!family.name.is_empty(), "a family has a name");
             text.push_str(&family.head);
             text.push_str(&family.samples);
         }
@@ -195,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_of_a_family_stand_together_below_one_head() {
+    fn samples_of_a_family_follow_one_type_and_help_line() {
         let mut out = Exposition::default();
         out.add(MetricType::Gauge, "a", "First.", &[("q", "1")], 1_u64);
         out.add(MetricType::Counter, "b_total", "Second.", &[], 0.5);
@@ -227,7 +246,7 @@ mod tests {
             &[("p", "x")],
             &[(10, 2), (100, 1)],
             4,
-            999_u64,
+            SampleValue::Integer(999),
         );
         let samples: Vec<_> = out.text().lines().skip(2).map(str::to_owned).collect();
         let expected = [

@@ -2,15 +2,41 @@
 
 use std::collections::HashMap;
 
+use broker::Broker;
+use broker::observe::FlowCounts;
 use broker_core::metadata::QueueId;
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::{Counter, Gauge};
+use super::queues;
 use super::scope::Scope;
+use super::table::{Metric, counter, gauge};
 use crate::state::Api;
 use crate::time::now_ms;
 
 const MS_PER_S: f64 = 1000.0;
+
+#[rustfmt::skip]
+const BLOCKING: &[Metric<Broker>] = &[
+    gauge("parked_memory_bytes", |broker| broker.parked_bytes().0,
+        "Bytes in memory of waiting messages from blocked publishers."),
+    gauge("parked_disk_bytes", |broker| broker.parked_bytes().1,
+        "Bytes on disk of waiting messages from blocked publishers."),
+    gauge("held_channels", |broker| broker.held_channels().len() as u64, "Blocked channels."),
+    gauge("unread_connections", Broker::connections_with_reading_stopped,
+        "Connections on which reading is paused because their channels are blocked."),
+];
+
+#[rustfmt::skip]
+const FLOW_COUNTS: &[Metric<FlowCounts>] = &[
+    counter("flow_frames_total", |counts| counts.flow_frames,
+        "Number of channel.flow frames sent."),
+    counter("readings_stopped_total", |counts| counts.read_stops,
+        "Number of times reading from a connection was paused because too much of its data was \
+         waiting."),
+    counter("internal_overshoot_bytes_total", |counts| counts.internal_overshoot_bytes,
+        "Bytes by which dead letters exceeded queue capacities."),
+];
 
 /// Writes the age of the oldest message: for each queue, or the maximum over all queues.
 pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
@@ -48,14 +74,8 @@ pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
         .queues()
         .filter(|record| scope.has_queue(record.name.as_str()))
     {
-        let Some(age) = ages.get(&record.id) else {
-            continue;
-        };
-        let labels = [
-            ("vhost", record.vhost.as_str()),
-            ("queue", record.name.as_str()),
-        ];
-        out.add(Gauge, name, help, &labels, *age);
+        let age = ages.get(&record.id).copied();
+        out.add(Gauge, name, help, &queues::labels(record), age);
     }
 }
 
@@ -63,54 +83,9 @@ pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
 /// they timed out or found no space.
 pub(super) fn write_flow(api: &Api, out: &mut Exposition) {
     let broker = api.broker();
-    let (memory_bytes, disk_bytes) = broker.parked_bytes();
-    let gauges = [
-        (
-            "parked_memory_bytes",
-            "Bytes in memory of waiting messages from blocked publishers.",
-            memory_bytes,
-        ),
-        (
-            "parked_disk_bytes",
-            "Bytes on disk of waiting messages from blocked publishers.",
-            disk_bytes,
-        ),
-        (
-            "held_channels",
-            "Blocked channels.",
-            broker.held_channels().len() as u64,
-        ),
-        (
-            "unread_connections",
-            "Connections on which reading is paused because their channels are blocked.",
-            broker.connections_with_reading_stopped(),
-        ),
-    ];
-    for (name, help, value) in gauges {
-        out.add(Gauge, &format!("sluicemq_flow_{name}"), help, &[], value);
-    }
+    out.add_table("sluicemq_flow_", BLOCKING, &[], broker);
     let counts = broker.flow_counts();
-    let counters = [
-        (
-            "flow_frames_total",
-            "Number of channel.flow frames sent.",
-            counts.flow_frames,
-        ),
-        (
-            "readings_stopped_total",
-            "Number of times reading from a connection was paused because too much of its \
-             data was waiting.",
-            counts.read_stops,
-        ),
-        (
-            "internal_overshoot_bytes_total",
-            "Bytes by which dead letters exceeded queue capacities.",
-            counts.internal_overshoot_bytes,
-        ),
-    ];
-    for (name, help, value) in counters {
-        out.add(Counter, &format!("sluicemq_flow_{name}"), help, &[], value);
-    }
+    out.add_table("sluicemq_flow_", FLOW_COUNTS, &[], &counts);
     let causes = [
         ("capacity", counts.holds_for_capacity),
         ("memory", counts.holds_for_memory),

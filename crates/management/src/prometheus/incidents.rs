@@ -4,45 +4,23 @@
 use broker::observe::QueueView;
 
 use super::exposition::Exposition;
-use super::exposition::MetricType::{self, Counter, Gauge};
+use super::exposition::MetricType::Counter;
 use super::scope::Scope;
+use super::table::{Metric, counter, gauge};
 use super::{queues, removals};
 use crate::render::REASONS;
 use crate::state::Api;
 
-/// A metric of queues: type, name, help text, and the function that reads its value.
-type QueueMetric = (
-    MetricType,
-    &'static str,
-    &'static str,
-    fn(&QueueView) -> u64,
-);
-
-const QUEUE_METRICS: [QueueMetric; 4] = [
-    (
-        Gauge,
-        "messages_delayed",
-        "Requeued messages waiting for a delayed retry.",
-        |view| view.counts.delayed,
-    ),
-    (
-        Gauge,
-        "messages_dead_lettering",
-        "Dead-lettered messages not yet confirmed by their target queues.",
-        |view| view.counts.dead_lettering,
-    ),
-    (
-        Gauge,
-        "dead_letters_held",
-        "Queues whose dead letters cannot be delivered.",
-        |view| u64::from(view.dead_letters_held.is_some()),
-    ),
-    (
-        Counter,
-        "late_settles_total",
-        "Acknowledgements and rejections of deliveries that were no longer outstanding.",
-        |view| view.counts.late_settles,
-    ),
+#[rustfmt::skip]
+const QUEUES: &[Metric<QueueView>] = &[
+    gauge("messages_delayed", |q| q.counts.delayed,
+        "Requeued messages waiting for a delayed retry."),
+    gauge("messages_dead_lettering", |q| q.counts.dead_lettering,
+        "Dead-lettered messages not yet confirmed by their target queues."),
+    gauge("dead_letters_held", |q| u64::from(q.dead_letters_held.is_some()),
+        "Queues whose dead letters cannot be delivered."),
+    counter("late_settles_total", |q| q.counts.late_settles,
+        "Acknowledgements and rejections of deliveries that were no longer outstanding."),
 ];
 
 pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
@@ -58,37 +36,20 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
         out.add(Counter, name, help, &[("output", output)], count);
     }
     let views = queues::views(api, scope);
-    for (kind, name, help, number) in QUEUE_METRICS {
-        let name = format!("sluicemq_queue_{name}");
-        if scope.is_aggregated() {
-            let sum: u64 = views.iter().map(number).sum();
-            out.add(kind, &name, help, &[], sum);
-            continue;
-        }
-        for view in &views {
-            let record = &view.record;
-            let labels = [
-                ("vhost", record.vhost.as_str()),
-                ("queue", record.name.as_str()),
-            ];
-            out.add(kind, &name, help, &labels, number(view));
-        }
-    }
-    write_deaths(&views, scope, out);
+    scope.write_with_prefix(out, "sluicemq_queue_", QUEUES, &views);
     if !scope.is_aggregated() {
+        write_deaths(&views, out);
         removals::write_queues(&views, out);
     }
 }
 
 /// Writes the dead-lettered and dropped messages of each existing queue. The totals, which include
 /// deleted queues, are in RabbitMQ's global families.
-fn write_deaths(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
-    if scope.is_aggregated() {
-        return;
-    }
+fn write_deaths(views: &[QueueView], out: &mut Exposition) {
     let name = "sluicemq_queue_deaths_total";
     let help = "Messages dead-lettered or dropped, by reason and outcome.";
     for view in views {
+        let [vhost, queue] = queues::labels(&view.record);
         let fates = [
             ("dead-lettered", &view.deaths.dead_lettered),
             ("dropped", &view.deaths.dropped),
@@ -96,12 +57,7 @@ fn write_deaths(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
         for (fate, deaths) in fates {
             let died = REASONS.iter().zip(deaths).filter(|(_, count)| **count > 0);
             for (reason, count) in died {
-                let labels = [
-                    ("vhost", view.record.vhost.as_str()),
-                    ("queue", view.record.name.as_str()),
-                    ("reason", reason.name()),
-                    ("fate", fate),
-                ];
+                let labels = [vhost, queue, ("reason", reason.name()), ("fate", fate)];
                 out.add(Counter, name, help, &labels, *count);
             }
         }

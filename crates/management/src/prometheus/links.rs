@@ -4,63 +4,29 @@ use std::collections::BTreeMap;
 
 use bridge::{LinkKind, LinkState, LinkStatus};
 
-use super::exposition::MetricType::{Counter, Gauge};
-use super::exposition::{Exposition, MetricType};
+use super::exposition::Exposition;
+use super::exposition::MetricType::Gauge;
 use super::scope::Scope;
+use super::table::{Metric, counter, gauge};
 use crate::links;
 use crate::state::Api;
 
-/// A metric's type, name and help text, and its value for one link.
-type Metric = (
-    MetricType,
-    &'static str,
-    &'static str,
-    fn(&LinkStatus) -> u64,
-);
-
-const METRICS: [Metric; 7] = [
-    (
-        Gauge,
-        "sluicemq_link_running",
-        "Links that are connected to both ends.",
-        |link| u64::from(link.state == LinkState::Running),
-    ),
-    (
-        Gauge,
-        "sluicemq_link_down",
-        "Links that have failed, cannot run or are held up by their destination.",
-        |link| u64::from(link.error.is_some()),
-    ),
-    (
-        Gauge,
-        "sluicemq_link_pending_messages",
-        "Messages that links have received and that wait to be published.",
-        |link| link.counts.pending,
-    ),
-    (
-        Counter,
-        "sluicemq_link_forwarded_total",
-        "Messages that the destinations of links have confirmed.",
-        |link| link.counts.forwarded,
-    ),
-    (
-        Counter,
-        "sluicemq_link_refused_total",
-        "Publishes that the destinations of links have refused or returned.",
-        |link| link.counts.refused,
-    ),
-    (
-        Counter,
-        "sluicemq_link_dropped_total",
-        "Messages that shovels from exchanges have dropped because nobody subscribes to them.",
-        |link| link.counts.dropped,
-    ),
-    (
-        Counter,
-        "sluicemq_link_failures_total",
-        "Attempts of links that have ended with an error.",
-        |link| link.counts.failures,
-    ),
+#[rustfmt::skip]
+const LINKS: &[Metric<LinkStatus>] = &[
+    gauge("sluicemq_link_running", |link| u64::from(link.state == LinkState::Running),
+        "Links that are connected to both ends."),
+    gauge("sluicemq_link_down", |link| u64::from(link.error.is_some()),
+        "Links that have failed, cannot run or are held up by their destination."),
+    gauge("sluicemq_link_pending_messages", |link| link.counts.pending,
+        "Messages that links have received and that wait to be published."),
+    counter("sluicemq_link_forwarded_total", |link| link.counts.forwarded,
+        "Messages that the destinations of links have confirmed."),
+    counter("sluicemq_link_refused_total", |link| link.counts.refused,
+        "Publishes that the destinations of links have refused or returned."),
+    counter("sluicemq_link_dropped_total", |link| link.counts.dropped,
+        "Messages that shovels from exchanges have dropped because nobody subscribes to them."),
+    counter("sluicemq_link_failures_total", |link| link.counts.failures,
+        "Attempts of links that have ended with an error."),
 ];
 
 /// The counters are never summed, because the sum would fall whenever a link is deleted or moves.
@@ -80,9 +46,7 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
             ("vhost", link.id.vhost.as_str()),
             ("name", link.id.name.as_str()),
         ];
-        for (metric_type, name, help, value) in METRICS {
-            out.add(metric_type, name, help, &labels, value(link));
-        }
+        out.add_table("", LINKS, &labels, link);
     }
     for ((family, status), count) in by_status {
         let help = "Links on this node, by status.";

@@ -1,18 +1,60 @@
 //! Metrics of the node: file descriptors, memory, disk, alarms and logins.
 
+use broker::observe::AlarmView;
+
 use super::exposition::Exposition;
-use super::exposition::MetricType::{Counter, Gauge, Untyped};
+use super::exposition::MetricType::{Gauge, Untyped};
+use super::table::{Metric, counter, gauge};
 use crate::memory_breakdown::memory_by_category;
 use crate::process::ProcessStats;
 use crate::state::Api;
 
 const MS_PER_S: f64 = 1000.0;
 
+#[rustfmt::skip]
+const PROCESS: &[Metric<ProcessStats>] = &[
+    gauge("process_open_fds", |p| p.open_files, "Open file descriptors."),
+    gauge("process_resident_memory_bytes", |p| p.resident_bytes, "Resident memory in bytes."),
+    gauge("disk_space_available_bytes", |p| p.disk_free_bytes,
+        "Free disk space for the data directory, in bytes."),
+    gauge("erlang_processes_used", |p| p.threads,
+        "Number of threads (named for compatibility with RabbitMQ)."),
+];
+
+#[rustfmt::skip]
+const LIMITS: &[Metric<(ProcessStats, AlarmView)>] = &[
+    gauge("process_max_fds", |(process, _)| process.open_files_max, "File descriptor limit."),
+    gauge("resident_memory_limit_bytes",
+        |(process, alarms)| alarms.memory_limit.unwrap_or(process.memory_total_bytes),
+        "Bytes of memory at which publishers are blocked."),
+    gauge("disk_space_available_limit_bytes", |(_, alarms)| alarms.disk_free_limit,
+        "Free disk space in bytes below which publishers are blocked."),
+    gauge("erlang_processes_limit", |(process, _)| process.threads_max,
+        "Thread limit (named for compatibility with RabbitMQ)."),
+];
+
+#[rustfmt::skip]
+const ALARMS: &[Metric<AlarmView>] = &[
+    Metric::new(Untyped, "alarms_memory_used_watermark", |a| u64::from(a.memory),
+        "1 while a memory alarm blocks publishers."),
+    Metric::new(Untyped, "alarms_free_disk_space_watermark", |a| u64::from(a.disk),
+        "1 while a disk alarm blocks publishers."),
+];
+
+#[rustfmt::skip]
+const LOGINS: &[Metric<(u64, u64)>] = &[
+    counter("auth_attempts_total", |(succeeded, failed)| succeeded + failed, "Logins."),
+    counter("auth_attempts_succeeded_total", |(succeeded, _)| *succeeded,
+        "Successful authentication attempts."),
+    counter("auth_attempts_failed_total", |(_, failed)| *failed, "Failed authentication attempts."),
+];
+
 pub(super) fn write(api: &Api, out: &mut Exposition) {
-    write_coarse(api, "", out);
-    write_limits(api, "", out);
-    write_alarms(api, out);
-    write_logins(api, "", out);
+    let prefix = "rabbitmq_";
+    write_coarse(api, prefix, out);
+    write_limits(api, prefix, out);
+    out.add_table(prefix, ALARMS, &[], &api.broker().alarms());
+    write_logins(api, prefix, out);
     let help = "When the process started, in seconds since the epoch.";
     let started_at_s = api.started_at_ms() as f64 / MS_PER_S;
     out.add(Gauge, "process_start_time_seconds", help, &[], started_at_s);
@@ -20,132 +62,29 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
 
 pub(super) fn write_coarse(api: &Api, prefix: &str, out: &mut Exposition) {
     let process = ProcessStats::read(&api.options().data_dir);
-    let name = |rest: &str| format!("rabbitmq_{prefix}{rest}");
-    let help = "Open file descriptors.";
-    out.add(
-        Gauge,
-        &name("process_open_fds"),
-        help,
-        &[],
-        process.open_files,
-    );
-    let help = "Resident memory in bytes.";
-    out.add(
-        Gauge,
-        &name("process_resident_memory_bytes"),
-        help,
-        &[],
-        process.resident_bytes,
-    );
-    let help = "Free disk space for the data directory, in bytes.";
-    out.add(
-        Gauge,
-        &name("disk_space_available_bytes"),
-        help,
-        &[],
-        process.disk_free_bytes,
-    );
-    let help = "Number of threads (named for compatibility with RabbitMQ).";
-    out.add(
-        Gauge,
-        &name("erlang_processes_used"),
-        help,
-        &[],
-        process.threads,
-    );
+    out.add_table(prefix, PROCESS, &[], &process);
 }
 
 pub(super) fn write_limits(api: &Api, prefix: &str, out: &mut Exposition) {
     let process = ProcessStats::read(&api.options().data_dir);
-    let name = |rest: &str| format!("rabbitmq_{prefix}{rest}");
-    let help = "File descriptor limit.";
-    out.add(
-        Gauge,
-        &name("process_max_fds"),
-        help,
-        &[],
-        process.open_files_max,
-    );
-    let alarms = api.broker().alarms();
-    let memory_limit_bytes = alarms.memory_limit.unwrap_or(process.memory_total_bytes);
-    let help = "Bytes of memory at which publishers are blocked.";
-    out.add(
-        Gauge,
-        &name("resident_memory_limit_bytes"),
-        help,
-        &[],
-        memory_limit_bytes,
-    );
-    let help = "Free disk space in bytes below which publishers are blocked.";
-    let disk_limit_bytes = alarms.disk_free_limit;
-    out.add(
-        Gauge,
-        &name("disk_space_available_limit_bytes"),
-        help,
-        &[],
-        disk_limit_bytes,
-    );
-    let help = "Thread limit (named for compatibility with RabbitMQ).";
-    out.add(
-        Gauge,
-        &name("erlang_processes_limit"),
-        help,
-        &[],
-        process.threads_max,
-    );
+    out.add_table(prefix, LIMITS, &[], &(process, api.broker().alarms()));
+    let name = format!("{prefix}erlang_uptime_seconds");
     let help = "Node uptime in seconds (named for compatibility with RabbitMQ).";
-    let uptime_s = api.uptime_ms() as f64 / MS_PER_S;
-    out.add(Gauge, &name("erlang_uptime_seconds"), help, &[], uptime_s);
+    out.add(Gauge, &name, help, &[], api.uptime_ms() as f64 / MS_PER_S);
+    let name = format!("{prefix}unreachable_cluster_peers_count");
     let help = "Other nodes of the cluster that cannot be reached.";
     let nodes = api.broker().cluster_nodes();
-    out.add(
-        Gauge,
-        &name("unreachable_cluster_peers_count"),
-        help,
-        &[],
-        nodes.iter().filter(|node| !node.is_up).count() as u64,
-    );
-}
-
-fn write_alarms(api: &Api, out: &mut Exposition) {
-    let alarms = api.broker().alarms();
-    let help = "1 while a memory alarm blocks publishers.";
-    out.add(
-        Untyped,
-        "rabbitmq_alarms_memory_used_watermark",
-        help,
-        &[],
-        u64::from(alarms.memory),
-    );
-    let help = "1 while a disk alarm blocks publishers.";
-    out.add(
-        Untyped,
-        "rabbitmq_alarms_free_disk_space_watermark",
-        help,
-        &[],
-        u64::from(alarms.disk),
-    );
+    let unreachable = nodes.iter().filter(|node| !node.is_up).count();
+    out.add(Gauge, &name, help, &[], unreachable);
 }
 
 pub(super) fn write_logins(api: &Api, prefix: &str, out: &mut Exposition) {
-    let name = |rest: &str| format!("rabbitmq_{prefix}{rest}");
-    let doors = [
+    let protocols = [
         ("http", api.auth_attempts().counts()),
         ("amqp091", api.broker().logins()),
     ];
-    for (protocol, (succeeded, failed)) in doors {
-        let labels = [("protocol", protocol)];
-        let mut add = |rest: &str, help: &str, count: u64| {
-            out.add(Counter, &name(rest), help, &labels, count);
-        };
-        add("auth_attempts_total", "Logins.", succeeded + failed);
-        let help = "Successful authentication attempts.";
-        add("auth_attempts_succeeded_total", help, succeeded);
-        add(
-            "auth_attempts_failed_total",
-            "Failed authentication attempts.",
-            failed,
-        );
+    for (protocol, counts) in protocols {
+        out.add_table(prefix, LOGINS, &[("protocol", protocol)], &counts);
     }
 }
 
@@ -153,13 +92,8 @@ pub(super) fn write_logins(api: &Api, prefix: &str, out: &mut Exposition) {
 pub(super) fn write_memory(api: &Api, out: &mut Exposition) {
     for (part, bytes) in memory_by_category(api) {
         let name = format!("rabbitmq_memory_{}_bytes", metric_name(&part));
-        out.add(
-            Gauge,
-            &name,
-            "Bytes of memory used by this category.",
-            &[],
-            bytes,
-        );
+        let help = "Bytes of memory used by this category.";
+        out.add(Gauge, &name, help, &[], bytes);
     }
 }
 

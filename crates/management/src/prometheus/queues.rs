@@ -9,16 +9,82 @@ use broker_core::settings::QueueKind;
 use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, Labels};
 use super::scope::{Labelled, Scope};
+use super::table::{Metric, counter, gauge};
 use crate::state::Api;
 
+#[rustfmt::skip]
+const COARSE: &[Metric<QueueView>] = &[
+    gauge("queue_messages_ready", |q| q.counts.ready, "Messages ready for delivery."),
+    gauge("queue_messages_unacked", |q| q.counts.unacked,
+        "Messages delivered but not yet acknowledged."),
+    gauge("queue_messages", |q| q.counts.messages(), "Total number of messages in the queue."),
+];
+
+const CONSUMERS: &[Metric<QueueView>] = &[gauge(
+    "queue_consumers",
+    |q| q.counts.consumers,
+    "Consumers.",
+)];
+
+#[rustfmt::skip]
+const DETAILS: &[Metric<QueueView>] = &[
+    gauge("queue_messages_bytes", |q| q.counts.bytes(), "Bytes of all messages."),
+    gauge("queue_messages_ready_bytes", |q| q.counts.ready_bytes, "Bytes of ready messages."),
+    gauge("queue_messages_unacked_bytes", |q| q.counts.unacked_bytes,
+        "Bytes of unacknowledged messages."),
+    gauge("queue_messages_persistent", |q| q.persistent().0, "Messages that survive a restart."),
+    gauge("queue_messages_persistent_bytes", |q| q.persistent().1,
+        "Bytes of messages that survive a restart."),
+    gauge("queue_messages_ram", |q| q.resident.messages, "Messages in memory."),
+    gauge("queue_messages_ready_ram", |q| q.resident.ready, "Ready messages in memory."),
+    gauge("queue_messages_unacked_ram", |q| q.resident.unacked,
+        "Unacknowledged messages in memory."),
+    gauge("queue_messages_ram_bytes", |q| q.resident.bytes, "Bytes of messages in memory."),
+    gauge("queue_process_memory_bytes", |q| q.memory_bytes as u64,
+        "Bytes of memory used by the queue's data structures."),
+    gauge("queue_consumer_capacity", consumer_capacity,
+        "1 while the queue has consumers and no ready messages."),
+    gauge("queue_consumer_utilisation", consumer_capacity,
+        "1 while the queue has consumers and no ready messages."),
+];
+
+#[rustfmt::skip]
+const DELIVERIES: &[Metric<QueueTraffic>] = &[
+    counter("queue_get_ack_total", |t| t.get,
+        "Messages fetched with basic.get in manual acknowledgement mode."),
+    counter("queue_get_total", |t| t.get_no_ack,
+        "Messages fetched with basic.get in automatic acknowledgement mode."),
+    counter("queue_get_empty_total", |t| t.get_empty,
+        "Number of basic.get calls that found the queue empty."),
+    counter("queue_messages_delivered_ack_total", |t| t.deliver,
+        "Messages delivered to consumers in manual acknowledgement mode."),
+    counter("queue_messages_delivered_total", |t| t.deliver_no_ack,
+        "Messages delivered to consumers in automatic acknowledgement mode."),
+    counter("queue_messages_redelivered_total", |t| t.redeliver, "Messages redelivered."),
+    counter("queue_messages_acked_total", |t| t.ack, "Messages acknowledged."),
+];
+
+/// Only aggregated. `channels` writes the per-queue form, labelled by channel and exchange.
+#[rustfmt::skip]
+const PUBLISHES: &[Metric<QueueTraffic>] = &[
+    counter("queue_messages_published_total", |t| t.publish, "Messages published to queues."),
+];
+
+fn consumer_capacity(view: &QueueView) -> u64 {
+    u64::from(view.counts.consumers > 0 && view.counts.ready == 0)
+}
+
 impl Labelled for QueueView {
-    fn with_labels(&self, use_them: impl FnOnce(Labels<'_>)) {
-        let record = &self.record;
-        use_them(&[
-            ("vhost", record.vhost.as_str()),
-            ("queue", record.name.as_str()),
-        ]);
+    fn with_labels(&self, write: impl FnOnce(Labels<'_>)) {
+        write(&labels(&self.record));
     }
+}
+
+pub(super) fn labels(record: &QueueRecord) -> [(&str, &str); 2] {
+    [
+        ("vhost", record.vhost.as_str()),
+        ("queue", record.name.as_str()),
+    ]
 }
 
 /// Returns a snapshot of every queue in the scope that this node leads, sorted by vhost and name.
@@ -65,9 +131,9 @@ pub(super) fn records(
 
 pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = views(api, scope);
-    add_coarse(&views, scope, out);
-    add_consumers(&views, scope, out);
-    add_details(&views, scope, out);
+    scope.write(out, COARSE, &views);
+    scope.write(out, CONSUMERS, &views);
+    scope.write(out, DETAILS, &views);
     if !scope.is_aggregated() {
         add_head_timestamps(api, &views, scope, out);
     }
@@ -82,24 +148,23 @@ fn add_head_timestamps(api: &Api, views: &[QueueView], scope: &Scope, out: &mut 
         .iter()
         .filter(|view| view.record.kind == QueueKind::Classic && view.counts.messages() > 0);
     for view in classic {
-        if let Some(timestamp) = api.broker().head_timestamp(view.record.id) {
-            let help = "Timestamp property of the first message in the queue.";
-            view.with_labels(|labels| out.add(Gauge, &name, help, labels, timestamp));
-        }
+        let timestamp = api.broker().head_timestamp(view.record.id);
+        let help = "Timestamp property of the first message in the queue.";
+        out.add(Gauge, &name, help, &labels(&view.record), timestamp);
     }
 }
 
 pub(super) fn write_coarse(api: &Api, scope: &Scope, out: &mut Exposition) {
-    add_coarse(&views(api, scope), scope, out);
+    scope.write(out, COARSE, &views(api, scope));
 }
 
 pub(super) fn write_consumers(api: &Api, scope: &Scope, out: &mut Exposition) {
-    add_consumers(&views(api, scope), scope, out);
+    scope.write(out, CONSUMERS, &views(api, scope));
 }
 
 pub(super) fn write_details(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = views(api, scope);
-    add_details(&views, scope, out);
+    scope.write(out, DETAILS, &views);
     add_head_timestamps(api, &views, scope, out);
 }
 
@@ -107,136 +172,24 @@ pub(super) fn write_deliveries(api: &Api, scope: &Scope, out: &mut Exposition) {
     add_deliveries(api, &views(api, scope), scope, out);
 }
 
-fn add_coarse(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
-    scope.write(
-        out,
-        Gauge,
-        "queue_messages_ready",
-        "Messages ready for delivery.",
-        views,
-        |v| v.counts.ready,
-    );
-    scope.write(
-        out,
-        Gauge,
-        "queue_messages_unacked",
-        "Messages delivered but not yet acknowledged.",
-        views,
-        |v| v.counts.unacked,
-    );
-    scope.write(
-        out,
-        Gauge,
-        "queue_messages",
-        "Total number of messages in the queue.",
-        views,
-        |v| v.counts.messages(),
-    );
-}
-
-fn add_consumers(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
-    scope.write(out, Gauge, "queue_consumers", "Consumers.", views, |v| {
-        v.counts.consumers
-    });
-}
-
-fn add_details(views: &[QueueView], scope: &Scope, out: &mut Exposition) {
-    scope.write(
-        out,
-        Gauge,
-        "queue_messages_bytes",
-        "Bytes of all messages.",
-        views,
-        |v| v.counts.bytes(),
-    );
-    scope.write(
-        out,
-        Gauge,
-        "queue_messages_ready_bytes",
-        "Bytes of ready messages.",
-        views,
-        |v| v.counts.ready_bytes,
-    );
-    scope.write(
-        out,
-        Gauge,
-        "queue_messages_unacked_bytes",
-        "Bytes of unacknowledged messages.",
-        views,
-        |v| v.counts.unacked_bytes,
-    );
-    let help = "Messages that survive a restart.";
-    scope.write(out, Gauge, "queue_messages_persistent", help, views, |v| {
-        v.persistent().0
-    });
-    scope.write(
-        out,
-        Gauge,
-        "queue_messages_persistent_bytes",
-        "Bytes of messages that survive a restart.",
-        views,
-        |v| v.persistent().1,
-    );
-    let mut in_memory = |name: &str, help: &str, of: fn(&QueueView) -> u64| {
-        scope.write(out, Gauge, name, help, views, of);
-    };
-    let help = "Messages in memory.";
-    in_memory("queue_messages_ram", help, |v| v.resident.messages);
-    let help = "Ready messages in memory.";
-    in_memory("queue_messages_ready_ram", help, |v| v.resident.ready);
-    let help = "Unacknowledged messages in memory.";
-    in_memory("queue_messages_unacked_ram", help, |v| v.resident.unacked);
-    let help = "Bytes of messages in memory.";
-    in_memory("queue_messages_ram_bytes", help, |v| v.resident.bytes);
-    let help = "Bytes of memory used by the queue's data structures.";
-    scope.write(out, Gauge, "queue_process_memory_bytes", help, views, |v| {
-        v.memory_bytes as u64
-    });
-    let help = "1 while the queue has consumers and no ready messages.";
-    scope.write(out, Gauge, "queue_consumer_capacity", help, views, |v| {
-        u64::from(v.counts.consumers > 0 && v.counts.ready == 0)
-    });
-    scope.write(out, Gauge, "queue_consumer_utilisation", help, views, |v| {
-        u64::from(v.counts.consumers > 0 && v.counts.ready == 0)
-    });
-}
-
 fn add_deliveries(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {
-    // Include deleted queues, so that sums never decrease.
-    let mut past = QueueTraffic::default();
-    if scope.is_aggregated() {
-        for kind in QueueKind::ALL {
-            past += api.broker().traffic_of_deleted_queues(kind);
+    let prefix = scope.prefix();
+    if !scope.is_aggregated() {
+        for view in views {
+            out.add_table(prefix, DELIVERIES, &labels(&view.record), &view.traffic);
         }
+        return;
     }
-    let mut write = |name: &str, help: &str, of: fn(&QueueTraffic) -> u64| {
-        scope.write_counter(out, name, help, views, of(&past), |v| of(&v.traffic));
-    };
-    let help = "Messages fetched with basic.get in manual acknowledgement mode.";
-    write("queue_get_ack_total", help, |did| did.get);
-    let help = "Messages fetched with basic.get in automatic acknowledgement mode.";
-    write("queue_get_total", help, |did| did.get_no_ack);
-    let help = "Number of basic.get calls that found the queue empty.";
-    write("queue_get_empty_total", help, |did| did.get_empty);
-    let help = "Messages delivered to consumers in manual acknowledgement mode.";
-    write("queue_messages_delivered_ack_total", help, |did| {
-        did.deliver
-    });
-    let help = "Messages delivered to consumers in automatic acknowledgement mode.";
-    write("queue_messages_delivered_total", help, |did| {
-        did.deliver_no_ack
-    });
-    let help = "Messages redelivered.";
-    write("queue_messages_redelivered_total", help, |did| {
-        did.redeliver
-    });
-    let help = "Messages acknowledged.";
-    write("queue_messages_acked_total", help, |did| did.ack);
-    // The `channels` module writes the per-queue form, labelled by channel and exchange.
-    if scope.is_aggregated() {
-        let help = "Messages published to queues.";
-        write("queue_messages_published_total", help, |did| did.publish);
+    // Include deleted queues, so that sums never decrease.
+    let mut sum = QueueTraffic::default();
+    for kind in QueueKind::ALL {
+        sum += api.broker().traffic_of_deleted_queues(kind);
     }
+    for view in views {
+        sum += view.traffic;
+    }
+    out.add_table(prefix, DELIVERIES, &[], &sum);
+    out.add_table(prefix, PUBLISHES, &[], &sum);
 }
 
 /// Writes the type and membership of each queue.

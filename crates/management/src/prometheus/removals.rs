@@ -5,7 +5,7 @@ use broker_core::queue::RemovalReason;
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::Counter;
-use super::scope::Labelled;
+use super::queues;
 use crate::state::Api;
 
 /// Writes the node's totals. `traffic` is that of its classic and quorum queues, also deleted ones.
@@ -30,17 +30,14 @@ pub(super) fn write_totals(api: &Api, traffic: &QueueTraffic, out: &mut Expositi
 /// Writes the balance of each queue, with only the reasons that have occurred.
 pub(super) fn write_queues(views: &[QueueView], out: &mut Exposition) {
     for view in views {
+        let [vhost, queue] = queues::labels(&view.record);
         let name = "sluicemq_queue_messages_entered_total";
         let help = "Messages that the queue had when this node began to lead it, and later ones.";
-        view.with_labels(|labels| out.add(Counter, name, help, labels, view.balance.entered));
+        out.add(Counter, name, help, &[vhost, queue], view.balance.entered);
         for (reason, messages) in view.balance.removed.iter() {
             let name = "sluicemq_queue_messages_removed_total";
             let help = "Messages that left the queue, by reason.";
-            let labels = [
-                ("vhost", view.record.vhost.as_str()),
-                ("queue", view.record.name.as_str()),
-                ("reason", reason.name()),
-            ];
+            let labels = [vhost, queue, ("reason", reason.name())];
             out.add(Counter, name, help, &labels, messages);
         }
     }

@@ -1,9 +1,12 @@
 //! The scope of a scrape: which objects it covers, and whether their values are summed or reported
 //! individually.
 
+use std::iter::Sum;
+
 use broker_core::VhostName;
 
-use super::exposition::{Exposition, Labels, MetricType};
+use super::exposition::{Exposition, Labels, MetricValue};
+use super::table::Metric;
 use crate::name_filter::NameFilter;
 
 /// How the values of many objects are reported.
@@ -57,69 +60,49 @@ impl Scope {
         }
     }
 
-    /// Writes one family for many objects. `of` returns an object's value.
-    pub(super) fn write<T>(
-        &self,
-        out: &mut Exposition,
-        kind: MetricType,
-        name: &str,
-        help: &str,
-        objects: &[T],
-        of: impl Fn(&T) -> u64,
-    ) where
-        T: Labelled,
-    {
-        self.write_with(out, (kind, name, help), objects, 0, of);
+    /// Writes a table of RabbitMQ's metrics, whose names get the scope's prefix: the samples of
+    /// each object, or their sums.
+    pub(super) fn write<T: Labelled>(&self, out: &mut Exposition, table: &[Metric<T>], all: &[T]) {
+        self.write_with_prefix(out, self.prefix(), table, all);
     }
 
-    /// Like [`Scope::write`] for a counter. The aggregated sum includes `past`, the count of
-    /// deleted objects.
-    pub(super) fn write_counter<T: Labelled>(
+    /// Like [`Scope::write`], for metrics that have the same prefix in every scope.
+    pub(super) fn write_with_prefix<T: Labelled, V: MetricValue + Sum>(
         &self,
         out: &mut Exposition,
-        name: &str,
-        help: &str,
-        objects: &[T],
-        past: u64,
-        of: impl Fn(&T) -> u64,
+        prefix: &str,
+        table: &[Metric<T, V>],
+        all: &[T],
     ) {
-        self.write_with(out, (MetricType::Counter, name, help), objects, past, of);
-    }
-
-    fn write_with<T: Labelled>(
-        &self,
-        out: &mut Exposition,
-        (kind, name, help): (MetricType, &str, &str),
-        objects: &[T],
-        past: u64,
-        of: impl Fn(&T) -> u64,
-    ) {
-        let name = format!("{}{name}", self.prefix());
         if self.grouping == Grouping::Aggregated {
-            let sum: u64 = objects.iter().map(&of).sum();
-            out.add(kind, &name, help, &[], past + sum);
+            for metric in table {
+                let name = format!("{prefix}{}", metric.name);
+                let sum: V = all.iter().map(metric.value).sum();
+                out.add(metric.kind, &name, metric.help, &[], sum);
+            }
             return;
         }
-        for object in objects {
-            object.with_labels(|labels| out.add(kind, &name, help, labels, of(object)));
+        for object in all {
+            object.with_labels(|labels| out.add_table(prefix, table, labels, object));
         }
     }
 }
 
 /// An object that has labels when it is reported individually.
 pub(super) trait Labelled {
-    fn with_labels(&self, use_them: impl FnOnce(Labels<'_>));
+    fn with_labels(&self, write: impl FnOnce(Labels<'_>));
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::table::gauge;
     use super::*;
 
     struct Thing(&'static str, u64);
 
     impl Labelled for Thing {
-        fn with_labels(&self, use_them: impl FnOnce(Labels<'_>)) {
-            use_them(&[("thing", self.0)]);
+        fn with_labels(&self, write: impl FnOnce(Labels<'_>)) {
+            write(&[("thing", self.0)]);
         }
     }
 
@@ -127,19 +110,13 @@ mod tests {
         let mut out = Exposition::default();
         let things = [Thing("a", 1), Thing("b", 2)];
         let scope = Scope::everything(grouping);
-        scope.write(
-            &mut out,
-            MetricType::Gauge,
-            "size",
-            "Sizes.",
-            &things,
-            |thing| thing.1,
-        );
+        let table = [gauge("size", |thing: &Thing| thing.1, "Sizes.")];
+        scope.write(&mut out, &table, &things);
         out.text().lines().skip(2).map(str::to_owned).collect()
     }
 
     #[test]
-    fn objects_are_added_up_or_shown_one_by_one() {
+    fn objects_are_aggregated_or_reported_per_object() {
         assert_eq!(written(Grouping::Aggregated), ["rabbitmq_size 3"]);
         let one_by_one = [
             "rabbitmq_size{thing=\"a\"} 1",

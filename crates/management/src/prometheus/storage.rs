@@ -1,17 +1,43 @@
 //! Metrics of storage: the journal and its syncs, segments, and the Raft logs of quorum queues.
 
-use broker::observe::{LogView, SYNC_BUCKETS_US};
+use broker::observe::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView};
 use broker_core::settings::QueueKind;
 
-use super::exposition::MetricType::{self, Counter, Gauge};
-use super::exposition::{Exposition, Labels};
+use super::exposition::MetricType::Gauge;
+use super::exposition::{Exposition, Labels, SampleValue};
 use super::queues;
 use super::scope::Scope;
+use super::table::{Metric, counter, gauge};
 use crate::state::Api;
 
 const US_PER_S: f64 = 1_000_000.0;
 const LATENCY_HELP: &str =
     "Duration of the last journal sync in seconds. Every commit waits for a sync.";
+
+#[rustfmt::skip]
+const DISK: &[Metric<(JournalView, SegmentsView)>] = &[
+    gauge("sluicemq_disk_journal_bytes", |(journal, _)| journal.bytes,
+        "Bytes of journal files, including those kept for reuse."),
+    gauge("sluicemq_disk_segments", |(_, stored)| stored.segments,
+        "Segment files, which store messages moved out of the journal."),
+    gauge("sluicemq_disk_live_bytes", |(_, stored)| stored.live_bytes,
+        "Bytes of live messages in segments."),
+    gauge("sluicemq_disk_dead_bytes", |(_, stored)| stored.dead_bytes,
+        "Bytes of removed messages that still take up space in segments."),
+];
+
+#[rustfmt::skip]
+const LOGS: &[Metric<LogView>] = &[
+    counter("raft_term", |log| log.term, "Current Raft term; 0 if the log needs no elections."),
+    counter("raft_last_written_index", |log| log.last_index,
+        "Last index of the Raft log, which the queues of a group share."),
+    counter("raft_commit_index", |log| log.commit_index, "Last committed index of the Raft log."),
+    gauge("raft_last_applied", |log| log.applied_index, "Last applied index of the Raft log."),
+    counter("raft_snapshot_index", |log| log.checkpoint_index,
+        "Last log index included in the newest checkpoint of the queue or group."),
+    gauge("raft_num_segments", |log| log.segments,
+        "Segment files of the queue, or of the group's queues."),
+];
 
 /// Writes the node's journal and segment metrics.
 pub(super) fn write(api: &Api, out: &mut Exposition) {
@@ -28,34 +54,9 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
         &[],
         &classes,
         times.syncs[SYNC_BUCKETS_US.len()],
-        times.us as f64 / US_PER_S,
+        SampleValue::Float(times.us as f64 / US_PER_S),
     );
-    let stored = api.broker().segment_usage();
-    let gauges = [
-        (
-            "sluicemq_disk_journal_bytes",
-            "Bytes of journal files, including those kept for reuse.",
-            journal.bytes,
-        ),
-        (
-            "sluicemq_disk_segments",
-            "Segment files, which store messages moved out of the journal.",
-            stored.segments,
-        ),
-        (
-            "sluicemq_disk_live_bytes",
-            "Bytes of live messages in segments.",
-            stored.live_bytes,
-        ),
-        (
-            "sluicemq_disk_dead_bytes",
-            "Bytes of removed messages that still take up space in segments.",
-            stored.dead_bytes,
-        ),
-    ];
-    for (name, help, value) in gauges {
-        out.add(Gauge, name, help, &[], value);
-    }
+    out.add_table("", DISK, &[], &(journal, api.broker().segment_usage()));
 }
 
 /// Writes the log metrics of quorum queues, under the names used by Ra, RabbitMQ's Raft library.
@@ -64,13 +65,9 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
 pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
     let system = ("ra_system", "quorum_queues");
     let latency_s = api.broker().journal().sync_times.last_us as f64 / US_PER_S;
-    let logs: Vec<_> = queues::views(api, scope)
+    let logs: Vec<_> = queues::led_records(api, scope, |record| record.kind == QueueKind::Quorum)
         .into_iter()
-        .filter(|view| view.record.kind == QueueKind::Quorum)
-        .filter_map(|view| {
-            let log = api.broker().log_of(view.record.id)?;
-            Some((view.record, log))
-        })
+        .filter_map(|record| api.broker().log_of(record.id).map(|log| (record, log)))
         .collect();
     if scope.is_aggregated() {
         let name = "rabbitmq_raft_max_commit_latency_seconds";
@@ -83,11 +80,7 @@ pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
         return;
     }
     for (record, log) in &logs {
-        let labels = [
-            ("vhost", record.vhost.as_str()),
-            ("queue", record.name.as_str()),
-        ];
-        write_log(scope, &labels, log, latency_s, out);
+        write_log(scope, &queues::labels(record), log, latency_s, out);
     }
 }
 
@@ -114,50 +107,5 @@ fn write_log(
     let prefix = scope.prefix();
     let name = format!("{prefix}raft_commit_latency_seconds");
     out.add(Gauge, &name, LATENCY_HELP, labels, latency_s);
-    for (rest, kind, help, number) in LOG_METRICS {
-        let name = format!("{prefix}raft_{rest}");
-        out.add(kind, &name, help, labels, number(log));
-    }
+    out.add_table(prefix, LOGS, labels, log);
 }
-
-/// A metric of a log: name, type, help text, and the function that reads its value.
-type LogMetric = (&'static str, MetricType, &'static str, fn(&LogView) -> u64);
-
-const LOG_METRICS: [LogMetric; 6] = [
-    (
-        "term",
-        Counter,
-        "Current Raft term; 0 if the log needs no elections.",
-        |log| log.term,
-    ),
-    (
-        "last_written_index",
-        Counter,
-        "Last index of the Raft log, which the queues of a group share.",
-        |log| log.last_index,
-    ),
-    (
-        "commit_index",
-        Counter,
-        "Last committed index of the Raft log.",
-        |log| log.commit_index,
-    ),
-    (
-        "last_applied",
-        Gauge,
-        "Last applied index of the Raft log.",
-        |log| log.applied_index,
-    ),
-    (
-        "snapshot_index",
-        Counter,
-        "Last log index included in the newest checkpoint of the queue or group.",
-        |log| log.checkpoint_index,
-    ),
-    (
-        "num_segments",
-        Gauge,
-        "Segment files of the queue, or of the group's queues.",
-        |log| log.segments,
-    ),
-];

@@ -26,15 +26,8 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
             lag_max = lags.fold(lag_max, u64::max);
             continue;
         }
-        let vhost = ("vhost", record.vhost.as_str());
-        let queue = ("queue", record.name.as_str());
-        out.add(
-            Gauge,
-            SEGMENTS,
-            SEGMENTS_HELP,
-            &[vhost, queue],
-            view.segments,
-        );
+        let labels @ [vhost, queue] = queues::labels(&record);
+        out.add(Gauge, SEGMENTS, SEGMENTS_HELP, &labels, view.segments);
         for offset in &view.named_offsets {
             let labels = [vhost, queue, ("name", offset.name.as_str())];
             out.add(Gauge, LAG, LAG_HELP, &labels, offset.lag);
@@ -56,13 +49,8 @@ pub(super) fn write_segments(api: &Api, scope: &Scope, out: &mut Exposition) {
         };
         total += view.segments;
         if !scope.is_aggregated() {
-            out.add(
-                Gauge,
-                &name,
-                SEGMENTS_HELP,
-                &labels_of(&record),
-                view.segments,
-            );
+            let labels = queues::labels(&record);
+            out.add(Gauge, &name, SEGMENTS_HELP, &labels, view.segments);
         }
     }
     if scope.is_aggregated() {
@@ -81,7 +69,7 @@ pub(super) fn write_consumer_lag(api: &Api, scope: &Scope, out: &mut Exposition)
         };
         lag_max = lag_max.max(lag);
         if !scope.is_aggregated() {
-            out.add(Gauge, &name, help, &labels_of(&record), lag);
+            out.add(Gauge, &name, help, &queues::labels(&record), lag);
         }
     }
     if scope.is_aggregated() {
@@ -91,11 +79,4 @@ pub(super) fn write_consumer_lag(api: &Api, scope: &Scope, out: &mut Exposition)
 
 fn is_stream(record: &QueueRecord) -> bool {
     record.kind == QueueKind::Stream
-}
-
-fn labels_of(record: &QueueRecord) -> [(&str, &str); 2] {
-    [
-        ("vhost", record.vhost.as_str()),
-        ("queue", record.name.as_str()),
-    ]
 }

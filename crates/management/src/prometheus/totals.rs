@@ -1,20 +1,62 @@
 //! Metrics that are totals over the node or the cluster.
 
-use broker::observe::{DeathStrategy, QueueTraffic, SIZE_CLASSES};
-use broker_core::metadata::Vhost;
+use broker::observe::{ChurnCounts, DeathStrategy, QueueTraffic, SIZE_CLASSES, TrafficCounts};
+use broker_core::metadata::{Exchange, Vhost};
 use broker_core::settings::QueueKind;
 
-use super::exposition::Exposition;
 use super::exposition::MetricType::{Counter, Gauge};
+use super::exposition::{Exposition, Labels, SampleValue};
 use super::removals;
 use super::scope::Scope;
+use super::table::{Metric, counter};
 use crate::state::Api;
 
 const PROTOCOL: (&str, &str) = ("protocol", "amqp091");
 
+#[rustfmt::skip]
+const CHURN: &[Metric<ChurnCounts>] = &[
+    counter("connections_opened_total", |c| c.connections_opened, "Connections opened."),
+    counter("connections_closed_total", |c| c.connections_closed, "Connections closed."),
+    counter("channels_opened_total", |c| c.channels_opened, "Channels opened."),
+    counter("channels_closed_total", |c| c.channels_closed, "Channels closed."),
+    counter("queues_declared_total", |c| c.queues_declared, "Queue declarations."),
+    counter("queues_created_total", |c| c.queues_created, "Queues created."),
+    counter("queues_deleted_total", |c| c.queues_deleted, "Queues deleted."),
+];
+
+#[rustfmt::skip]
+const PUBLISHES: &[Metric<TrafficCounts>] = &[
+    counter("messages_received_total", |t| t.publish, "Messages published."),
+    counter("messages_received_confirm_total", |t| t.to_confirm,
+        "Messages published with publisher confirms enabled."),
+    counter("messages_confirmed_total", |t| t.confirm, "Messages confirmed."),
+    counter("messages_unroutable_returned_total", |t| t.return_unroutable,
+        "Unroutable messages returned."),
+    counter("messages_unroutable_dropped_total", |t| t.drop_unroutable,
+        "Unroutable messages dropped."),
+];
+
+#[rustfmt::skip]
+const DELIVERIES: &[Metric<QueueTraffic>] = &[
+    counter("messages_delivered_total", |t| t.deliver + t.deliver_no_ack + t.get + t.get_no_ack,
+        "Messages delivered to consumers or fetched with basic.get."),
+    counter("messages_delivered_consume_manual_ack_total", |t| t.deliver,
+        "Messages delivered to consumers in manual acknowledgement mode."),
+    counter("messages_delivered_consume_auto_ack_total", |t| t.deliver_no_ack,
+        "Messages delivered to consumers in automatic acknowledgement mode."),
+    counter("messages_delivered_get_manual_ack_total", |t| t.get,
+        "Messages fetched with basic.get in manual acknowledgement mode."),
+    counter("messages_delivered_get_auto_ack_total", |t| t.get_no_ack,
+        "Messages fetched with basic.get in automatic acknowledgement mode."),
+    counter("messages_get_empty_total", |t| t.get_empty,
+        "Number of basic.get calls that found the queue empty."),
+    counter("messages_redelivered_total", |t| t.redeliver, "Messages redelivered."),
+    counter("messages_acknowledged_total", |t| t.ack, "Messages acknowledged."),
+];
+
 /// Writes object counts and churn.
 pub(super) fn write(api: &Api, out: &mut Exposition) {
-    write_churn(api, "", out);
+    write_churn(api, "rabbitmq_", out);
     let connections = api.broker().connections();
     let channels: usize = connections
         .iter()
@@ -26,128 +68,38 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
         consumers += counts.consumers;
         queues += 1;
     });
-    out.add(
-        Gauge,
-        "rabbitmq_connections",
-        "Open connections.",
-        &[],
-        connections.len(),
-    );
+    let help = "Open connections.";
+    out.add(Gauge, "rabbitmq_connections", help, &[], connections.len());
     out.add(Gauge, "rabbitmq_channels", "Open channels.", &[], channels);
     out.add(Gauge, "rabbitmq_consumers", "Consumers.", &[], consumers);
     out.add(Gauge, "rabbitmq_queues", "Queues.", &[], queues);
 }
 
 pub(super) fn write_churn(api: &Api, prefix: &str, out: &mut Exposition) {
-    let churn = api.broker().churn();
-    let rows = [
-        (
-            "connections_opened_total",
-            "Connections opened.",
-            churn.connections_opened,
-        ),
-        (
-            "connections_closed_total",
-            "Connections closed.",
-            churn.connections_closed,
-        ),
-        (
-            "channels_opened_total",
-            "Channels opened.",
-            churn.channels_opened,
-        ),
-        (
-            "channels_closed_total",
-            "Channels closed.",
-            churn.channels_closed,
-        ),
-        (
-            "queues_declared_total",
-            "Queue declarations.",
-            churn.queues_declared,
-        ),
-        (
-            "queues_created_total",
-            "Queues created.",
-            churn.queues_created,
-        ),
-        (
-            "queues_deleted_total",
-            "Queues deleted.",
-            churn.queues_deleted,
-        ),
-    ];
-    for (name, help, count) in rows {
-        out.add(
-            Counter,
-            &format!("rabbitmq_{prefix}{name}"),
-            help,
-            &[],
-            count,
-        );
-    }
+    out.add_table(prefix, CHURN, &[], &api.broker().churn());
 }
 
 /// Writes message counters by protocol and queue type, since the node started.
 pub(super) fn write_global(api: &Api, out: &mut Exposition) {
     let (_, traffic) = api.broker().traffic();
-    let rows = [
-        (
-            "messages_received_total",
-            "Messages published.",
-            traffic.publish,
-        ),
-        (
-            "messages_received_confirm_total",
-            "Messages published with publisher confirms enabled.",
-            traffic.to_confirm,
-        ),
-        (
-            "messages_confirmed_total",
-            "Messages confirmed.",
-            traffic.confirm,
-        ),
-        (
-            "messages_unroutable_returned_total",
-            "Unroutable messages returned.",
-            traffic.return_unroutable,
-        ),
-        (
-            "messages_unroutable_dropped_total",
-            "Unroutable messages dropped.",
-            traffic.drop_unroutable,
-        ),
-    ];
-    for (name, help, count) in rows {
-        out.add(
-            Counter,
-            &format!("rabbitmq_global_{name}"),
-            help,
-            &[PROTOCOL],
-            count,
-        );
-    }
+    out.add_table("rabbitmq_global_", PUBLISHES, &[PROTOCOL], &traffic);
     write_clients(api, out);
     let mut routed = 0;
     let mut without_streams = QueueTraffic::default();
     for kind in QueueKind::ALL {
         let queues = by_kind(api, kind);
         routed += queues.publish;
-        write_kind(kind, &queues, out);
+        let labels = [PROTOCOL, ("queue_type", kind.module_name())];
+        out.add_table("rabbitmq_global_", DELIVERIES, &labels, &queues);
         if kind != QueueKind::Stream {
             write_deaths(api, kind, out);
             without_streams += queues;
         }
     }
     removals::write_totals(api, &without_streams, out);
+    let name = "rabbitmq_global_messages_routed_total";
     let help = "Messages routed to queues, counted once per queue.";
-    out.add(
-        Counter,
-        "rabbitmq_global_messages_routed_total",
-        help,
-        &[PROTOCOL],
-        routed,
-    );
+    out.add(Counter, name, help, &[PROTOCOL], routed);
     write_sizes(api, out);
 }
 
@@ -161,21 +113,11 @@ fn write_clients(api: &Api, out: &mut Exposition) {
     let mut consumers = 0;
     api.broker()
         .for_each_queue(|_, counts, _| consumers += counts.consumers);
+    let name = "rabbitmq_global_publishers";
     let help = "Channels that have published.";
-    out.add(
-        Gauge,
-        "rabbitmq_global_publishers",
-        help,
-        &[PROTOCOL],
-        publishers,
-    );
-    out.add(
-        Gauge,
-        "rabbitmq_global_consumers",
-        "Consumers.",
-        &[PROTOCOL],
-        consumers,
-    );
+    out.add(Gauge, name, help, &[PROTOCOL], publishers);
+    let name = "rabbitmq_global_consumers";
+    out.add(Gauge, name, "Consumers.", &[PROTOCOL], consumers);
 }
 
 /// Returns the total traffic of all queues of one type, including deleted queues.
@@ -192,62 +134,6 @@ fn by_kind(api: &Api, kind: QueueKind) -> QueueTraffic {
         }
     });
     sum
-}
-
-fn write_kind(kind: QueueKind, queues: &QueueTraffic, out: &mut Exposition) {
-    let labels = [PROTOCOL, ("queue_type", kind.module_name())];
-    let delivered = queues.deliver + queues.deliver_no_ack + queues.get + queues.get_no_ack;
-    let rows = [
-        (
-            "messages_delivered_total",
-            "Messages delivered to consumers or fetched with basic.get.",
-            delivered,
-        ),
-        (
-            "messages_delivered_consume_manual_ack_total",
-            "Messages delivered to consumers in manual acknowledgement mode.",
-            queues.deliver,
-        ),
-        (
-            "messages_delivered_consume_auto_ack_total",
-            "Messages delivered to consumers in automatic acknowledgement mode.",
-            queues.deliver_no_ack,
-        ),
-        (
-            "messages_delivered_get_manual_ack_total",
-            "Messages fetched with basic.get in manual acknowledgement mode.",
-            queues.get,
-        ),
-        (
-            "messages_delivered_get_auto_ack_total",
-            "Messages fetched with basic.get in automatic acknowledgement mode.",
-            queues.get_no_ack,
-        ),
-        (
-            "messages_get_empty_total",
-            "Number of basic.get calls that found the queue empty.",
-            queues.get_empty,
-        ),
-        (
-            "messages_redelivered_total",
-            "Messages redelivered.",
-            queues.redeliver,
-        ),
-        (
-            "messages_acknowledged_total",
-            "Messages acknowledged.",
-            queues.ack,
-        ),
-    ];
-    for (name, help, count) in rows {
-        out.add(
-            Counter,
-            &format!("rabbitmq_global_{name}"),
-            help,
-            &labels,
-            count,
-        );
-    }
 }
 
 /// The names and help texts of dead-letter reasons, in the order of `DeathReason`.
@@ -278,18 +164,13 @@ fn write_deaths(api: &Api, kind: QueueKind, out: &mut Exposition) {
             continue;
         }
         let name = format!("rabbitmq_global_messages_dead_lettered_{reason}_total");
-        for (strategy, word) in strategies {
+        for (strategy, label) in strategies {
             if kind == QueueKind::Classic && strategy == DeathStrategy::AtLeastOnce {
                 continue;
             }
-            let labels = [queue_type, ("dead_letter_strategy", word)];
-            out.add(
-                Counter,
-                &name,
-                help,
-                &labels,
-                deaths.dead[row][strategy as usize],
-            );
+            let labels = [queue_type, ("dead_letter_strategy", label)];
+            let count = deaths.dead[row][strategy as usize];
+            out.add(Counter, &name, help, &labels, count);
         }
     }
     if kind == QueueKind::Quorum {
@@ -310,7 +191,8 @@ fn write_sizes(api: &Api, out: &mut Exposition) {
     let above = sizes.messages[SIZE_CLASSES.len()];
     let name = "rabbitmq_message_size_bytes";
     let help = "Sizes of published messages.";
-    out.add_histogram(name, help, &[PROTOCOL], &classes, above, sizes.bytes);
+    let sum = SampleValue::Integer(sizes.bytes);
+    out.add_histogram(name, help, &[PROTOCOL], &classes, above, sum);
 }
 
 fn each_vhost(api: &Api, scope: &Scope, mut write: impl FnMut(&Vhost)) {
@@ -331,7 +213,7 @@ pub(super) fn write_vhosts(api: &Api, scope: &Scope, out: &mut Exposition) {
     });
 }
 
-pub(super) fn write_exchange_bindings(api: &Api, scope: &Scope, out: &mut Exposition) {
+fn each_exchange(api: &Api, scope: &Scope, mut write: impl FnMut(Labels<'_>, &Exchange)) {
     each_vhost(api, scope, |vhost| {
         for exchange in vhost.exchanges() {
             let record = exchange.record();
@@ -340,24 +222,22 @@ pub(super) fn write_exchange_bindings(api: &Api, scope: &Scope, out: &mut Exposi
                 ("exchange", record.name.as_str()),
                 ("type", record.kind.name()),
             ];
-            let name = "rabbitmq_cluster_exchange_bindings";
-            let help = "Bindings that have the exchange as their source.";
-            out.add(Gauge, name, help, &labels, exchange.outgoing_count());
+            write(&labels, exchange);
         }
     });
 }
 
+pub(super) fn write_exchange_bindings(api: &Api, scope: &Scope, out: &mut Exposition) {
+    each_exchange(api, scope, |labels, exchange| {
+        let name = "rabbitmq_cluster_exchange_bindings";
+        let help = "Bindings that have the exchange as their source.";
+        out.add(Gauge, name, help, labels, exchange.outgoing_count());
+    });
+}
+
 pub(super) fn write_exchange_names(api: &Api, scope: &Scope, out: &mut Exposition) {
-    each_vhost(api, scope, |vhost| {
-        for exchange in vhost.exchanges() {
-            let record = exchange.record();
-            let labels = [
-                ("vhost", vhost.name().as_str()),
-                ("exchange", record.name.as_str()),
-                ("type", record.kind.name()),
-            ];
-            let name = "rabbitmq_cluster_exchange_name";
-            out.add(Gauge, name, "Exchanges, by name.", &labels, 1_u64);
-        }
+    each_exchange(api, scope, |labels, _| {
+        let name = "rabbitmq_cluster_exchange_name";
+        out.add(Gauge, name, "Exchanges, by name.", labels, 1_u64);
     });
 }
