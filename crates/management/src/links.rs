@@ -11,7 +11,6 @@ use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::list::ListQuery;
 use crate::peers::{self, PeerQuery};
-use crate::render;
 use crate::state::Api;
 use crate::time::iso8601;
 
@@ -45,10 +44,6 @@ pub(crate) async fn statuses(api: &Api) -> Vec<LinkStatus> {
 /// Returns the links that this node answers for.
 pub(crate) fn local_statuses(api: &Api) -> Vec<LinkStatus> {
     api.links().map(Links::local_statuses).unwrap_or_default()
-}
-
-pub(crate) fn local_statuses_json(api: &Api) -> Vec<Value> {
-    local_statuses(api).iter().map(render::json).collect()
 }
 
 /// Restarts a link on whichever node runs it.

@@ -87,7 +87,10 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::DelayedMessages => delayed_counts::local_counts(&api),
             PeerQuery::Problems(filter) => vec![render::json(&problems::local_list(&api, &filter))],
             PeerQuery::QueueProblems => problems::local_queue_kinds(&api),
-            PeerQuery::Links => links::local_statuses_json(&api),
+            PeerQuery::Links => links::local_statuses(&api)
+                .iter()
+                .map(render::json)
+                .collect(),
             PeerQuery::RestartLink(id) => links::restart_local(&api, &id),
             PeerQuery::Connection(name) => routes::clients::local_connection(&api, &name, &query),
             PeerQuery::Traffic(which) => cluster_traffic::local_rows_json(&api, &which, &query),
