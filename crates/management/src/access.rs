@@ -27,11 +27,11 @@ use broker_core::{Refusal, UserName, VhostName};
 use management_api::{OPERATOR, OPERATOR_KEY_HEADER};
 
 use self::external::{ExternalCaller, OwnPermissions};
-use crate::connections::{ConnectionActivity, PeerAddress};
+use crate::base::time::now_ms;
 use crate::error::{ACCESS_REFUSED, ApiError, Result};
-use crate::request_audit::record_failed_login;
+use crate::http::connections::{ConnectionActivity, PeerAddress};
+use crate::http::request_audit::record_failed_login;
 use crate::state::Api;
-use crate::time::now_ms;
 
 /// The authenticated user of a request.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]

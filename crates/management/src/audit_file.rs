@@ -24,8 +24,8 @@ use management_api::text::terminal_safe_json;
 use self::login_budget::LoginBudget;
 use self::rotating_file::RotatingFile;
 use self::security_files::SecurityFiles;
+use crate::base::time::now_ms;
 use crate::render;
-use crate::time::now_ms;
 
 /// The number of records that may wait for the thread.
 const QUEUED_MAX: usize = 65_536;

@@ -4,67 +4,44 @@
 //! `management-api`. Metadata changes go through `Broker::apply`, as they do for AMQP clients.
 //!
 //! [`Management`] is the entry point: the `server` crate creates it with [`ManagementOptions`] and
-//! binds an [`HttpServer`] for each listener. `connections` accepts the sockets, `routes` holds the
-//! handlers, `access` authenticates the caller and `render` converts the broker's state to JSON. In
-//! a cluster, `peers` collects what only other nodes know. `statistics` samples the counters from
-//! which rates and history are computed, `diagnosis` finds what is wrong now, and `prometheus`
-//! serves the metrics.
+//! binds an [`HttpServer`] for each listener. Each module uses only those below it:
+//!
+//! | Module | Owns |
+//! |---|---|
+//! | `server` | The listeners, the background tasks, and the answers to other nodes |
+//! | `routes` | The route table and the handlers |
+//! | `prometheus` | The metrics and the probes |
+//! | `diagnosis` | The checks that find what is wrong now |
+//! | `audit_file` | The audit file and its rotation |
+//! | `render` | The conversion of the broker's state to JSON |
+//! | `cluster` | Queries for what only other nodes know |
+//! | `memory` | Reports of the node's memory |
+//! | `access` | Authentication and authorization of the caller |
+//! | `http` | Connections, middleware, request bodies and list responses |
+//! | `state` | The state that all handlers share |
+//! | `findings`, `statistics` | The results of the checks; the samples for rates and history |
+//! | `options`, `base`, `error` | The configuration; the clock and the process; error responses |
 
 mod access;
 mod audit_file;
-mod blocking;
-mod body;
-mod cluster_traffic;
-mod compression;
-mod connections;
-mod cross_origin;
-mod delayed_counts;
-mod delegations;
+mod base;
+mod cluster;
 mod diagnosis;
-mod dry_run;
 mod error;
 mod findings;
-mod group_queues;
-mod guarded_body;
-mod history_ranges;
-mod in_flight;
-mod internal_client;
-mod json;
-mod links;
-mod list;
-mod memory_breakdown;
-mod memory_budget;
-mod memory_tree;
-mod methods;
-mod name_filter;
-mod node_version;
-mod operation_spec;
-mod operator_access;
+mod http;
+mod memory;
 mod options;
-mod path_params;
-mod paths;
-mod peer_handler;
-mod peers;
-mod phash2;
-mod process;
 mod prometheus;
-mod reload;
 mod render;
-mod request_audit;
-mod request_body;
 mod routes;
-mod runtime_version;
-mod sampler;
 mod server;
-mod startup;
 mod state;
 mod statistics;
-mod time;
-mod write_timeout;
 
 pub use audit_file::{AuditFile, AuditFileOptions};
+pub use options::reload::{ReloadHandle, ReloadRequests, reload_channel};
 pub use options::{
     ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, SingleSignOn,
 };
-pub use reload::{ReloadHandle, ReloadRequests, reload_channel};
 pub use server::{HttpServer, Management};

@@ -1,5 +1,7 @@
 //! The options that the `server` crate passes to the HTTP API.
 
+pub(crate) mod reload;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,7 +9,7 @@ use std::time::Duration;
 
 use auth::backend::oauth2::BrowserLogin;
 
-use crate::reload::ReloadHandle;
+use self::reload::ReloadHandle;
 
 /// The node's identity and the settings of its HTTP listeners.
 #[derive(Clone, Debug)]

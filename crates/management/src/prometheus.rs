@@ -32,12 +32,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 
 use crate::access::Monitor;
-use crate::blocking::run_blocking;
-use crate::compression;
+use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::{Methods, get};
-use crate::name_filter::NameFilter;
+use crate::http::compression;
+use crate::http::list::ListQuery;
+use crate::http::methods::{Methods, get};
+use crate::http::name_filter::NameFilter;
 use crate::state::Api;
 use exposition::Exposition;
 use scope::{Grouping, Scope};

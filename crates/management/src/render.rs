@@ -6,6 +6,8 @@ mod client;
 mod disk;
 mod flow;
 mod incidents;
+mod phash2;
+pub(crate) mod runtime_version;
 pub(crate) mod stats;
 mod stream;
 mod topology;

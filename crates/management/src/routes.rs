@@ -16,6 +16,7 @@ pub(crate) mod consumers;
 mod definitions;
 pub(crate) mod diagnostics;
 pub(crate) mod disk;
+mod dry_run;
 mod events;
 mod exchanges;
 mod features;
@@ -23,6 +24,7 @@ mod federation;
 pub(crate) mod groups;
 mod health;
 mod incidents;
+mod internal_client;
 mod limits;
 mod login_test;
 mod logins;
@@ -55,8 +57,8 @@ use axum::routing::{MethodRouter, options};
 use broker_core::metadata::MetadataOutcome;
 
 use crate::error::ApiError;
-use crate::methods::Methods;
-use crate::operation_spec::OperationSpec;
+use crate::http::methods::Methods;
+use crate::http::operation_spec::OperationSpec;
 use crate::state::Api;
 
 /// The `allow` header of a path that does not exist.
@@ -120,19 +122,19 @@ pub(crate) fn api(state: Api) -> Router {
         .fallback(not_found)
         .layer(middleware::from_fn_with_state(
             state.clone(),
-            crate::request_audit::record_request,
+            crate::http::request_audit::record_request,
         ))
         .layer(middleware::from_fn_with_state(
             state.clone(),
-            crate::compression::compress_response,
+            crate::http::compression::compress_response,
         ))
         .layer(middleware::from_fn_with_state(
             state.clone(),
-            crate::cross_origin::guard,
+            crate::http::cross_origin::guard,
         ))
         .layer(middleware::from_fn_with_state(
             state.clone(),
-            crate::request_body::enforce_budget,
+            crate::http::raw_body::enforce_budget,
         ))
         .layer(middleware::map_response(add_cache_headers))
         .with_state(state)
@@ -205,8 +207,9 @@ impl RouteTable {
                 .fallback(|| async { StatusCode::METHOD_NOT_ALLOWED })
                 .layer(middleware::map_response(with_allow));
             if route.has_secrets {
-                handlers =
-                    handlers.layer(middleware::map_response(crate::compression::mark_secret));
+                handlers = handlers.layer(middleware::map_response(
+                    crate::http::compression::mark_secret,
+                ));
             }
             router = router.route(route.path, handlers);
         }

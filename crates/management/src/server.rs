@@ -1,6 +1,10 @@
 //! The crate's entry points: [`Management`] binds the HTTP listeners, and [`HttpServer`] serves one
 //! of them until shutdown.
 
+mod peer_handler;
+mod sampler;
+mod startup;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Once};
@@ -12,14 +16,12 @@ use tls::TlsAcceptor;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::connections::{self, Transport};
+use self::peer_handler::PeerQueryHandler;
 use crate::diagnosis::problems;
+use crate::http::connections::{self, Transport};
 use crate::options::{ListenerInfo, ManagementOptions};
-use crate::peer_handler::PeerQueryHandler;
 use crate::prometheus;
 use crate::routes;
-use crate::sampler;
-use crate::startup;
 use crate::state::Api;
 
 /// The HTTP API and metrics of a broker. Cheap to clone.

@@ -1,5 +1,9 @@
 //! The state that all request handlers share.
 
+mod delegations;
+pub(crate) mod memory_budget;
+mod operator_access;
+
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -15,15 +19,15 @@ use parking_lot::Mutex;
 use tls::TlsAcceptor;
 use tokio::sync::Semaphore;
 
-use crate::delegations::Delegations;
+use self::delegations::Delegations;
+use self::memory_budget::MemoryBudget;
+use self::operator_access::OperatorAccess;
+use crate::base::time::now_ms;
 use crate::error::Result;
 use crate::findings::FindingStore;
-use crate::memory_budget::MemoryBudget;
-use crate::operator_access::OperatorAccess;
+use crate::options::reload::ReloadHandle;
 use crate::options::{ListenerInfo, ManagementOptions};
-use crate::reload::ReloadHandle;
 use crate::statistics::Statistics;
-use crate::time::now_ms;
 
 const CONCURRENT_GETS_MAX: usize = 4;
 

@@ -29,7 +29,7 @@ pub(super) struct OwnPermissions {
     /// Those of the request's vhosts that the user may access.
     vhosts: HashSet<VhostName>,
     /// `None` on another node than the one that received the request, until
-    /// [`crate::peers::delegation`] provides them. Nothing is permitted without them.
+    /// [`crate::cluster::peers::delegation`] provides them. Nothing is permitted without them.
     #[serde(skip)]
     pub(super) permissions: Option<Arc<ExternalPermissions>>,
 }

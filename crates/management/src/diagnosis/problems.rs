@@ -32,13 +32,13 @@ use tokio::time::MissedTickBehavior;
 pub(super) use self::describe::{REDRIVE_STEP, capacity_cause, dead_letter_step, redrive_command};
 pub(crate) use self::link_checks::explain_links;
 pub(super) use self::queue_checks::keeps_default_dead_letters;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::base::time::now_ms;
+use crate::cluster::peers::{self, PeerQuery, ProblemFilter};
 use crate::error::Result;
 use crate::findings::{Backlogs, Condition, Finding, Kind, Onsets};
-use crate::list::ListQuery;
-use crate::peers::{self, PeerQuery, ProblemFilter};
+use crate::http::list::ListQuery;
 use crate::state::{Api, WeakApi};
-use crate::time::now_ms;
 
 /// The maximum number of problems in a list, and in one node's part of it.
 pub(crate) const LISTED_MAX: usize = 500;

@@ -15,13 +15,13 @@ use serde_json::json;
 
 use super::alarms::blocking_alarms;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::base::time::now_ms;
+use crate::cluster::peers::{self, PeerQuery};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::peers::{self, PeerQuery};
+use crate::http::list::ListQuery;
 use crate::render;
 use crate::state::Api;
-use crate::time::now_ms;
 
 /// The maximum number of channels that one node diagnoses, and that an error lists.
 const PUBLISHERS_MAX: usize = 100;

@@ -17,13 +17,13 @@ use super::problems::{
     REDRIVE_STEP, capacity_cause, dead_letter_step, keeps_default_dead_letters, redrive_command,
 };
 use super::stream::explain_stream;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::base::time::now_ms;
 use crate::error::Result;
 use crate::findings::Kind;
 use crate::render;
 use crate::state::Api;
 use crate::statistics::{ACKED, DELIVERED, FETCHED, PUBLISHED};
-use crate::time::now_ms;
 
 /// The channels that a queue holds, on one node or on all.
 pub(crate) struct Holds {

@@ -16,10 +16,10 @@ use serde_json::Value;
 
 use super::problems::cluster_list;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::cluster::peers::ProblemFilter;
 use crate::error::Result;
-use crate::history_ranges::HistoryRanges;
-use crate::peers::ProblemFilter;
+use crate::http::history_ranges::HistoryRanges;
 use crate::render::{self, QueueDetail};
 use crate::state::Api;
 

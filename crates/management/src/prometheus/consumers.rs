@@ -8,8 +8,8 @@ use super::exposition::Exposition;
 use super::exposition::MetricType::{Counter, Gauge};
 use super::queues;
 use super::scope::Scope;
+use crate::base::time::now_ms;
 use crate::state::Api;
-use crate::time::now_ms;
 
 pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = queues::views(api, scope);

@@ -10,7 +10,7 @@ use super::exposition::Exposition;
 use super::exposition::MetricType::{Counter, Gauge};
 use super::scope::Scope;
 use super::table::{Metric, counter};
-use crate::delayed_counts::delayed_exchanges;
+use crate::cluster::delayed_counts::delayed_exchanges;
 use crate::state::Api;
 
 #[rustfmt::skip]

@@ -11,8 +11,8 @@ use super::exposition::MetricType::{Counter, Gauge};
 use super::queues;
 use super::scope::Scope;
 use super::table::{Metric, counter, gauge};
+use crate::base::time::now_ms;
 use crate::state::Api;
-use crate::time::now_ms;
 
 const MS_PER_S: f64 = 1000.0;
 

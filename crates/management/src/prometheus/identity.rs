@@ -1,7 +1,7 @@
 //! The build and identity metrics of the node. Dashboards join every other metric with these two.
 
 use super::exposition::{Exposition, MetricType};
-use crate::runtime_version::RUNTIME_VERSION;
+use crate::render::runtime_version::RUNTIME_VERSION;
 use crate::state::Api;
 
 pub(super) fn write(api: &Api, endpoint: &str, out: &mut Exposition) {

@@ -8,7 +8,7 @@ use super::exposition::Exposition;
 use super::exposition::MetricType::Gauge;
 use super::scope::Scope;
 use super::table::{Metric, counter, gauge};
-use crate::links;
+use crate::cluster::links;
 use crate::state::Api;
 
 #[rustfmt::skip]

@@ -5,8 +5,8 @@ use broker::observe::AlarmView;
 use super::exposition::Exposition;
 use super::exposition::MetricType::{Gauge, Untyped};
 use super::table::{Metric, counter, gauge};
-use crate::memory_breakdown::memory_by_category;
-use crate::process::ProcessStats;
+use crate::base::process::ProcessStats;
+use crate::memory::breakdown::memory_by_category;
 use crate::state::Api;
 
 const MS_PER_S: f64 = 1000.0;

@@ -7,7 +7,7 @@ use broker_core::VhostName;
 
 use super::exposition::{Exposition, Labels, MetricValue};
 use super::table::Metric;
-use crate::name_filter::NameFilter;
+use crate::http::name_filter::NameFilter;
 
 /// How the values of many objects are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

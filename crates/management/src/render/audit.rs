@@ -3,7 +3,7 @@
 use broker_core::audit::AuditRecord;
 
 use super::policy_value;
-use crate::time::iso8601;
+use crate::base::time::iso8601;
 
 pub(crate) fn audit_record(record: &AuditRecord, node: &str) -> management_api::AuditRecord {
     let AuditRecord {

@@ -7,10 +7,10 @@ use management_api::{
 };
 
 use super::{flow, stats, table};
-use crate::history_ranges::HistoryRanges;
+use crate::base::time::iso8601;
+use crate::http::history_ranges::HistoryRanges;
 use crate::state::Api;
 use crate::statistics::{RECEIVED, Readings, SENT};
-use crate::time::iso8601;
 
 const PROTOCOL: &str = "AMQP 0-9-1";
 

@@ -4,7 +4,7 @@ use broker::observe::{DiskReport, Forecast, MessageState, PinnedSegment, QueueDi
 use broker_core::queue_forecast::QueueForecast;
 use management_api::DiskPin;
 
-use crate::time::iso8601;
+use crate::base::time::iso8601;
 
 pub(crate) fn disk(report: &DiskReport) -> management_api::Disk {
     management_api::Disk {

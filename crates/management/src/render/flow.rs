@@ -4,7 +4,7 @@ use broker::observe::{self, ChannelView};
 use broker_core::flow::{CapacityLimits, HoldState};
 use management_api::{ChannelHold, HeldBy, HeldChannel, QueueFlow};
 
-use crate::time::now_ms;
+use crate::base::time::now_ms;
 
 /// The maximum number of blocked channels listed for one queue.
 const HELD_CHANNELS_MAX: usize = 100;

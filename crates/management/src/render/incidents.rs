@@ -13,7 +13,7 @@ use management_api::text::counted;
 use management_api::{DeadLettersHeld, QueueFigures};
 use serde_json::{Value, json};
 
-use crate::time::iso8601;
+use crate::base::time::iso8601;
 
 /// All dead-letter reasons, in the order of the broker's counters.
 pub(crate) const REASONS: [DeathReason; 4] = [

@@ -16,14 +16,14 @@ use serde_json::{Value, json};
 
 use super::usage::vhost_usage;
 use super::{balance, client, flow, incidents, stats, stream, strings, table};
-use crate::cluster_traffic::ClusterTraffic;
-use crate::delayed_counts::DelayedCounts;
-use crate::history_ranges::HistoryRanges;
-use crate::paths;
-use crate::phash2;
+use crate::base::time::{iso8601, now_ms};
+use crate::cluster::delayed_counts::DelayedCounts;
+use crate::cluster::traffic::ClusterTraffic;
+use crate::http::history_ranges::HistoryRanges;
+use crate::http::paths;
+use crate::render::phash2;
 use crate::state::Api;
 use crate::statistics::{BYTES, MESSAGES, READY, RECEIVED, SENT, UNACKED, traffic_values};
-use crate::time::{iso8601, now_ms};
 
 /// The user reported for exchanges that no user declared.
 // rabbitmq: ?INTERNAL_USER

@@ -10,15 +10,15 @@ use futures::future::join_all;
 use management_api::{AUDIT_INCOMPLETE, AuditRecord};
 
 use super::RouteTable;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::base::time::{iso8601, now_ms};
+use crate::cluster::peers::{self, PeerQuery};
 use crate::error::Result;
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
-use crate::peers::{self, PeerQuery};
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
-use crate::time::{iso8601, now_ms};
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()

@@ -6,10 +6,10 @@ use futures::future::join_all;
 use serde_json::Value;
 
 use super::RouteTable;
+use crate::cluster::peers::{self, PeerQuery};
 use crate::error::Result;
-use crate::list::ListQuery;
-use crate::methods::delete;
-use crate::peers::{self, PeerQuery};
+use crate::http::list::ListQuery;
+use crate::http::methods::delete;
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {

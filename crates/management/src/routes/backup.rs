@@ -9,8 +9,8 @@ use broker::{Backup, BackupError};
 use super::RouteTable;
 use crate::access::Caller;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::post;
+use crate::http::list::ListQuery;
+use crate::http::methods::post;
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {

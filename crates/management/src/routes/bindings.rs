@@ -13,13 +13,13 @@ use management_api::{Binding, encoded};
 
 use super::RouteTable;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
-use crate::body::Body;
+use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
-use crate::paths::{exchange_name, form_encoded};
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
+use crate::http::paths::{exchange_name, form_encoded};
 use crate::render;
 use crate::state::Api;
 

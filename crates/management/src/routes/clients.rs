@@ -11,16 +11,16 @@ use serde_json::{Value, json};
 use super::RouteTable;
 use super::consumers;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::base::time::now_ms;
+use crate::cluster::peers::{self, ConsumerFilter, PeerQuery};
 use crate::error::{ApiError, Result};
-use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
-use crate::peers::{self, ConsumerFilter, PeerQuery};
+use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
-use crate::time::now_ms;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()

@@ -10,12 +10,12 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use super::RouteTable;
-use crate::body::Body;
+use crate::cluster::node_version;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::{get, put};
-use crate::node_version;
-use crate::path_params::Path;
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::{get, put};
+use crate::http::path_params::Path;
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {

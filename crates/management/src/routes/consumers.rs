@@ -16,15 +16,15 @@ use serde_json::Value;
 
 use super::RouteTable;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::base::time::now_ms;
+use crate::cluster::peers::{self, ConsumerFilter, PeerQuery};
 use crate::error::Result;
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
-use crate::peers::{self, ConsumerFilter, PeerQuery};
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
-use crate::time::now_ms;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()

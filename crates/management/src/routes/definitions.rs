@@ -19,14 +19,14 @@ use management_api::{ImportItem, encoded};
 
 use super::RouteTable;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
-use crate::body::decode_base64;
+use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::operation_spec::QueryParameter;
-use crate::path_params::Path;
-use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
+use crate::http::json_body::decode_base64;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::operation_spec::QueryParameter;
+use crate::http::path_params::Path;
+use crate::http::raw_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
 const IMPORT_QUERY: &[QueryParameter] = &[QueryParameter {
@@ -236,7 +236,7 @@ fn parse(body: &[u8]) -> Result<Definitions> {
         return Err(ApiError::bad_request("failed_to_parse_json"));
     }
     // Parse to a value first, so that the last of two duplicate sections wins.
-    let json = crate::json::parse(json, "failed_to_parse_json")?;
+    let json = crate::http::json::parse(json, "failed_to_parse_json")?;
     let mut definitions: Definitions =
         serde_json::from_value(json).map_err(|error| ApiError::bad_request(error.to_string()))?;
     definitions.hash_passwords(HashedPassword::hash_for_storage);

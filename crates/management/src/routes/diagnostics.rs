@@ -17,17 +17,17 @@ use serde_json::Value;
 use super::queues::find;
 use super::{RouteTable, consumers, nodes, overview, queue_reports};
 use crate::access::Caller;
-use crate::body::{Body, to_policy_value};
+use crate::cluster::peers::{self, ConsumerFilter, PeerQuery};
 use crate::diagnosis;
 use crate::diagnosis::problems::explain_links;
 use crate::error::{ApiError, Result};
-use crate::internal_client::lookup_error;
-use crate::list::ListQuery;
-use crate::methods::{get, post};
-use crate::path_params::Path;
-use crate::paths::exchange_name;
-use crate::peers::{self, ConsumerFilter, PeerQuery};
+use crate::http::json_body::{Body, to_policy_value};
+use crate::http::list::ListQuery;
+use crate::http::methods::{get, post};
+use crate::http::path_params::Path;
+use crate::http::paths::exchange_name;
 use crate::render;
+use crate::routes::internal_client::lookup_error;
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {

@@ -17,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::RouteTable;
 use crate::access::{Caller, RequestLogin};
+use crate::base::time::{iso8601, now_ms};
 use crate::error::ApiError;
-use crate::list::ListQuery;
-use crate::methods::get;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
 use crate::state::Api;
-use crate::time::{iso8601, now_ms};
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new().route("/events", get(events).returns::<EventShape>())

@@ -9,9 +9,9 @@ use management_api::{DeprecatedFeature, FeatureFlag};
 
 use super::RouteTable;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::{get, put};
-use crate::path_params::Path;
+use crate::http::list::ListQuery;
+use crate::http::methods::{get, put};
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 
 use super::RouteTable;
 use crate::access::Caller;
+use crate::cluster::links;
 use crate::error::{ApiError, Result};
-use crate::links;
-use crate::list::ListQuery;
-use crate::methods::{delete, get};
-use crate::path_params::Path;
+use crate::http::list::ListQuery;
+use crate::http::methods::{delete, get};
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::RouteTable;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::cluster::group_queues::queue_counts;
+use crate::cluster::peers::{self, PeerQuery};
 use crate::error::Result;
-use crate::group_queues::queue_counts;
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::peers::{self, PeerQuery};
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
 use crate::render;
 use crate::state::Api;
 

@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 
 use super::RouteTable;
 use crate::access::Caller;
+use crate::base::time::{iso8601, now_ms};
+use crate::cluster::group_queues::queues_in_groups;
 use crate::diagnosis::alarms::{cluster_alarms, node_alarms};
 use crate::error::{ApiError, Result};
-use crate::group_queues::queues_in_groups;
-use crate::methods::get;
-use crate::name_filter::NameFilter;
-use crate::path_params::Path;
+use crate::http::methods::get;
+use crate::http::name_filter::NameFilter;
+use crate::http::path_params::Path;
 use crate::state::Api;
-use crate::time::{iso8601, now_ms};
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()

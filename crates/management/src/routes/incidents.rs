@@ -10,9 +10,9 @@ use management_api::IncidentCount;
 use super::RouteTable;
 use crate::access::Caller;
 use crate::error::Result;
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

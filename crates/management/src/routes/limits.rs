@@ -10,11 +10,11 @@ use serde_json::json;
 
 use super::RouteTable;
 use crate::access::Caller;
-use crate::body::Body;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::{get, put};
-use crate::path_params::Path;
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::{get, put};
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

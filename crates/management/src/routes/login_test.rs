@@ -15,13 +15,13 @@ use management_api::{LOGIN_TEST_ROUTE, LoginReport, LoginStep, LoginTest, Permis
 
 use super::RouteTable;
 use crate::access::Caller;
-use crate::body::Body;
-use crate::connections::PeerAddress;
+use crate::base::time::iso8601;
 use crate::error::{ApiError, Result};
-use crate::methods::post;
+use crate::http::connections::PeerAddress;
+use crate::http::json_body::Body;
+use crate::http::methods::post;
 use crate::render;
 use crate::state::Api;
-use crate::time::iso8601;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new().route(

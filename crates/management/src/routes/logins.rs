@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 
 use super::RouteTable;
 use crate::access::check_login;
-use crate::connections::PeerAddress;
 use crate::error::{ApiError, Result};
-use crate::methods::{delete as on_delete, get, post};
-use crate::path_params::Path;
+use crate::http::connections::PeerAddress;
+use crate::http::methods::{delete as on_delete, get, post};
+use crate::http::path_params::Path;
+use crate::http::raw_body::{LOGIN_BYTES_MAX, RequestBody};
 use crate::render;
-use crate::request_body::{LOGIN_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {

@@ -23,15 +23,15 @@ use serde_json::{Value, json};
 
 use super::RouteTable;
 use crate::access::Caller;
-use crate::body::{Body, decode_base64};
 use crate::error::{ApiError, Result};
-use crate::internal_client::{InternalClient, get_error};
-use crate::memory_budget::Reservation;
-use crate::methods::{get, post};
-use crate::path_params::Path;
-use crate::paths::exchange_name;
-use crate::request_body::{DEFAULT_BYTES_MAX, LARGE_BYTES_MAX, RequestBody};
+use crate::http::json_body::{Body, decode_base64};
+use crate::http::methods::{get, post};
+use crate::http::path_params::Path;
+use crate::http::paths::exchange_name;
+use crate::http::raw_body::{DEFAULT_BYTES_MAX, LARGE_BYTES_MAX, RequestBody};
+use crate::routes::internal_client::{InternalClient, get_error};
 use crate::state::Api;
+use crate::state::memory_budget::Reservation;
 
 pub(super) fn paths() -> RouteTable {
     peek::paths()

@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 
 use super::RouteTable;
 use super::access_table::{Tag, requirement};
-use crate::methods::get;
-use crate::operation_spec::{OperationSpec, QueryParameter, ResponseForm};
+use crate::http::methods::get;
+use crate::http::operation_spec::{OperationSpec, QueryParameter, ResponseForm};
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {

@@ -18,17 +18,17 @@ use serde_json::{Map, Value, json};
 
 use super::RouteTable;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
-use crate::body::Body;
-use crate::cluster_traffic::{ClusterTraffic, Traffic};
+use crate::base::blocking::run_blocking;
+use crate::cluster::peers::{self, PeerQuery, TrafficSelection};
+use crate::cluster::traffic::{ClusterTraffic, Traffic};
 use crate::error::Result;
-use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
-use crate::list::ListQuery;
-use crate::methods::get;
+use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
 use crate::options::ListenerInfo;
-use crate::peers::{self, PeerQuery, TrafficSelection};
+use crate::render::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::render::{self, stats};
-use crate::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::state::{Api, CLUSTER_NAME};
 use crate::statistics::{HISTORY_S, MESSAGES, READY, UNACKED};
 

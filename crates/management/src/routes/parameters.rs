@@ -15,12 +15,12 @@ use serde_json::json;
 
 use super::{RouteTable, delete_status, put_status};
 use crate::access::Caller;
-use crate::body::LargeBody;
+use crate::cluster::links;
 use crate::error::{ApiError, Result};
-use crate::links;
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
+use crate::http::json_body::LargeBody;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

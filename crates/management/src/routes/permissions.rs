@@ -9,11 +9,11 @@ use management_api::{Permission, TopicPermission};
 use serde_json::json;
 
 use super::{RouteTable, delete_status, put_status};
-use crate::body::Body;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

@@ -9,11 +9,11 @@ use broker_core::policy::{PolicyForm, PolicyScope};
 
 use super::{RouteTable, delete_status, put_status};
 use crate::access::Caller;
-use crate::body::{Body, LargeBody};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
+use crate::http::json_body::{Body, LargeBody};
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

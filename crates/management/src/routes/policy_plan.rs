@@ -12,15 +12,15 @@ use management_api::{ChangedValue, OverriddenMatch, PlannedChange, PolicyNames, 
 use super::RouteTable;
 use super::policies::{accessible_vhost, form_of};
 use crate::access::Caller;
-use crate::blocking::run_blocking;
-use crate::body::{Body, LargeBody};
-use crate::dry_run::check_change;
+use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::post;
-use crate::operation_spec::QueryParameter;
-use crate::path_params::Path;
+use crate::http::json_body::{Body, LargeBody};
+use crate::http::list::ListQuery;
+use crate::http::methods::post;
+use crate::http::operation_spec::QueryParameter;
+use crate::http::path_params::Path;
 use crate::render;
+use crate::routes::dry_run::check_change;
 use crate::state::Api;
 
 const LISTED_DEFAULT: usize = 100;

@@ -7,12 +7,12 @@ use management_api::Problems;
 
 use super::RouteTable;
 use crate::access::Caller;
+use crate::cluster::peers::ProblemFilter;
 use crate::diagnosis::problems::{LISTED_MAX, cluster_list};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::operation_spec::QueryParameter;
-use crate::peers::ProblemFilter;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::operation_spec::QueryParameter;
 use crate::state::Api;
 
 const LISTED_DEFAULT: usize = 100;

@@ -8,10 +8,10 @@ use management_api::{Queue, QueueFigures, QueueFlow};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::cluster::peers::{self, PeerQuery};
 use crate::diagnosis::queue::{Holds, Refusals, local_refusals};
-use crate::history_ranges::HistoryRanges;
-use crate::list::ListQuery;
-use crate::peers::{self, PeerQuery};
+use crate::http::history_ranges::HistoryRanges;
+use crate::http::list::ListQuery;
 use crate::render::{self, QueueDetail};
 use crate::state::Api;
 use crate::statistics::{BLOCKED, Readings};

@@ -21,11 +21,11 @@ use serde_json::{Value, json};
 use super::RouteTable;
 use super::queues::find;
 use crate::access::Caller;
-use crate::body::Body;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::{delete as on_delete, get, post};
-use crate::path_params::Path;
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::{delete as on_delete, get, post};
+use crate::http::path_params::Path;
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {

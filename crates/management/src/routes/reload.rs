@@ -8,11 +8,11 @@ use serde::Deserialize;
 
 use super::RouteTable;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
-use crate::methods::{get, post};
+use crate::http::methods::{get, post};
+use crate::http::raw_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::render;
-use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {

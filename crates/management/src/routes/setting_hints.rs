@@ -12,7 +12,7 @@ use broker_core::setting_shapes::{SettingShape, ValueShape};
 use management_api::{SettingHint, SettingHints};
 
 use super::RouteTable;
-use crate::methods::get;
+use crate::http::methods::get;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new().route("/setting-hints", get(list).returns::<SettingHints>())

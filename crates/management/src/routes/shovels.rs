@@ -9,11 +9,11 @@ use management_api::{Parameter, Remaining, SHOVEL_COMPONENT, Shovel};
 
 use super::{RouteTable, delete_status};
 use crate::access::Caller;
+use crate::cluster::links;
 use crate::error::{ApiError, Result};
-use crate::links;
-use crate::list::ListQuery;
-use crate::methods::{delete, get, put};
-use crate::path_params::Path;
+use crate::http::list::ListQuery;
+use crate::http::methods::{delete, get, put};
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

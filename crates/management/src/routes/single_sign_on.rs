@@ -9,10 +9,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::RouteTable;
-use crate::connections::PeerAddress;
 use crate::error::{ApiError, Result};
-use crate::methods::{get, post};
-use crate::request_body::RequestBody;
+use crate::http::connections::PeerAddress;
+use crate::http::methods::{get, post};
+use crate::http::raw_body::RequestBody;
 use crate::state::Api;
 
 /// Small enough that anonymous requests take nothing from the memory budget.

@@ -15,11 +15,11 @@ use serde_json::Value;
 use super::RouteTable;
 use super::queues::find;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::{delete, get};
-use crate::path_params::Path;
+use crate::http::list::ListQuery;
+use crate::http::methods::{delete, get};
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

@@ -13,11 +13,11 @@ use management_api::User;
 use serde_json::{Value, json};
 
 use super::{RouteTable, delete_status, put_status};
-use crate::body::{Body, LargeBody, decode_base64};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::{get, post};
-use crate::path_params::Path;
+use crate::http::json_body::{Body, LargeBody, decode_base64};
+use crate::http::list::ListQuery;
+use crate::http::methods::{get, post};
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

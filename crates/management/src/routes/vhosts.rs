@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 
 use super::{RouteTable, delete_status, put_status};
 use crate::access::Caller;
-use crate::blocking::run_blocking;
-use crate::body::Body;
-use crate::cluster_traffic::ClusterTraffic;
+use crate::base::blocking::run_blocking;
+use crate::cluster::peers::TrafficSelection;
+use crate::cluster::traffic::ClusterTraffic;
 use crate::error::{ApiError, Result};
-use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
-use crate::list::ListQuery;
-use crate::methods::{get, post};
-use crate::path_params::Path;
-use crate::peers::TrafficSelection;
+use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::{get, post};
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 

@@ -4,7 +4,7 @@ use axum::Router;
 use axum::http::header;
 use axum::response::{IntoResponse, Redirect, Response};
 
-use crate::methods::get;
+use crate::http::methods::get;
 use crate::state::Api;
 
 /// The content security policy: only the UI's own files and the API, no inline scripts or styles,

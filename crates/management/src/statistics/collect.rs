@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::series::Series;
 use super::{Statistics, TRAFFIC_COUNTERS, VhostKey, churn_values, traffic_values};
-use crate::process::ProcessStats;
-use crate::time::now_ms;
+use crate::base::process::ProcessStats;
+use crate::base::time::now_ms;
 
 /// The sources of a queue's counters, besides the numbers of other nodes.
 const THIS_NODE: u32 = 0;

@@ -3,7 +3,7 @@
 //! Passes are numbered by *slot*: the first has slot 1, and each interval adds one. A late pass
 //! skips slots, so that the distance between two slots is always a time.
 
-use crate::time::now_ms;
+use crate::base::time::now_ms;
 
 pub(super) const INTERVAL_MS: u64 = 5_000;
 const INTERVAL_S: u64 = INTERVAL_MS / 1_000;

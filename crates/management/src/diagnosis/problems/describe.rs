@@ -6,11 +6,11 @@ use broker_core::metadata::QueueRecord;
 use management_api::text::{bytes, counted, duration_ms, shell_quoted};
 use management_api::{Problem, ProblemObject, encoded};
 
+use crate::base::time::iso8601;
 use crate::diagnosis::bottleneck::{
     POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_stuck, disk_limit_step,
 };
 use crate::findings::{BlockCause, Condition, Finding, NodeCondition, QueueCondition};
-use crate::time::iso8601;
 
 /// The next step for the messages in a default dead-letter queue.
 pub(crate) const REDRIVE_STEP: &str =
@@ -86,7 +86,7 @@ impl Audience<'_> {
             NodeCondition::InFlightMemory(accounts) => (
                 "is short of memory for deliveries and links",
                 if self.is_monitor {
-                    crate::in_flight::describe_waits(accounts)
+                    crate::memory::in_flight::describe_waits(accounts)
                 } else {
                     "a virtual host has used up its share".to_owned()
                 },

@@ -8,8 +8,8 @@ use management_api::text::counted;
 use management_api::{Problem, ProblemObject};
 
 use super::Check;
+use crate::cluster::group_queues::{queue_counts, queues_in_groups};
 use crate::findings::{Condition, Tracked};
-use crate::group_queues::{queue_counts, queues_in_groups};
 
 /// A group that has a majority is reported once it has been without a leader for this long.
 const ELECTION_MS: u64 = 10_000;

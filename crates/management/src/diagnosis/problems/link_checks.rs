@@ -7,8 +7,8 @@ use management_api::{Problem, ProblemObject, QueueWhy};
 
 use super::Check;
 use crate::access::Caller;
+use crate::cluster::links;
 use crate::findings::{Condition, Tracked};
-use crate::links;
 use crate::state::Api;
 
 /// A link that its destination holds back is reported once it has moved nothing for this long.

@@ -15,11 +15,11 @@ use serde_json::Value;
 use super::simulation::{ChangeError, apply_change};
 use super::{cluster_plan, exporter, item, parse, render};
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
 use crate::error::Result;
-use crate::methods::post;
-use crate::path_params::Path;
-use crate::request_body::{LARGE_BYTES_MAX, RequestBody};
+use crate::http::methods::post;
+use crate::http::path_params::Path;
+use crate::http::raw_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::routes::RouteTable;
 use crate::state::Api;
 

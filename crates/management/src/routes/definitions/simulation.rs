@@ -7,8 +7,8 @@ use broker_core::metadata::{Metadata, MetadataChange, ParameterAuthor};
 use broker_core::value_checks;
 
 use super::definitions_error;
+use crate::cluster::links;
 use crate::error::{ApiError, Result};
-use crate::links;
 
 /// Why a change of an import would be refused.
 pub(super) enum ChangeError {

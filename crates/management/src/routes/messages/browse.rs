@@ -9,12 +9,12 @@ use management_api::QueuedMessage;
 use super::death::render_death;
 use super::peek::{PEEK_COUNT_DEFAULT, PEEK_COUNT_MAX, PEEK_TRUNCATE_DEFAULT, SELECTION_QUERY};
 use super::{RESPONSE_COPIES, content, rendered_bytes};
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::base::time::{iso8601, now_ms, parse_time};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
+use crate::http::list::ListQuery;
 use crate::render;
 use crate::state::Api;
-use crate::time::{iso8601, now_ms, parse_time};
 
 pub(super) async fn browse(api: Api, stream: QueueId, query: ListQuery) -> Result<Response> {
     check_no_selection(&query)?;

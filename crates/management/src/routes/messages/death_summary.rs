@@ -13,15 +13,15 @@ use management_api::{DeathGroup, DeathSummary};
 use super::filter::{LastDeath, application_reason};
 use super::forward;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::cluster::peers::{QueueOperation, QueueOperationKind};
 use crate::error::Result;
-use crate::list::ListQuery;
-use crate::memory_budget::Reservation;
-use crate::methods::get;
-use crate::path_params::Path;
-use crate::peers::{QueueOperation, QueueOperationKind};
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
 use crate::routes::RouteTable;
 use crate::state::Api;
+use crate::state::memory_budget::Reservation;
 
 /// The most messages that are examined, and the longest time for that.
 const EXAMINED_MAX: usize = 10_000;

@@ -14,17 +14,17 @@ use serde_json::Value;
 use super::check_session_access;
 use super::peek::{PAGE_QUERY, PeekOptions, read_page};
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::cluster::peers::{self, PeerQuery};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::memory_budget::Reservation;
-use crate::methods::get;
-use crate::path_params::Path;
-use crate::paths::exchange_name;
-use crate::peers::{self, PeerQuery};
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
+use crate::http::paths::exchange_name;
 use crate::render;
 use crate::routes::RouteTable;
 use crate::state::Api;
+use crate::state::memory_budget::Reservation;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new().route(

@@ -6,7 +6,7 @@ use management_api::MessageFilter;
 use serde_json::Map;
 
 use crate::error::Result;
-use crate::list::ListQuery;
+use crate::http::list::ListQuery;
 use crate::render;
 
 /// The most recent entry of a message's `x-death` header.

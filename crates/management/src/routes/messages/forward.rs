@@ -15,10 +15,10 @@ use broker_core::settings::QueueKind;
 use serde_json::{Value, json};
 
 use super::{browse, check_session_access, death_summary, move_messages, peek};
+use crate::cluster::peers::delegation::{self, Delegation};
+use crate::cluster::peers::{self, PeerQuery, QueueOperation, QueueOperationKind};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::peers::delegation::{self, Delegation};
-use crate::peers::{self, PeerQuery, QueueOperation, QueueOperationKind};
+use crate::http::list::ListQuery;
 use crate::state::Api;
 
 /// The timeout of a forwarded operation. It exceeds the longest time that a rate-limited move

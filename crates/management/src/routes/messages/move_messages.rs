@@ -25,17 +25,17 @@ use std::time::Duration;
 use super::filter::{LastDeath, matches};
 use super::forward;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
-use crate::body::Body;
+use crate::base::blocking::run_blocking;
+use crate::base::time::now_ms;
+use crate::cluster::peers::{QueueOperation, QueueOperationKind};
 use crate::error::{ApiError, Result};
-use crate::internal_client::{InternalClient, MessageCopy};
-use crate::list::ListQuery;
-use crate::methods::post;
-use crate::path_params::Path;
-use crate::peers::{QueueOperation, QueueOperationKind};
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::post;
+use crate::http::path_params::Path;
 use crate::routes::RouteTable;
+use crate::routes::internal_client::{InternalClient, MessageCopy};
 use crate::state::Api;
-use crate::time::now_ms;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()

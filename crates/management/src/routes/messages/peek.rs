@@ -11,18 +11,18 @@ use super::filter::{LastDeath, filter_from_query, matches, matches_everything};
 use super::forward;
 use super::{RESPONSE_COPIES, content, rendered_bytes};
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::base::time::now_ms;
+use crate::cluster::peers::{QueueOperation, QueueOperationKind};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::memory_budget::Reservation;
-use crate::methods::get;
-use crate::operation_spec::QueryParameter;
-use crate::path_params::Path;
-use crate::peers::{QueueOperation, QueueOperationKind};
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::operation_spec::QueryParameter;
+use crate::http::path_params::Path;
 use crate::render;
 use crate::routes::RouteTable;
 use crate::state::Api;
-use crate::time::now_ms;
+use crate::state::memory_budget::Reservation;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()

@@ -6,8 +6,8 @@ use broker_core::policy_value::PolicyValue;
 use broker_core::value_checks;
 use serde_json::{Map, Value, json};
 
-use crate::body::to_policy_value;
 use crate::error::{ApiError, Result};
+use crate::http::json_body::to_policy_value;
 use crate::render;
 
 /// Encodes a JSON object as an AMQP property block. Unknown keys are ignored.

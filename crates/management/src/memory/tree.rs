@@ -6,8 +6,8 @@ use broker::observe::{MemoryView, MeterView};
 use broker_core::flow::InFlightKind;
 use management_api::{MemoryPart, MemoryTree, QueueMemory};
 
-use crate::in_flight;
-use crate::process::ProcessStats;
+use crate::base::process::ProcessStats;
+use crate::memory::in_flight;
 use crate::state::Api;
 
 /// The numbers of vhosts and of queues that are listed, largest first.

@@ -1,5 +1,5 @@
 //! Holds the permissions of the external users whose requests this node has forwarded, until the
-//! requests are answered. [`crate::peers::delegation`] explains why.
+//! requests are answered. [`crate::cluster::peers::delegation`] explains why.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use broker::PermissionSource;
 use parking_lot::Mutex;
 
-use crate::time::now_ms;
+use crate::base::time::now_ms;
 
 pub(crate) struct Delegations {
     next_number: AtomicU64,

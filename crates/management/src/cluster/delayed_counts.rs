@@ -10,8 +10,8 @@ use std::sync::Arc;
 use broker_core::metadata::{ExchangeRecord, Vhost};
 use serde_json::{Value, json};
 
-use crate::list::ListQuery;
-use crate::peers::{self, PeerQuery};
+use crate::cluster::peers::{self, PeerQuery};
+use crate::http::list::ListQuery;
 use crate::state::Api;
 
 /// The other nodes' message counts for transient delayed exchanges, by the id of the exchange's

@@ -1,7 +1,7 @@
 //! Queries to the other nodes of the cluster.
 //!
 //! Each node knows only its own clients and its own process, so a cluster-wide response combines
-//! rows from all nodes. A query and its response are JSON, and [`crate::peer_handler`] is the
+//! rows from all nodes. A query and its response are JSON, and [`crate::server::peer_handler`] is the
 //! receiving side. The node that received the HTTP request has already authenticated the caller.
 //!
 //! A node that responds too slowly is left out of the result.
@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
+use crate::http::list::ListQuery;
 use crate::state::Api;
 
 pub(crate) use consumer_filter::ConsumerFilter;

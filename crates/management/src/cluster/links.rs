@@ -8,11 +8,11 @@ use broker_core::{Metadata, MetadataChange};
 use serde_json::Value;
 
 use crate::access::Caller;
+use crate::base::time::iso8601;
+use crate::cluster::peers::{self, PeerQuery};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::peers::{self, PeerQuery};
+use crate::http::list::ListQuery;
 use crate::state::Api;
-use crate::time::iso8601;
 
 /// Returns all links of the cluster, ordered by id. A link whose node does not answer is listed as
 /// starting.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use crate::error::{ApiError, Result};
-use crate::name_filter::NameFilter;
+use crate::http::name_filter::NameFilter;
 
 /// The page size if the query does not give one.
 const PAGE_SIZE_DEFAULT: usize = 100;

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::{ApiError, Result};
-use crate::guarded_body::with_guard;
-use crate::memory_budget::Reservation;
+use crate::http::response_guard::with_guard;
 use crate::state::Api;
+use crate::state::memory_budget::Reservation;
 
 /// The limit of a login form.
 pub(crate) const LOGIN_BYTES_MAX: usize = 8 << 10;
@@ -98,7 +98,7 @@ impl RequestBody {
             }
             bytes.extend_from_slice(&chunk);
         }
-        let needed = COPIES * bytes.len() + crate::json::structure_bytes(&bytes);
+        let needed = COPIES * bytes.len() + crate::http::json::structure_bytes(&bytes);
         if needed > self.request_bytes_max {
             return Err(ApiError::bad_request(format!(
                 "the request body would take about {needed} bytes of memory, and the limit is {}; \

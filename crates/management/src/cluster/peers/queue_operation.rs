@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::delegation::Ticket;
 use crate::access::Caller;
-use crate::path_params::Path;
+use crate::http::path_params::Path;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum QueueOperationKind {

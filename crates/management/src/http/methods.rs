@@ -15,7 +15,7 @@ use axum::routing::MethodRouter;
 use broker::observe::AuditScope;
 use schemars::{JsonSchema, SchemaGenerator};
 
-use crate::operation_spec::{OperationSpec, QueryParameter, ResponseForm, SchemaFn};
+use crate::http::operation_spec::{OperationSpec, QueryParameter, ResponseForm, SchemaFn};
 use crate::state::Api;
 
 type ResponseFuture = Pin<Box<dyn Future<Output = Response> + Send>>;

@@ -11,11 +11,11 @@ use broker_core::{ExchangeName, VhostName};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::cluster::peers::{self, PeerQuery, TrafficSelection};
 use crate::error::Result;
-use crate::history_ranges::HistoryRanges;
-use crate::list::ListQuery;
-use crate::peers::{self, PeerQuery, TrafficSelection};
+use crate::http::history_ranges::HistoryRanges;
+use crate::http::list::ListQuery;
 use crate::state::Api;
 use crate::statistics::{CLIENT_CHURN_COUNTERS, Readings, churn_values, traffic_values};
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{PeerQuery, query_node_with_timeout};
-use crate::list::ListQuery;
+use crate::http::list::ListQuery;
 use crate::state::Api;
 
 /// How long the leader waits for one answer, which may have to come from a back end's server.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use management_api::{MemoryBreakdown, MemoryTotals};
 
-use crate::process::ProcessStats;
+use crate::base::process::ProcessStats;
 use crate::state::Api;
 
 /// The names of RabbitMQ's memory categories. This broker has one heap, so most are reported as 0.

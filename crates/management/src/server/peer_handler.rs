@@ -1,4 +1,4 @@
-//! Responds to the queries that other nodes send through [`crate::peers`].
+//! Responds to the queries that other nodes send through [`crate::cluster::peers`].
 
 use broker::observe::{AuditScope, QueryHandler};
 use broker_core::audit::{Actor, Interface};
@@ -6,13 +6,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use crate::cluster_traffic;
-use crate::delayed_counts;
+use crate::cluster::delayed_counts;
+use crate::cluster::links;
+use crate::cluster::peers::{PeerQuery, PeerRequest, delegation};
+use crate::cluster::traffic;
 use crate::diagnosis::{problems, publisher};
-use crate::links;
-use crate::memory_breakdown::breakdown;
-use crate::memory_tree::memory_tree;
-use crate::peers::{PeerQuery, PeerRequest, delegation};
+use crate::memory::breakdown::breakdown;
+use crate::memory::tree::memory_tree;
 use crate::render;
 use crate::routes;
 use crate::state::{Api, WeakApi};
@@ -93,7 +93,7 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
                 .collect(),
             PeerQuery::RestartLink(id) => links::restart_local(&api, &id),
             PeerQuery::Connection(name) => routes::clients::local_connection(&api, &name, &query),
-            PeerQuery::Traffic(which) => cluster_traffic::local_rows_json(&api, &which, &query),
+            PeerQuery::Traffic(which) => traffic::local_rows_json(&api, &which, &query),
             PeerQuery::Queue(id) => routes::queue_reports::local_report_json(&api, id, &query),
             PeerQuery::DelayedPage(store) => {
                 routes::messages::delayed::local_page_json(&api, store, &query)

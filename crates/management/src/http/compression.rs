@@ -15,8 +15,8 @@ use flate2::write::GzEncoder;
 use tokio::sync::Semaphore;
 
 use crate::error::{ApiError, Result};
-use crate::memory_budget::Reservation;
 use crate::state::Api;
+use crate::state::memory_budget::Reservation;
 
 /// A smaller response fits into one packet as it is.
 const BYTES_MIN: usize = 1024;

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::error::{ApiError, Result};
-use crate::request_body::{DEFAULT_BYTES_MAX, LARGE_BYTES_MAX, RequestBody};
+use crate::http::raw_body::{DEFAULT_BYTES_MAX, LARGE_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
 /// Decodes base64 text.
@@ -56,7 +56,7 @@ impl Body {
         if bytes.is_empty() {
             return Ok(Self::default());
         }
-        let value = crate::json::parse(bytes, "not_json")?;
+        let value = crate::http::json::parse(bytes, "not_json")?;
         if contains_raw_value_key(&value) {
             return Err(ApiError::bad_request(format!(
                 "the field name {RAW_VALUE_KEY} is reserved; use another name"

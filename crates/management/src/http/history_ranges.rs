@@ -2,8 +2,8 @@
 // rabbitmq: msg_rates_age, msg_rates_incr and similar parameters, in seconds
 
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::operation_spec::QueryParameter;
+use crate::http::list::ListQuery;
+use crate::http::operation_spec::QueryParameter;
 use crate::state::Api;
 use crate::statistics::{HistoryRange, HistoryRequest, Statistics};
 

@@ -4,8 +4,8 @@
 
 use serde_json::{Value, json};
 
-use crate::list::ListQuery;
-use crate::peers::{self, PeerQuery};
+use crate::cluster::peers::{self, PeerQuery};
+use crate::http::list::ListQuery;
 use crate::state::Api;
 
 const VERSION: &str = "sluicemq_version";

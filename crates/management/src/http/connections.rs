@@ -25,10 +25,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-use crate::guarded_body::with_guard;
-use crate::paths;
-use crate::request_audit;
-use crate::write_timeout::WriteTimeout;
+use crate::http::paths;
+use crate::http::request_audit;
+use crate::http::response_guard::with_guard;
+use crate::http::write_timeout::WriteTimeout;
 
 /// The longest wait for a complete request head, on a new connection and between two requests.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
