@@ -198,8 +198,8 @@ impl AwaitHeader {
         let has_certificate = context.tls.as_ref().is_some_and(|tls| tls.has_certificate);
         let stored_name = {
             let metadata = context.broker.metadata();
-            let of_first_node = metadata.membership().cluster_name();
-            metadata.cluster_name().or(of_first_node).map(str::to_owned)
+            let name = metadata.effective_cluster_name_within(broker_core::names::NAME_BYTES_MAX);
+            name.map(str::to_owned)
         };
         wire.send(&server_properties::start(
             &context.options.identity,

@@ -56,11 +56,7 @@ impl LinkContext {
     /// Returns the name of this cluster. Do not call it under the metadata's lock.
     pub fn cluster_name(&self) -> String {
         let metadata = self.broker().metadata();
-        let stored = metadata
-            .global_parameters()
-            .find(|(name, _)| *name == "cluster_name")
-            .and_then(|(_, value)| value.as_text())
-            .or(metadata.membership().cluster_name());
+        let stored = metadata.effective_cluster_name();
         stored.unwrap_or(&self.node.options.cluster_name).to_owned()
     }
 

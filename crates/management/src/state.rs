@@ -221,15 +221,11 @@ impl Api {
         Ok(self.broker().apply(&change).await?)
     }
 
-    /// Returns the cluster name: the one set through the API, or else the one that the nodes of a
-    /// cluster have recorded, or else the configured one, or else the node name.
+    /// Returns the cluster name: the one in the metadata, or else the configured one, or else the
+    /// node name.
     pub(crate) fn cluster_name(&self) -> String {
         let metadata = self.broker().metadata();
-        let stored = metadata
-            .global_parameters()
-            .find(|(name, _)| *name == CLUSTER_NAME)
-            .and_then(|(_, value)| value.as_text());
-        let stored = stored.or(metadata.membership().cluster_name());
+        let stored = metadata.effective_cluster_name();
         let named = stored.or(self.options().cluster_name.as_deref());
         named.unwrap_or(self.node()).to_owned()
     }
@@ -240,9 +236,6 @@ impl AsRef<MemoryBudget> for Api {
         self.memory()
     }
 }
-
-/// Global parameter that holds the cluster's name.
-pub(crate) const CLUSTER_NAME: &str = "cluster_name";
 
 /// Counts logins.
 #[derive(Debug, Default)]

@@ -41,8 +41,24 @@ impl Metadata {
 
     /// Returns the cluster name that is stored in the metadata, if it is a valid name.
     pub fn cluster_name(&self) -> Option<&str> {
+        self.cluster_name_parameter(NAME_BYTES_MAX)
+    }
+
+    /// Returns the name that the cluster goes by: the global parameter, or else the name that its
+    /// nodes have recorded. With `None`, a node uses its configured name.
+    pub fn effective_cluster_name(&self) -> Option<&str> {
+        self.effective_cluster_name_within(usize::MAX)
+    }
+
+    /// Like [`Self::effective_cluster_name`], but ignores a parameter longer than `bytes_max`.
+    pub fn effective_cluster_name_within(&self, bytes_max: usize) -> Option<&str> {
+        let parameter = self.cluster_name_parameter(bytes_max);
+        parameter.or(self.membership().cluster_name())
+    }
+
+    fn cluster_name_parameter(&self, bytes_max: usize) -> Option<&str> {
         let name = self.global_parameters.get(Self::CLUSTER_NAME)?.as_text()?;
-        (name.len() <= NAME_BYTES_MAX).then_some(name)
+        (name.len() <= bytes_max).then_some(name)
     }
 
     pub(super) fn check_set_parameter(

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use broker_core::Metadata;
 use broker_core::VhostName;
 use broker_core::metadata::MetadataChange;
 use broker_core::policy_value::PolicyValue;
@@ -29,7 +30,7 @@ use crate::http::methods::get;
 use crate::options::ListenerInfo;
 use crate::render::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::render::{self, stats};
-use crate::state::{Api, CLUSTER_NAME};
+use crate::state::Api;
 use crate::statistics::{HISTORY_S, MESSAGES, READY, UNACKED};
 
 pub(super) fn paths() -> RouteTable {
@@ -291,7 +292,7 @@ async fn set_cluster_name(State(api): State<Api>, body: Body) -> Result<StatusCo
     body.require(&["name"])?;
     let value = PolicyValue::text(body.required_text("name")?);
     api.apply(MetadataChange::SetGlobalParameter {
-        name: CLUSTER_NAME.into(),
+        name: Metadata::CLUSTER_NAME.into(),
         value,
     })
     .await?;
