@@ -70,7 +70,7 @@ fn is_inside(file: &Path, directory: &Path) -> bool {
 /// `target` of this broker.
 ///
 /// # Errors
-/// The reason, in RabbitMQ's words for a user.
+/// The reason, with RabbitMQ's texts for a user.
 pub fn check_local_access(
     metadata: &Metadata,
     author: &ParameterAuthor,

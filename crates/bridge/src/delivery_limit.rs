@@ -1,4 +1,4 @@
-//! The delivery limit of a queue in another broker. AMQP does not tell it, so a definition may.
+//! The delivery limit of a queue in another broker. AMQP does not report it, so a definition may.
 
 use std::collections::BTreeMap;
 

@@ -17,7 +17,7 @@ const FEDERATION_DETAILS: [&str; 8] = [
     "upstream_queue",
 ];
 
-/// Publishes the link's current state, in the words of the HTTP API.
+/// Publishes the link's current state, as the HTTP API names it.
 pub(crate) fn publish_status(broker: &Broker, cell: &StatusCell) {
     broker.publish_event(|| {
         let status = cell.status.lock();

@@ -58,7 +58,7 @@ impl FileParameter {
     /// Validates its keys.
     ///
     /// # Errors
-    /// The faults, without passwords.
+    /// The errors, without passwords.
     pub fn check(&self) -> Result<(), InvalidParameter> {
         // No permissions apply to the configuration, so the check needs no metadata.
         check_parameter(&Metadata::default(), &self.to_change(NodeId(0)))

@@ -455,11 +455,11 @@ impl<'a> Forwarder<'a> {
         {
             reconnect.reset_delay();
         }
-        let trouble = turn
+        let stall_reason = turn
             .is_stalled
             .then_some(NO_CONFIRMS)
-            .or(self.unconfirmed.trouble())
-            .or(self.restraint.trouble());
+            .or(self.unconfirmed.stall_reason())
+            .or(self.restraint.stall_reason());
         let mut status = self.context.cell.status.lock();
         let counts = &mut status.counts;
         counts.forwarded += forwarded;
@@ -469,12 +469,12 @@ impl<'a> Forwarder<'a> {
         counts.remaining = self.remaining();
         counts.remaining_untaken = self.remaining_untaken();
         counts.backpressure = match turn.backpressure {
-            Backpressure::None if turn.is_throttled || trouble.is_some() => Backpressure::Flow,
+            Backpressure::None if turn.is_throttled || stall_reason.is_some() => Backpressure::Flow,
             signalled => signalled,
         };
-        if !self.is_down && status.error.as_deref() != trouble {
-            status.error = trouble.map(str::to_owned);
-            if let Some(error) = trouble {
+        if !self.is_down && status.error.as_deref() != stall_reason {
+            status.error = stall_reason.map(str::to_owned);
+            if let Some(error) = stall_reason {
                 tracing::warn!(vhost = %status.id.vhost, link = status.title, error, "link is held up");
             }
         }

@@ -35,7 +35,7 @@ pub trait Link: PartialEq + Sized + Send + Sync + 'static {
     ///
     /// A link that is running has three seconds to return after [`LinkContext::stopped`]. One that
     /// is still starting is dropped at once. Endpoints close themselves when they are dropped. If
-    /// this returns `Ok` without being asked to and the link is still defined, it starts anew.
+    /// this returns `Ok` without being asked to and the link is still defined, it starts again.
     fn run(&self, context: &LinkContext) -> impl Future<Output = Result<(), LinkError>> + Send;
 
     /// Removes what the link has left on other brokers. It is called once, on the node that ran the

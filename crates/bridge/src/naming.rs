@@ -22,12 +22,12 @@ pub(crate) async fn fix_cluster_name(context: &LinkContext) -> Result<(), LinkEr
         .into_iter()
         .min_by_key(|node| node.node);
     let name = first.map_or_else(|| options.cluster_name.clone(), |first| first.name);
-    let shown = broker
+    let recorded = broker
         .metadata()
         .membership()
         .cluster_name()
         .map(str::to_owned);
-    let name = shown.unwrap_or(name);
+    let name = recorded.unwrap_or(name);
     let change = MetadataChange::SetGlobalParameter {
         name: Metadata::CLUSTER_NAME.into(),
         value: PolicyValue::text(&name),

@@ -1,4 +1,4 @@
-//! Reads the keys of a runtime parameter, and reports what is wrong in RabbitMQ's words.
+//! Reads the keys of a runtime parameter, and reports errors with RabbitMQ's texts.
 
 use std::time::Duration;
 
@@ -15,30 +15,30 @@ const URIS_MAX: usize = 100;
 /// The longest delay or duration: ten years.
 const SECONDS_MAX: f64 = 10.0 * 365.0 * 86_400.0;
 /// The longest line of an error.
-const FAULT_BYTES_MAX: usize = 1_024;
+const ERROR_BYTES_MAX: usize = 1_024;
 
-/// The faults of a parameter, without its passwords. `Display` gives the reason of the HTTP API.
+/// The errors of a parameter, without its passwords. `Display` gives the reason of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("Validation failed\n\n{}\n", .faults.join("\n"))]
+#[error("Validation failed\n\n{}\n", .errors.join("\n"))]
 pub struct InvalidParameter {
-    /// One line for each fault.
-    pub faults: Vec<String>,
+    /// One line for each error.
+    pub errors: Vec<String>,
 }
 
 impl InvalidParameter {
-    /// Returns the faults on one line.
+    /// Returns the errors on one line.
     pub fn summary(&self) -> String {
-        self.faults.join("; ")
+        self.errors.join("; ")
     }
 }
 
 /// Reads a parameter key by key. Each method returns `None` if its key is missing or invalid, and
-/// records a fault if it is invalid. A key that no method has asked for is a fault too.
+/// records an error if it is invalid. A key that no method has asked for is an error too.
 pub struct ParameterReader<'a> {
     name: &'a str,
     entries: &'a [(Box<str>, PolicyValue)],
     known: Vec<String>,
-    faults: Vec<String>,
+    errors: Vec<String>,
 }
 
 impl<'a> ParameterReader<'a> {
@@ -48,20 +48,20 @@ impl<'a> ParameterReader<'a> {
             name,
             entries: &[],
             known: Vec::new(),
-            faults: Vec::new(),
+            errors: Vec::new(),
         };
         match value {
             PolicyValue::Map(entries) => reader.entries = entries,
-            other => reader.fault(format!("{name} not a list {}", link_value(other))),
+            other => reader.add_error(format!("{name} not a list {}", link_value(other))),
         }
         reader
     }
 
-    /// Records a fault. The text must not contain a password.
-    pub fn fault(&mut self, text: impl Into<String>) {
+    /// Records an error. The text must not contain a password.
+    pub fn add_error(&mut self, text: impl Into<String>) {
         let mut text = text.into();
-        text.truncate(text.floor_char_boundary(FAULT_BYTES_MAX));
-        self.faults.push(text);
+        text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));
+        self.errors.push(text);
     }
 
     /// Returns whether the key is present, whatever its value is.
@@ -69,10 +69,10 @@ impl<'a> ParameterReader<'a> {
         self.entries.iter().any(|(name, _)| &**name == key)
     }
 
-    /// Records a fault if the key is missing.
+    /// Records an error if the key is missing.
     pub fn require(&mut self, key: &str) {
         if !self.has(key) {
-            self.fault(format!("Key \"{key}\" not found in {}", self.name));
+            self.add_error(format!("Key \"{key}\" not found in {}", self.name));
         }
     }
 
@@ -86,8 +86,8 @@ impl<'a> ParameterReader<'a> {
         let value = self.value(key)?;
         let converted = convert(value);
         if converted.is_none() {
-            let shown = link_entry(key, value);
-            self.fault(format!("{key} should be {expected}, actually was {shown}"));
+            let entry = link_entry(key, value);
+            self.add_error(format!("{key} should be {expected}, actually was {entry}"));
         }
         converted
     }
@@ -109,7 +109,7 @@ impl<'a> ParameterReader<'a> {
     pub fn name(&mut self, key: &str) -> Option<String> {
         let text = self.text(key)?;
         if text.len() > SHORT_STRING_BYTES_MAX {
-            self.fault(format!("{key} should be at most 255 bytes long"));
+            self.add_error(format!("{key} should be at most 255 bytes long"));
             return None;
         }
         Some(text.to_owned())
@@ -188,9 +188,9 @@ impl<'a> ParameterReader<'a> {
             match text.parse::<LinkUri>() {
                 Ok(uri) => uris.push(uri),
                 Err(why) => {
-                    let mut shown = uri_address(text);
-                    shown.truncate(shown.floor_char_boundary(FAULT_BYTES_MAX / 2));
-                    self.fault(format!("\"{shown}\" not a valid URI: {why}"));
+                    let mut address = uri_address(text);
+                    address.truncate(address.floor_char_boundary(ERROR_BYTES_MAX / 2));
+                    self.add_error(format!("\"{address}\" not a valid URI: {why}"));
                 }
             }
         }
@@ -200,24 +200,24 @@ impl<'a> ParameterReader<'a> {
     /// Ends the reading.
     ///
     /// # Errors
-    /// A fault was recorded, or a key is unknown.
+    /// An error was recorded, or a key is unknown.
     pub fn finish(mut self) -> Result<(), InvalidParameter> {
         let entries = self.entries.iter();
         let unknown: Vec<String> = entries
             .filter(|(key, _)| !self.known.iter().any(|known| **known == **key))
             .map(|(key, value)| {
-                let shown = link_entry(key, value);
-                format!("{{{},{shown}}}", PolicyValue::text(key))
+                let entry = link_entry(key, value);
+                format!("{{{},{entry}}}", PolicyValue::text(key))
             })
             .collect();
         if !unknown.is_empty() {
             let (terms, name) = (unknown.join(","), self.name);
-            self.fault(format!("Unrecognised terms [{terms}] in {name}"));
+            self.add_error(format!("Unrecognised terms [{terms}] in {name}"));
         }
-        match self.faults.is_empty() {
+        match self.errors.is_empty() {
             true => Ok(()),
             false => Err(InvalidParameter {
-                faults: self.faults,
+                errors: self.errors,
             }),
         }
     }

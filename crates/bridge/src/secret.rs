@@ -24,7 +24,7 @@ impl Secret {
         let file = keys.text(&format!("{key}-file"));
         let variable = keys.text(&format!("{key}-env"));
         if file.is_some() && variable.is_some() {
-            keys.fault(format!("Cannot specify '{key}-file' and '{key}-env'"));
+            keys.add_error(format!("Cannot specify '{key}-file' and '{key}-env'"));
         }
         let file = file.map(|path| Self::File(path.to_owned()));
         file.or_else(|| Some(Self::Variable(variable?.to_owned())))

@@ -52,17 +52,17 @@ pub(crate) fn check(
     author: &ParameterAuthor,
 ) -> Result<(), InvalidParameter> {
     let definition = Definition::read(name, value, author.is_file())?;
-    let mut faults: Vec<String> = definition
+    let mut errors: Vec<String> = definition
         .local_vhosts()
         .filter_map(|target| check_local_access(metadata, author, vhost, &target).err())
         .collect();
-    faults.dedup();
+    errors.dedup();
     if definition.destination.keeps_route && !is_administrator(metadata, author) {
-        faults.push(ROUTE_NOT_TRUSTED.to_owned());
+        errors.push(ROUTE_NOT_TRUSTED.to_owned());
     }
-    match faults.is_empty() {
+    match errors.is_empty() {
         true => Ok(()),
-        false => Err(InvalidParameter { faults }),
+        false => Err(InvalidParameter { errors }),
     }
 }
 

@@ -162,7 +162,7 @@ impl StatusCell {
         self.settled.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Starts the counts again, for a link that has ended and was defined anew.
+    /// Starts the counts again, for a link that has ended and was defined again.
     pub(crate) fn reset_counts(&self) {
         self.settled.store(0, Ordering::Relaxed);
         self.status.lock().counts = LinkCounts::default();

@@ -210,7 +210,7 @@ impl Caller {
     }
 
     /// Returns the caller's name, unless it is also the name of an unrelated stored user.
-    /// Connections record only the name, so those of the two cannot be told apart.
+    /// Connections record only the name, so those of the two cannot be distinguished.
     fn own_name(&self) -> Option<&str> {
         let external = self.external.as_ref();
         let is_shared =
@@ -537,7 +537,7 @@ fn basic_credentials(header: &str) -> Option<(String, Vec<u8>)> {
         return None;
     }
     let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
-    let colon = decoded.iter().position(|octet| *octet == b':')?;
+    let colon = decoded.iter().position(|byte| *byte == b':')?;
     let user = String::from_utf8(decoded[..colon].to_vec()).ok()?;
     Some((user, decoded[colon + 1..].to_vec()))
 }
@@ -556,7 +556,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_may_hold_colons_and_any_octets() {
+    fn a_password_may_contain_colons_and_any_bytes() {
         let encoded = BASE64_STANDARD.encode(b"guest:a:\xffb");
         let credentials = basic_credentials(&format!("bAsIc {encoded}"));
         assert_eq!(credentials, Some(("guest".to_owned(), b"a:\xffb".to_vec())));

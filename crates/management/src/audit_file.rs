@@ -227,9 +227,9 @@ impl Writer {
     }
 
     fn encode(&self, record: &AuditRecord, lines: &mut Vec<u8>) {
-        let shown = render::audit_record(record, &self.node);
+        let rendered = render::audit_record(record, &self.node);
         // The record has string keys and infallible fields, so serialization cannot fail.
-        let json = serde_json::to_string(&shown).unwrap_or_default();
+        let json = serde_json::to_string(&rendered).unwrap_or_default();
         lines.extend_from_slice(terminal_safe_json(&json).as_bytes());
         lines.push(b'\n');
     }

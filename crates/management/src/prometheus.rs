@@ -204,7 +204,7 @@ const DETAILED_FAMILIES: &[(&[&str], WriteFn)] = &[
 ];
 
 async fn detailed(query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let asked: Vec<String> = query.all("family").map(str::to_owned).collect();
+    let requested: Vec<String> = query.all("family").map(str::to_owned).collect();
     let vhosts: Vec<String> = query.all("vhost").map(str::to_owned).collect();
     let queue = match query.get("queue") {
         None => None,
@@ -215,7 +215,7 @@ async fn detailed(query: ListQuery, State(api): State<Api>) -> Result<Response> 
         for (families, write) in DETAILED_FAMILIES {
             if families
                 .iter()
-                .any(|family| asked.iter().any(|one| one == family))
+                .any(|family| requested.iter().any(|one| one == family))
             {
                 write(api, &scope, out);
             }

@@ -84,8 +84,8 @@ fn is_text(bytes: &[u8]) -> bool {
     std::str::from_utf8(bytes).is_ok()
 }
 
-pub(crate) fn strings(words: &[Box<str>]) -> Vec<String> {
-    words.iter().map(|word| word.to_string()).collect()
+pub(crate) fn strings(texts: &[Box<str>]) -> Vec<String> {
+    texts.iter().map(|text| text.to_string()).collect()
 }
 
 pub(crate) fn limits(limits: &Limits) -> BTreeMap<String, i64> {

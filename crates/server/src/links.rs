@@ -47,7 +47,7 @@ pub(crate) fn read_file(
     };
     let declared = settings::load_links(kind, path, |link| {
         let invalid = convert(link.clone()).check().err();
-        invalid.map(|invalid| invalid.faults).unwrap_or_default()
+        invalid.map(|invalid| invalid.errors).unwrap_or_default()
     })?;
     Ok(declared.map(|links| links.into_iter().map(convert).collect()))
 }

@@ -158,13 +158,13 @@ impl Inbox {
     }
 
     /// Returns whether the socket that fills it may be read.
-    pub(super) fn has_room(&self, awaits_reply: bool, now: Instant) -> bool {
+    pub(super) fn has_capacity(&self, awaits_reply: bool, now: Instant) -> bool {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         let bytes = state.delivery_bytes;
         let fits = match (&mut state.overflow, state.deliveries.back()) {
             _ if awaits_reply && bytes <= BYTES_BEFORE_REPLY_MAX => true,
-            (Some(overflow), Some(latest)) => overflow.has_room(bytes, &latest.message, now),
+            (Some(overflow), Some(latest)) => overflow.has_capacity(bytes, &latest.message, now),
             _ if state.is_memory_scarce => bytes <= SCARCE_BYTES_MAX,
             _ => bytes <= OUTBOX_HIGH_WATER,
         };

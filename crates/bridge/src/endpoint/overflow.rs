@@ -54,7 +54,7 @@ impl Overflow {
     }
 
     /// Returns whether the socket may be read for an inbox of this size, which ends with `latest`.
-    pub(super) fn has_room(&mut self, bytes: usize, latest: &Message, now: Instant) -> bool {
+    pub(super) fn has_capacity(&mut self, bytes: usize, latest: &Message, now: Instant) -> bool {
         if self.is_discarding || bytes <= self.bytes_max() {
             return true;
         }
@@ -124,8 +124,8 @@ mod tests {
     fn an_inbox_that_stays_full_discards_until_the_link_requeues() {
         let (mut overflow, message, now) = (Overflow::default(), message("id"), Instant::now());
         assert!(overflow.admit(1, &message));
-        assert!(!overflow.has_room(FULL, &message, now));
-        assert!(overflow.has_room(FULL, &message, now + UNREAD_MAX));
+        assert!(!overflow.has_capacity(FULL, &message, now));
+        assert!(overflow.has_capacity(FULL, &message, now + UNREAD_MAX));
         assert!(!overflow.admit(2, &message));
         overflow.on_emptied();
         assert!(!overflow.admit(3, &message));
@@ -138,8 +138,8 @@ mod tests {
     fn the_messages_of_a_stream_are_never_discarded() {
         let (mut overflow, now) = (Overflow::default(), Instant::now());
         let message = message("x-stream-offset");
-        assert!(!overflow.has_room(FULL, &message, now));
-        assert!(!overflow.has_room(FULL, &message, now + UNREAD_MAX));
+        assert!(!overflow.has_capacity(FULL, &message, now));
+        assert!(!overflow.has_capacity(FULL, &message, now + UNREAD_MAX));
         assert!(overflow.admit(1, &message));
     }
 }

@@ -125,7 +125,7 @@ impl Upstream {
         if upstream.secret_uri.is_none() {
             reader.require("uri");
         } else if reader.has("uri") {
-            reader.fault("Cannot specify 'uri' and a file or variable for it");
+            reader.add_error("Cannot specify 'uri' and a file or variable for it");
         }
         upstream.uris = reader.uris("uri").unwrap_or_default();
         upstream.keeps_route = reader.boolean("keep-route") == Some(true);
@@ -184,7 +184,7 @@ impl Upstream {
             (self.delivery_limits, self.delivery_limit) = limits;
         }
         if reader.has("delivery-limit") && self.ack_mode != AckMode::OnConfirm {
-            reader.fault("'delivery-limit' needs the ack-mode 'on-confirm'");
+            reader.add_error("'delivery-limit' needs the ack-mode 'on-confirm'");
         }
     }
 
@@ -291,9 +291,9 @@ fn between(reader: &mut ParameterReader<'_>, key: &str, min: i64, max: i64) -> O
     )
 }
 
-fn invalid(fault: String) -> InvalidParameter {
+fn invalid(reason: String) -> InvalidParameter {
     InvalidParameter {
-        faults: vec![fault],
+        errors: vec![reason],
     }
 }
 
@@ -421,8 +421,8 @@ fn member_of(metadata: &Metadata, parameter: &Parameter) -> Member {
     };
     upstream.is_of_administrator = is_administrator(metadata, &parameter.author);
     if upstream.keeps_route && !upstream.is_of_administrator {
-        let fault = "it has keep-route, and its author is not an administrator";
-        return unusable(parameter, &invalid(fault.to_owned()));
+        let reason = "it has keep-route, and its author is not an administrator";
+        return unusable(parameter, &invalid(reason.to_owned()));
     }
     upstream.is_paused = parameter.paused;
     if let ParameterAuthor::User(user) = &parameter.author {
@@ -439,11 +439,11 @@ fn member_of(metadata: &Metadata, parameter: &Parameter) -> Member {
 }
 
 fn unusable(parameter: &Parameter, error: &InvalidParameter) -> Member {
-    let (component, faults) = (&parameter.component, error.summary());
+    let (component, errors) = (&parameter.component, error.summary());
     Member {
         name: Arc::from(&*parameter.name),
         upstream: Err(format!(
-            "the {component} is invalid: {faults}; set it again"
+            "the {component} is invalid: {errors}; set it again"
         )),
     }
 }
@@ -471,11 +471,11 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_named_without_the_password() {
+    fn validation_errors_omit_the_password() {
         let (metadata, vhost) = (Metadata::default(), VhostName::new("/"));
         let author = ParameterAuthor::User(UserName::new("u"));
         let uri = "amqp://u:secret@h";
-        for (keys, fault) in [
+        for (keys, reason) in [
             (json!({}), "Key \"uri\" not found in up"),
             (json!({"uri": "http://u:secret@h"}), "not a valid URI"),
             (
@@ -506,7 +506,7 @@ mod tests {
         ] {
             let error = check_upstream(&metadata, &vhost, "up", &value(keys), &author);
             let text = error.unwrap_err().to_string();
-            assert!(text.contains(fault) && !text.contains("secret"), "{text}");
+            assert!(text.contains(reason) && !text.contains("secret"), "{text}");
         }
         for set in [
             json!({"upstream": "up"}),

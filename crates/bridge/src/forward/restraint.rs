@@ -1,6 +1,6 @@
 //! Keeps a link that waits for its destination from using up the delivery limit of a remote queue.
 //!
-//! AMQP does not tell the limit, so the link returns each message as few times as it can:
+//! AMQP does not report the limit, so the link returns each message as few times as it can:
 //!
 //! - Deliveries that did not fit into the inbox are requeued once, and taken again with a prefetch
 //!   count that fits.
@@ -65,7 +65,7 @@ enum Step {
 
 impl Restraint {
     /// Explains why the link takes nothing.
-    pub(super) fn trouble(&self) -> Option<&'static str> {
+    pub(super) fn stall_reason(&self) -> Option<&'static str> {
         self.is_probing.then_some(PROBING)
     }
 }

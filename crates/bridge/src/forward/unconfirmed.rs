@@ -29,7 +29,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The same while each retry may duplicate a message.
 const DUPLICATING_DELAY_MAX: Duration = Duration::from_secs(300);
 /// Refusals are reported once the delay has grown to this.
-const TROUBLE_DELAY: Duration = Duration::from_millis(400);
+const STALL_DELAY: Duration = Duration::from_millis(400);
 
 const NACKED: &str = "the destination refuses messages, so they are kept and published again; \
                       check whether one of its queues is full or unavailable";
@@ -82,7 +82,7 @@ pub(super) struct Unconfirmed {
     /// Whether other queues may have accepted a message that waits for `retry_at`.
     may_duplicate: bool,
     /// The number of messages that were refused at least once, and the latest reason.
-    troubled: (usize, &'static str),
+    refused_entries: (usize, &'static str),
     bytes: usize,
     accepted_count: u64,
     refused_count: u64,
@@ -108,7 +108,7 @@ impl Unconfirmed {
             is_halted: false,
             is_destination_remote: false,
             may_duplicate: false,
-            troubled: (0, NACKED),
+            refused_entries: (0, NACKED),
             bytes: 0,
             accepted_count: 0,
             refused_count: 0,
@@ -165,9 +165,9 @@ impl Unconfirmed {
     }
 
     /// Explains why messages are stuck, if they have been refused several times.
-    pub(super) fn trouble(&self) -> Option<&'static str> {
-        let (count, why) = self.troubled;
-        (count > 0 && self.retry_delay >= TROUBLE_DELAY).then_some(why)
+    pub(super) fn stall_reason(&self) -> Option<&'static str> {
+        let (count, why) = self.refused_entries;
+        (count > 0 && self.retry_delay >= STALL_DELAY).then_some(why)
     }
 
     pub(super) fn may_publish(&self) -> bool {
@@ -326,7 +326,7 @@ impl Unconfirmed {
             self.accepted_count += u64::from(!entry.is_returned);
             self.dropped_count += u64::from(entry.is_returned);
             if entry.was_refused {
-                self.troubled.0 -= 1;
+                self.refused_entries.0 -= 1;
                 self.retry_delay = RETRY_DELAY_MIN;
             }
             accepted(entry.delivery.tag);
@@ -334,10 +334,10 @@ impl Unconfirmed {
         }
         self.refused_count += 1;
         self.is_halted |= halts;
-        self.troubled.0 += usize::from(!entry.was_refused);
+        self.refused_entries.0 += usize::from(!entry.was_refused);
         let is_routed = !entry.delivery.message.exchange.is_empty();
         self.may_duplicate |= halts && is_routed && self.is_destination_remote;
-        self.troubled.1 = if self.may_duplicate {
+        self.refused_entries.1 = if self.may_duplicate {
             NACKED_WITH_COPIES
         } else if is_ack {
             UNROUTABLE
@@ -473,18 +473,18 @@ mod tests {
         }
         for sequence in 4..=6 {
             assert!(!unconfirmed.may_publish());
-            assert_eq!(unconfirmed.trouble(), None);
+            assert_eq!(unconfirmed.stall_reason(), None);
             let_delay_pass(&mut unconfirmed);
             assert_eq!(unconfirmed.next_retry(), Some(&message(11)));
             assert!(!unconfirmed.may_publish());
             confirm(&mut unconfirmed, sequence, false);
         }
-        assert_eq!(unconfirmed.trouble(), Some(NACKED));
+        assert_eq!(unconfirmed.stall_reason(), Some(NACKED));
     }
 
     #[test]
     fn retries_to_a_remote_exchange_become_rare() {
-        for (exchange, delay, trouble) in [
+        for (exchange, delay, stall_reason) in [
             ("x", DUPLICATING_DELAY_MAX, NACKED_WITH_COPIES),
             ("", RETRY_DELAY_MAX, NACKED),
         ] {
@@ -498,7 +498,7 @@ mod tests {
                 assert!(unconfirmed.next_retry().is_some());
             }
             assert_eq!(unconfirmed.retry_delay, delay);
-            assert_eq!(unconfirmed.trouble(), Some(trouble));
+            assert_eq!(unconfirmed.stall_reason(), Some(stall_reason));
         }
     }
 

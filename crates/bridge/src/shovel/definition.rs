@@ -130,23 +130,23 @@ impl Definition {
         }
         let has_source = keys.has("src-queue") || keys.has("src-exchange");
         if !has_source && definition.source.protocol != AMQP_10 {
-            keys.fault("Must specify 'src-exchange' or 'src-queue'");
+            keys.add_error("Must specify 'src-exchange' or 'src-queue'");
         }
         let is_counted = matches!(definition.delete_after, DeleteAfter::Count(_));
         if is_counted && definition.ack_mode == AckMode::NoAck {
-            keys.fault("Cannot specify 'no-ack' and numerical 'delete-after'");
+            keys.add_error("Cannot specify 'no-ack' and numerical 'delete-after'");
         }
         let ends = definition.delete_after != DeleteAfter::Never || definition.lifetime.is_some();
         if is_from_file && ends {
-            keys.fault("a shovel in the configuration cannot have 'src-delete-after'");
+            keys.add_error("a shovel in the configuration cannot have 'src-delete-after'");
         }
         if definition.is_kept_when_finished && !ends {
-            keys.fault("'keep-when-finished' needs 'src-delete-after'");
+            keys.add_error("'keep-when-finished' needs 'src-delete-after'");
         }
         let is_protected =
             definition.source.queue.is_some() && definition.ack_mode == AckMode::OnConfirm;
         if definition.delivery_limit != DeliveryLimit::Unknown && !is_protected {
-            keys.fault("'src-delivery-limit' needs 'src-queue' and the ack-mode 'on-confirm'");
+            keys.add_error("'src-delivery-limit' needs 'src-queue' and the ack-mode 'on-confirm'");
         }
         reader.finish().map(|()| definition)
     }
@@ -219,7 +219,7 @@ impl End {
             end.uris.iter_mut().for_each(LinkUri::make_local);
         }
         if end.keeps_route && (end.queue.is_none() || !end.uris.iter().all(LinkUri::is_local)) {
-            keys.fault("'dest-keep-route' needs 'dest-queue' and a 'dest-uri' without a host");
+            keys.add_error("'dest-keep-route' needs 'dest-queue' and a 'dest-uri' without a host");
         }
         end
     }
@@ -230,7 +230,7 @@ impl End {
         if self.secret_uri.is_none() {
             keys.require(&uri_key);
         } else if keys.has(&uri_key) {
-            keys.fault(format!(
+            keys.add_error(format!(
                 "Cannot specify '{uri_key}' and a file or variable for it"
             ));
         }
@@ -238,12 +238,12 @@ impl End {
             keys.require(&format!("{side}-address"));
         }
         if self.queue.is_some() && self.exchange.is_some() {
-            keys.fault(format!(
+            keys.add_error(format!(
                 "Cannot specify '{side}-exchange' and '{side}-queue'"
             ));
         }
         if self.queue.as_deref() == Some("") {
-            keys.fault(format!("{side}-queue should not be empty"));
+            keys.add_error(format!("{side}-queue should not be empty"));
         }
     }
 
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_have_the_texts_of_rabbitmq_and_no_password() {
+    fn validation_errors_have_rabbitmqs_texts_and_no_password() {
         for (changes, text) in [
             (json!({"src-uri": null}), r#"Key "src-uri" not found in s"#),
             (json!({"src-queue": null}), "Must specify 'src-exchange' or"),

@@ -231,7 +231,7 @@ impl<'a> Position<'a> {
     fn name(&self, prefix: &str, scope: &str) -> String {
         let (vhost, shovel) = (self.context.vhost(), self.shovel);
         let hash = short_hash(&format!("{vhost}\0{shovel}\0{scope}"));
-        let shown = &shovel[..shovel.floor_char_boundary(NAME_BYTES_MAX)];
-        format!("{prefix}{shown}.{hash}")
+        let truncated = &shovel[..shovel.floor_char_boundary(NAME_BYTES_MAX)];
+        format!("{prefix}{truncated}.{hash}")
     }
 }

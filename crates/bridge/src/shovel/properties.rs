@@ -44,8 +44,8 @@ impl PropertyOverrides {
             timestamp: keys.integer("timestamp", u64::MAX),
         };
         if let Err(invalid) = keys.finish() {
-            for fault in invalid.faults {
-                outer.fault(fault);
+            for reason in invalid.errors {
+                outer.add_error(reason);
             }
         }
         Some(overrides)

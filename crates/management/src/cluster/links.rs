@@ -94,12 +94,12 @@ pub(crate) fn author(caller: &Caller) -> ParameterAuthor {
 /// Refuses a change that sets an invalid parameter, or that replaces or deletes a parameter of
 /// the configuration.
 pub(crate) fn check_change(api: &Api, change: &MetadataChange) -> Result<()> {
-    let fault = fault_of(&api.broker().metadata(), change);
-    fault.map_or(Ok(()), |fault| Err(ApiError::bad_request(fault)))
+    let reason = validation_error(&api.broker().metadata(), change);
+    reason.map_or(Ok(()), |reason| Err(ApiError::bad_request(reason)))
 }
 
 /// Returns why [`check_change`] refuses a change.
-pub(crate) fn fault_of(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
+pub(crate) fn validation_error(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
     if let MetadataChange::SetParameter {
         component,
         vhost,

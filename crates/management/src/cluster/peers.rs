@@ -155,8 +155,8 @@ pub(crate) async fn query_node(
     question: PeerQuery,
     query: &ListQuery,
 ) -> Vec<Value> {
-    let asked = encode_request(question, None, query);
-    let answer = api.broker().query_peer(node, asked).await;
+    let request = encode_request(question, None, query);
+    let answer = api.broker().query_peer(node, request).await;
     answer.map_or_else(Vec::new, |answer| decode_rows(&answer))
 }
 
@@ -196,14 +196,14 @@ pub(crate) fn unavailable(api: &Api, node: u64) -> ApiError {
 }
 
 fn encode_request(question: PeerQuery, user: Option<&str>, query: &ListQuery) -> Bytes {
-    let asked = PeerRequest {
+    let request = PeerRequest {
         question,
         user: user.map(str::to_owned),
         query: query.clone(),
         actor: AuditScope::current().map(|scope| scope.actor()),
     };
     // These types always serialize successfully.
-    serde_json::to_vec(&asked).unwrap_or_default().into()
+    serde_json::to_vec(&request).unwrap_or_default().into()
 }
 
 fn decode_rows(answer: &[u8]) -> Vec<Value> {

@@ -8,11 +8,11 @@ use crate::state::Api;
 
 /// Returns the alarms and the reached usage limits of all nodes.
 pub(crate) fn cluster_alarms(api: &Api) -> Vec<Alarm> {
-    let elsewhere = api.broker().remote_alarms().into_iter();
-    let elsewhere = elsewhere.flat_map(|(node, short)| active_alarms(&api.node_name(node), short));
+    let remote = api.broker().remote_alarms().into_iter();
+    let remote = remote.flat_map(|(node, short)| active_alarms(&api.node_name(node), short));
     let limits = api.broker().remote_disk_limit_alarms().into_iter();
     let limits = limits.map(|(node, limit)| limit_alarm(&api.node_name(node), limit));
-    let alarms = node_alarms(api).into_iter().chain(elsewhere);
+    let alarms = node_alarms(api).into_iter().chain(remote);
     alarms.chain(limits).collect()
 }
 

@@ -337,19 +337,19 @@ mod tests {
         }
     }
 
-    fn named(figures: QueueLoad) -> &'static str {
-        figures.diagnose().name
+    fn named(load: QueueLoad) -> &'static str {
+        load.diagnose().name
     }
 
     #[test]
-    fn held_publishers_are_named_before_what_holds_the_consumers() {
-        let figures = QueueLoad {
+    fn blocked_publishers_are_reported_before_the_limit_of_the_consumers() {
+        let load = QueueLoad {
             ready: 5,
             blocked_publishers: 2,
             parked: 7,
             ..QueueLoad::default()
         };
-        let verdict = figures.diagnose();
+        let verdict = load.diagnose();
         assert_eq!(verdict.name, "no_consumer");
         assert!(verdict.text.starts_with(
             "over capacity: 2 publishers blocked with 7 messages waiting; no consumers"
@@ -357,9 +357,9 @@ mod tests {
     }
 
     #[test]
-    fn refused_publishers_are_told_from_blocked_ones() {
+    fn refused_publishers_are_distinguished_from_blocked_ones() {
         let text = |blocked_publishers, channels| {
-            let figures = QueueLoad {
+            let load = QueueLoad {
                 blocked_publishers,
                 refusals: Refusals {
                     channels,
@@ -368,7 +368,7 @@ mod tests {
                 is_overfull: true,
                 ..QueueLoad::default()
             };
-            figures.diagnose().text
+            load.diagnose().text
         };
         assert!(text(0, 1).starts_with("over capacity: 1 publisher refused, 9 messages so far; "));
         assert!(text(2, 1).contains("2 publishers blocked with 0 messages waiting, and 1 "));
@@ -376,18 +376,18 @@ mod tests {
     }
 
     #[test]
-    fn messages_without_consumers_want_one() {
-        let figures = QueueLoad {
+    fn ready_messages_without_consumers_give_no_consumer() {
+        let load = QueueLoad {
             ready: 5,
             ..QueueLoad::default()
         };
-        assert_eq!(named(figures), "no_consumer");
+        assert_eq!(named(load), "no_consumer");
         assert_eq!(named(QueueLoad::default()), "unused");
     }
 
     #[test]
     fn busy_consumers_at_their_prefetch_are_the_limit() {
-        let figures = QueueLoad {
+        let load = QueueLoad {
             ready: 500,
             unacked: 20,
             published_per_s: 300.0,
@@ -395,7 +395,7 @@ mod tests {
             consumers: vec![consumer(10, 10, 200), consumer(10, 10, 100)],
             ..QueueLoad::default()
         };
-        let verdict = figures.diagnose();
+        let verdict = load.diagnose();
         assert_eq!(verdict.name, "consumers_are_the_limit");
         assert!(verdict.text.contains("200 ms per message"), "{verdict:?}");
         assert_eq!(
@@ -404,7 +404,7 @@ mod tests {
         );
         let limited = QueueLoad {
             max_consumers: Some(5),
-            ..figures
+            ..load
         };
         assert_eq!(
             limited.diagnose().next_step.as_deref(),
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_of_a_tenant_is_named_when_no_consumer_has_room() {
+    fn tenant_limit_is_reported_when_no_consumer_has_capacity() {
         let mut held = consumer(0, 3, 100);
         held.held_by = Some("unacked delivery limit of user 'ann' (3) is reached".into());
         let with = |consumers| QueueLoad {
@@ -431,14 +431,14 @@ mod tests {
 
     #[test]
     fn a_consumer_that_acknowledges_nothing_for_a_minute_is_stuck() {
-        let figures = |ms| QueueLoad {
+        let load = |ms| QueueLoad {
             ready: 5,
             unacked: 1,
             consumers: vec![consumer(1, 1, ms)],
             ..QueueLoad::default()
         };
-        assert_eq!(named(figures(STUCK_MS)), "stuck_consumer");
-        assert_eq!(named(figures(STUCK_MS - 1)), "consumers_are_the_limit");
+        assert_eq!(named(load(STUCK_MS)), "stuck_consumer");
+        assert_eq!(named(load(STUCK_MS - 1)), "consumers_are_the_limit");
     }
 
     #[test]
@@ -448,13 +448,13 @@ mod tests {
                 ack_latency_ms: None,
                 ..consumer(prefetch, 1, ms)
             };
-            let figures = QueueLoad {
+            let load = QueueLoad {
                 ready,
                 unacked: 1,
                 consumers: vec![consumer],
                 ..QueueLoad::default()
             };
-            figures.diagnose()
+            load.diagnose()
         };
         let verdicts = [
             (diagnose(1, 5, FIRST_ACK_MS - 1), "consumers_are_the_limit"),
@@ -487,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn room_at_the_consumers_is_told_apart_from_having_nothing_to_do() {
+    fn consumers_with_capacity_are_distinguished_from_an_idle_queue() {
         let with = |ready, unacked, consumers| QueueLoad {
             ready,
             unacked,

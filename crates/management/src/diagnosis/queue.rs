@@ -73,39 +73,39 @@ pub(crate) async fn diagnose(
     // Another node diagnoses the queue only if the leader does not.
     let has_counts =
         api.broker().leads_queue(record.id) && api.broker().known_queue_counts(record.id).is_some();
-    let (mut shown, view) = run_blocking(move || {
+    let (mut rendered, view) = run_blocking(move || {
         let flow = api.broker().queue_flow(record.id);
         let holds = all_holds(&api, record.id, flow.as_ref(), remote);
         let load = queue_load(&api, &record, flow.as_ref(), &holds, &clients);
-        let mut shown = render_diagnosis(&load, holds.flow);
+        let mut rendered = render_diagnosis(&load, holds.flow);
         if let Some(view) = api.broker().stream_view(record.id) {
-            explain_stream(&record, &view, &load, &mut shown);
+            explain_stream(&record, &view, &load, &mut rendered);
         }
         if let Some(limits) = flow
             .and_then(|flow| flow.limits)
             .filter(|_| load.is_overfull)
         {
-            shown
+            rendered
                 .text
                 .push_str(&format!("; {}", capacity_cause(&limits)));
         }
         if let Some((messages, at)) = api.broker().refused_publishes(record.id) {
             let seconds = now_ms().saturating_sub(at.0) / 1_000;
-            shown.text.push_str(&format!(
+            rendered.text.push_str(&format!(
                 "; the queue was full and rejected {}, most recently {seconds} s ago",
                 counted(messages, "message")
             ));
             let figure = ("refused_publishes".to_owned(), json!(messages));
-            shown.figures.extend([figure]);
+            rendered.figures.extend([figure]);
         }
         if let Some((failures, at)) = api.broker().unreadable_messages(record.id) {
             let seconds = now_ms().saturating_sub(at.0) / 1_000;
             let set_aside = api.broker().messages_set_aside(record.id);
-            shown.figures.extend([
+            rendered.figures.extend([
                 ("failed_reads".to_owned(), json!(failures)),
                 ("unreadable_messages".to_owned(), json!(set_aside)),
             ]);
-            shown.text.push_str(&format!(
+            rendered.text.push_str(&format!(
                 "; failed to read messages from disk {seconds} s ago, {} set aside for a \
                  retry; stop the node and run `sluicemq check-data` to find the damage",
                 counted(set_aside, "message")
@@ -115,29 +115,31 @@ pub(crate) async fn diagnose(
         if let Some(view) = &view {
             let total = view.at_prefetch.total(Timestamp(now_ms()));
             let figure = ("at_prefetch_ms".to_owned(), json!(total.0));
-            shown.figures.extend([figure]);
+            rendered.figures.extend([figure]);
         }
-        if shown.verdict == "no_consumer" && keeps_default_dead_letters(&record) {
+        if rendered.verdict == "no_consumer" && keeps_default_dead_letters(&record) {
             let command = redrive_command(&record);
-            shown.next = Some(format!("{REDRIVE_STEP} (`{command}`)"));
+            rendered.next = Some(format!("{REDRIVE_STEP} (`{command}`)"));
         }
         if let Some((why, _)) = view.as_ref().and_then(|view| view.dead_letters_held) {
-            if shown.verdict == "unused" {
+            if rendered.verdict == "unused" {
                 // The dead letters are still in the queue, so it is not empty.
-                shown.text = "the queue has no ready messages and no consumers".to_owned();
+                rendered.text = "the queue has no ready messages and no consumers".to_owned();
             }
-            shown
+            rendered
                 .text
                 .push_str(&format!("; its dead letters cannot be delivered: {why}"));
-            shown.next = shown.next.or_else(|| Some(dead_letter_step(&record, why)));
+            rendered.next = rendered
+                .next
+                .or_else(|| Some(dead_letter_step(&record, why)));
         }
-        Ok((shown, view.filter(|_| has_counts)))
+        Ok((rendered, view.filter(|_| has_counts)))
     })
     .await?;
     if !has_counts {
-        shown.verdict = "unknown".to_owned();
-        shown.text = "the queue's leader does not respond, so its counts are unknown".to_owned();
-        shown.next = Some("try again, or check the nodes with `sluicectl status`".to_owned());
+        rendered.verdict = "unknown".to_owned();
+        rendered.text = "the queue's leader does not respond, so its counts are unknown".to_owned();
+        rendered.next = Some("try again, or check the nodes with `sluicectl status`".to_owned());
         let local = [
             "held_publishers",
             "parked",
@@ -145,26 +147,26 @@ pub(crate) async fn diagnose(
             "refused_messages",
             "max_consumers",
         ];
-        shown
+        rendered
             .figures
             .retain(|name, _| local.contains(&name.as_str()));
     }
     if let Some(why) = group.and_then(|group| group.unavailable_reason()) {
-        shown.verdict = "no_majority".to_owned();
-        shown.text = why;
-        shown.next = Some("start the missing nodes, or restore network connectivity".to_owned());
+        rendered.verdict = "no_majority".to_owned();
+        rendered.text = why;
+        rendered.next = Some("start the missing nodes, or restore network connectivity".to_owned());
     }
     if let Some(home) = down {
-        shown.verdict = "node_down".to_owned();
-        shown.text = format!("the queue is hosted only on node {home}, which is unreachable");
-        shown.next = Some(
+        rendered.verdict = "node_down".to_owned();
+        rendered.text = format!("the queue is hosted only on node {home}, which is unreachable");
+        rendered.next = Some(
             "start that node; declare queues that must survive a node failure with \
              x-queue-type quorum"
                 .to_owned(),
         );
     }
     Ok(QueueWhyWithBalance {
-        why: shown,
+        why: rendered,
         message_balance: view.as_ref().map(render::message_balance),
         removal_reasons: view
             .as_ref()
@@ -184,21 +186,21 @@ fn queue_load(
     let counts = broker.queue_counts(record.id).unwrap_or_default();
     let now_ms = now_ms();
     let consumers = broker.consumers_of(std::slice::from_ref(record));
-    let consumers = consumers.into_iter().map(|sight| {
-        let client = clients.get(&sight.id);
-        let standing = sight.status.as_ref();
-        let held_by = standing.and_then(|own| own.held_by.as_ref());
-        let oldest = standing.and_then(|own| own.oldest_unacked);
+    let consumers = consumers.into_iter().map(|snapshot| {
+        let client = clients.get(&snapshot.id);
+        let status = snapshot.status.as_ref();
+        let held_by = status.and_then(|own| own.held_by.as_ref());
+        let oldest = status.and_then(|own| own.oldest_unacked);
         ConsumerLoad {
             oldest_unacked_ms: oldest.map(|since| now_ms.saturating_sub(since.0)),
-            ack_latency_ms: standing
+            ack_latency_ms: status
                 .and_then(|own| own.ack_latency)
                 .map(|latency| latency.0),
             client_name: client.map(|client| client.client_name.clone()),
             consumer_tag: client.map(|client| client.consumer_tag.clone()),
             channel: client.map(|client| client.channel_details.name.clone()),
             prefetch: client.map_or(0, |client| client.prefetch_count),
-            unacked: standing.map_or(0, |own| u64::from(own.unacked)),
+            unacked: status.map_or(0, |own| u64::from(own.unacked)),
             held_by: held_by.map(|limit| limit.to_string()),
         }
     });
@@ -239,39 +241,36 @@ fn queue_load(
     }
 }
 
-fn render_diagnosis(figures: &QueueLoad, flow: Option<QueueFlow>) -> QueueWhy {
-    let verdict = figures.diagnose();
-    let mut shown: BTreeMap<String, Value> = [
-        ("ready", json!(figures.ready)),
-        ("unacked", json!(figures.unacked)),
-        ("consumers", json!(figures.consumers.len())),
-        ("held_publishers", json!(figures.blocked_publishers)),
-        ("parked", json!(figures.parked)),
-        ("published_per_s", json!(figures.published_per_s)),
-        ("delivered_per_s", json!(figures.delivered_per_s)),
-        ("acked_per_s", json!(figures.acked_per_s)),
+fn render_diagnosis(load: &QueueLoad, flow: Option<QueueFlow>) -> QueueWhy {
+    let verdict = load.diagnose();
+    let mut figures: BTreeMap<String, Value> = [
+        ("ready", json!(load.ready)),
+        ("unacked", json!(load.unacked)),
+        ("consumers", json!(load.consumers.len())),
+        ("held_publishers", json!(load.blocked_publishers)),
+        ("parked", json!(load.parked)),
+        ("published_per_s", json!(load.published_per_s)),
+        ("delivered_per_s", json!(load.delivered_per_s)),
+        ("acked_per_s", json!(load.acked_per_s)),
     ]
     .map(|(name, value)| (name.to_owned(), value))
     .into();
-    if figures.refusals.channels > 0 {
-        shown.insert(
-            "refused_publishers".into(),
-            json!(figures.refusals.channels),
-        );
-        shown.insert("refused_messages".into(), json!(figures.refusals.messages));
+    if load.refusals.channels > 0 {
+        figures.insert("refused_publishers".into(), json!(load.refusals.channels));
+        figures.insert("refused_messages".into(), json!(load.refusals.messages));
     }
-    if let Some(limit) = figures.max_consumers {
-        shown.insert("max_consumers".into(), json!(limit));
+    if let Some(limit) = load.max_consumers {
+        figures.insert("max_consumers".into(), json!(limit));
     }
-    if let Some(ms) = figures.oldest_ready_ms {
-        shown.insert("oldest_message_ms".into(), json!(ms));
+    if let Some(ms) = load.oldest_ready_ms {
+        figures.insert("oldest_message_ms".into(), json!(ms));
     }
     QueueWhy {
         verdict: verdict.name.to_owned(),
         text: verdict.text,
         next: verdict.next_step,
-        figures: shown,
-        consumers: figures.consumers.clone(),
+        figures,
+        consumers: load.consumers.clone(),
         flow,
     }
 }

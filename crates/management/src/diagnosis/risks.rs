@@ -92,8 +92,8 @@ fn longest_queues(api: &Api, caller: &Caller) -> (Value, u64) {
         let view = broker.queue_view(record);
         let metadata = broker.metadata();
         let (detail, histories) = (QueueDetail::Listed, HistoryRanges::default());
-        let shown = render::queue(api, &metadata, record, view.as_ref(), detail, histories);
-        rows.push(render::json(&shown));
+        let rendered = render::queue(api, &metadata, record, view.as_ref(), detail, histories);
+        rows.push(render::json(&rendered));
     }
     (Value::Array(rows), records.len() as u64)
 }

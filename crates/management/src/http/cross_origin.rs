@@ -15,19 +15,25 @@ use crate::state::Api;
 
 /// Middleware: refuses forged requests, and adds the CORS headers for allowed origins.
 pub(crate) async fn guard(State(api): State<Api>, request: Request, next: Next) -> Response {
-    let (cors, asked) = (&api.options().cors, request.headers());
+    let (cors, request_headers) = (&api.options().cors, request.headers());
     let is_allowed = |origin: &&HeaderValue| {
         let mut allowed = cors.allow_origins.iter();
         allowed.any(|allowed| allowed == "*" || allowed.as_bytes() == origin.as_bytes())
     };
-    let Some(origin) = asked.get(header::ORIGIN).filter(is_allowed).cloned() else {
-        if !request.method().is_safe() && is_from_other_origin(asked) {
+    let Some(origin) = request_headers
+        .get(header::ORIGIN)
+        .filter(is_allowed)
+        .cloned()
+    else {
+        if !request.method().is_safe() && is_from_other_origin(request_headers) {
             return ApiError::CrossSite.into_response();
         }
         return next.run(request).await;
     };
     let is_preflight = request.method() == Method::OPTIONS;
-    let wanted_headers = asked.get(header::ACCESS_CONTROL_REQUEST_HEADERS).cloned();
+    let wanted_headers = request_headers
+        .get(header::ACCESS_CONTROL_REQUEST_HEADERS)
+        .cloned();
     let mut response = next.run(request).await;
     // rabbitmq: rabbit_mgmt_cors
     let headers = response.headers_mut();

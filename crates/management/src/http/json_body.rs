@@ -98,8 +98,8 @@ impl Body {
         match self.0.get(key) {
             None => Ok(false),
             Some(Value::Bool(flag)) => Ok(*flag),
-            Some(Value::String(word)) if word == "true" => Ok(true),
-            Some(Value::String(word)) if word == "false" => Ok(false),
+            Some(Value::String(text)) if text == "true" => Ok(true),
+            Some(Value::String(text)) if text == "false" => Ok(false),
             Some(other) => Err(ApiError::bad_request(Value::from(vec![
                 "not_boolean".into(),
                 other.clone(),
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn words_count_as_truth_values_and_others_do_not() {
+    fn booleans_may_be_strings_and_other_values_are_refused() {
         let body = Body::parse(br#"{"a":"true","b":false,"c":"yes","e":null}"#).expect("an object");
         assert_eq!(
             (body.flag("a"), body.flag("b"), body.flag("d")),

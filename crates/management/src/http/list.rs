@@ -121,10 +121,10 @@ impl ListQuery {
     // rabbitmq: bindings, permissions, policies, parameters, consumers
     pub(crate) fn respond_unpaged<T>(&self, rows: Vec<T>, show: impl Fn(&T) -> Value) -> Response {
         let has_name = |row: &T, filter: &Filter| {
-            let shown = show(row);
+            let rendered = show(row);
             let mut texts = NAME_FIELDS
                 .iter()
-                .filter_map(|field| value_at(&shown, field)?.as_str());
+                .filter_map(|field| value_at(&rendered, field)?.as_str());
             texts.any(|text| filter.matches(text))
         };
         let no_key = |_: &T, _: &str| -> Option<Value> { None };
@@ -257,8 +257,8 @@ struct LazyRow<'a, T> {
 
 impl<T> Serialize for LazyRow<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let shown = self.columns.project((self.show)(self.row));
-        shown.serialize(serializer)
+        let rendered = self.columns.project((self.show)(self.row));
+        rendered.serialize(serializer)
     }
 }
 
@@ -294,9 +294,9 @@ impl Paging {
         let Some(page) = query.get("page").or(query.is_true("paged").then_some("1")) else {
             return Ok(None);
         };
-        let asked = query.get("page_size");
+        let requested = query.get("page_size");
         let number = |text: &str| text.parse::<i64>();
-        let size = asked.map_or(Ok(PAGE_SIZE_DEFAULT as i64), number);
+        let size = requested.map_or(Ok(PAGE_SIZE_DEFAULT as i64), number);
         let (Ok(page), Ok(size)) = (number(page), size) else {
             return Err(ApiError::bad_request("Pagination parameters are invalid"));
         };
@@ -307,9 +307,10 @@ impl Paging {
         ) {
             (Some(page), Some(size)) => Ok(Some(Self { page, size })),
             _ => {
-                let asked = asked.unwrap_or("undefined");
-                let reason =
-                    format!("Invalid pagination parameters: page number {page}, page size {asked}");
+                let requested = requested.unwrap_or("undefined");
+                let reason = format!(
+                    "Invalid pagination parameters: page number {page}, page size {requested}"
+                );
                 Err(ApiError::BadRequest {
                     error: "invalid_pagination_parameters",
                     reason: reason.into(),
@@ -342,14 +343,14 @@ impl Columns {
         let Some(columns) = &self.0 else {
             return object;
         };
-        let mut shown = Value::Object(Map::new());
+        let mut rendered = Value::Object(Map::new());
         for column in columns {
             let path: Vec<&str> = column.split('.').collect();
             if has_path(&object, &path) {
-                copy_path(&mut shown, &object, &path);
+                copy_path(&mut rendered, &object, &path);
             }
         }
-        shown
+        rendered
     }
 }
 
@@ -363,20 +364,20 @@ fn has_path(value: &Value, path: &[&str]) -> bool {
     }
 }
 
-fn copy_path(shown: &mut Value, of: &Value, path: &[&str]) {
+fn copy_path(rendered: &mut Value, of: &Value, path: &[&str]) {
     match (path, of) {
-        ([], _) => *shown = of.clone(),
+        ([], _) => *rendered = of.clone(),
         ([first, rest @ ..], Value::Object(object)) => {
             if let Some(inner) = object.get(*first) {
-                copy_path(&mut shown[*first], inner, rest);
+                copy_path(&mut rendered[*first], inner, rest);
             }
         }
         (_, Value::Array(elements)) => {
-            if !shown.is_array() {
-                *shown = elements.iter().map(|_| Value::Object(Map::new())).collect();
+            if !rendered.is_array() {
+                *rendered = elements.iter().map(|_| Value::Object(Map::new())).collect();
             }
-            for (shown, element) in shown.as_array_mut().into_iter().flatten().zip(elements) {
-                copy_path(shown, element, path);
+            for (rendered, element) in rendered.as_array_mut().into_iter().flatten().zip(elements) {
+                copy_path(rendered, element, path);
             }
         }
         _ => {}

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_slash_at_the_end_means_nothing() {
+    fn one_trailing_slash_is_ignored() {
         assert_eq!(normalised_path("/api/queues/"), "/api/queues");
         assert_eq!(normalised_path("/api/queues"), "/api/queues");
         assert_eq!(normalised_path("/"), "/");

@@ -22,7 +22,7 @@ pub(crate) fn names(kind: InFlightKind) -> (&'static str, &'static str) {
     }
 }
 
-/// Says who waits and who holds the most. `accounts` has the largest first.
+/// Describes who waits and who holds the most. `accounts` has the largest first.
 pub(crate) fn describe_waits(accounts: &[InFlightAccount]) -> String {
     let waiting = accounts.iter().filter(|own| own.is_waiting);
     let waiting = waiting.take(NAMED_MAX).map(|own| {

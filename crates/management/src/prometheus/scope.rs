@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scope_is_narrowed_by_vhost_and_by_expression() {
+    fn a_scope_is_filtered_by_vhost_and_queue_regex() {
         let regex = NameFilter::new("^q").expect("an expression");
         let scope = Scope::new(Grouping::Detailed, vec!["v".into()], Some(regex));
         assert!(scope.has_vhost(&VhostName::new("v")) && !scope.has_vhost(&VhostName::new("w")));

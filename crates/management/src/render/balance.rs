@@ -1,4 +1,4 @@
-//! Renders what became of a queue's messages, and words the reasons for which they left.
+//! Renders what became of a queue's messages, and describes the reasons for which they left.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub(crate) fn eviction_text(reason: RemovalReason) -> Option<&'static str> {
     }
 }
 
-/// Says what happened to messages. The text can follow a number of messages.
+/// Describes what happened to messages. The text can follow a number of messages.
 pub(crate) fn removal_text(reason: RemovalReason) -> &'static str {
     use RemovalReason as R;
     match reason {

@@ -145,9 +145,9 @@ pub(crate) fn channel(api: &Api, view: &ChannelView, histories: HistoryRanges) -
 
 /// Renders a consumer, without the load that its queue's leader reports. Returns `None` if its
 /// client is connected to another node.
-pub(crate) fn consumer(sight: &ConsumerSnapshot, node: &str) -> Option<Consumer> {
-    let (info, record) = (sight.info.as_ref()?, &sight.queue);
-    let state = sight.status.as_ref().map(|standing| standing.state);
+pub(crate) fn consumer(snapshot: &ConsumerSnapshot, node: &str) -> Option<Consumer> {
+    let (info, record) = (snapshot.info.as_ref()?, &snapshot.queue);
+    let state = snapshot.status.as_ref().map(|status| status.state);
     let (active, activity_status) = activity(state.unwrap_or(ConsumerState::Up));
     let default_timeout_ms = record.settings.consumer_timeout_ms;
     Some(Consumer {

@@ -64,7 +64,7 @@ fn pin(pin: &PinnedSegment) -> DiskPin {
         published: pin.published_ms.map(iso8601),
         ..DiskPin::default()
     };
-    let state = |word: &str| word.to_owned();
+    let state = |name: &str| name.to_owned();
     match &pin.state {
         MessageState::Ready => DiskPin {
             state: state("ready"),

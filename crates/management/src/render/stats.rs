@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_shown_before_the_first_event_and_whole_groups_after_it() {
+    fn message_stats_are_absent_before_the_first_event_and_complete_by_group_after_it() {
         let unused = TrafficCounts::default();
         assert_eq!(message_stats_of(&unused, None, None), None);
         let counts = TrafficCounts {

@@ -62,20 +62,20 @@ pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
 }
 
 /// Fills in the members, online members and leader of a quorum queue or a stream.
-fn add_replicas(api: &Api, record: &QueueRecord, shown: &mut Queue) {
+fn add_replicas(api: &Api, record: &QueueRecord, rendered: &mut Queue) {
     let Some(group) = api.broker().group_of(record.id) else {
         let node = api.node().to_owned();
-        shown.members = Some(vec![node.clone()]);
-        shown.online = Some(vec![node.clone()]);
-        shown.leader = Some(node);
+        rendered.members = Some(vec![node.clone()]);
+        rendered.online = Some(vec![node.clone()]);
+        rendered.leader = Some(node);
         return;
     };
     let names = |nodes: &[u64]| nodes.iter().map(|node| api.node_name(*node)).collect();
-    shown.members = Some(names(&group.members));
-    shown.online = Some(names(&group.online));
+    rendered.members = Some(names(&group.members));
+    rendered.online = Some(names(&group.online));
     if let Some(leader) = group.leader.filter(|_| group.has_majority()) {
-        shown.node = api.node_name(leader);
-        shown.leader = Some(shown.node.clone());
+        rendered.node = api.node_name(leader);
+        rendered.leader = Some(rendered.node.clone());
     }
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn queue(
     let detailed = matches!(detail, QueueDetail::Detailed | QueueDetail::Single);
     // rabbitmq: lists omit unset policies, except for lists without statistics
     let names_policies = detailed || detail == QueueDetail::Static;
-    let mut shown = Queue {
+    let mut rendered = Queue {
         name: record.name.to_string(),
         vhost: record.vhost.to_string(),
         kind: record.kind.name().to_owned(),
@@ -113,32 +113,32 @@ pub(crate) fn queue(
         ..Queue::default()
     };
     if record.kind.is_replicated() {
-        add_replicas(api, record, &mut shown);
+        add_replicas(api, record, &mut rendered);
     }
     if record.kind == QueueKind::Quorum {
-        shown.delivery_limit = Some(incidents::delivery_limit(record));
-        shown.delayed_retry = Some(incidents::delayed_retry(record));
+        rendered.delivery_limit = Some(incidents::delivery_limit(record));
+        rendered.delayed_retry = Some(incidents::delayed_retry(record));
     }
     let known_counts = || api.broker().known_queue_counts(record.id);
     match detail {
-        QueueDetail::Static => return shown,
+        QueueDetail::Static => return rendered,
         QueueDetail::Totals => {
-            shown.totals = known_counts().map(|counts| QueueCountsOnly {
+            rendered.totals = known_counts().map(|counts| QueueCountsOnly {
                 messages: counts.messages(),
                 messages_ready: counts.ready,
                 messages_unacknowledged: counts.unacked,
             });
-            return shown;
+            return rendered;
         }
         QueueDetail::Listed | QueueDetail::Detailed | QueueDetail::Single => {}
     }
     let problems = api.findings().kinds_of(record.id).into_iter();
-    shown.problems = problems.map(|kind| kind.name().to_owned()).collect();
+    rendered.problems = problems.map(|kind| kind.name().to_owned()).collect();
     let counts = match detail {
         QueueDetail::Single => view.map(|view| view.counts),
         _ => known_counts(),
     };
-    shown.figures = counts.map(|counts| {
+    rendered.figures = counts.map(|counts| {
         let mut figures = queue_stats(record, view, counts, detailed);
         if record.kind == QueueKind::Classic {
             let timestamp = api.broker().head_timestamp(record.id);
@@ -157,17 +157,17 @@ pub(crate) fn queue(
         figures
     });
     let flow = api.broker().queue_flow(record.id);
-    shown.flow = flow.as_ref().and_then(flow::queue_flow);
+    rendered.flow = flow.as_ref().and_then(flow::queue_flow);
     if let Some(owner) = record.exclusive_owner {
-        shown.owner_pid_details = api.broker().connection(owner).as_ref().map(client::owner);
+        rendered.owner_pid_details = api.broker().connection(owner).as_ref().map(client::owner);
     }
     if detail == QueueDetail::Single {
         // The async caller fills in the consumers, because that requires querying all nodes.
-        shown.consumer_details = Some(Vec::new());
-        shown.deliveries = Some(Vec::new());
-        shown.incoming = Some(Vec::new());
+        rendered.consumer_details = Some(Vec::new());
+        rendered.deliveries = Some(Vec::new());
+        rendered.incoming = Some(Vec::new());
     }
-    shown
+    rendered
 }
 
 fn policy_name(name: Option<&str>, detailed: bool) -> Option<Value> {
@@ -224,7 +224,7 @@ fn queue_stats(
     let is_quorum = record.kind == QueueKind::Quorum;
     let (persistent_messages, persistent_bytes) = persistent(record, &counts);
     let resident = view.map(|view| view.resident).unwrap_or_default();
-    let shown_tag = |tag: Option<&broker_core::ConsumerTag>| match (tag, detailed) {
+    let render_tag = |tag: Option<&broker_core::ConsumerTag>| match (tag, detailed) {
         (Some(tag), _) => Some(json!(tag.as_str())),
         (None, true) => Some(Value::Null),
         (None, false) => None,
@@ -246,7 +246,7 @@ fn queue_stats(
         at_prefetch: view.is_some_and(|view| view.at_prefetch.is_running()),
         at_prefetch_ms: view.map_or(0, |view| view.at_prefetch.total(Timestamp(now_ms())).0),
         memory: view.map_or(0, |view| view.memory_bytes as u64),
-        single_active_consumer_tag: shown_tag(view.and_then(|view| view.active_consumer.as_ref())),
+        single_active_consumer_tag: render_tag(view.and_then(|view| view.active_consumer.as_ref())),
         ..QueueFigures::default()
     };
     if record.kind == QueueKind::Stream {
@@ -270,7 +270,7 @@ fn queue_stats(
         return figures;
     }
     let exclusive = view.and_then(|view| view.exclusive_consumer.as_ref());
-    figures.exclusive_consumer_tag = shown_tag(exclusive);
+    figures.exclusive_consumer_tag = render_tag(exclusive);
     figures.storage_version = Some(2);
     figures.messages_ready_ram = Some(resident.ready);
     figures.messages_unacknowledged_ram = Some(resident.unacked);

@@ -50,7 +50,7 @@ async fn admit(api: &Api, path: &str, parts: &mut Parts) -> Result<()> {
         VhostAccess::Own => caller.is_administrator(),
         VhostAccess::Visible => caller.is_monitor(),
     };
-    // For exempt callers the handler reports a missing vhost, in the words of its route.
+    // For exempt callers the handler reports a missing vhost, with the text of its route.
     if !is_exempt {
         let vhost = VhostName::new(vhost.ok_or(ApiError::ObjectNotFound)?);
         caller.check_vhost_access(&api.broker().metadata(), &vhost)?;

@@ -46,13 +46,13 @@ async fn in_vhost(
 /// user and the address.
 async fn list_response(api: Api, query: ListQuery, vhost: Option<String>) -> Result<Response> {
     let this_node = api.broker().cluster_node();
-    let mut asking = Vec::new();
+    let mut queries = Vec::new();
     for node in api.broker().cluster_nodes() {
         if Some(node.node) != this_node {
-            asking.push(remote_records(&api, node.node));
+            queries.push(remote_records(&api, node.node));
         }
     }
-    let remote = join_all(asking).await;
+    let remote = join_all(queries).await;
     run_blocking(move || {
         let mut records = local_records(&api);
         records.extend(remote.into_iter().flatten());

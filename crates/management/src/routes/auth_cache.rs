@@ -20,13 +20,13 @@ pub(super) fn paths() -> RouteTable {
 async fn clear(State(api): State<Api>) -> Result<StatusCode> {
     api.authenticator().clear_cache();
     let this_node = api.broker().cluster_node();
-    let mut asking = Vec::new();
+    let mut queries = Vec::new();
     for node in api.broker().cluster_nodes() {
         if Some(node.node) != this_node {
-            asking.push(clear_remote(&api, node.node));
+            queries.push(clear_remote(&api, node.node));
         }
     }
-    for result in join_all(asking).await {
+    for result in join_all(queries).await {
         result?;
     }
     Ok(StatusCode::NO_CONTENT)

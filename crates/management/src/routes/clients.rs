@@ -99,8 +99,8 @@ fn local_views(api: &Api, user: Option<&str>) -> Vec<ConnectionView> {
 pub(crate) fn local_connections(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
     let histories = HistoryRanges::of(api, query).unwrap_or_default();
     let views = local_views(api, user).into_iter();
-    let shown = views.map(|view| render::json(&render::connection(api, &view, histories)));
-    shown.collect()
+    let rendered = views.map(|view| render::json(&render::connection(api, &view, histories)));
+    rendered.collect()
 }
 
 /// Renders the connection with this name, if it is on this node.
@@ -118,8 +118,8 @@ pub(crate) fn local_channels(api: &Api, user: Option<&str>, query: &ListQuery) -
     let histories = HistoryRanges::of(api, query).unwrap_or_default();
     let views = local_views(api, user);
     let channels = views.iter().flat_map(ConnectionView::channels);
-    let shown = channels.map(|view| render::json(&render::channel(api, &view, histories)));
-    shown.collect()
+    let rendered = channels.map(|view| render::json(&render::channel(api, &view, histories)));
+    rendered.collect()
 }
 
 /// A row of a list: a local view with its name, or JSON rendered by another node.
@@ -132,14 +132,14 @@ impl<V> ClientRow<V> {
     fn name(&self) -> &str {
         match self {
             Self::Local(name, _) => name,
-            Self::Remote(shown) => shown["name"].as_str().unwrap_or_default(),
+            Self::Remote(rendered) => rendered["name"].as_str().unwrap_or_default(),
         }
     }
 
-    fn to_json(&self, here: impl Fn(&V) -> Value) -> Value {
+    fn to_json(&self, local: impl Fn(&V) -> Value) -> Value {
         match self {
-            Self::Local(_, view) => here(view),
-            Self::Remote(shown) => shown.clone(),
+            Self::Local(_, view) => local(view),
+            Self::Remote(rendered) => rendered.clone(),
         }
     }
 }
@@ -179,12 +179,12 @@ async fn visible_clients(
 ) -> Result<VisibleClients> {
     let user = caller.user_filter();
     check_remote_samples(api, &what, user, query).await?;
-    let elsewhere = peers::query_all(api, what, user, query).await;
-    let (mut here, now_ms) = (local_views(api, user), now_ms());
-    here.retain(|view| now_ms.saturating_sub(view.connected_at_ms()) >= LISTED_AFTER_MS);
+    let remote_rows = peers::query_all(api, what, user, query).await;
+    let (mut local_rows, now_ms) = (local_views(api, user), now_ms());
+    local_rows.retain(|view| now_ms.saturating_sub(view.connected_at_ms()) >= LISTED_AFTER_MS);
     Ok(VisibleClients {
-        local: here,
-        remote: elsewhere,
+        local: local_rows,
+        remote: remote_rows,
     })
 }
 
@@ -199,7 +199,8 @@ async fn visible_clients_in(
     caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
     let mut seen = visible_clients(api, caller, what, query).await?;
     seen.local.retain(|view| *view.vhost() == vhost);
-    seen.remote.retain(|shown| shown["vhost"] == vhost.as_str());
+    seen.remote
+        .retain(|rendered| rendered["vhost"] == vhost.as_str());
     Ok(seen)
 }
 
@@ -220,10 +221,10 @@ async fn connections_of_vhost(
 }
 
 fn connections_response(api: &Api, query: &ListQuery, seen: VisibleClients) -> Result<Response> {
-    let here = seen.local.into_iter();
-    let here = here.map(|view| ClientRow::Local(view.name(), view));
-    let elsewhere = seen.remote.into_iter().map(ClientRow::Remote);
-    let rows: Vec<_> = here.chain(elsewhere).collect();
+    let local = seen.local.into_iter();
+    let local = local.map(|view| ClientRow::Local(view.name(), view));
+    let remote = seen.remote.into_iter().map(ClientRow::Remote);
+    let rows: Vec<_> = local.chain(remote).collect();
     let histories = HistoryRanges::of(api, query)?;
     histories.check_list(query.rendered_rows(rows.len(), |_| false))?;
     let show = |view: &ConnectionView| render::json(&render::connection(api, view, histories));
@@ -243,7 +244,7 @@ async fn find_connection(
         None => {
             let question = PeerQuery::Connection(name.to_owned());
             let all = peers::query_all(api, question, None, query).await;
-            let found = all.into_iter().find(|shown| shown["name"] == name);
+            let found = all.into_iter().find(|rendered| rendered["name"] == name);
             ClientRow::Remote(found.ok_or(ApiError::ObjectNotFound)?)
         }
     };
@@ -256,7 +257,7 @@ async fn find_connection(
 fn user_of(row: &ClientRow<ConnectionView>) -> &str {
     match row {
         ClientRow::Local(_, view) => view.user().as_str(),
-        ClientRow::Remote(shown) => shown["user"].as_str().unwrap_or_default(),
+        ClientRow::Remote(rendered) => rendered["user"].as_str().unwrap_or_default(),
     }
 }
 
@@ -268,8 +269,8 @@ async fn connection(
 ) -> Result<Response> {
     let histories = HistoryRanges::of(&api, &query)?;
     let found = find_connection(&api, &caller, &name, &query).await?;
-    let shown = found.to_json(|view| render::json(&render::connection(&api, view, histories)));
-    Ok(query.respond_one(shown))
+    let rendered = found.to_json(|view| render::json(&render::connection(&api, view, histories)));
+    Ok(query.respond_one(rendered))
 }
 
 // rabbitmq: the reason for a close if the request gives none
@@ -297,8 +298,8 @@ async fn close(api: &Api, views: &[ConnectionView], reason: &str) {
 }
 
 /// Closes a connection of another node, given the JSON that that node rendered for it.
-async fn close_remote(api: &Api, shown: &Value, reason: &str) {
-    let text = |field: &str| shown[field].as_str().unwrap_or_default();
+async fn close_remote(api: &Api, rendered: &Value, reason: &str) {
+    let text = |field: &str| rendered[field].as_str().unwrap_or_default();
     let close = PeerQuery::Close {
         name: text("name").to_owned(),
         reason: reason.to_owned(),
@@ -325,7 +326,7 @@ async fn close_connection(
     }
     match found {
         ClientRow::Local(..) => close_local(&api, &name, &reason(&headers)).await,
-        ClientRow::Remote(shown) => close_remote(&api, &shown, &reason(&headers)).await,
+        ClientRow::Remote(rendered) => close_remote(&api, &rendered, &reason(&headers)).await,
     }
     Ok(StatusCode::NO_CONTENT)
 }
@@ -339,19 +340,19 @@ async fn connections_of_user(
     if !caller.is_monitor() && !caller.owns_connections_of(&user) {
         return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
-    let here = local_views(&api, Some(&user)).into_iter();
-    let here = here.map(|view| render::json(&render::user_connection(&view, api.node())));
+    let local = local_views(&api, Some(&user)).into_iter();
+    let local = local.map(|view| render::json(&render::user_connection(&view, api.node())));
     let plain = ListQuery::default();
-    let elsewhere = peers::query_all(&api, PeerQuery::Connections, Some(&user), &plain).await;
-    let elsewhere = elsewhere.iter().map(|shown| {
+    let remote = peers::query_all(&api, PeerQuery::Connections, Some(&user), &plain).await;
+    let remote = remote.iter().map(|rendered| {
         json!({
-            "name": shown["name"],
-            "vhost": shown["vhost"],
-            "user": shown["user"],
-            "node": shown["node"],
+            "name": rendered["name"],
+            "vhost": rendered["vhost"],
+            "user": rendered["user"],
+            "node": rendered["node"],
         })
     });
-    Ok(query.respond_unpaged(here.chain(elsewhere).collect(), Value::clone))
+    Ok(query.respond_unpaged(local.chain(remote).collect(), Value::clone))
 }
 
 async fn close_connections_of_user(
@@ -365,9 +366,9 @@ async fn close_connections_of_user(
     }
     let reason = reason(&headers);
     let all = ListQuery::default();
-    let elsewhere = peers::query_all(&api, PeerQuery::Connections, Some(&user), &all).await;
-    for shown in &elsewhere {
-        close_remote(&api, shown, &reason).await;
+    let remote = peers::query_all(&api, PeerQuery::Connections, Some(&user), &all).await;
+    for rendered in &remote {
+        close_remote(&api, rendered, &reason).await;
     }
     close(&api, &local_views(&api, Some(&user)), &reason).await;
     Ok(StatusCode::NO_CONTENT)
@@ -395,31 +396,31 @@ async fn channels_of_connection(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let (mut here, mut elsewhere) = (Vec::new(), Vec::new());
+    let (mut local_rows, mut remote_rows) = (Vec::new(), Vec::new());
     match find_connection(&api, &caller, &name, &query).await? {
-        ClientRow::Local(_, view) => here.push(view),
+        ClientRow::Local(_, view) => local_rows.push(view),
         ClientRow::Remote(connection) => {
             check_remote_samples(&api, &PeerQuery::Channels, None, &query).await?;
             let node = connection["node"].as_str().unwrap_or_default();
-            elsewhere = peers::query_by_name(&api, node, PeerQuery::Channels, &query).await;
-            elsewhere.retain(|shown| shown["connection_details"]["name"] == name);
+            remote_rows = peers::query_by_name(&api, node, PeerQuery::Channels, &query).await;
+            remote_rows.retain(|rendered| rendered["connection_details"]["name"] == name);
         }
     }
     channels_response(
         &api,
         &query,
         VisibleClients {
-            local: here,
-            remote: elsewhere,
+            local: local_rows,
+            remote: remote_rows,
         },
     )
 }
 
 fn channels_response(api: &Api, query: &ListQuery, seen: VisibleClients) -> Result<Response> {
-    let here = seen.local.iter().flat_map(ConnectionView::channels);
-    let here = here.map(|view| ClientRow::Local(view.name(), view));
-    let elsewhere = seen.remote.into_iter().map(ClientRow::Remote);
-    let rows: Vec<_> = here.chain(elsewhere).collect();
+    let local = seen.local.iter().flat_map(ConnectionView::channels);
+    let local = local.map(|view| ClientRow::Local(view.name(), view));
+    let remote = seen.remote.into_iter().map(ClientRow::Remote);
+    let rows: Vec<_> = local.chain(remote).collect();
     let histories = HistoryRanges::of(api, query)?;
     histories.check_list(query.rendered_rows(rows.len(), |_| false))?;
     let show = |view: &ChannelView| render::json(&render::channel(api, view, histories));
@@ -439,11 +440,11 @@ async fn channel(
         let question = PeerQuery::Channel(name.clone());
         found = peers::query_all(&api, question, user, &query).await;
     }
-    let mut shown = found.pop().ok_or(ApiError::ObjectNotFound)?;
+    let mut rendered = found.pop().ok_or(ApiError::ObjectNotFound)?;
     let mut consumers = consumers::all(&api, ConsumerFilter::default()).await?;
     consumers.retain(|consumer| consumer.channel_details.name == name);
-    shown["consumer_details"] = render::json(&consumers);
-    Ok(query.respond_one(shown))
+    rendered["consumer_details"] = render::json(&consumers);
+    Ok(query.respond_one(rendered))
 }
 
 /// Renders the channel with this name, if it is on this node.
@@ -453,18 +454,18 @@ pub(crate) fn local_channel(
     name: &str,
     query: &ListQuery,
 ) -> Vec<Value> {
-    let here = local_views(api, user);
-    let mut here = here.iter().flat_map(ConnectionView::channels);
-    let found = here.find(|view| view.name() == name);
-    let shown = found.map(|view| {
+    let local = local_views(api, user);
+    let mut local = local.iter().flat_map(ConnectionView::channels);
+    let found = local.find(|view| view.name() == name);
+    let rendered = found.map(|view| {
         let histories = HistoryRanges::of(api, query).unwrap_or_default();
-        let mut shown = render::channel(api, &view, histories);
-        shown.consumer_details = Some(Vec::new());
-        shown.deliveries = Some(Vec::new());
-        shown.publishes = Some(Vec::new());
-        render::json(&shown)
+        let mut rendered = render::channel(api, &view, histories);
+        rendered.consumer_details = Some(Vec::new());
+        rendered.deliveries = Some(Vec::new());
+        rendered.publishes = Some(Vec::new());
+        render::json(&rendered)
     });
-    shown.into_iter().collect()
+    rendered.into_iter().collect()
 }
 
 #[cfg(test)]

@@ -69,13 +69,13 @@ impl LoadReport {
 }
 
 impl ConsumerReport {
-    fn of(sight: &ConsumerSnapshot, node: &str) -> Self {
-        let standing = sight.status.as_ref();
+    fn of(snapshot: &ConsumerSnapshot, node: &str) -> Self {
+        let status = snapshot.status.as_ref();
         Self {
-            id: sight.id,
-            consumer: render::consumer(sight, node),
-            activity: standing.map(|standing| render::activity(standing.state)),
-            load: standing.map(LoadReport::of),
+            id: snapshot.id,
+            consumer: render::consumer(snapshot, node),
+            activity: status.map(|status| render::activity(status.state)),
+            load: status.map(LoadReport::of),
         }
     }
 }
@@ -89,7 +89,7 @@ pub(crate) fn local_reports_json(api: &Api, which: &ConsumerFilter) -> Vec<Value
 fn local_reports(api: &Api, which: &ConsumerFilter) -> Vec<ConsumerReport> {
     let seen = api.broker().consumers_of(&which.records(api));
     seen.iter()
-        .map(|sight| ConsumerReport::of(sight, api.node()))
+        .map(|snapshot| ConsumerReport::of(snapshot, api.node()))
         .collect()
 }
 
@@ -102,27 +102,29 @@ pub(super) async fn all(api: &Api, which: ConsumerFilter) -> Result<Vec<Consumer
 /// Like [`all`], with each consumer's id.
 pub(super) async fn all_with_ids(api: &Api, which: ConsumerFilter) -> Result<Vec<(u64, Consumer)>> {
     let question = PeerQuery::Consumers(which.clone());
-    let elsewhere = peers::query_all(api, question, None, &ListQuery::default()).await;
-    let (api, mut told) = (api.clone(), Vec::new());
+    let remote = peers::query_all(api, question, None, &ListQuery::default()).await;
+    let (api, mut reports) = (api.clone(), Vec::new());
     let own = run_blocking(move || Ok(local_reports(&api, &which))).await?;
-    told.extend(own);
+    reports.extend(own);
     // Peers serialize the same type, so these rows are expected to parse.
-    let elsewhere = elsewhere.into_iter();
-    told.extend(elsewhere.filter_map(|part| serde_json::from_value::<ConsumerReport>(part).ok()));
-    Ok(merge_reports(told))
+    let remote = remote.into_iter();
+    reports.extend(remote.filter_map(|part| serde_json::from_value::<ConsumerReport>(part).ok()));
+    Ok(merge_reports(reports))
 }
 
 /// Merges the reports of the client's node and the queue's leader for each consumer.
-fn merge_reports(told: Vec<ConsumerReport>) -> Vec<(u64, Consumer)> {
-    let doing = told
+fn merge_reports(reports: Vec<ConsumerReport>) -> Vec<(u64, Consumer)> {
+    let activities = reports
         .iter()
         .filter_map(|part| Some((part.id, part.activity.clone()?)));
-    let mut doing: HashMap<u64, (bool, String)> = doing.collect();
-    let loads = told.iter().filter_map(|part| Some((part.id, part.load?)));
+    let mut activities: HashMap<u64, (bool, String)> = activities.collect();
+    let loads = reports
+        .iter()
+        .filter_map(|part| Some((part.id, part.load?)));
     let loads: HashMap<u64, LoadReport> = loads.collect();
-    let known = told.into_iter().filter_map(|part| {
+    let known = reports.into_iter().filter_map(|part| {
         let mut consumer = part.consumer?;
-        if let Some(activity) = doing.remove(&part.id) {
+        if let Some(activity) = activities.remove(&part.id) {
             (consumer.active, consumer.activity_status) = activity;
         }
         if let Some(load) = loads.get(&part.id) {

@@ -103,7 +103,7 @@ fn omit_default_dead_letter_queues(api: &Api, definitions: &mut Definitions) {
 fn export_response(
     definitions: &Definitions,
     query: &ListQuery,
-    asked: &HeaderMap,
+    request_headers: &HeaderMap,
 ) -> Result<Response> {
     let broken = |why: String| ApiError::Internal(format!("failed to export definitions: {why}"));
     let json = serde_json::to_vec(definitions).map_err(|error| broken(error.to_string()))?;
@@ -111,7 +111,7 @@ fn export_response(
     json.hash(&mut hasher);
     let tag = HeaderValue::try_from(format!("\"{:016x}\"", hasher.finish()))
         .map_err(|error| broken(error.to_string()))?;
-    let is_known = asked.get(header::IF_NONE_MATCH) == Some(&tag);
+    let is_known = request_headers.get(header::IF_NONE_MATCH) == Some(&tag);
     let mut response = match is_known {
         true => StatusCode::NOT_MODIFIED.into_response(),
         false => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_refused() {
+    fn definitions_that_are_not_a_json_object_are_refused() {
         for body in [&b"[]"[..], b"x", b"{\"queues\":"] {
             let refused = parse(body).map(|_| ());
             assert_eq!(refused, Err(ApiError::bad_request("failed_to_parse_json")));
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn who_imports_a_new_vhost_may_use_it_and_others_stay_as_they_are() {
+    fn the_importing_user_gets_permissions_only_on_new_vhosts() {
         let put = |vhost: &str| MetadataChange::PutVhost {
             vhost: VhostName::new(vhost),
             record: Default::default(),

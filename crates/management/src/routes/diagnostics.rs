@@ -55,12 +55,12 @@ pub(super) fn paths() -> RouteTable {
 }
 
 async fn diagnose_cluster(caller: Caller, State(api): State<Api>) -> Result<Json<Diagnosis>> {
-    let mut shown = None;
+    let mut rendered = None;
     if caller.is_monitor() {
         let rows = nodes::all_json(&api, &ListQuery::default()).await;
-        shown = Some((rows, overview::listeners(&api)));
+        rendered = Some((rows, overview::listeners(&api)));
     }
-    let found = diagnosis::risks::diagnose(api, caller, shown).await?;
+    let found = diagnosis::risks::diagnose(api, caller, rendered).await?;
     Ok(Json(found))
 }
 
@@ -71,19 +71,19 @@ async fn diagnose_queue(
 ) -> Result<Json<QueueWhyWithBalance>> {
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
-    let mut shown = diagnose_at_leader(api.clone(), record.clone()).await?;
-    explain_links(&api, &caller, &record, &mut shown.why).await;
-    Ok(Json(shown))
+    let mut rendered = diagnose_at_leader(api.clone(), record.clone()).await?;
+    explain_links(&api, &caller, &record, &mut rendered.why).await;
+    Ok(Json(rendered))
 }
 
 async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhyWithBalance> {
     if let Some(node) = api.broker().remote_leader_of(record.id) {
         let (vhost, queue) = (record.vhost.to_string(), record.name.to_string());
         let question = PeerQuery::Why { vhost, queue };
-        let told = peers::query_node(&api, node, question, &ListQuery::default()).await;
-        let told = told.into_iter().next().map(serde_json::from_value);
-        if let Some(Ok(shown)) = told {
-            return Ok(shown);
+        let rows = peers::query_node(&api, node, question, &ListQuery::default()).await;
+        let rows = rows.into_iter().next().map(serde_json::from_value);
+        if let Some(Ok(rendered)) = rows {
+            return Ok(rendered);
         }
         // The leader is unreachable. Fall back to what this node knows.
     }
@@ -101,8 +101,8 @@ pub(crate) async fn diagnose_for_peer(api: Api, vhost: &str, queue: &str) -> Vec
     let Some(record) = record else {
         return Vec::new();
     };
-    let shown = diagnose_locally(api, record).await;
-    shown.iter().map(render::json).collect()
+    let rendered = diagnose_locally(api, record).await;
+    rendered.iter().map(render::json).collect()
 }
 
 /// Collects the queue's consumers and held channels from all nodes, and diagnoses it.

@@ -82,8 +82,8 @@ impl EventStream {
     /// Returns the next event for this caller. `None` ends the stream.
     async fn next(&mut self) -> Option<EventShape> {
         loop {
-            let heard = tokio::select! {
-                heard = self.listener.next() => Some(heard?),
+            let received = tokio::select! {
+                received = self.listener.next() => Some(received?),
                 () = tokio::time::sleep(USER_CHECK_INTERVAL) => None,
                 () = self.shutdown.cancelled() => return None,
             };
@@ -98,8 +98,8 @@ impl EventStream {
             if !self.caller.refresh(&self.api.broker().metadata()) {
                 return None;
             }
-            let Some(heard) = heard else { continue };
-            match heard {
+            let Some(received) = received else { continue };
+            match received {
                 ReceivedEvent::Event(event) if self.is_for_caller(&event) => {
                     return Some(render_event(event, &self.caller));
                 }

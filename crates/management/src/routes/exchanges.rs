@@ -139,10 +139,10 @@ async fn one(
     let traffic = ClusterTraffic::gather(&api, selection, &query);
     let delayed = DelayedCounts::gather(&api, std::slice::from_ref(&record));
     let (traffic, delayed) = join(traffic, delayed).await;
-    let mut shown = render::exchange(&api, &record, &delayed, &traffic?, histories);
-    shown.incoming = Some(Vec::new());
-    shown.outgoing = Some(Vec::new());
-    Ok(query.respond_one(render::json(&shown)))
+    let mut rendered = render::exchange(&api, &record, &delayed, &traffic?, histories);
+    rendered.incoming = Some(Vec::new());
+    rendered.outgoing = Some(Vec::new());
+    Ok(query.respond_one(render::json(&rendered)))
 }
 
 async fn put(

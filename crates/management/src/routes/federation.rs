@@ -77,12 +77,12 @@ async fn respond(
         return Err(ApiError::ObjectNotFound);
     }
     let statuses = statuses(api, vhost.as_ref()).await;
-    let shown: Vec<FederationLink> = statuses
+    let rendered: Vec<FederationLink> = statuses
         .iter()
         .filter(|status| !only_down || status.state == LinkState::Down)
         .map(|status| render_link(api, status))
         .collect();
-    Ok(query.respond_unpaged(shown, render::json))
+    Ok(query.respond_unpaged(rendered, render::json))
 }
 
 async fn statuses(api: &Api, vhost: Option<&VhostName>) -> Vec<LinkStatus> {

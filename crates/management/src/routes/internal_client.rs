@@ -68,14 +68,14 @@ impl ConfirmTrackerState {
         !self.unconfirmed.contains(&tag) && !self.nacked.contains(&tag)
     }
 
-    fn settle(&mut self, tag: u64, multiple: bool, taken: bool) {
+    fn settle(&mut self, tag: u64, multiple: bool, is_ack: bool) {
         let settled: Vec<u64> = match multiple {
             true => self.unconfirmed.range(..=tag).copied().collect(),
             false => self.unconfirmed.get(&tag).copied().into_iter().collect(),
         };
         for tag in settled {
             self.unconfirmed.remove(&tag);
-            if !taken {
+            if !is_ack {
                 self.nacked.insert(tag);
             }
         }
@@ -117,7 +117,7 @@ impl InternalClient {
     /// # Errors
     /// The user has no access to the vhost, or a limit is reached.
     pub(crate) async fn open(broker: &Broker, caller: &Caller, vhost: &VhostName) -> Result<Self> {
-        let verdicts = Arc::new(ConfirmTracker::default());
+        let confirms = Arc::new(ConfirmTracker::default());
         let nowhere = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
         let options = SessionOptions {
             user: caller.user.clone(),
@@ -125,7 +125,7 @@ impl InternalClient {
             peer: nowhere,
             local: nowhere,
             client_properties: amqp::Table::default(),
-            outbox: verdicts.clone(),
+            outbox: confirms.clone(),
             channel_max: CHANNEL,
             frame_max: FRAME_BYTES_MAX,
             heartbeat_s: 0,
@@ -143,7 +143,7 @@ impl InternalClient {
         Ok(Self {
             session,
             channel,
-            confirms: verdicts,
+            confirms,
             published: 0,
         })
     }
@@ -236,8 +236,8 @@ impl InternalClient {
     fn end_move(&self, begun: PendingMove<'_>, is_in_time: bool) -> bool {
         let PendingMove { planned, tags } = begun;
         let confirmed: Vec<usize> = {
-            let verdict = self.confirms.state.lock();
-            let is_acked = |part: &usize| tags[*part].is_some_and(|tag| verdict.is_acked(tag));
+            let state = self.confirms.state.lock();
+            let is_acked = |part: &usize| tags[*part].is_some_and(|tag| state.is_acked(tag));
             (0..tags.len()).filter(is_acked).collect()
         };
         let is_moved = is_in_time && confirmed.len() == tags.len();
@@ -255,18 +255,18 @@ impl InternalClient {
         self.channel.confirm_select()?;
         let tag = self.published + 1;
         {
-            let mut verdict = self.confirms.state.lock();
-            verdict.returned = false;
-            verdict.unconfirmed.insert(tag);
+            let mut state = self.confirms.state.lock();
+            state.returned = false;
+            state.unconfirmed.insert(tag);
         }
         let sent = publish(&mut self.channel);
-        let mut verdict = self.confirms.state.lock();
+        let mut state = self.confirms.state.lock();
         if let Err(refusal) = sent {
-            verdict.unconfirmed.remove(&tag);
+            state.unconfirmed.remove(&tag);
             return Err(publish_error(&refusal));
         }
         self.published = tag;
-        Ok((tag, verdict.returned))
+        Ok((tag, state.returned))
     }
 
     /// Waits until every outstanding publish is acked or nacked.

@@ -71,11 +71,11 @@ async fn attempts(
     State(api): State<Api>,
 ) -> Result<Json<Vec<AuthAttempts>>> {
     check_node(&api, &node)?;
-    let doors = [
+    let protocols = [
         ("http", api.auth_attempts().counts()),
         ("amqp091", api.broker().logins()),
     ];
-    let attempts = doors.map(|(protocol, (succeeded, failed))| AuthAttempts {
+    let attempts = protocols.map(|(protocol, (succeeded, failed))| AuthAttempts {
         protocol: protocol.into(),
         auth_attempts: succeeded + failed,
         auth_attempts_failed: failed,

@@ -277,9 +277,9 @@ async fn fetch_messages(
             .unwrap_or(0);
         // The message may be acknowledged already, so it is returned even without a reservation.
         let has_memory = memory.resize(RESPONSE_COPIES * bytes).await.is_ok();
-        let shown = got.with_view(|view| content(&view, wanted.truncate, wanted.as_base64));
+        let rendered = got.with_view(|view| content(&view, wanted.truncate, wanted.as_base64));
         let content =
-            shown.ok_or_else(|| ApiError::Internal("a stored message is corrupt".into()))?;
+            rendered.ok_or_else(|| ApiError::Internal("a stored message is corrupt".into()))?;
         messages.push(GotMessage {
             redelivered: got.redelivered,
             message_count: got.message_count,

@@ -83,20 +83,20 @@ pub(super) async fn all_json(api: &Api, query: &ListQuery) -> Vec<Value> {
 /// Renders this node.
 pub(crate) fn local_node_json(api: &Api, query: &ListQuery) -> Value {
     let histories = HistoryRanges::of_node(api, query).unwrap_or_default();
-    let mut shown = render::json(&node(api, histories));
-    node_version::add_own(api, &mut shown);
+    let mut rendered = render::json(&node(api, histories));
+    node_version::add_own(api, &mut rendered);
     let options = api.options();
     if let Ok(dir) = std::fs::metadata(&options.data_dir) {
-        shown["data_dir_mode"] = json!(format!("{:04o}", dir.permissions().mode() & 0o777));
-        shown["data_dir_owned"] = json!(dir.uid() == rustix::process::geteuid().as_raw());
-        shown["data_dir_sticky"] = json!(dir.permissions().mode() & 0o1000 != 0);
+        rendered["data_dir_mode"] = json!(format!("{:04o}", dir.permissions().mode() & 0o777));
+        rendered["data_dir_owned"] = json!(dir.uid() == rustix::process::geteuid().as_raw());
+        rendered["data_dir_sticky"] = json!(dir.permissions().mode() & 0o1000 != 0);
     }
     let findings = options.configuration_findings.iter().map(|finding| {
         let severity = if finding.is_error { "error" } else { "warning" };
         json!({"severity": severity, "text": finding.text})
     });
-    shown["configuration_findings"] = findings.collect();
-    shown
+    rendered["configuration_findings"] = findings.collect();
+    rendered
 }
 
 /// Renders the little that is known about a node that does not respond.
@@ -192,25 +192,25 @@ async fn one(
     State(api): State<Api>,
 ) -> Result<Response> {
     HistoryRanges::of_node(&api, &query)?;
-    let mut shown = if name == api.node() {
+    let mut rendered = if name == api.node() {
         local_node_json(&api, &query)
     } else {
         let mut nodes = api.broker().cluster_nodes().into_iter();
         let node = nodes.find(|node| node.name == name);
         let node = node.ok_or(ApiError::ObjectNotFound)?;
-        let mut said = peers::query_by_name(&api, &name, PeerQuery::Node, &query).await;
-        let Some(shown) = said.pop() else {
+        let mut rows = peers::query_by_name(&api, &name, PeerQuery::Node, &query).await;
+        let Some(rendered) = rows.pop() else {
             return Ok(query.respond_one(unresponsive_node(&node)));
         };
-        node_version::complete(shown)
+        node_version::complete(rendered)
     };
     // A node that does not send its memory in time is shown without it.
     if query.is_true("memory")
         && let Ok(memory) = breakdown_of(api, &name).await
     {
-        shown["memory"] = render::json(&memory);
+        rendered["memory"] = render::json(&memory);
     }
-    Ok(query.respond_one(shown))
+    Ok(query.respond_one(rendered))
 }
 
 /// Plugins that RabbitMQ's tools look for. Their features are built into this broker.
@@ -390,8 +390,8 @@ async fn set_alarm_limits(
     let memory = limit_of(limits.memory_bytes, limits.memory_share)?;
     let disk_free = limit_of(limits.disk_free_bytes, limits.disk_free_memory_share)?;
     tracing::info!(user = %caller.user, ?limits, "alarm thresholds changed through the HTTP API");
-    let shown = serde_json::from_slice(&body).unwrap_or(PolicyValue::Null);
-    let action = Action::named("node.alarm_limits.set", None, &name).value("limits", &shown);
+    let rendered = serde_json::from_slice(&body).unwrap_or(PolicyValue::Null);
+    let action = Action::named("node.alarm_limits.set", None, &name).value("limits", &rendered);
     api.broker().audit(action);
     if memory.is_some() {
         api.broker().set_memory_limit(memory);

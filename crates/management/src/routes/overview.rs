@@ -57,11 +57,11 @@ async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> R
     let selection = TrafficSelection::Total(visible_vhosts(&caller, &api));
     let traffic = ClusterTraffic::gather(&api, selection, &query);
     let clients = peers::query_all(&api, PeerQuery::ClientTotals, caller.user_filter(), &query);
-    let (traffic, elsewhere) = futures::future::join(traffic, clients).await;
+    let (traffic, remote) = futures::future::join(traffic, clients).await;
     let traffic = traffic?;
     run_blocking(move || {
         let mut overview = render_overview(&caller, &api, traffic.total(), histories);
-        for clients in &elsewhere {
+        for clients in &remote {
             add_clients(&mut overview.object_totals, clients);
         }
         Ok(query.respond_one(render::json(&overview)))
@@ -248,7 +248,7 @@ pub(super) fn exchange_types() -> Vec<ExchangeType> {
 }
 
 pub(super) fn listeners(api: &Api) -> Vec<Listener> {
-    let shown = |listener: &ListenerInfo| Listener {
+    let rendered = |listener: &ListenerInfo| Listener {
         node: api.node().to_owned(),
         protocol: listener.protocol.to_owned(),
         ip_address: listener.address.ip().to_string(),
@@ -259,7 +259,7 @@ pub(super) fn listeners(api: &Api) -> Vec<Listener> {
             protocol => matches!(protocol, "amqp/ssl" | "https"),
         },
     };
-    api.listeners().iter().map(shown).collect()
+    api.listeners().iter().map(rendered).collect()
 }
 
 /// Returns the HTTP listeners. `with_node` adds the node name, for responses that can cover several

@@ -65,12 +65,12 @@ fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
         )
     });
     let policies = vhost.policies(PolicyScope::Operator).iter().map(|policy| {
-        let shown = render::policy(vhost.name(), policy);
+        let rendered = render::policy(vhost.name(), policy);
         let value = json!({
-            "pattern": shown.pattern,
-            "definition": shown.definition,
-            "priority": shown.priority,
-            "apply-to": shown.apply_to,
+            "pattern": rendered.pattern,
+            "definition": rendered.definition,
+            "priority": rendered.priority,
+            "apply-to": rendered.apply_to,
         });
         parameter(OPERATOR_POLICY, &policy.name, value)
     });

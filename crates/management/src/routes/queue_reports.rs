@@ -36,7 +36,7 @@ pub(crate) fn local_report_json(api: &Api, queue: QueueId, query: &ListQuery) ->
         return Vec::new();
     };
     let view = api.broker().queue_view(&record);
-    let shown = render::queue(
+    let rendered = render::queue(
         api,
         &api.broker().metadata(),
         &record,
@@ -45,10 +45,10 @@ pub(crate) fn local_report_json(api: &Api, queue: QueueId, query: &ListQuery) ->
         HistoryRanges::default(),
     );
     let report = QueueReport {
-        flow: shown.flow,
+        flow: rendered.flow,
         refusals: local_refusals(api, queue),
         blocked: blocked_time(api, queue, histories),
-        figures: shown.figures.filter(|_| api.broker().leads_queue(queue)),
+        figures: rendered.figures.filter(|_| api.broker().leads_queue(queue)),
     };
     vec![render::json(&report)]
 }
@@ -77,14 +77,14 @@ pub(super) async fn remote_holds(api: &Api, queue: QueueId) -> Vec<Holds> {
 
 /// Replaces the counts of a queue that another node leads with those that the leader has just
 /// reported. Removes the statistics if it has not responded, or if the queue is unavailable.
-pub(super) fn use_counts_of_leader(shown: &mut Queue, reports: &[QueueReport]) {
-    let is_available = !matches!(shown.state.as_str(), "down" | "minority");
+pub(super) fn use_counts_of_leader(rendered: &mut Queue, reports: &[QueueReport]) {
+    let is_available = !matches!(rendered.state.as_str(), "down" | "minority");
     let of_leader = reports.iter().find_map(|report| report.figures.as_ref());
     let Some(of_leader) = of_leader.filter(|_| is_available) else {
-        shown.figures = None;
+        rendered.figures = None;
         return;
     };
-    let Some(own) = shown.figures.take() else {
+    let Some(own) = rendered.figures.take() else {
         return;
     };
     let mut figures = QueueFigures {
@@ -112,19 +112,19 @@ pub(super) fn use_counts_of_leader(shown: &mut Queue, reports: &[QueueReport]) {
     if own.readers.is_some() {
         (figures.consumers, figures.readers) = (own.consumers, own.readers);
     }
-    shown.figures = Some(figures);
+    rendered.figures = Some(figures);
 }
 
 /// Adds the other nodes' reports and the time blocked to a queue that this node has rendered.
 pub(super) fn complete(
     api: &Api,
     queue: QueueId,
-    shown: &mut Queue,
+    rendered: &mut Queue,
     reports: Vec<QueueReport>,
     histories: HistoryRanges,
 ) {
     let mut blocked = blocked_time(api, queue, histories);
-    let mut flows = vec![shown.flow.take()];
+    let mut flows = vec![rendered.flow.take()];
     for report in reports {
         blocked.add(&report.blocked);
         if report.figures.is_some() {
@@ -133,9 +133,9 @@ pub(super) fn complete(
             flows.push(report.flow);
         }
     }
-    if let Some(figures) = &mut shown.figures {
+    if let Some(figures) = &mut rendered.figures {
         figures.blocked_ms = Some(blocked.value(BLOCKED));
         figures.blocked_ms_details = Some(blocked.details(BLOCKED, histories.lengths));
     }
-    shown.flow = render::merge_queue_flows(flows.into_iter().flatten());
+    rendered.flow = render::merge_queue_flows(flows.into_iter().flatten());
 }

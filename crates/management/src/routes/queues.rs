@@ -272,18 +272,18 @@ async fn one(
     };
     let is_led_here =
         api.broker().leads_queue(record.id) && api.broker().known_queue_counts(record.id).is_some();
-    let mut shown = render_queue(&api, &record, detail, histories);
+    let mut rendered = render_queue(&api, &record, detail, histories);
     if detail == QueueDetail::Single {
         let consumers = consumers::all(&api, ConsumerFilter::of_queue(&record));
         let reports = queue_reports::gather(&api, record.id, &query);
         let (consumers, reports) = futures::future::join(consumers, reports).await;
-        shown.consumer_details = Some(consumers?);
+        rendered.consumer_details = Some(consumers?);
         if !is_led_here {
-            queue_reports::use_counts_of_leader(&mut shown, &reports);
+            queue_reports::use_counts_of_leader(&mut rendered, &reports);
         }
-        queue_reports::complete(&api, record.id, &mut shown, reports, histories);
+        queue_reports::complete(&api, record.id, &mut rendered, reports, histories);
     }
-    Ok(query.respond_one(render::json(&shown)))
+    Ok(query.respond_one(render::json(&rendered)))
 }
 
 async fn put(

@@ -78,7 +78,7 @@ async fn status(
     }
     let members = api.broker().members_of(record.id).await;
     let has_leader = members.iter().any(|member| member.is_leader);
-    let shown = match members.is_empty() {
+    let rendered = match members.is_empty() {
         true => vec![render_standalone_member(
             &api,
             &record,
@@ -91,7 +91,7 @@ async fn status(
                 .collect()
         }
     };
-    Ok(query.respond_unpaged(shown, Value::clone))
+    Ok(query.respond_unpaged(rendered, Value::clone))
 }
 
 /// Renders a member with the column names of `rabbitmq-queues quorum_status`.
@@ -102,7 +102,7 @@ fn render_member(api: &Api, record: &QueueRecord, member: &MemberView, has_leade
         (Some(_), false) if has_leader => "follower",
         (Some(_), false) => "candidate",
     };
-    let mut shown = json!({
+    let mut rendered = json!({
         "Node Name": api.node_name(member.node),
         "Raft State": state,
         "Membership": match member.replica.is_none_or(|copy| copy.is_voter) {
@@ -112,33 +112,33 @@ fn render_member(api: &Api, record: &QueueRecord, member: &MemberView, has_leade
         "Group": record.group,
     });
     if let Some(copy) = member.replica {
-        shown["Last Log Index"] = json!(copy.last_index);
-        shown["Last Written"] = json!(copy.last_index);
-        shown["Last Applied"] = json!(copy.applied_index);
-        shown["Commit Index"] = json!(copy.commit_index);
-        shown["Snapshot Index"] = json!(copy.checkpoint_index);
-        shown["Term"] = json!(copy.term);
-        shown["Messages"] = json!(copy.messages);
+        rendered["Last Log Index"] = json!(copy.last_index);
+        rendered["Last Written"] = json!(copy.last_index);
+        rendered["Last Applied"] = json!(copy.applied_index);
+        rendered["Commit Index"] = json!(copy.commit_index);
+        rendered["Snapshot Index"] = json!(copy.checkpoint_index);
+        rendered["Term"] = json!(copy.term);
+        rendered["Messages"] = json!(copy.messages);
     }
-    shown
+    rendered
 }
 
 /// Renders the only member of a queue on a standalone node.
 fn render_standalone_member(api: &Api, record: &QueueRecord, log: Option<LogView>) -> Value {
-    let mut shown = json!({
+    let mut rendered = json!({
         "Node Name": api.node(),
         "Raft State": "leader",
         "Membership": "voter",
         "Group": record.group,
     });
     if let Some(log) = log {
-        shown["Last Log Index"] = json!(log.last_index);
-        shown["Last Written"] = json!(log.last_index);
-        shown["Last Applied"] = json!(log.applied_index);
-        shown["Commit Index"] = json!(log.commit_index);
-        shown["Snapshot Index"] = json!(log.checkpoint_index);
+        rendered["Last Log Index"] = json!(log.last_index);
+        rendered["Last Written"] = json!(log.last_index);
+        rendered["Last Applied"] = json!(log.applied_index);
+        rendered["Commit Index"] = json!(log.commit_index);
+        rendered["Snapshot Index"] = json!(log.checkpoint_index);
     }
-    shown
+    rendered
 }
 
 /// Resolves a node name from a body or a path to the node's number.
@@ -289,16 +289,16 @@ fn results(
     changed: Vec<(u32, usize, Result<(), ReplicaChangeError>)>,
 ) -> axum::Json<Value> {
     let queues = one_queue_per_group(api);
-    let shown = changed.into_iter().filter_map(|(group, size, done)| {
+    let rendered = changed.into_iter().filter_map(|(group, size, done)| {
         let (vhost, name) = match queues.get(&group) {
             Some(record) => (record.vhost.to_string(), record.name.to_string()),
             None if done.is_ok() => return None,
             None => (String::new(), format!("(group {group})")),
         };
-        let said = done.map_or_else(|error| error.to_string(), |()| "ok".to_owned());
-        Some(json!({"vhost": vhost, "name": name, "size": size, "result": said}))
+        let result = done.map_or_else(|error| error.to_string(), |()| "ok".to_owned());
+        Some(json!({"vhost": vhost, "name": name, "size": size, "result": result}))
     });
-    axum::Json(shown.collect())
+    axum::Json(rendered.collect())
 }
 
 async fn rebalance(State(api): State<Api>) -> StatusCode {

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_password_and_no_password_let_nobody_in() {
+    fn an_empty_or_missing_password_allows_no_login() {
         for json in [r#"{"password":""}"#, "{}", r#"{"password_hash":""}"#] {
             assert_eq!(
                 credentials(&body(json)).map(|(hash, _)| hash),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_and_its_hash_are_not_taken_together() {
+    fn password_and_password_hash_together_are_refused() {
         let refused = credentials(&body(r#"{"password":"secret","password_hash":""}"#));
         let reason = "both_password_and_password_hash_are_provided";
         assert_eq!(refused, Err(ApiError::bad_request(reason)));

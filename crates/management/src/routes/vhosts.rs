@@ -68,9 +68,9 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
             names,
             |name| name.as_str(),
             |name| {
-                let shown = render_vhost(&api, name, &traffic, &usage, histories);
+                let rendered = render_vhost(&api, name, &traffic, &usage, histories);
                 // The vhost was deleted while the list was being rendered.
-                shown.unwrap_or_else(|| json!({"name": name.as_str()}))
+                rendered.unwrap_or_else(|| json!({"name": name.as_str()}))
             },
         )
     })
@@ -86,8 +86,8 @@ async fn one(
     let histories = HistoryRanges::of(&api, &query)?;
     let selection = TrafficSelection::Vhosts(vec![name.clone()]);
     let traffic = ClusterTraffic::gather(&api, selection, &query).await?;
-    let shown = render_vhost(&api, &name, &traffic, &api.broker().usage(), histories);
-    Ok(query.respond_one(shown.ok_or(ApiError::ObjectNotFound)?))
+    let rendered = render_vhost(&api, &name, &traffic, &api.broker().usage(), histories);
+    Ok(query.respond_one(rendered.ok_or(ApiError::ObjectNotFound)?))
 }
 
 fn render_vhost(
@@ -269,15 +269,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_put_replaces_what_is_said_and_keeps_protection_and_tracing() {
+    fn put_replaces_the_given_fields_and_keeps_protection_and_tracing() {
         let current = VhostRecord {
             description: "old".into(),
             protected_from_deletion: true,
             tracing: true,
             ..VhostRecord::default()
         };
-        let said = br#"{"tags":"a, b","tracing":false,"protected_from_deletion":false}"#;
-        let body = Body::parse(said).expect("an object");
+        let json = br#"{"tags":"a, b","tracing":false,"protected_from_deletion":false}"#;
+        let body = Body::parse(json).expect("an object");
         let record = record(&body, Some(&current)).expect("a record");
         assert_eq!(&*record.description, "");
         assert_eq!(record.tags, ["a".into(), "b".into()]);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_queue_type_is_refused_in_rabbitmqs_words() {
+    fn an_unknown_queue_type_is_refused_with_rabbitmqs_text() {
         let body = Body::parse(br#"{"default_queue_type":"bogus"}"#).expect("an object");
         let refused = record(&body, None).map(|_| ());
         assert_eq!(

@@ -97,8 +97,8 @@ const FILES: &[(&str, &str, &str)] = files![
 /// Returns the routes of the UI, which the caller nests under `prefix`. The start page loads its
 /// files by relative URLs, so with a prefix it redirects to `index.html` inside that directory.
 pub(super) fn paths(prefix: &str) -> Router<Api> {
-    let elsewhere = (!prefix.is_empty()).then(|| format!("/{prefix}/index.html"));
-    let front_page = async move || match elsewhere {
+    let redirect = (!prefix.is_empty()).then(|| format!("/{prefix}/index.html"));
+    let front_page = async move || match redirect {
         Some(address) => Redirect::temporary(&address).into_response(),
         None => page(HTML, INDEX),
     };

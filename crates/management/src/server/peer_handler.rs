@@ -24,9 +24,11 @@ impl QueryHandler for PeerQueryHandler {
     fn respond(&self, question: Bytes) -> BoxFuture<'static, Bytes> {
         let api = self.0.upgrade();
         Box::pin(async move {
-            let asked = serde_json::from_slice::<PeerRequest>(&question);
-            let rows = match (api, asked) {
-                (Some(api), Ok(asked)) => scope_of(&asked).run(handle_request(api, asked)).await,
+            let request = serde_json::from_slice::<PeerRequest>(&question);
+            let rows = match (api, request) {
+                (Some(api), Ok(request)) => {
+                    scope_of(&request).run(handle_request(api, request)).await
+                }
                 (_, Err(error)) => {
                     tracing::warn!(%error, "failed to decode a request from another node");
                     Vec::new()
@@ -39,18 +41,18 @@ impl QueryHandler for PeerQueryHandler {
 }
 
 /// Returns the scope that attributes the work to the caller of the other node.
-fn scope_of(asked: &PeerRequest) -> AuditScope {
-    let actor = asked.actor.clone();
+fn scope_of(request: &PeerRequest) -> AuditScope {
+    let actor = request.actor.clone();
     AuditScope::new(actor.unwrap_or(Actor::local(Interface::Http)))
 }
 
-async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
+async fn handle_request(api: Api, request: PeerRequest) -> Vec<Value> {
     let PeerRequest {
         question,
         user,
         query,
         actor: _,
-    } = asked;
+    } = request;
     match question {
         PeerQuery::Close { name, reason } => {
             routes::clients::close_local(&api, &name, &reason).await;
@@ -71,7 +73,7 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
         }
         _ => {}
     }
-    let shown = tokio::task::spawn_blocking(move || {
+    let rendered = tokio::task::spawn_blocking(move || {
         let user = user.as_deref();
         match question {
             PeerQuery::Node => vec![routes::nodes::local_node_json(&api, &query)],
@@ -112,5 +114,5 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::Close { .. } | PeerQuery::Why { .. } | PeerQuery::Errand(_) => Vec::new(),
         }
     });
-    shown.await.unwrap_or_default()
+    rendered.await.unwrap_or_default()
 }

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_that_was_empty_in_between_begins_anew() {
+    fn message_ages_reset_after_the_queue_was_empty() {
         let mut ages = noted(&[(5, 1, 10)]);
         ages.begin_pass();
         ages.end_pass();
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_are_bounded_and_the_oldest_one_stays() {
+    fn age_entries_are_bounded_and_the_oldest_is_kept() {
         let passes: Vec<_> = (1..=1_000).map(|at| (at * 5, 1, at)).collect();
         let ages = noted(&passes);
         assert!(ages.queues[&QUEUE].points.len() <= POINTS_MAX);

@@ -81,10 +81,10 @@ fn a_rate_is_that_of_the_last_interval() {
 #[test]
 fn a_history_is_cut_by_age_and_thinned_by_increment() {
     let statistics = sampled((0..6).map(|step| queue(step * 10, 0)));
-    let shown = details(&statistics, PUBLISHED, 20, 10);
-    assert_eq!(values(&shown), [50, 30, 10]);
-    assert_eq!((shown.avg, shown.avg_rate), (Some(30.0), Some(2.0)));
-    let samples = shown.samples.iter().flatten();
+    let history = details(&statistics, PUBLISHED, 20, 10);
+    assert_eq!(values(&history), [50, 30, 10]);
+    assert_eq!((history.avg, history.avg_rate), (Some(30.0), Some(2.0)));
+    let samples = history.samples.iter().flatten();
     let times: Vec<u64> = samples.map(|it| it.timestamp - START_MS).collect();
     assert_eq!(times, [30_000, 20_000, 10_000]);
     // Nothing is known of the time before the first pass.
@@ -153,10 +153,10 @@ fn unknown_values_leave_a_gap_until_it_is_an_hour_old() {
         ..queue(0, 0)
     };
     let mut statistics = sampled([queue(7, 7), unknown, unknown, queue(7, 7)]);
-    let shown = details(&statistics, READY, 60, 5);
-    assert_eq!(values(&shown), [7, 7]);
-    assert_eq!((shown.rate, shown.avg), (0.0, Some(7.0)));
-    let samples = shown.samples.iter().flatten();
+    let history = details(&statistics, READY, 60, 5);
+    assert_eq!(values(&history), [7, 7]);
+    assert_eq!((history.rate, history.avg), (0.0, Some(7.0)));
+    let samples = history.samples.iter().flatten();
     let times: Vec<u64> = samples.map(|it| it.timestamp - START_MS).collect();
     assert_eq!(times, [20_000, 5_000]);
     for _ in 0..722 {
@@ -205,8 +205,8 @@ fn the_leader_counts_the_time_for_which_a_queue_blocks() {
         blocking(0, false),
     ]);
     let range = Some(range(&statistics, 60, 5));
-    let shown = Readings::of(statistics.blocked(QUEUE), range).details(BLOCKED, range);
-    assert_eq!(values(&shown), [5_300, 5_300, 5_300, 300, 300, 0]);
+    let history = Readings::of(statistics.blocked(QUEUE), range).details(BLOCKED, range);
+    assert_eq!(values(&history), [5_300, 5_300, 5_300, 300, 300, 0]);
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn a_node_with_a_shorter_history_adds_no_rate_before_its_start() {
     let read = |node: &Statistics| Readings::of(node.queue(QUEUE), Some(range(node, 60, 5)));
     let mut sum = read(&young);
     sum.add(&read(&old));
-    let shown = sum.details(PUBLISHED, Some(range(&young, 60, 5)));
-    assert_eq!(values(&shown), [135, 120, 110, 100]);
-    assert_eq!((sum.value(PUBLISHED), shown.rate), (135, 3.0));
+    let history = sum.details(PUBLISHED, Some(range(&young, 60, 5)));
+    assert_eq!(values(&history), [135, 120, 110, 100]);
+    assert_eq!((sum.value(PUBLISHED), history.rate), (135, 3.0));
 }

@@ -114,7 +114,7 @@ impl Driver {
             }
             // Replies to a broker that sends requests and does not read must not pile up either.
             may_read &= !member.receiver.has_replied_often();
-            if member.has_room(now) {
+            if member.has_capacity(now) {
                 continue;
             }
             if is_shared && member.inbox.with_overflow(|own| own.is_overdue(now)) == Some(true) {
@@ -167,7 +167,7 @@ impl Driver {
             }
         }
         for member in state.members.values_mut() {
-            if std::mem::take(&mut member.has_news) {
+            if std::mem::take(&mut member.needs_wake) {
                 member.inbox.wake();
             }
         }

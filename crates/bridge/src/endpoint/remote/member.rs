@@ -47,7 +47,7 @@ pub(super) struct Member {
     pub(super) is_active: bool,
     pub(super) has_left: bool,
     /// Whether the link has to be woken.
-    pub(super) has_news: bool,
+    pub(super) needs_wake: bool,
     /// Lets the link's attempt wait until the broker has processed its last acks.
     _closing: TaskTrackerToken,
 }
@@ -67,7 +67,7 @@ impl Member {
             unanswerable_at: None,
             is_active: true,
             has_left: false,
-            has_news: false,
+            needs_wake: false,
             _closing: context.endpoint_tasks.token(),
         }
     }
@@ -81,9 +81,9 @@ impl Member {
     }
 
     /// Returns whether the link lets the socket be read.
-    pub(super) fn has_room(&self, now: Instant) -> bool {
+    pub(super) fn has_capacity(&self, now: Instant) -> bool {
         let awaits_reply = self.calls.iter().any(|(_, reply)| !reply.is_closed());
-        !self.is_active || self.inbox.has_room(awaits_reply, now)
+        !self.is_active || self.inbox.has_capacity(awaits_reply, now)
     }
 
     /// Returns whether one of its requests may be why the broker has closed the connection.
@@ -152,7 +152,7 @@ impl Member {
         if state == ChannelState::Closed {
             return Ok(());
         }
-        self.has_news = true;
+        self.needs_wake = true;
         if let Some(closed) = close_error(frame) {
             acknowledge_close(out, &closed);
             // If both sides close at once, the reply to the link's close still follows.

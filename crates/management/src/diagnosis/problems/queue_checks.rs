@@ -385,7 +385,7 @@ mod tests {
     }
 
     /// Returns the number of stuck consumers, and whether they stall the queue.
-    fn judged(consumers: &[ConsumerStatus], ready: u64) -> Option<(u64, bool)> {
+    fn stuck_summary(consumers: &[ConsumerStatus], ready: u64) -> Option<(u64, bool)> {
         match stuck_consumers(consumers, ready, NOW_MS)?.0 {
             QueueCondition::ConsumerStuck {
                 stuck,
@@ -398,14 +398,14 @@ mod tests {
 
     #[test]
     fn stuck_consumers_stall_a_queue_after_a_minute_if_no_other_works() {
-        assert_eq!(judged(&[consumer(9, None)], 5), None);
-        assert_eq!(judged(&[consumer(10, None)], 5), Some((1, false)));
-        assert_eq!(judged(&[consumer(60, None)], 0), Some((1, true)));
-        assert_eq!(judged(&[consumer(60, Some(5))], 0), Some((1, false)));
+        assert_eq!(stuck_summary(&[consumer(9, None)], 5), None);
+        assert_eq!(stuck_summary(&[consumer(10, None)], 5), Some((1, false)));
+        assert_eq!(stuck_summary(&[consumer(60, None)], 0), Some((1, true)));
+        assert_eq!(stuck_summary(&[consumer(60, Some(5))], 0), Some((1, false)));
         let both = [consumer(60, Some(5)), consumer(90, Some(5))];
-        assert_eq!(judged(&both, 5), Some((2, true)));
+        assert_eq!(stuck_summary(&both, 5), Some((2, true)));
         let one_works = [consumer(60, None), consumer(1, Some(5))];
-        assert_eq!(judged(&one_works, 5), Some((1, false)));
+        assert_eq!(stuck_summary(&one_works, 5), Some((1, false)));
     }
 
     #[test]
@@ -415,6 +415,9 @@ mod tests {
             oldest_unacked: None,
             ..consumer(0, None)
         };
-        assert_eq!(judged(&[consumer(60, None), standby], 5), Some((1, true)));
+        assert_eq!(
+            stuck_summary(&[consumer(60, None), standby], 5),
+            Some((1, true))
+        );
     }
 }

@@ -40,7 +40,7 @@ async fn without_a_page_the_whole_list_is_answered() {
 }
 
 #[tokio::test]
-async fn a_page_counts_what_is_filtered_and_what_is_there() {
+async fn a_page_has_the_filtered_count_and_the_total_count() {
     let pairs = [("page", "2"), ("page_size", "2"), ("name", "x")];
     let page = list(&pairs, &["x1", "y", "x2", "x3"])
         .await
@@ -79,9 +79,9 @@ async fn lists_are_sorted_by_nested_fields_in_both_directions() {
 
 #[tokio::test]
 async fn a_list_sorted_by_a_key_shows_only_the_rows_of_its_page() {
-    let shown = std::cell::Cell::new(0);
+    let rendered = std::cell::Cell::new(0);
     let show = |name: &&str| {
-        shown.set(shown.get() + 1);
+        rendered.set(rendered.get() + 1);
         json!({"name": name})
     };
     let key = |name: &&str, field: &str| (field == "length").then(|| json!(name.len()));
@@ -90,15 +90,15 @@ async fn a_list_sorted_by_a_key_shows_only_the_rows_of_its_page() {
     let body = response.expect("a page").into_body();
     let bytes = to_bytes(body, usize::MAX).await.expect("a body");
     let page: Value = serde_json::from_slice(&bytes).expect("JSON");
-    assert_eq!((names(&page), shown.get()), (vec!["a"], 1));
+    assert_eq!((names(&page), rendered.get()), (vec!["a"], 1));
 }
 
 #[tokio::test]
-async fn columns_keep_the_fields_that_are_asked_for() {
-    let shown = list(&[("columns", "size.is,none")], &["aa"])
+async fn columns_parameter_keeps_only_the_requested_fields() {
+    let rendered = list(&[("columns", "size.is,none")], &["aa"])
         .await
         .expect("a list");
-    assert_eq!(shown, json!([{"size": {"is": 2}}]));
+    assert_eq!(rendered, json!([{"size": {"is": 2}}]));
 }
 
 #[tokio::test]

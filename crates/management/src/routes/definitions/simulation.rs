@@ -24,7 +24,7 @@ pub(super) fn apply_change(
     change: &MetadataChange,
     metadata: &mut Metadata,
 ) -> std::result::Result<(), ChangeError> {
-    if let Some(reason) = link_fault(metadata, change) {
+    if let Some(reason) = link_error(metadata, change) {
         return Err(ChangeError::Link(reason));
     }
     if let Err(refusal) = value_checks::check_request(metadata, change) {
@@ -39,12 +39,12 @@ pub(super) fn apply_change(
 
 /// Validates a link as one of the operator. An export may hold a link whose author has lost
 /// permissions since. That must not fail the import, and the link checks them when it connects.
-fn link_fault(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
+fn link_error(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
     let mut change = change.clone();
     if let MetadataChange::SetParameter { author, .. } = &mut change {
         *author = ParameterAuthor::Operator;
     }
-    links::fault_of(metadata, &change)
+    links::validation_error(metadata, &change)
 }
 
 /// Returns the first error that the import would have. Call this on the blocking pool.

@@ -201,11 +201,11 @@ mod tests {
             ..by_reason("rejected")
         };
         assert!(passes(header(3)) && !passes(header(4)));
-        let saying = |part: &str| MessageFilter {
+        let containing = |part: &str| MessageFilter {
             application_reason: Some(part.into()),
             ..by_reason("rejected")
         };
-        assert!(passes(saying("such")) && !passes(saying("customer")));
+        assert!(passes(containing("such")) && !passes(containing("customer")));
     }
 
     #[test]

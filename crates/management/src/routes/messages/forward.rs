@@ -46,7 +46,7 @@ pub(super) async fn run(
     let permissions = operation.caller.permission_source();
     let delegation = permissions.map(|permissions| Delegation::begin(&api, permissions));
     operation.ticket = delegation.as_ref().map(|delegation| delegation.ticket);
-    let told = peers::query_node_with_timeout(
+    let rows = peers::query_node_with_timeout(
         &api,
         node,
         PeerQuery::Errand(Box::new(operation)),
@@ -54,7 +54,7 @@ pub(super) async fn run(
         FORWARD_TIMEOUT,
     )
     .await;
-    let (status, body): (u16, String) = serde_json::from_value(told.into()).map_err(|_| {
+    let (status, body): (u16, String) = serde_json::from_value(rows.into()).map_err(|_| {
         ApiError::Unavailable(format!(
             "node {}, which hosts the queue, did not respond",
             api.node_name(node)

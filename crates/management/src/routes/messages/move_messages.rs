@@ -223,8 +223,10 @@ impl MoveJob {
                 run_blocking(move || Ok(looking.select_batch(batch, report))).await?;
             report = updated;
             if request.dry_run {
-                let room = SAMPLES_MAX - report.samples.len();
-                report.samples.extend(chosen.iter().take(room).map(sample));
+                let capacity = SAMPLES_MAX - report.samples.len();
+                report
+                    .samples
+                    .extend(chosen.iter().take(capacity).map(sample));
             } else if !chosen.is_empty() {
                 let mut client =
                     InternalClient::open(part.api.broker(), caller, &part.vhost).await?;

@@ -93,7 +93,7 @@ fn has_null(value: &Value) -> bool {
 pub(super) fn to_json(block: &[u8]) -> Value {
     let properties = Properties::trusted(block);
     let text = |bytes: &[u8]| json!(String::from_utf8_lossy(bytes));
-    let mut shown = Map::new();
+    let mut rendered = Map::new();
     let texts = [
         ("content_type", properties.content_type()),
         ("content_encoding", properties.content_encoding()),
@@ -108,7 +108,7 @@ pub(super) fn to_json(block: &[u8]) -> Value {
     ];
     for (name, bytes) in texts {
         if let Some(bytes) = bytes {
-            shown.insert(name.to_owned(), text(bytes));
+            rendered.insert(name.to_owned(), text(bytes));
         }
     }
     let numbers = [
@@ -118,16 +118,16 @@ pub(super) fn to_json(block: &[u8]) -> Value {
     ];
     for (name, number) in numbers {
         if let Some(number) = number {
-            shown.insert(name.to_owned(), json!(number));
+            rendered.insert(name.to_owned(), json!(number));
         }
     }
     if let Ok(Some(headers)) = properties.headers() {
-        shown.insert("headers".to_owned(), render::table(&headers));
+        rendered.insert("headers".to_owned(), render::table(&headers));
     }
-    if shown.is_empty() {
+    if rendered.is_empty() {
         json!([])
     } else {
-        Value::Object(shown)
+        Value::Object(rendered)
     }
 }
 
