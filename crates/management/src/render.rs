@@ -6,6 +6,8 @@ mod client;
 mod disk;
 mod flow;
 mod incidents;
+mod phash2;
+pub(crate) mod runtime_version;
 pub(crate) mod stats;
 mod stream;
 mod topology;
@@ -82,8 +84,8 @@ fn is_text(bytes: &[u8]) -> bool {
     std::str::from_utf8(bytes).is_ok()
 }
 
-pub(crate) fn strings(words: &[Box<str>]) -> Vec<String> {
-    words.iter().map(|word| word.to_string()).collect()
+pub(crate) fn strings(texts: &[Box<str>]) -> Vec<String> {
+    texts.iter().map(|text| text.to_string()).collect()
 }
 
 pub(crate) fn limits(limits: &Limits) -> BTreeMap<String, i64> {

@@ -1,5 +1,9 @@
 //! The state that all request handlers share.
 
+mod delegations;
+pub(crate) mod memory_budget;
+mod operator_access;
+
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -15,15 +19,15 @@ use parking_lot::Mutex;
 use tls::TlsAcceptor;
 use tokio::sync::Semaphore;
 
-use crate::delegations::Delegations;
+use self::delegations::Delegations;
+use self::memory_budget::MemoryBudget;
+use self::operator_access::OperatorAccess;
+use crate::base::time::now_ms;
 use crate::error::Result;
 use crate::findings::FindingStore;
-use crate::memory_budget::MemoryBudget;
-use crate::operator_access::OperatorAccess;
+use crate::options::reload::ReloadHandle;
 use crate::options::{ListenerInfo, ManagementOptions};
-use crate::reload::ReloadHandle;
 use crate::statistics::Statistics;
-use crate::time::now_ms;
 
 const CONCURRENT_GETS_MAX: usize = 4;
 
@@ -217,15 +221,11 @@ impl Api {
         Ok(self.broker().apply(&change).await?)
     }
 
-    /// Returns the cluster name: the one set through the API, or else the one that the nodes of a
-    /// cluster have recorded, or else the configured one, or else the node name.
+    /// Returns the cluster name: the one in the metadata, or else the configured one, or else the
+    /// node name.
     pub(crate) fn cluster_name(&self) -> String {
         let metadata = self.broker().metadata();
-        let stored = metadata
-            .global_parameters()
-            .find(|(name, _)| *name == CLUSTER_NAME)
-            .and_then(|(_, value)| value.as_text());
-        let stored = stored.or(metadata.membership().cluster_name());
+        let stored = metadata.effective_cluster_name();
         let named = stored.or(self.options().cluster_name.as_deref());
         named.unwrap_or(self.node()).to_owned()
     }
@@ -236,9 +236,6 @@ impl AsRef<MemoryBudget> for Api {
         self.memory()
     }
 }
-
-/// Global parameter that holds the cluster's name.
-pub(crate) const CLUSTER_NAME: &str = "cluster_name";
 
 /// Counts logins.
 #[derive(Debug, Default)]

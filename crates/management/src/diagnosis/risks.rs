@@ -16,10 +16,10 @@ use serde_json::Value;
 
 use super::problems::cluster_list;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::cluster::peers::ProblemFilter;
 use crate::error::Result;
-use crate::history_ranges::HistoryRanges;
-use crate::peers::ProblemFilter;
+use crate::http::history_ranges::HistoryRanges;
 use crate::render::{self, QueueDetail};
 use crate::state::Api;
 
@@ -92,8 +92,8 @@ fn longest_queues(api: &Api, caller: &Caller) -> (Value, u64) {
         let view = broker.queue_view(record);
         let metadata = broker.metadata();
         let (detail, histories) = (QueueDetail::Listed, HistoryRanges::default());
-        let shown = render::queue(api, &metadata, record, view.as_ref(), detail, histories);
-        rows.push(render::json(&shown));
+        let rendered = render::queue(api, &metadata, record, view.as_ref(), detail, histories);
+        rows.push(render::json(&rendered));
     }
     (Value::Array(rows), records.len() as u64)
 }

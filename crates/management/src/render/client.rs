@@ -7,10 +7,10 @@ use management_api::{
 };
 
 use super::{flow, stats, table};
-use crate::history_ranges::HistoryRanges;
+use crate::base::time::iso8601;
+use crate::http::history_ranges::HistoryRanges;
 use crate::state::Api;
 use crate::statistics::{RECEIVED, Readings, SENT};
-use crate::time::iso8601;
 
 const PROTOCOL: &str = "AMQP 0-9-1";
 
@@ -145,9 +145,9 @@ pub(crate) fn channel(api: &Api, view: &ChannelView, histories: HistoryRanges) -
 
 /// Renders a consumer, without the load that its queue's leader reports. Returns `None` if its
 /// client is connected to another node.
-pub(crate) fn consumer(sight: &ConsumerSnapshot, node: &str) -> Option<Consumer> {
-    let (info, record) = (sight.info.as_ref()?, &sight.queue);
-    let state = sight.status.as_ref().map(|standing| standing.state);
+pub(crate) fn consumer(snapshot: &ConsumerSnapshot, node: &str) -> Option<Consumer> {
+    let (info, record) = (snapshot.info.as_ref()?, &snapshot.queue);
+    let state = snapshot.status.as_ref().map(|status| status.state);
     let (active, activity_status) = activity(state.unwrap_or(ConsumerState::Up));
     let default_timeout_ms = record.settings.consumer_timeout_ms;
     Some(Consumer {

@@ -10,15 +10,15 @@ use futures::future::join_all;
 use management_api::{AUDIT_INCOMPLETE, AuditRecord};
 
 use super::RouteTable;
-use crate::blocking::run_blocking;
+use crate::base::blocking::run_blocking;
+use crate::base::time::{iso8601, now_ms};
+use crate::cluster::peers::{self, PeerQuery};
 use crate::error::Result;
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
-use crate::peers::{self, PeerQuery};
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
-use crate::time::{iso8601, now_ms};
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
@@ -46,13 +46,13 @@ async fn in_vhost(
 /// user and the address.
 async fn list_response(api: Api, query: ListQuery, vhost: Option<String>) -> Result<Response> {
     let this_node = api.broker().cluster_node();
-    let mut asking = Vec::new();
+    let mut queries = Vec::new();
     for node in api.broker().cluster_nodes() {
         if Some(node.node) != this_node {
-            asking.push(remote_records(&api, node.node));
+            queries.push(remote_records(&api, node.node));
         }
     }
-    let remote = join_all(asking).await;
+    let remote = join_all(queries).await;
     run_blocking(move || {
         let mut records = local_records(&api);
         records.extend(remote.into_iter().flatten());

@@ -6,10 +6,10 @@ use futures::future::join_all;
 use serde_json::Value;
 
 use super::RouteTable;
+use crate::cluster::peers::{self, PeerQuery};
 use crate::error::Result;
-use crate::list::ListQuery;
-use crate::methods::delete;
-use crate::peers::{self, PeerQuery};
+use crate::http::list::ListQuery;
+use crate::http::methods::delete;
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
@@ -20,13 +20,13 @@ pub(super) fn paths() -> RouteTable {
 async fn clear(State(api): State<Api>) -> Result<StatusCode> {
     api.authenticator().clear_cache();
     let this_node = api.broker().cluster_node();
-    let mut asking = Vec::new();
+    let mut queries = Vec::new();
     for node in api.broker().cluster_nodes() {
         if Some(node.node) != this_node {
-            asking.push(clear_remote(&api, node.node));
+            queries.push(clear_remote(&api, node.node));
         }
     }
-    for result in join_all(asking).await {
+    for result in join_all(queries).await {
         result?;
     }
     Ok(StatusCode::NO_CONTENT)

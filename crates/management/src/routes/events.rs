@@ -17,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::RouteTable;
 use crate::access::{Caller, RequestLogin};
+use crate::base::time::{iso8601, now_ms};
 use crate::error::ApiError;
-use crate::list::ListQuery;
-use crate::methods::get;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
 use crate::state::Api;
-use crate::time::{iso8601, now_ms};
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new().route("/events", get(events).returns::<EventShape>())
@@ -82,8 +82,8 @@ impl EventStream {
     /// Returns the next event for this caller. `None` ends the stream.
     async fn next(&mut self) -> Option<EventShape> {
         loop {
-            let heard = tokio::select! {
-                heard = self.listener.next() => Some(heard?),
+            let received = tokio::select! {
+                received = self.listener.next() => Some(received?),
                 () = tokio::time::sleep(USER_CHECK_INTERVAL) => None,
                 () = self.shutdown.cancelled() => return None,
             };
@@ -98,8 +98,8 @@ impl EventStream {
             if !self.caller.refresh(&self.api.broker().metadata()) {
                 return None;
             }
-            let Some(heard) = heard else { continue };
-            match heard {
+            let Some(received) = received else { continue };
+            match received {
                 ReceivedEvent::Event(event) if self.is_for_caller(&event) => {
                     return Some(render_event(event, &self.caller));
                 }

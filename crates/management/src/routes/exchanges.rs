@@ -13,17 +13,17 @@ use std::sync::Arc;
 use super::bindings::{from_exchange, to_destination};
 use super::{RouteTable, put_status};
 use crate::access::Caller;
-use crate::blocking::run_blocking;
-use crate::body::Body;
-use crate::cluster_traffic::ClusterTraffic;
-use crate::delayed_counts::DelayedCounts;
+use crate::base::blocking::run_blocking;
+use crate::cluster::delayed_counts::DelayedCounts;
+use crate::cluster::peers::TrafficSelection;
+use crate::cluster::traffic::ClusterTraffic;
 use crate::error::{ApiError, Result};
-use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
-use crate::paths::exchange_name;
-use crate::peers::TrafficSelection;
+use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
+use crate::http::paths::exchange_name;
 use crate::render;
 use crate::state::Api;
 
@@ -139,10 +139,10 @@ async fn one(
     let traffic = ClusterTraffic::gather(&api, selection, &query);
     let delayed = DelayedCounts::gather(&api, std::slice::from_ref(&record));
     let (traffic, delayed) = join(traffic, delayed).await;
-    let mut shown = render::exchange(&api, &record, &delayed, &traffic?, histories);
-    shown.incoming = Some(Vec::new());
-    shown.outgoing = Some(Vec::new());
-    Ok(query.respond_one(render::json(&shown)))
+    let mut rendered = render::exchange(&api, &record, &delayed, &traffic?, histories);
+    rendered.incoming = Some(Vec::new());
+    rendered.outgoing = Some(Vec::new());
+    Ok(query.respond_one(render::json(&rendered)))
 }
 
 async fn put(

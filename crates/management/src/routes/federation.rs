@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 
 use super::RouteTable;
 use crate::access::Caller;
+use crate::cluster::links;
 use crate::error::{ApiError, Result};
-use crate::links;
-use crate::list::ListQuery;
-use crate::methods::{delete, get};
-use crate::path_params::Path;
+use crate::http::list::ListQuery;
+use crate::http::methods::{delete, get};
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
@@ -77,12 +77,12 @@ async fn respond(
         return Err(ApiError::ObjectNotFound);
     }
     let statuses = statuses(api, vhost.as_ref()).await;
-    let shown: Vec<FederationLink> = statuses
+    let rendered: Vec<FederationLink> = statuses
         .iter()
         .filter(|status| !only_down || status.state == LinkState::Down)
         .map(|status| render_link(api, status))
         .collect();
-    Ok(query.respond_unpaged(shown, render::json))
+    Ok(query.respond_unpaged(rendered, render::json))
 }
 
 async fn statuses(api: &Api, vhost: Option<&VhostName>) -> Vec<LinkStatus> {

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
+use broker_core::Metadata;
 use broker_core::VhostName;
 use broker_core::metadata::MetadataChange;
 use broker_core::policy_value::PolicyValue;
@@ -18,18 +19,18 @@ use serde_json::{Map, Value, json};
 
 use super::RouteTable;
 use crate::access::Caller;
-use crate::blocking::run_blocking;
-use crate::body::Body;
-use crate::cluster_traffic::{ClusterTraffic, Traffic};
+use crate::base::blocking::run_blocking;
+use crate::cluster::peers::{self, PeerQuery, TrafficSelection};
+use crate::cluster::traffic::{ClusterTraffic, Traffic};
 use crate::error::Result;
-use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
-use crate::list::ListQuery;
-use crate::methods::get;
+use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
 use crate::options::ListenerInfo;
-use crate::peers::{self, PeerQuery, TrafficSelection};
+use crate::render::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::render::{self, stats};
-use crate::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
-use crate::state::{Api, CLUSTER_NAME};
+use crate::state::Api;
 use crate::statistics::{HISTORY_S, MESSAGES, READY, UNACKED};
 
 pub(super) fn paths() -> RouteTable {
@@ -56,11 +57,11 @@ async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> R
     let selection = TrafficSelection::Total(visible_vhosts(&caller, &api));
     let traffic = ClusterTraffic::gather(&api, selection, &query);
     let clients = peers::query_all(&api, PeerQuery::ClientTotals, caller.user_filter(), &query);
-    let (traffic, elsewhere) = futures::future::join(traffic, clients).await;
+    let (traffic, remote) = futures::future::join(traffic, clients).await;
     let traffic = traffic?;
     run_blocking(move || {
         let mut overview = render_overview(&caller, &api, traffic.total(), histories);
-        for clients in &elsewhere {
+        for clients in &remote {
             add_clients(&mut overview.object_totals, clients);
         }
         Ok(query.respond_one(render::json(&overview)))
@@ -247,7 +248,7 @@ pub(super) fn exchange_types() -> Vec<ExchangeType> {
 }
 
 pub(super) fn listeners(api: &Api) -> Vec<Listener> {
-    let shown = |listener: &ListenerInfo| Listener {
+    let rendered = |listener: &ListenerInfo| Listener {
         node: api.node().to_owned(),
         protocol: listener.protocol.to_owned(),
         ip_address: listener.address.ip().to_string(),
@@ -258,7 +259,7 @@ pub(super) fn listeners(api: &Api) -> Vec<Listener> {
             protocol => matches!(protocol, "amqp/ssl" | "https"),
         },
     };
-    api.listeners().iter().map(shown).collect()
+    api.listeners().iter().map(rendered).collect()
 }
 
 /// Returns the HTTP listeners. `with_node` adds the node name, for responses that can cover several
@@ -291,7 +292,7 @@ async fn set_cluster_name(State(api): State<Api>, body: Body) -> Result<StatusCo
     body.require(&["name"])?;
     let value = PolicyValue::text(body.required_text("name")?);
     api.apply(MetadataChange::SetGlobalParameter {
-        name: CLUSTER_NAME.into(),
+        name: Metadata::CLUSTER_NAME.into(),
         value,
     })
     .await?;

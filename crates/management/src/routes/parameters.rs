@@ -15,12 +15,12 @@ use serde_json::json;
 
 use super::{RouteTable, delete_status, put_status};
 use crate::access::Caller;
-use crate::body::LargeBody;
+use crate::cluster::links;
 use crate::error::{ApiError, Result};
-use crate::links;
-use crate::list::ListQuery;
-use crate::methods::get;
-use crate::path_params::Path;
+use crate::http::json_body::LargeBody;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
@@ -65,12 +65,12 @@ fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
         )
     });
     let policies = vhost.policies(PolicyScope::Operator).iter().map(|policy| {
-        let shown = render::policy(vhost.name(), policy);
+        let rendered = render::policy(vhost.name(), policy);
         let value = json!({
-            "pattern": shown.pattern,
-            "definition": shown.definition,
-            "priority": shown.priority,
-            "apply-to": shown.apply_to,
+            "pattern": rendered.pattern,
+            "definition": rendered.definition,
+            "priority": rendered.priority,
+            "apply-to": rendered.apply_to,
         });
         parameter(OPERATOR_POLICY, &policy.name, value)
     });

@@ -18,14 +18,14 @@ use serde_json::{Value, json};
 use super::bindings::to_destination;
 use super::{RouteTable, consumers, put_status, queue_reports};
 use crate::access::Caller;
-use crate::blocking::run_blocking;
-use crate::body::Body;
+use crate::base::blocking::run_blocking;
+use crate::cluster::peers::ConsumerFilter;
 use crate::error::{ApiError, Result};
-use crate::history_ranges::{HISTORY_QUERY, HistoryRanges};
-use crate::list::ListQuery;
-use crate::methods::{delete as on_delete, get, post, put as on_put};
-use crate::path_params::Path;
-use crate::peers::ConsumerFilter;
+use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
+use crate::http::json_body::Body;
+use crate::http::list::ListQuery;
+use crate::http::methods::{delete as on_delete, get, post, put as on_put};
+use crate::http::path_params::Path;
 use crate::render::{self, QueueDetail, stats};
 use crate::state::Api;
 use crate::statistics::MESSAGES;
@@ -272,18 +272,18 @@ async fn one(
     };
     let is_led_here =
         api.broker().leads_queue(record.id) && api.broker().known_queue_counts(record.id).is_some();
-    let mut shown = render_queue(&api, &record, detail, histories);
+    let mut rendered = render_queue(&api, &record, detail, histories);
     if detail == QueueDetail::Single {
         let consumers = consumers::all(&api, ConsumerFilter::of_queue(&record));
         let reports = queue_reports::gather(&api, record.id, &query);
         let (consumers, reports) = futures::future::join(consumers, reports).await;
-        shown.consumer_details = Some(consumers?);
+        rendered.consumer_details = Some(consumers?);
         if !is_led_here {
-            queue_reports::use_counts_of_leader(&mut shown, &reports);
+            queue_reports::use_counts_of_leader(&mut rendered, &reports);
         }
-        queue_reports::complete(&api, record.id, &mut shown, reports, histories);
+        queue_reports::complete(&api, record.id, &mut rendered, reports, histories);
     }
-    Ok(query.respond_one(render::json(&shown)))
+    Ok(query.respond_one(render::json(&rendered)))
 }
 
 async fn put(

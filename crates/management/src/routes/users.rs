@@ -13,11 +13,11 @@ use management_api::User;
 use serde_json::{Value, json};
 
 use super::{RouteTable, delete_status, put_status};
-use crate::body::{Body, LargeBody, decode_base64};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::methods::{get, post};
-use crate::path_params::Path;
+use crate::http::json_body::{Body, LargeBody, decode_base64};
+use crate::http::list::ListQuery;
+use crate::http::methods::{get, post};
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_password_and_no_password_let_nobody_in() {
+    fn an_empty_or_missing_password_allows_no_login() {
         for json in [r#"{"password":""}"#, "{}", r#"{"password_hash":""}"#] {
             assert_eq!(
                 credentials(&body(json)).map(|(hash, _)| hash),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_and_its_hash_are_not_taken_together() {
+    fn password_and_password_hash_together_are_refused() {
         let refused = credentials(&body(r#"{"password":"secret","password_hash":""}"#));
         let reason = "both_password_and_password_hash_are_provided";
         assert_eq!(refused, Err(ApiError::bad_request(reason)));

@@ -4,7 +4,7 @@ use axum::Router;
 use axum::http::header;
 use axum::response::{IntoResponse, Redirect, Response};
 
-use crate::methods::get;
+use crate::http::methods::get;
 use crate::state::Api;
 
 /// The content security policy: only the UI's own files and the API, no inline scripts or styles,
@@ -97,8 +97,8 @@ const FILES: &[(&str, &str, &str)] = files![
 /// Returns the routes of the UI, which the caller nests under `prefix`. The start page loads its
 /// files by relative URLs, so with a prefix it redirects to `index.html` inside that directory.
 pub(super) fn paths(prefix: &str) -> Router<Api> {
-    let elsewhere = (!prefix.is_empty()).then(|| format!("/{prefix}/index.html"));
-    let front_page = async move || match elsewhere {
+    let redirect = (!prefix.is_empty()).then(|| format!("/{prefix}/index.html"));
+    let front_page = async move || match redirect {
         Some(address) => Redirect::temporary(&address).into_response(),
         None => page(HTML, INDEX),
     };

@@ -15,10 +15,10 @@ use broker_core::settings::QueueKind;
 use serde_json::{Value, json};
 
 use super::{browse, check_session_access, death_summary, move_messages, peek};
+use crate::cluster::peers::delegation::{self, Delegation};
+use crate::cluster::peers::{self, PeerQuery, QueueOperation, QueueOperationKind};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::peers::delegation::{self, Delegation};
-use crate::peers::{self, PeerQuery, QueueOperation, QueueOperationKind};
+use crate::http::list::ListQuery;
 use crate::state::Api;
 
 /// The timeout of a forwarded operation. It exceeds the longest time that a rate-limited move
@@ -46,7 +46,7 @@ pub(super) async fn run(
     let permissions = operation.caller.permission_source();
     let delegation = permissions.map(|permissions| Delegation::begin(&api, permissions));
     operation.ticket = delegation.as_ref().map(|delegation| delegation.ticket);
-    let told = peers::query_node_with_timeout(
+    let rows = peers::query_node_with_timeout(
         &api,
         node,
         PeerQuery::Errand(Box::new(operation)),
@@ -54,7 +54,7 @@ pub(super) async fn run(
         FORWARD_TIMEOUT,
     )
     .await;
-    let (status, body): (u16, String) = serde_json::from_value(told.into()).map_err(|_| {
+    let (status, body): (u16, String) = serde_json::from_value(rows.into()).map_err(|_| {
         ApiError::Unavailable(format!(
             "node {}, which hosts the queue, did not respond",
             api.node_name(node)

@@ -1,4 +1,4 @@
-//! Responds to the queries that other nodes send through [`crate::peers`].
+//! Responds to the queries that other nodes send through [`crate::cluster::peers`].
 
 use broker::observe::{AuditScope, QueryHandler};
 use broker_core::audit::{Actor, Interface};
@@ -6,13 +6,13 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use crate::cluster_traffic;
-use crate::delayed_counts;
+use crate::cluster::delayed_counts;
+use crate::cluster::links;
+use crate::cluster::peers::{PeerQuery, PeerRequest, delegation};
+use crate::cluster::traffic;
 use crate::diagnosis::{problems, publisher};
-use crate::links;
-use crate::memory_breakdown::breakdown;
-use crate::memory_tree::memory_tree;
-use crate::peers::{PeerQuery, PeerRequest, delegation};
+use crate::memory::breakdown::breakdown;
+use crate::memory::tree::memory_tree;
 use crate::render;
 use crate::routes;
 use crate::state::{Api, WeakApi};
@@ -24,9 +24,11 @@ impl QueryHandler for PeerQueryHandler {
     fn respond(&self, question: Bytes) -> BoxFuture<'static, Bytes> {
         let api = self.0.upgrade();
         Box::pin(async move {
-            let asked = serde_json::from_slice::<PeerRequest>(&question);
-            let rows = match (api, asked) {
-                (Some(api), Ok(asked)) => scope_of(&asked).run(handle_request(api, asked)).await,
+            let request = serde_json::from_slice::<PeerRequest>(&question);
+            let rows = match (api, request) {
+                (Some(api), Ok(request)) => {
+                    scope_of(&request).run(handle_request(api, request)).await
+                }
                 (_, Err(error)) => {
                     tracing::warn!(%error, "failed to decode a request from another node");
                     Vec::new()
@@ -39,18 +41,18 @@ impl QueryHandler for PeerQueryHandler {
 }
 
 /// Returns the scope that attributes the work to the caller of the other node.
-fn scope_of(asked: &PeerRequest) -> AuditScope {
-    let actor = asked.actor.clone();
+fn scope_of(request: &PeerRequest) -> AuditScope {
+    let actor = request.actor.clone();
     AuditScope::new(actor.unwrap_or(Actor::local(Interface::Http)))
 }
 
-async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
+async fn handle_request(api: Api, request: PeerRequest) -> Vec<Value> {
     let PeerRequest {
         question,
         user,
         query,
         actor: _,
-    } = asked;
+    } = request;
     match question {
         PeerQuery::Close { name, reason } => {
             routes::clients::close_local(&api, &name, &reason).await;
@@ -71,7 +73,7 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
         }
         _ => {}
     }
-    let shown = tokio::task::spawn_blocking(move || {
+    let rendered = tokio::task::spawn_blocking(move || {
         let user = user.as_deref();
         match question {
             PeerQuery::Node => vec![routes::nodes::local_node_json(&api, &query)],
@@ -87,10 +89,13 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::DelayedMessages => delayed_counts::local_counts(&api),
             PeerQuery::Problems(filter) => vec![render::json(&problems::local_list(&api, &filter))],
             PeerQuery::QueueProblems => problems::local_queue_kinds(&api),
-            PeerQuery::Links => links::local_statuses_json(&api),
+            PeerQuery::Links => links::local_statuses(&api)
+                .iter()
+                .map(render::json)
+                .collect(),
             PeerQuery::RestartLink(id) => links::restart_local(&api, &id),
             PeerQuery::Connection(name) => routes::clients::local_connection(&api, &name, &query),
-            PeerQuery::Traffic(which) => cluster_traffic::local_rows_json(&api, &which, &query),
+            PeerQuery::Traffic(which) => traffic::local_rows_json(&api, &which, &query),
             PeerQuery::Queue(id) => routes::queue_reports::local_report_json(&api, id, &query),
             PeerQuery::DelayedPage(store) => {
                 routes::messages::delayed::local_page_json(&api, store, &query)
@@ -109,5 +114,5 @@ async fn handle_request(api: Api, asked: PeerRequest) -> Vec<Value> {
             PeerQuery::Close { .. } | PeerQuery::Why { .. } | PeerQuery::Errand(_) => Vec::new(),
         }
     });
-    shown.await.unwrap_or_default()
+    rendered.await.unwrap_or_default()
 }

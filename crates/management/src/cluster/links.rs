@@ -8,12 +8,11 @@ use broker_core::{Metadata, MetadataChange};
 use serde_json::Value;
 
 use crate::access::Caller;
+use crate::base::time::iso8601;
+use crate::cluster::peers::{self, PeerQuery};
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
-use crate::peers::{self, PeerQuery};
-use crate::render;
+use crate::http::list::ListQuery;
 use crate::state::Api;
-use crate::time::iso8601;
 
 /// Returns all links of the cluster, ordered by id. A link whose node does not answer is listed as
 /// starting.
@@ -45,10 +44,6 @@ pub(crate) async fn statuses(api: &Api) -> Vec<LinkStatus> {
 /// Returns the links that this node answers for.
 pub(crate) fn local_statuses(api: &Api) -> Vec<LinkStatus> {
     api.links().map(Links::local_statuses).unwrap_or_default()
-}
-
-pub(crate) fn local_statuses_json(api: &Api) -> Vec<Value> {
-    local_statuses(api).iter().map(render::json).collect()
 }
 
 /// Restarts a link on whichever node runs it.
@@ -99,12 +94,12 @@ pub(crate) fn author(caller: &Caller) -> ParameterAuthor {
 /// Refuses a change that sets an invalid parameter, or that replaces or deletes a parameter of
 /// the configuration.
 pub(crate) fn check_change(api: &Api, change: &MetadataChange) -> Result<()> {
-    let fault = fault_of(&api.broker().metadata(), change);
-    fault.map_or(Ok(()), |fault| Err(ApiError::bad_request(fault)))
+    let reason = validation_error(&api.broker().metadata(), change);
+    reason.map_or(Ok(()), |reason| Err(ApiError::bad_request(reason)))
 }
 
 /// Returns why [`check_change`] refuses a change.
-pub(crate) fn fault_of(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
+pub(crate) fn validation_error(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
     if let MetadataChange::SetParameter {
         component,
         vhost,

@@ -1,7 +1,7 @@
 //! Queries to the other nodes of the cluster.
 //!
 //! Each node knows only its own clients and its own process, so a cluster-wide response combines
-//! rows from all nodes. A query and its response are JSON, and [`crate::peer_handler`] is the
+//! rows from all nodes. A query and its response are JSON, and [`crate::server::peer_handler`] is the
 //! receiving side. The node that received the HTTP request has already authenticated the caller.
 //!
 //! A node that responds too slowly is left out of the result.
@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::error::{ApiError, Result};
-use crate::list::ListQuery;
+use crate::http::list::ListQuery;
 use crate::state::Api;
 
 pub(crate) use consumer_filter::ConsumerFilter;
@@ -155,8 +155,8 @@ pub(crate) async fn query_node(
     question: PeerQuery,
     query: &ListQuery,
 ) -> Vec<Value> {
-    let asked = encode_request(question, None, query);
-    let answer = api.broker().query_peer(node, asked).await;
+    let request = encode_request(question, None, query);
+    let answer = api.broker().query_peer(node, request).await;
     answer.map_or_else(Vec::new, |answer| decode_rows(&answer))
 }
 
@@ -196,14 +196,14 @@ pub(crate) fn unavailable(api: &Api, node: u64) -> ApiError {
 }
 
 fn encode_request(question: PeerQuery, user: Option<&str>, query: &ListQuery) -> Bytes {
-    let asked = PeerRequest {
+    let request = PeerRequest {
         question,
         user: user.map(str::to_owned),
         query: query.clone(),
         actor: AuditScope::current().map(|scope| scope.actor()),
     };
     // These types always serialize successfully.
-    serde_json::to_vec(&asked).unwrap_or_default().into()
+    serde_json::to_vec(&request).unwrap_or_default().into()
 }
 
 fn decode_rows(answer: &[u8]) -> Vec<Value> {
