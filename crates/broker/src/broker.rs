@@ -121,12 +121,12 @@ impl Broker {
         }
         broker.preloader.start(node).map_err(OpenError::Thread)?;
         tokio::spawn(deadlines::run(
-            node.timers.clone(),
-            node.weak_engine.clone(),
+            node.context().timers.clone(),
+            node.engine.weak_engine.clone(),
         ));
         tokio::spawn(tick(node.downgrade()));
-        node.enforce_disk_limits_at_start().await;
-        tokio::spawn(flow_monitor::run(node.weak_engine.clone()));
+        node.engine.enforce_disk_limits_at_start().await;
+        tokio::spawn(flow_monitor::run(node.engine.weak_engine.clone()));
         Ok(broker)
     }
 
@@ -140,9 +140,14 @@ impl Broker {
     /// Deletes the transient state of the previous run. In a cluster this waits for a majority,
     /// because until then the node's metadata may be out of date.
     async fn drop_transient(&self) {
-        let node = self.node.replication.as_ref().map(|own| own.node_id());
+        let node = self
+            .node
+            .replication
+            .as_ref()
+            .map(|own| own.engine.node_id());
         let is_clean = || {
             self.node
+                .engine
                 .metadata
                 .read()
                 .queues()
@@ -170,14 +175,16 @@ impl Broker {
     /// done so.
     async fn upgrade_standalone_rules(&self) {
         let (node, feature) = (&self.node, Feature::MessageAccounting);
-        if node.replication.is_some() || node.metadata.read().has_feature(feature) {
+        if node.replication.is_some() || node.engine.metadata.read().has_feature(feature) {
             return;
         }
-        drop(node.propose(&MetadataChange::UpgradeRules));
-        let applied = node.propose(&MetadataChange::EnableFeature { feature });
+        drop(node.engine.propose(&MetadataChange::UpgradeRules));
+        let applied = node
+            .engine
+            .propose(&MetadataChange::EnableFeature { feature });
         // A node with a full disk must start, so that consumers can free space. Later changes are
         // logged behind this one whether or not the start waits for it.
-        let free_bytes = node.storage.free_bytes().unwrap_or(u64::MAX);
+        let free_bytes = node.context().storage.free_bytes().unwrap_or(u64::MAX);
         if free_bytes >= RESERVE_FOR_ACKS_BYTES {
             // This fails only if the node has failed, which is reported elsewhere.
             let _ = applied.await;
@@ -199,17 +206,17 @@ impl Broker {
         let (storage, recovery) = data_loss::open_storage(&options)?;
         let node = Node::new(options.engine_options(), options.cluster, storage);
         let replayed = recovery::recover(&node, recovery)?;
-        let failing = node.weak_engine.clone();
+        let failing = node.engine.weak_engine.clone();
         let on_stop = move |why: &str| {
-            if let Some(node) = failing.upgrade() {
-                node.fail(why);
+            if let Some(engine) = failing.upgrade() {
+                engine.context.fail(why);
             }
         };
         // The commit thread sends confirms and deliveries itself.
         let run_turn: RunTurn = |work| outbox::turn(work);
         let commits = CommitShards::start(options.commit_threads, run_turn, on_stop)
             .map_err(OpenError::Thread)?;
-        let journal = node.storage.start(replayed, commits.clone())?;
+        let journal = node.context().storage.start(replayed, commits.clone())?;
         let refused = |waiting: usize, why: &str| {
             tracing::error!(
                 waiting,
@@ -230,31 +237,33 @@ impl Broker {
             None => SoloGroup::open(
                 SOLO_NODE,
                 METADATA_STREAM,
-                Arc::new(MetadataMachine::new(&node)),
+                Arc::new(MetadataMachine::new(&node.engine)),
                 journal.clone(),
                 &commits,
             ),
         };
-        node.metadata
+        node.engine
+            .metadata
             .open(Staging::new(metadata, move |batch, why| {
                 refused(batch.contexts.len(), why);
             }));
-        let stagings = (0..=node.group_count).map(|number| {
+        let stagings = (0..=node.engine.group_count).map(|number| {
             let replicated = node.replication.as_ref().and_then(|own| own.group(number));
             let group: Arc<dyn ReplicaGroup<Completion>> = match replicated {
                 Some(replicated) => replicated.clone(),
                 None => {
                     let stream = stream_of(number);
-                    let machine = Arc::new(QueueGroupMachine::new(&node, stream));
+                    let machine = Arc::new(QueueGroupMachine::new(&node.engine, stream));
                     SoloGroup::open(SOLO_NODE, stream, machine, journal.clone(), &commits)
                 }
             };
-            node.new_staging(number, group)
+            node.engine.new_staging(number, group)
         });
-        node.groups
-            .open(stagings.collect(), |group| node.replicates(group));
+        node.context()
+            .groups
+            .open(stagings.collect(), |group| node.engine.replicates(group));
         let owner = StoreOwner::new(node.downgrade(), commits.clone());
-        node.storage.attach(Arc::new(owner))?;
+        node.context().storage.attach(Arc::new(owner))?;
         Ok(Self {
             node,
             commits,
@@ -291,7 +300,7 @@ impl Broker {
 
     /// Returns the metadata under a read lock. Hold it briefly, and never across an await.
     pub fn metadata(&self) -> impl Deref<Target = Metadata> + '_ {
-        self.node.metadata.read()
+        self.node.engine.metadata.read()
     }
 
     /// Opens a session for an authenticated client.
@@ -328,11 +337,12 @@ impl Broker {
         options: SessionOptions,
         is_authorized: bool,
     ) -> Result<Session, Refusal> {
-        if let Some(limit_bytes) = self.node.flow.memory.exhausted_limit() {
+        let context = self.node.context();
+        if let Some(limit_bytes) = context.flow.memory.exhausted_limit() {
             return Err(Refusal::MemoryExhausted { limit_bytes });
         }
         let open = self.node.connection_counts(&options);
-        let metadata = self.node.metadata.read();
+        let metadata = self.node.engine.metadata.read();
         match options.is_operator() {
             true => metadata.vhost(&options.vhost).map(|_| ())?,
             false if is_authorized => {
@@ -341,44 +351,44 @@ impl Broker {
             false => metadata.check_connection(&options.user, &options.vhost, open)?,
         }
         drop(metadata);
-        let id = ConnectionId(self.node.next_id());
+        let id = ConnectionId(self.node.engine.next_id());
         let client = ClientFlow::of(
             &options.client_properties,
-            &self.node.flow.policy.read(),
+            &context.flow.policy.read(),
             &options.user,
             &options.vhost,
         );
-        let memory = self.node.flow.memory.connection();
+        let memory = context.flow.memory.connection();
         let opened = clock::now().0;
         let shared = Arc::new(ConnectionState::new(id, options, opened, client, memory));
-        self.node.connections.insert(id, shared.clone());
-        shared.record_open(&self.node.stats);
+        context.connections.insert(id, shared.clone());
+        shared.record_open(&context.stats);
         Ok(Session::new(self.node.clone(), shared))
     }
 
     /// Asks every connection to close with this reason.
     pub fn close_connections(&self, refusal: Refusal) {
-        self.node.close_connections(refusal, |_| true);
+        self.node.context().close_connections(refusal, |_| true);
     }
 
     /// Waits until the node's storage fails, and returns the reason. A failed node accepts no more
     /// work.
     pub async fn failed(&self) -> String {
-        self.node.failure.failed().await
+        self.node.context().failure.failed().await
     }
 
     /// Requests that a queue's messages be paged out, except for the first `keep_bytes` of them.
     /// Does not wait for the paging. Returns false if the queue does not exist.
     pub fn page_out(&self, queue: broker_core::metadata::QueueId, keep_bytes: u64) -> bool {
-        let queue = self.node.queue(queue);
+        let queue = self.node.context().queue(queue);
         queue
-            .inspect(|queue| self.node.page_out(queue, keep_bytes))
+            .inspect(|queue| self.node.context().page_out(queue, keep_bytes))
             .is_some()
     }
 
     /// Returns the node's message counters, by outcome.
     pub fn message_counts(&self) -> MessageCounts {
-        let stats = &self.node.stats;
+        let stats = &self.node.context().stats;
         stats.counters.counts(&stats.removals.totals())
     }
 
@@ -386,6 +396,7 @@ impl Broker {
     pub fn stop_deliveries(&self) {
         let node = self.node();
         let sessions: Vec<_> = node
+            .context()
             .connections
             .iter()
             .map(|own| own.value().clone())
@@ -393,7 +404,7 @@ impl Broker {
         for session in sessions {
             session.patterns.mark_closed_by_broker();
             session.back_pressure.exempt();
-            node.stop_deliveries(&session);
+            node.engine.stop_deliveries(&session);
         }
     }
 
@@ -402,11 +413,15 @@ impl Broker {
     /// # Errors
     /// The last write or sync failed.
     pub async fn shutdown(&self) -> Result<(), OpenError> {
-        self.node.discard_parked_at_stop();
-        self.node.publish_events(usize::MAX);
+        self.node.engine.discard_parked_at_stop();
+        self.node.engine.publish_events(usize::MAX);
         // An at-most-once dead letter that is still in its source queue would be published again.
-        self.node.dead_letters_in_flight.wait_all_completed().await;
-        let streams = self.node.all_streams().into_iter();
+        self.node
+            .context()
+            .dead_letters_in_flight
+            .wait_all_completed()
+            .await;
+        let streams = self.node.engine.all_streams().into_iter();
         let streams = Vec::from_iter(streams.map(|(queue, _)| queue));
         self.node.commit_named_offsets(&streams).await;
         if let Some(replication) = &self.node.replication {
@@ -415,7 +430,8 @@ impl Broker {
             // redelivered. A panic in this task has already been reported.
             let node = self.node.clone();
             let commit = move || {
-                (1..=node.group_count).for_each(|group| node.groups.wait_for_removals(group))
+                (1..=node.engine.group_count)
+                    .for_each(|group| node.context().groups.wait_for_removals(group))
             };
             let _ = tokio::task::spawn_blocking(commit).await;
             replication.shutdown().await;
@@ -423,12 +439,12 @@ impl Broker {
         let broker = self.clone();
         let stopping = tokio::task::spawn_blocking(move || {
             broker.preloader.stop();
-            for queue in broker.node.all_queues() {
-                queue.clear_watermark(&broker.node);
+            for queue in broker.node.context().all_queues() {
+                queue.clear_watermark(broker.node.context());
             }
-            broker.node.groups.flush_all();
-            broker.node.stats.death_log.flush();
-            let stopped = broker.node.storage.shutdown();
+            broker.node.context().groups.flush_all();
+            broker.node.context().stats.death_log.flush();
+            let stopped = broker.node.context().storage.shutdown();
             broker.commits.shutdown();
             stopped
         });
@@ -462,11 +478,16 @@ impl Broker {
         vhost: &VhostName,
     ) -> Result<Duration, Refusal> {
         let node = self.node();
-        let rates: Vec<_> = node.metadata.read().connection_rates(user, vhost).collect();
+        let rates: Vec<_> = node
+            .engine
+            .metadata
+            .read()
+            .connection_rates(user, vhost)
+            .collect();
         rates
             .iter()
             .try_fold(Duration::ZERO, |longest, (tenant, per_second)| {
-                Ok(longest.max(node.connection_rates.reserve(tenant, *per_second)?))
+                Ok(longest.max(node.engine.connection_rates.reserve(tenant, *per_second)?))
             })
     }
 }
@@ -483,8 +504,8 @@ async fn tick(node: WeakNode) {
         let ticks = if sleeps_long { LINKS_TICKS } else { 1 };
         tokio::time::sleep(TICK * ticks).await;
         let Some(node) = node.upgrade() else { return };
-        node.publish_events(EVENTS_PER_TICK_MAX);
-        still = match node.groups.flush_all() {
+        node.engine.publish_events(EVENTS_PER_TICK_MAX);
+        still = match node.context().groups.flush_all() {
             true => 0,
             false => still.saturating_add(ticks),
         };
@@ -494,20 +515,20 @@ async fn tick(node: WeakNode) {
                 replication.tick_failover_cleanup();
                 replication.send_stream_reports();
             }
-            node.stats.death_log.flush();
+            node.context().stats.death_log.flush();
         }
         let now = clock::now();
         if turn.is_multiple_of(DISK_CHECK_TICKS) {
-            node.check_disk_space(now);
+            node.engine.check_disk_space(now);
         }
         if turn.is_multiple_of(RECORD_CHECK_TICKS) {
-            node.check_delivery_records();
-            node.tick_streams();
-            node.mark_blocked_consumers();
+            node.engine.check_delivery_records();
+            node.engine.tick_streams();
+            node.engine.mark_blocked_consumers();
             node.enforce_default_queue_limits();
         }
         default_queues.tick(&node, now);
-        node.unpinner.sweep(&node, now);
+        node.engine.unpinner.sweep(&node.engine, now);
         if turn.is_multiple_of(LINKS_TICKS)
             && let Some(replication) = &node.replication
         {

@@ -57,7 +57,6 @@ pub(crate) mod transient;
 mod unacked_quota;
 mod unpin;
 
-use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -97,11 +96,9 @@ pub(crate) struct EngineOptions {
 }
 
 /// The queues of a node and the metadata that describes them.
-///
-/// It dereferences to its [`QueueContext`], so the shared services can be used directly.
 pub(crate) struct Engine {
     /// Declared first, so that the storage has stopped before the other fields are dropped.
-    context: Arc<QueueContext>,
+    pub(crate) context: Arc<QueueContext>,
     pub(crate) metadata: MetadataStore,
     /// The number of groups for quorum queues that this node runs. Its cluster may use fewer.
     pub(crate) group_count: u32,
@@ -126,15 +123,6 @@ pub(crate) struct Engine {
     node_id: NodeId,
     /// `None` on a standalone node. Weak, because the implementation owns this engine.
     hooks: Option<Weak<dyn ClusterHooks>>,
-}
-
-impl Deref for Engine {
-    type Target = QueueContext;
-
-    #[inline(always)]
-    fn deref(&self) -> &QueueContext {
-        &self.context
-    }
 }
 
 impl Engine {
@@ -189,7 +177,7 @@ impl Engine {
 
     /// Returns whether this group has members on other nodes.
     pub(crate) fn replicates(&self, group: u32) -> bool {
-        self.is_clustered() && group != LOCAL_GROUP
+        self.context.is_clustered() && group != LOCAL_GROUP
     }
 
     /// Returns an id that has not been used since the node started.

@@ -34,9 +34,8 @@
 //! | `base` | Clock, errors, limits and other utilities |
 //!
 //! The state of a node is layered in the same way. `QueueContext` has the services that queues
-//! share. `Engine` adds the metadata and dereferences to `QueueContext`. `Replication` adds the
-//! cluster and dereferences to `Engine`. `Node` pairs an `Engine` with an optional `Replication`,
-//! and also dereferences to `Engine`.
+//! share. `Engine` owns it and adds the metadata. `Replication` owns the `Engine` and adds the
+//! cluster. `Node` pairs an `Engine` with an optional `Replication`.
 
 pub mod admin;
 mod base;

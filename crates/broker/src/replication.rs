@@ -43,7 +43,6 @@ mod start;
 mod tick;
 
 use std::collections::{BTreeSet, HashMap};
-use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -69,12 +68,11 @@ use self::queue_group::ReplicatedGroup;
 use crate::engine::hooks::ClusterHandles;
 use crate::engine::{Engine, EngineOptions};
 use crate::format::checkpoint::QueueCheckpoint;
+use crate::queue::context::QueueContext;
 
 pub use self::options::{ClusterMember, ClusterOptions, NODES_MAX};
 
 /// The state of a node as a member of its cluster.
-///
-/// It dereferences to its [`Engine`], so the queues and the shared services can be used directly.
 pub(crate) struct Replication {
     /// Declared first, so that the storage has stopped before the other fields are dropped.
     pub(crate) engine: Arc<Engine>,
@@ -130,15 +128,6 @@ pub(crate) struct Replication {
     usage_checked_at: Mutex<Option<Instant>>,
 }
 
-impl Deref for Replication {
-    type Target = Engine;
-
-    #[inline(always)]
-    fn deref(&self) -> &Engine {
-        &self.engine
-    }
-}
-
 impl Replication {
     /// Creates a cluster member and its engine. Must be called within a Tokio runtime.
     pub(crate) fn new(
@@ -161,7 +150,7 @@ impl Replication {
         let nodes = nodes::ClusterNodes::of(&options.members, options.force_new_cluster);
         Self {
             nodes,
-            address_book: address_book::AddressBook::load(&engine.data_dir),
+            address_book: address_book::AddressBook::load(&engine.context.data_dir),
             engine,
             weak_self,
             identity: OnceLock::new(),
@@ -205,6 +194,11 @@ impl Replication {
             stream_report_rounds: Default::default(),
             pending_resyncs: resync::PendingResyncs::default(),
         }
+    }
+
+    #[inline(always)]
+    pub(crate) fn context(&self) -> &QueueContext {
+        &self.engine.context
     }
 
     pub(crate) fn me(&self) -> NodeId {

@@ -89,23 +89,24 @@ impl Session {
     /// # Errors
     /// A channel limit of the user or the vhost is reached.
     pub fn open_channel(&self, number: u16) -> Result<Channel, Refusal> {
+        let context = self.node.context();
         self.node.check_channel_limit(&self.state)?;
-        let id = ChannelId(self.node.next_id());
-        let bounds = self.node.flow.options.bounds;
+        let id = ChannelId(self.node.engine.next_id());
+        let bounds = context.flow.options.bounds;
         let channel = Arc::new(ChannelState::new(id, number, self.state.clone(), bounds));
         let mut channels = self.state.channels.lock();
         let place = channels.partition_point(|other| other.id < id);
         channels.insert(place, channel.clone());
         let open = channels.len();
         drop(channels);
-        if let Some(watcher) = PatternWatcher::of(&self.state, &self.node.stats) {
+        if let Some(watcher) = PatternWatcher::of(&self.state, &context.stats) {
             watcher.on_channel_open(open);
         }
-        self.node.init_quotas(&channel);
+        self.node.engine.init_quotas(&channel);
         if !self.state.is_internal() {
-            self.node.stats.traffic.channel_opened();
+            context.stats.traffic.channel_opened();
         }
-        channel.publish_opened(&self.node.stats);
+        channel.publish_opened(&context.stats);
         let mut channel = Channel::new(self.node.clone(), channel);
         if let Some(external) = &*self.external.lock() {
             channel.set_external_user(&external.user);
@@ -116,12 +117,17 @@ impl Session {
     /// Replaces the session's external user, for the channels that are opened later and for the
     /// time at which the connection is closed. Open channels need [`Channel::set_external_user`].
     pub fn set_external_user(&self, user: ExternalUser) {
-        *self.external.lock() = Some(Box::new(ExternalLogin::new(user, &self.node, &self.state)));
+        *self.external.lock() = Some(Box::new(ExternalLogin::new(
+            user,
+            &self.node.engine,
+            &self.state,
+        )));
     }
 
     /// Records in the audit trail that the client's new secret was refused for this reason.
     pub fn record_refused_secret(&self, reason: &str) {
-        self.state.record_refused_secret(&self.node.stats, reason);
+        self.state
+            .record_refused_secret(&self.node.context().stats, reason);
     }
 
     /// Like [`Session::check_vhost_access`], also for an external user.
@@ -145,7 +151,11 @@ impl Session {
     /// `VhostAccessRefused`.
     pub fn check_vhost_access(&self) -> Result<(), Refusal> {
         let SessionOptions { user, vhost, .. } = &self.state.options;
-        self.node.metadata.read().check_vhost_access(user, vhost)
+        self.node
+            .engine
+            .metadata
+            .read()
+            .check_vhost_access(user, vhost)
     }
 
     /// Updates the outbox's charge, and resumes the consumers that wait for outbox space. The writer
@@ -153,7 +163,7 @@ impl Session {
     /// [`Outbox::held_bytes`](crate::Outbox::held_bytes) requires.
     pub fn on_outbox_drained(&self) {
         self.state.charge_outbox();
-        self.node.resume_waiting(&self.state);
+        self.node.engine.resume_waiting(&self.state);
     }
 
     /// Waits until the connection's earlier publishes are in their queues, so that the next reply
@@ -164,13 +174,17 @@ impl Session {
             // wait for it themselves.
             let _ = tokio::time::timeout(PUBLISH_WAIT_MAX, self.state.wait_all_completed()).await;
         }
-        self.node.dead_letters_in_flight.wait_all_completed().await;
+        self.node
+            .context()
+            .dead_letters_in_flight
+            .wait_all_completed()
+            .await;
     }
 
     /// Stops deliveries to all channels before they are closed. Otherwise a message requeued by one
     /// channel could be delivered to another that closes next.
     pub fn stop_deliveries(&self) {
-        self.node.stop_deliveries(&self.state);
+        self.node.engine.stop_deliveries(&self.state);
     }
 
     /// Waits for the broker's next request to this connection. Cancel safe.
@@ -192,12 +206,12 @@ impl Session {
     /// Returns whether too many bytes are waiting to be stored. Publishers' sockets must not be
     /// read while this is true.
     pub fn is_backlog_high(&self) -> bool {
-        self.node.write_backlog.is_high()
+        self.node.context().write_backlog.is_high()
     }
 
     /// Waits until the write backlog has shrunk enough for the socket to be read again.
     pub async fn wait_for_backlog(&self) {
-        self.node.write_backlog.wait_drained().await;
+        self.node.context().write_backlog.wait_drained().await;
     }
 
     /// Returns the accounting for this connection's partly received messages.
@@ -237,12 +251,13 @@ impl Session {
         let holders = std::mem::take(&mut *self.state.channels.lock());
         for channel in holders {
             self.node
+                .engine
                 .detach(&channel, ReturnCause::ConnectionLost)
                 .await;
-            channel.record_close(&self.node.stats);
+            channel.record_close(&self.node.context().stats);
         }
         self.delete_exclusive_queues().await;
-        self.node.remove_session(&self.state);
+        self.node.engine.remove_session(&self.state);
     }
 
     /// Deletes the exclusive queues of a connection that is closing. The session still counts as a

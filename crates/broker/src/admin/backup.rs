@@ -89,7 +89,7 @@ impl Broker {
             _ => {}
         }
         let mut nodes = Vec::from_iter(reachable.iter().map(|other| other.0));
-        nodes.push(node.node_id().0);
+        nodes.push(node.engine.node_id().0);
         nodes.sort_unstable();
         let description = BackupDescription {
             format: backup_archive::FORMAT,
@@ -207,10 +207,10 @@ async fn run_step(
     step: BackupStep,
 ) -> Result<BackupReply, BackupError> {
     let reply = match &node.replication {
-        Some(replication) if on != node.node_id().0 => {
+        Some(replication) if on != node.engine.node_id().0 => {
             replication.call_backup_step(NodeId(on), id, step).await
         }
-        _ => node.backup.run(&node.engine, id, step).await,
+        _ => node.engine.backup.run(&node.engine, id, step).await,
     };
     reply.map_err(|why| {
         let node = match on {

@@ -265,11 +265,11 @@ const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 impl Broker {
     /// Returns the open client connections, oldest first.
     pub fn connections(&self) -> Vec<ConnectionView> {
-        let sessions = &self.node().connections;
+        let sessions = &self.node().context().connections;
         let mut connections: Vec<_> = sessions
             .iter()
             .filter(|session| !session.is_internal())
-            .map(|session| ConnectionView::new(self.node(), session.value().clone()))
+            .map(|session| ConnectionView::new(&self.node().engine, session.value().clone()))
             .collect();
         connections.sort_unstable_by_key(ConnectionView::id);
         connections
@@ -277,8 +277,8 @@ impl Broker {
 
     /// Returns a connection, if it is open.
     pub fn connection(&self, id: ConnectionId) -> Option<ConnectionView> {
-        let session = self.node().connections.get(&id)?.value().clone();
-        Some(ConnectionView::new(self.node(), session))
+        let session = self.node().context().connections.get(&id)?.value().clone();
+        Some(ConnectionView::new(&self.node().engine, session))
     }
 
     /// Closes connections. Returns when the close has been written to all clients, or after a
@@ -302,15 +302,15 @@ impl Broker {
     fn begin_close(&self, id: ConnectionId, refusal: &Refusal) -> Option<Arc<ConnectionState>> {
         // Remove the connection from listings at once: tools close connections and then wait for
         // new ones to appear.
-        let (_, session) = self.node().connections.remove(&id)?;
-        session.record_forced_close(&self.node().stats, refusal);
-        session.record_close(&self.node().stats);
+        let (_, session) = self.node().context().connections.remove(&id)?;
+        session.record_forced_close(&self.node().context().stats, refusal);
+        session.record_close(&self.node().context().stats);
         session.request_close(refusal.clone());
         Some(session)
     }
 
     /// Returns the number of consumers on a channel.
     pub fn consumer_count(&self, channel: &ChannelView) -> usize {
-        self.node().channel_consumer_count(channel.state())
+        self.node().engine.channel_consumer_count(channel.state())
     }
 }

@@ -148,7 +148,7 @@ impl Broker {
 
     /// Returns a queue's replica group, or `None` if the queue is not replicated.
     pub fn group_of(&self, queue: QueueId) -> Option<GroupView> {
-        let number = self.node().queue(queue)?.driver.group()?;
+        let number = self.node().context().queue(queue)?.driver.group()?;
         let group = self.node().replication.as_ref()?.group(number)?;
         Some(self.group_view(number, cluster::ReplicaGroup::status(&**group)))
     }
@@ -156,7 +156,7 @@ impl Broker {
     /// Removes a queue's ready messages, whichever node leads it. Returns `None` if the queue no
     /// longer exists.
     pub async fn purge(&self, queue: QueueId) -> Option<Result<u64, broker_core::Refusal>> {
-        let queue = self.node().queue(queue)?;
+        let queue = self.node().context().queue(queue)?;
         Some(self.node().purge(&queue).await)
     }
 
@@ -170,7 +170,7 @@ impl Broker {
         queue: QueueId,
         deletion: QueueDeletion,
     ) -> Result<(), broker_core::Refusal> {
-        if let Some(queue) = self.node().queue(queue) {
+        if let Some(queue) = self.node().context().queue(queue) {
             self.node().delete_queue(&queue, deletion).await?;
         }
         Ok(())
@@ -196,13 +196,13 @@ impl Broker {
     /// Returns whether this node runs the queue, as opposed to forwarding to another node. Sums
     /// over all nodes use this to count each queue once.
     pub fn leads_queue(&self, queue: QueueId) -> bool {
-        let queue = self.node().queue(queue);
-        queue.is_some_and(|queue| !self.node().is_remote(&queue))
+        let queue = self.node().context().queue(queue);
+        queue.is_some_and(|queue| !self.node().context().is_remote(&queue))
     }
 
     /// Returns the queue's leader if that is another node.
     pub fn remote_leader_of(&self, queue: QueueId) -> Option<u64> {
-        let queue = self.node().queue(queue)?;
+        let queue = self.node().context().queue(queue)?;
         match self.node().replication.as_ref()?.queue_leader(&queue) {
             Leader::Remote(node) => Some(node.0),
             Leader::Local | Leader::Unknown => None,

@@ -129,8 +129,8 @@ impl Broker {
     pub fn consumers_of(&self, records: &[Arc<QueueRecord>]) -> Vec<ConsumerSnapshot> {
         let mut seen = Vec::new();
         for record in records {
-            if let Some(queue) = self.node().queue(record.id) {
-                seen.extend(local_consumers(self.node(), &queue, record));
+            if let Some(queue) = self.node().context().queue(record.id) {
+                seen.extend(local_consumers(&self.node().engine, &queue, record));
             }
         }
         // In a cluster, a queue loses its consumers' arguments when its leader changes, so take
@@ -141,7 +141,7 @@ impl Broker {
             .unwrap_or_default();
         for sight in &mut seen {
             if let Some(own) = attached.remove(&sight.id) {
-                sight.info = Some(ConsumerInfo::attached(self.node(), own));
+                sight.info = Some(ConsumerInfo::attached(&self.node().engine, own));
             }
         }
         let by_id: FxHashMap<QueueId, &Arc<QueueRecord>> =
@@ -150,7 +150,7 @@ impl Broker {
             Some(ConsumerSnapshot {
                 id,
                 queue: (*by_id.get(&own.queue)?).clone(),
-                info: Some(ConsumerInfo::attached(self.node(), own)),
+                info: Some(ConsumerInfo::attached(&self.node().engine, own)),
                 status: None,
             })
         });

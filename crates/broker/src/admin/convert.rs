@@ -106,7 +106,7 @@ async fn flush_journal(options: &BrokerOptions) -> Result<Vec<(StreamId, u64)>, 
             why = broker.failed() => return Err(ConvertError::Failed(why)),
         }
         broker.shutdown().await?;
-        if node.journal_index.is_empty() {
+        if node.engine.journal_index.is_empty() {
             return last_indexes(node);
         }
     }
@@ -115,8 +115,8 @@ async fn flush_journal(options: &BrokerOptions) -> Result<Vec<(StreamId, u64)>, 
 }
 
 async fn replayed_files_flushed(node: &Node) -> Result<(), ConvertError> {
-    while node.storage.has_sealed_journal_files() {
-        if node.storage.is_disk_full() {
+    while node.context().storage.has_sealed_journal_files() {
+        if node.context().storage.is_disk_full() {
             let why =
                 "the disk is full; the conversion needs as much free space as the journal takes";
             return Err(ConvertError::Failed(why.to_owned()));
@@ -127,10 +127,14 @@ async fn replayed_files_flushed(node: &Node) -> Result<(), ConvertError> {
 }
 
 fn last_indexes(node: &Node) -> Result<Vec<(StreamId, u64)>, ConvertError> {
-    let metadata = node.metadata.checkpoint(&mut Vec::new());
+    let metadata = node.engine.metadata.checkpoint(&mut Vec::new());
     let metadata = metadata.map(|index| (METADATA_STREAM, index));
-    let groups = (1..=node.group_count)
-        .map(|group| Some((stream_of(group), node.groups.status(group)?.last_index)));
+    let groups = (1..=node.engine.group_count).map(|group| {
+        Some((
+            stream_of(group),
+            node.context().groups.status(group)?.last_index,
+        ))
+    });
     let indexes: Option<Vec<_>> = groups.chain([metadata]).collect();
     indexes.ok_or_else(|| {
         ConvertError::Failed("failed to read the state of a replica group".to_owned())

@@ -118,20 +118,23 @@ impl Broker {
     /// Returns the node's disk usage. Scans the live messages of all queues, in slices.
     pub fn disk_report(&self) -> DiskReport {
         let node = self.node();
-        let queues = node.all_queues();
+        let queues = node.context().all_queues();
         let queues = queues.iter().map(|queue| QueueDiskUsage::of(node, queue));
         let queues = queues.filter(QueueDiskUsage::uses_disk).collect();
         // The totals count only loaded segments, so they are read after the queues.
-        let usage = node.storage.disk_usage();
+        let usage = node.context().storage.disk_usage();
         DiskReport {
             journal_bytes: usage.journal_bytes,
             segment_bytes: usage.segment_bytes,
             paged_bytes: usage.paged_bytes,
             checkpoint_bytes: usage.checkpoint_bytes,
-            free_bytes: node.disk_space.free_bytes(),
-            free_limit_bytes: node.flow.alarms.disk_free_limit(),
-            is_low: node.flow.alarms.is_low_on_disk(),
-            forecast: node.disk_space.forecast(node.flow.alarms.disk_free_limit()),
+            free_bytes: node.engine.disk_space.free_bytes(),
+            free_limit_bytes: node.context().flow.alarms.disk_free_limit(),
+            is_low: node.context().flow.alarms.is_low_on_disk(),
+            forecast: node
+                .engine
+                .disk_space
+                .forecast(node.context().flow.alarms.disk_free_limit()),
             queues,
         }
     }
@@ -139,20 +142,25 @@ impl Broker {
     /// Returns one queue's disk usage, or `None` if the queue no longer exists.
     pub fn disk_report_of(&self, queue: QueueId) -> Option<QueueDiskUsage> {
         let node = self.node();
-        Some(QueueDiskUsage::of(node, &*node.queue(queue)?))
+        Some(QueueDiskUsage::of(node, &*node.context().queue(queue)?))
     }
 
     /// Returns a queue's oldest message if it is in a segment. Unlike the reports, this scans no
     /// messages.
     pub fn oldest_stored_message(&self, queue: QueueId) -> Option<OldestStoredMessage> {
         let node = self.node();
-        let queue = node.queue(queue)?;
+        let queue = node.context().queue(queue)?;
         let (tier, entry, state) = queue.with_state(|state| {
             let entry = state.machine.live_from(EntryId(0)).next()?;
             let (tier, _) = entry.content.segment_location()?;
-            Some((tier, entry.id.0, state_of(node, state, &entry)))
+            Some((tier, entry.id.0, state_of(&node.engine, state, &entry)))
         })?;
-        let dead_bytes = node.storage.tier(tier).usage(queue.store()).dead_bytes;
+        let dead_bytes = node
+            .context()
+            .storage
+            .tier(tier)
+            .usage(queue.store())
+            .dead_bytes;
         Some(OldestStoredMessage {
             entry,
             state,
@@ -162,7 +170,7 @@ impl Broker {
 
     /// Returns whether publishers are blocked because the disk is almost full.
     pub fn is_disk_low(&self) -> bool {
-        self.node().flow.alarms.is_low_on_disk()
+        self.node().context().flow.alarms.is_low_on_disk()
     }
 }
 
@@ -187,10 +195,10 @@ impl QueueDiskUsage {
             walk.journal_bytes = stream.tail_bytes();
         }
         let store = queue.store();
-        let usage = node.storage.segments().usage(store);
+        let usage = node.context().storage.segments().usage(store);
         let mut pins: Vec<PinnedSegment> = Vec::new();
         for tier in [Tier::Durable, Tier::Paged] {
-            for usage in node.storage.tier(tier).segments_of(store) {
+            for usage in node.context().storage.tier(tier).segments_of(store) {
                 let oldest = walk.oldest.remove(&(tier, usage.segment));
                 pins.extend(oldest.map(|(entry, state)| PinnedSegment {
                     tier,
@@ -212,7 +220,7 @@ impl QueueDiskUsage {
             live_bytes: usage.live_bytes,
             dead_bytes: usage.dead_bytes,
             journal_bytes: walk.journal_bytes,
-            paged_bytes: node.storage.paged().usage(store).file_bytes,
+            paged_bytes: node.context().storage.paged().usage(store).file_bytes,
             forecast: forecast_of(node, queue),
             pins,
         }
@@ -232,7 +240,7 @@ fn forecast_of(node: &Node, queue: &Queue) -> Option<QueueForecast> {
     if queue.driver.group().is_none() || queue.delayed_exchange.is_some() {
         return None;
     }
-    let settings = node.settings_of(queue);
+    let settings = node.engine.settings_of(queue);
     let arrivals = queue.with_state(|state| state.clients.arrivals);
     let counts = queue.counts();
     Some(arrivals.forecast(clock::now(), queue.kind, &settings, &counts))
@@ -241,7 +249,8 @@ fn forecast_of(node: &Node, queue: &Queue) -> Option<QueueForecast> {
 fn published_ms(node: &Node, queue: &Queue, entry: u64) -> Option<u64> {
     let group = queue.driver.group()?;
     let index = index_of(EntryId(entry));
-    node.age_index
+    node.engine
+        .age_index
         .written_at(stream_of(group), index)
         .map(|at| at.0)
 }
@@ -264,7 +273,7 @@ impl QueueScan {
                 let key = (tier, location.segment);
                 self.oldest
                     .entry(key)
-                    .or_insert_with(|| (entry.id.0, state_of(node, state, &entry)));
+                    .or_insert_with(|| (entry.id.0, state_of(&node.engine, state, &entry)));
             }
         }
         last.filter(|_| seen == SLICE).map(|id| EntryId(id.0 + 1))
@@ -313,19 +322,19 @@ mod tests {
         for change in [put_vhost, declare] {
             broker.apply(&change).await.unwrap();
         }
-        let store = broker.node().all_queues()[0].store();
+        let store = broker.node().context().all_queues()[0].store();
         let item = storage::Item {
             id: 1,
             attributes: 0,
             parts: &[&[0; 500]],
         };
-        let segments = broker.node().storage.segments().clone();
+        let segments = broker.node().context().storage.segments().clone();
         segments.append(store, &[item]).unwrap();
         segments.sync(&[store]).unwrap();
         drop(segments);
 
         let broker = reopen_unloaded(broker, options).await;
-        let queue = broker.node().all_queues().remove(0);
+        let queue = broker.node().context().all_queues().remove(0);
         assert!(queue.with_state_unloaded(|state| state.is_unloaded()));
         let report = broker.disk_report();
         assert_eq!(report.queues[0].live_bytes, 500);

@@ -7,24 +7,24 @@ use crate::stats::incidents::Incident;
 impl Broker {
     /// Emits an event with the result of reloading the configuration, policy or certificate files.
     pub fn emit_reload_event(&self, what: ReloadEvent, about: &str) {
-        let events = &self.node().stats.events;
+        let events = &self.node().context().stats.events;
         events.emit(what.name(), None, || about.to_owned());
     }
 
     /// Subscribes to the events that occur from now on.
     pub fn subscribe_events(&self) -> EventListener {
-        self.node().stats.events.subscribe()
+        self.node().context().stats.events.subscribe()
     }
 
     /// Returns the most recent incidents, oldest first. At most
     /// [`INCIDENTS_KEPT_MAX`](super::INCIDENTS_KEPT_MAX) are kept.
     pub fn recent_incidents(&self) -> Vec<Incident> {
-        self.node().stats.incidents.recent()
+        self.node().context().stats.incidents.recent()
     }
 
     /// Returns how often each kind of incident has occurred since the node started, by
     /// [`IncidentKind::name`](super::IncidentKind::name).
     pub fn incident_counts(&self) -> Vec<(&'static str, u64)> {
-        self.node().stats.incidents.counts()
+        self.node().context().stats.incidents.counts()
     }
 }

@@ -10,7 +10,7 @@ use crate::stats::topology::TopologyChange;
 impl Broker {
     /// Subscribes to the changes of the topology that occur from now on.
     pub fn subscribe_topology(&self) -> broadcast::Receiver<TopologyChange> {
-        self.node().stats.topology.subscribe()
+        self.node().context().stats.topology.subscribe()
     }
 
     /// Returns the node that runs a queue: its home node, or the leader of its replica group. A
@@ -19,7 +19,7 @@ impl Broker {
         let Some(replication) = &self.node().replication else {
             return Some(0);
         };
-        match replication.queue_leader(&*self.node().queue(queue)?) {
+        match replication.queue_leader(&*self.node().context().queue(queue)?) {
             Leader::Local => Some(replication.me().0),
             Leader::Remote(node) => Some(node.0),
             Leader::Unknown => None,
@@ -32,7 +32,7 @@ impl Broker {
         let Some(replication) = &self.node().replication else {
             return Vec::new();
         };
-        (1..=self.node().group_count)
+        (1..=self.node().engine.group_count)
             .filter_map(|number| replication.group(number))
             .map(|group| (group.is_leading(), group.leader().map(|node| node.0)))
             .collect()
@@ -41,6 +41,6 @@ impl Broker {
     /// Returns a receiver that says whether a queue wants messages from its upstreams: this node
     /// runs it, it is empty, and a consumer on any node could receive a message.
     pub fn watch_queue_demand(&self, queue: QueueId) -> Option<watch::Receiver<bool>> {
-        Some(self.node().queue(queue)?.watch_demand())
+        Some(self.node().context().queue(queue)?.watch_demand())
     }
 }

@@ -187,7 +187,7 @@ impl HoldView {
         let held_by = causes
             .into_iter()
             .filter_map(|(queue, cause, since, refused_messages)| {
-                let queue = engine.queue(queue)?;
+                let queue = engine.context.queue(queue)?;
 
                 // The cause may have changed since the hold began.
                 let now = queue.admission.with_state(|state| {
@@ -210,44 +210,44 @@ impl HoldView {
 impl Broker {
     /// Returns the flow-control counters since the node started.
     pub fn flow_counts(&self) -> FlowCounts {
-        self.node().flow.counters.counts()
+        self.node().context().flow.counters.counts()
     }
 
     /// Returns how often clients ignored a request to pause or had a channel closed by flow
     /// control, by the `product` in their client properties.
     pub fn flow_ignored_by_product(&self) -> Vec<(Box<str>, u64)> {
-        self.node().flow.counters.ignored_by_product()
+        self.node().context().flow.counters.ignored_by_product()
     }
 
     /// Returns the number of connections that flow control has stopped reading from.
     pub fn connections_with_reading_stopped(&self) -> u64 {
-        let sessions = self.node().connections.iter();
+        let sessions = self.node().context().connections.iter();
         let unread = sessions.filter(|session| session.flow.is_read_paused());
         unread.count() as u64
     }
 
     /// Returns the parked bytes in memory and on disk.
     pub fn parked_bytes(&self) -> (u64, u64) {
-        self.node().flow.parked_bytes()
+        self.node().context().flow.parked_bytes()
     }
 
     /// Returns the number of queues whose consumers are each limited to a share of the consumer
     /// memory.
     pub fn byte_limited_queues(&self) -> usize {
-        self.node().flow.byte_limited.lock().len()
+        self.node().context().flow.byte_limited.lock().len()
     }
 
     /// Returns the held channels, in no particular order.
     pub fn held_channels(&self) -> Vec<ChannelView> {
-        let held = self.node().flow.held_channels();
+        let held = self.node().context().flow.held_channels();
         held.into_iter()
-            .map(|channel| ChannelView::new(self.node(), channel))
+            .map(|channel| ChannelView::new(&self.node().engine, channel))
             .collect()
     }
 
     /// Returns a queue's flow-control state, or `None` if the queue no longer exists.
     pub fn queue_flow(&self, queue: QueueId) -> Option<QueueFlowView> {
-        let queue = self.node().queue(queue)?;
+        let queue = self.node().context().queue(queue)?;
         let now = clock::now();
         let (resident_bytes, paged_messages) = queue.with_state(|state| {
             let messages = state.machine.counts().messages();
@@ -256,7 +256,7 @@ impl Broker {
         });
         Some(queue.admission.with_state(|state| {
             let held = state.held().map(|(channel, messages, bytes)| HeldChannel {
-                channel: ChannelView::new(self.node(), channel.clone()),
+                channel: ChannelView::new(&self.node().engine, channel.clone()),
                 parked_messages: messages,
                 parked_bytes: bytes,
             });
@@ -282,7 +282,7 @@ impl Broker {
     /// Returns the memory accounting tree.
     pub fn memory(&self) -> MemoryView {
         let node = self.node();
-        let tree = &node.flow.memory;
+        let tree = &node.context().flow.memory;
         let of = |meter: &Meter| MeterView {
             used: meter.used(),
             limit: meter.limit(),
@@ -295,7 +295,7 @@ impl Broker {
             consumers: of(&tree.consumers),
             parked: tree.parked.used(),
             ingest: tree.ingest.used(),
-            staged: node.write_backlog.staged_bytes(),
+            staged: node.context().write_backlog.staged_bytes(),
             vhosts: vhosts
                 .map(|(vhost, memory)| (vhost, of(&memory.pool.meter)))
                 .collect(),
@@ -304,34 +304,34 @@ impl Broker {
 
     /// Returns this node's alarms, with the latest measurements.
     pub fn alarms(&self) -> AlarmView {
-        let alarms = &self.node().flow.alarms;
+        let alarms = &self.node().context().flow.alarms;
         AlarmView {
             memory: alarms.is_low_on_memory(),
             disk: alarms.is_low_on_disk(),
             memory_used: alarms.memory_used(),
             memory_limit: alarms.memory_limit(),
-            disk_free: self.node().disk_space.free_bytes(),
+            disk_free: self.node().engine.disk_space.free_bytes(),
             disk_free_limit: alarms.disk_free_limit(),
         }
     }
 
     /// Returns whether an alarm on any node blocks this node's publishers.
     pub fn is_alarmed(&self) -> bool {
-        self.node().flow.alarms.any()
+        self.node().context().flow.alarms.any()
     }
 
     /// Returns the other nodes whose alarms block this node's publishers, each with its memory
     /// alarm and its disk alarm.
     pub fn remote_alarms(&self) -> Vec<(u64, (bool, bool))> {
-        self.node().flow.alarms.remote()
+        self.node().context().flow.alarms.remote()
     }
 
     /// Sets the memory watermark, above which publishers are blocked. `None` removes the limit.
     // rabbitmqctl: set_vm_memory_high_watermark
     pub fn set_memory_limit(&self, bytes: Option<u64>) {
-        self.node().flow.alarms.set_memory_limit(bytes);
-        self.node().flow.memory.set_limit(bytes);
-        self.node().check_resources();
+        self.node().context().flow.alarms.set_memory_limit(bytes);
+        self.node().context().flow.memory.set_limit(bytes);
+        self.node().engine.check_resources();
     }
 
     /// Raises or clears a simulated memory or disk alarm, so that operators and tests can see how
@@ -339,20 +339,20 @@ impl Broker {
     /// measurements. `None` leaves an alarm unchanged.
     // rabbitmqctl eval rabbit_alarm:set_alarm
     pub fn simulate_alarms(&self, memory: Option<bool>, disk: Option<bool>) {
-        self.node().flow.alarms.set_manual(memory, disk);
-        self.node().check_resources();
+        self.node().context().flow.alarms.set_manual(memory, disk);
+        self.node().engine.check_resources();
     }
 
     /// Sets the flow policy for new connections. Open connections keep their policy, because a
     /// client that was asked to pause must also receive the signal to resume.
     pub fn set_flow_policy(&self, flow_policy: FlowPolicy) {
-        *self.node().flow.policy.write() = flow_policy;
+        *self.node().context().flow.policy.write() = flow_policy;
     }
 
     /// Sets the free disk space below which publishers are blocked.
     // rabbitmqctl: set_disk_free_limit
     pub fn set_disk_free_limit(&self, bytes: u64) {
-        self.node().flow.alarms.set_disk_free_limit(bytes);
-        self.node().check_resources();
+        self.node().context().flow.alarms.set_disk_free_limit(bytes);
+        self.node().engine.check_resources();
     }
 }

@@ -15,7 +15,7 @@ impl Broker {
         let group = node.replication.as_ref()?.metadata_group()?;
         let status = cluster::ReplicaGroup::status(&**group);
         let committed = cluster::ReplicaGroup::commit_index(&**group);
-        let checkpoint = node.storage.checkpoints().covered(METADATA_STORE);
+        let checkpoint = node.context().storage.checkpoints().covered(METADATA_STORE);
         Some(LogView {
             term: status.term,
             last_index: status.last_index,
@@ -38,7 +38,7 @@ impl Broker {
         };
         let mut logs: BTreeMap<u32, LogView> = BTreeMap::new();
         for id in queues {
-            let queue = self.node().queue(id);
+            let queue = self.node().context().queue(id);
             let local = queue.filter(|queue| self.node().has_local_replica(queue));
             let group = local.and_then(|queue| queue.driver.group());
             let Some((group, log)) = group.zip(self.log_of(id)) else {

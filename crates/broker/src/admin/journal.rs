@@ -47,7 +47,7 @@ pub struct LogView {
 impl Broker {
     /// Returns the current statistics of the journal.
     pub fn journal(&self) -> JournalView {
-        let storage = &self.node().storage;
+        let storage = &self.node().context().storage;
         JournalView {
             bytes: storage.disk_usage().journal_bytes,
             sync_times: storage.sync_times(),
@@ -56,7 +56,7 @@ impl Broker {
 
     /// Returns the totals over all segments.
     pub fn segment_usage(&self) -> SegmentsView {
-        let usage = self.node().storage.segments().usage_of_all();
+        let usage = self.node().context().storage.segments().usage_of_all();
         SegmentsView {
             segments: usage.segments,
             live_bytes: usage.live_bytes,
@@ -68,14 +68,18 @@ impl Broker {
     /// is only in memory.
     pub fn log_of(&self, queue: QueueId) -> Option<LogView> {
         let node = self.node();
-        let queue = node.queue(queue)?;
+        let queue = node.context().queue(queue)?;
         let group = queue.driver.group()?;
-        let status = node.groups.status(group)?;
-        let (storage, store) = (&node.storage, queue.store());
+        let status = node.context().groups.status(group)?;
+        let (storage, store) = (&node.context().storage, queue.store());
         Some(LogView {
             term: status.term,
             last_index: status.last_index,
-            commit_index: node.groups.commit_index(group)?.min(status.last_index),
+            commit_index: node
+                .context()
+                .groups
+                .commit_index(group)?
+                .min(status.last_index),
             applied_index: status.applied_index,
             checkpoint_index: storage.checkpoints().covered(store).unwrap_or(0),
             segments: storage.segments().usage(store).segments,

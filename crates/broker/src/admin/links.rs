@@ -12,17 +12,17 @@ use crate::resources::in_flight::InFlightBudget;
 impl Broker {
     /// Returns a counter that increases after each metadata change on this node.
     pub fn watch_metadata(&self) -> watch::Receiver<u64> {
-        self.node().metadata.watch()
+        self.node().engine.metadata.watch()
     }
 
     /// Returns the memory that deliveries and links share.
     pub fn in_flight_budget(&self) -> &Arc<InFlightBudget> {
-        &self.node().flow.memory.budget
+        &self.node().context().flow.memory.budget
     }
 
     /// Returns whether this node was restored and has not paused its links to other brokers yet.
     pub fn must_pause_links(&self) -> bool {
-        self.node().data_dir.contains(PAUSE_LINKS)
+        self.node().context().data_dir.contains(PAUSE_LINKS)
     }
 
     /// Returns whether this node has started with an empty directory, and has received runtime
@@ -34,7 +34,7 @@ impl Broker {
 
     /// Records that the links of a restored node have been paused.
     pub fn on_links_paused(&self) {
-        if let Err(error) = self.node().data_dir.remove(PAUSE_LINKS) {
+        if let Err(error) = self.node().context().data_dir.remove(PAUSE_LINKS) {
             tracing::warn!(
                 %error, file = PAUSE_LINKS,
                 "failed to delete a file in the data directory; delete it, or the next start pauses the links again"

@@ -12,12 +12,13 @@ impl Broker {
     /// Returns a watch of whether new clients are accepted. The listeners close their sockets while
     /// it is false.
     pub fn watch_accepting(&self) -> watch::Receiver<bool> {
-        self.node().maintenance.accepts_clients.subscribe()
+        self.node().engine.maintenance.accepts_clients.subscribe()
     }
 
     /// Starts or stops accepting new clients. Open connections are not affected.
     pub fn set_accepting(&self, clients: bool) {
         self.node()
+            .engine
             .maintenance
             .accepts_clients
             .send_replace(clients);
@@ -25,7 +26,7 @@ impl Broker {
 
     /// Returns whether the node is in maintenance mode.
     pub fn is_drained(&self) -> bool {
-        self.node().maintenance.is_drained()
+        self.node().engine.maintenance.is_drained()
     }
 
     /// Puts the node into maintenance mode: closes client connections, stops accepting new ones,
@@ -40,10 +41,16 @@ impl Broker {
         let reason = REASON.into();
         let refusal = Refusal::ClosedByOperator { reason };
         let node = self.node();
-        for session in node.connections.iter().filter(|own| !own.is_internal()) {
+        for session in node
+            .context()
+            .connections
+            .iter()
+            .filter(|own| !own.is_internal())
+        {
             session.back_pressure.exempt();
         }
-        node.close_connections(refusal, |session| !session.is_internal());
+        node.context()
+            .close_connections(refusal, |session| !session.is_internal());
         if let Some(replication) = &self.node().replication {
             replication.transfer_all_groups().await;
         }
@@ -56,7 +63,7 @@ impl Broker {
     }
 
     fn set_drained(&self, is_drained: bool) {
-        self.node().maintenance.set_drained(is_drained);
+        self.node().engine.maintenance.set_drained(is_drained);
         if let Some(replication) = &self.node().replication {
             for node in replication.other_nodes() {
                 replication.send_maintenance(node);

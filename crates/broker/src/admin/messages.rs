@@ -87,13 +87,13 @@ impl Broker {
     /// is in memory.
     // rabbitmq: head_message_timestamp
     pub fn head_timestamp(&self, queue: QueueId) -> Option<u64> {
-        let queue = self.node().queue(queue)?;
+        let queue = self.node().context().queue(queue)?;
         let first = queue.with_state(|state| {
             let first = state.machine.live_from(EntryId(0)).next()?;
             let content = first.content.into_owned();
             matches!(content, MessageRef::Resident { .. }).then_some(content)
         })?;
-        let loaded = self.node().load_blob(queue.store(), &first)?;
+        let loaded = self.node().context().load_blob(queue.store(), &first)?;
         let blob = loaded.blob()?;
         Properties::trusted(blob.view(loaded.owner()).properties).timestamp()
     }
@@ -130,14 +130,14 @@ impl Broker {
 
     /// Reads the content of a message that [`Broker::list_messages`] returned.
     pub fn load_message(&self, queue: QueueId, message: QueuedMessage) -> QueuedMessage {
-        let queue = self.node().queue(queue);
+        let queue = self.node().context().queue(queue);
         let loaded = queue.and_then(|queue| {
             // It may have left the queue, or have moved on disk, since it was listed.
             let content = queue.with_state(|state| {
                 let entry = state.machine.entry(EntryId(message.entry))?;
                 Some(entry.content.into_owned())
             });
-            self.node().load_blob(queue.store(), &content?)
+            self.node().context().load_blob(queue.store(), &content?)
         });
         QueuedMessage { loaded, ..message }
     }
@@ -151,7 +151,7 @@ impl Broker {
         offset: usize,
         count: usize,
     ) -> Vec<QueuedMessage> {
-        let Some(queue) = self.node().queue(queue) else {
+        let Some(queue) = self.node().context().queue(queue) else {
             return Vec::new();
         };
         let mut found: Vec<QueuedMessage> = Vec::new();
@@ -174,7 +174,7 @@ impl Broker {
                     if found.len() == count {
                         return None;
                     }
-                    found.push(queued_message(self.node(), state, &entry));
+                    found.push(queued_message(&self.node().engine, state, &entry));
                 }
                 last.filter(|_| seen == SLICE).map(|id| EntryId(id.0 + 1))
             });

@@ -105,7 +105,14 @@ impl Broker {
         };
         let id = CoreNodeId(node);
         let is_known = replication.nodes.address(NodeId(node)).is_some();
-        if !is_known && !replication.metadata.read().membership().is_forgotten(id) {
+        if !is_known
+            && !replication
+                .engine
+                .metadata
+                .read()
+                .membership()
+                .is_forgotten(id)
+        {
             return Err(NodeMembershipError::Unknown(node));
         }
         if is_known && self.is_up(NodeId(node)) {
@@ -125,7 +132,7 @@ impl Broker {
             return Err(NodeMembershipError::NeedsConsent { node, losses });
         }
         let can_recover = || {
-            let metadata = replication.metadata.read();
+            let metadata = replication.engine.metadata.read();
             metadata.has_feature(Feature::MessageAccounting)
         };
         if !can_recover() {
@@ -156,7 +163,7 @@ async fn groups_without_majority(replication: &Replication, node: NodeId) -> Vec
 /// Names the queues of these groups and what they may lose. Returns `None` if there is no queue.
 fn describe_losses(replication: &Replication, lost: &[(u32, Survey)]) -> Option<String> {
     let (mut with_replica, mut without_replica) = (Vec::new(), Vec::new());
-    for queue in replication.all_queues() {
+    for queue in replication.context().all_queues() {
         let is_own = |(group, _): &&(u32, Survey)| queue.driver == QueueDriver::Replicated(*group);
         let Some((_, survey)) = lost.iter().find(is_own) else {
             continue;

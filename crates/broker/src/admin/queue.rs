@@ -135,7 +135,7 @@ impl Broker {
     /// Returns the ids of a queue's oldest and newest message, or `None` if the queue is empty or
     /// no longer exists.
     pub fn queue_id_range(&self, queue: QueueId) -> Option<QueueIdRange> {
-        self.node().queue(queue)?.with_state(|state| {
+        self.node().context().queue(queue)?.with_state(|state| {
             let oldest = state.machine.live_from(EntryId(0)).next()?.id.0;
             let newest = state.machine.last_id()?.0;
             Some(QueueIdRange { oldest, newest })
@@ -145,7 +145,7 @@ impl Broker {
     /// Returns how many publishes a queue has rejected because it was full, and the time of the
     /// last one. Returns `None` if there were none or the queue no longer exists.
     pub fn refused_publishes(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
-        let queue = self.node().queue(queue)?;
+        let queue = self.node().context().queue(queue)?;
         queue.with_state(|state| state.throttles.as_ref()?.refusals.total_and_last())
     }
 
@@ -153,14 +153,14 @@ impl Broker {
     /// and the time of the last failure. Returns `None` if there were none or the queue no longer
     /// exists.
     pub fn unreadable_messages(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
-        let queue = self.node().queue(queue)?;
+        let queue = self.node().context().queue(queue)?;
         queue.with_state(|state| state.throttles.as_ref()?.unreadable.total_and_last())
     }
 
     /// Returns the number of unreadable messages that are waiting for a retry. Messages delayed for
     /// another reason are not counted.
     pub fn messages_set_aside(&self, queue: QueueId) -> u64 {
-        let Some(queue) = self.node().queue(queue) else {
+        let Some(queue) = self.node().context().queue(queue) else {
             return 0;
         };
         let now = clock::now();
@@ -175,8 +175,12 @@ impl Broker {
     /// Deleted queues are included, so that the sum does not decrease.
     pub fn time_at_prefetch(&self) -> Millis {
         let (node, now) = (self.node(), clock::now());
-        let mut total_ms = node.stats.deleted_at_prefetch_ms.load(Ordering::Relaxed);
-        for queue in node.all_queues() {
+        let mut total_ms = node
+            .context()
+            .stats
+            .deleted_at_prefetch_ms
+            .load(Ordering::Relaxed);
+        for queue in node.context().all_queues() {
             total_ms += queue.with_state_unloaded(|state| match state.is_deleted() {
                 true => 0,
                 false => state.clients.at_prefetch.total(now).0,
@@ -189,7 +193,7 @@ impl Broker {
     /// are unknown while the queue has no reachable leader or no majority, and until the report of
     /// a leader on another node arrives.
     pub fn known_queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
-        let queue = self.node().queue(queue)?;
+        let queue = self.node().context().queue(queue)?;
         self.known_stats(&queue).map(|(counts, _)| counts)
     }
 
@@ -224,14 +228,14 @@ impl Broker {
     /// Returns a queue's counts, or `None` if the queue no longer exists. Without a report from the
     /// leader they are those of this node, which may be zero; see [`Broker::known_queue_counts`].
     pub fn queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
-        let queue = self.node().queue(queue)?;
+        let queue = self.node().context().queue(queue)?;
         let elsewhere = self.remote_stats(&queue);
         Some(elsewhere.map_or_else(|| queue.counts(), |(counts, ..)| counts))
     }
 
     /// Returns a snapshot of a queue, or `None` if the queue no longer exists.
     pub fn queue_view(&self, record: &Arc<QueueRecord>) -> Option<QueueView> {
-        let queue = self.node().queue(record.id)?;
+        let queue = self.node().context().queue(record.id)?;
         let mut view = QueueView::of(&queue, record.clone());
         if let Some(stream) = &queue.stream {
             (view.counts, view.traffic) = stream.local_stats();
@@ -258,7 +262,7 @@ impl Broker {
             let removed = &mut balance.removed;
             removed.add(RemovalReason::Retention, summary.first_offset);
         } else if let Some(replication) = &node.replication
-            && node.is_remote(queue)
+            && node.context().is_remote(queue)
         {
             let unreported = MessageBalance {
                 entered: view.counts.messages(),
@@ -267,7 +271,7 @@ impl Broker {
             };
             balance = replication.balance_from_leader(queue).unwrap_or(unreported);
         }
-        let parked = node.stats.removals.parked_for(queue.id);
+        let parked = node.context().stats.removals.parked_for(queue.id);
         for (reason, messages) in parked.unwrap_or_default().iter() {
             balance.add_never_enqueued(reason, messages);
         }
@@ -280,18 +284,22 @@ impl Broker {
     /// Returns the messages that have left this node's queues and parking places since it started,
     /// also those of deleted queues. Acks, no-ack deliveries and retention are not included.
     pub fn removed_messages(&self) -> RemovalCounts {
-        self.node().stats.removals.totals()
+        self.node().context().stats.removals.totals()
     }
 
     /// Returns the messages that this node has recently dropped although nobody asked for it.
     pub fn recent_drops(&self) -> Vec<DroppedMessages> {
-        self.node().stats.removals.recent_drops(clock::now())
+        self.node()
+            .context()
+            .stats
+            .removals
+            .recent_drops(clock::now())
     }
 
     /// Calls `look` with the counts of every queue, locking each queue briefly. The stores of
     /// delayed exchanges are skipped.
     pub fn for_each_queue(&self, mut look: impl FnMut(QueueId, &QueueCounts, &QueueTraffic)) {
-        let queues = self.node().all_queues().into_iter();
+        let queues = self.node().context().all_queues().into_iter();
         for queue in queues.filter(|queue| queue.delayed_exchange.is_none()) {
             let (counts, traffic) = queue.local_stats();
             look(queue.id, &counts, &traffic);
@@ -311,7 +319,7 @@ impl Broker {
         let explained = self.metadata().explain_settings(record);
         let mut settings = explained.map_or_else(Vec::new, |effective| effective.every_setting());
         // The default of this key belongs to the node's configuration, not to the metadata.
-        let hold_timeout_ms = self.node().flow.options.hold_timeout_ms;
+        let hold_timeout_ms = self.node().context().flow.options.hold_timeout_ms;
         for setting in &mut settings {
             if setting.key == "hold-timeout" && matches!(setting.value, PolicyValue::Null) {
                 let ms = i64::try_from(hold_timeout_ms).unwrap_or(i64::MAX);

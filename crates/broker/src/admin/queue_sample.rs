@@ -44,7 +44,7 @@ impl Broker {
     /// [`Broker::for_each_queue`], it also has the counts of the queues that other nodes lead.
     pub fn sample_queues(&self, mut sample: impl FnMut(QueueSample)) {
         let (replication, now) = (self.node().replication.as_ref(), clock::now());
-        let queues = self.node().all_queues().into_iter();
+        let queues = self.node().context().all_queues().into_iter();
         for queue in queues.filter(|queue| queue.delayed_exchange.is_none()) {
             let leader = match replication.map(|own| own.queue_leader(&queue)) {
                 None | Some(Leader::Local) => QueueLeader::Local,

@@ -63,7 +63,7 @@ impl Broker {
             return Err(NotReady::NoMajority);
         }
         for (node, groups) in replication.group_count_conflicts() {
-            if groups < replication.group_count {
+            if groups < replication.engine.group_count {
                 let node = node.0;
                 return Err(NotReady::GroupsDiffer { node, groups });
             }

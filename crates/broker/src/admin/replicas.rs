@@ -58,9 +58,11 @@ impl Broker {
     /// if the queue is not replicated.
     pub async fn members_of(&self, queue: QueueId) -> Vec<MemberView> {
         let node = self.node();
-        let (Some(replication), Some(group), Some(queue)) =
-            (&node.replication, self.group_of(queue), node.queue(queue))
-        else {
+        let (Some(replication), Some(group), Some(queue)) = (
+            &node.replication,
+            self.group_of(queue),
+            node.context().queue(queue),
+        ) else {
             return Vec::new();
         };
         let mut members = Vec::new();

@@ -108,7 +108,7 @@ impl StreamMessage {
 impl Broker {
     /// Returns the state of a stream, or `None` if the queue is not a stream or no longer exists.
     pub fn stream_view(&self, queue: QueueId) -> Option<StreamView> {
-        let queue = self.node().queue(queue)?;
+        let queue = self.node().context().queue(queue)?;
         let stream = queue.stream.as_ref()?;
         let summary = stream.summary();
         let (first_offset, next_offset) = (summary.first_offset, summary.next_offset);
@@ -122,7 +122,7 @@ impl Broker {
             segments: summary.segments,
             first_timestamp_ms: if_retained(summary.first_arrived_ms),
             last_timestamp_ms: if_retained(summary.last_arrived_ms),
-            readers: stream.readers_by_node(self.node().node_id().0),
+            readers: stream.readers_by_node(self.node().engine.node_id().0),
             named_offsets: named.unwrap_or_default(),
         })
     }
@@ -130,7 +130,7 @@ impl Broker {
     /// Returns the most retained messages that any consumer of this node's clients has yet to read,
     /// or `None` if the stream has no such consumer.
     pub fn stream_consumer_lag(&self, queue: QueueId) -> Option<u64> {
-        let queue = self.node().queue(queue)?;
+        let queue = self.node().context().queue(queue)?;
         let stream = queue.stream.as_ref()?;
         let readers = stream.readers();
         let slowest = readers.iter().map(|reader| reader.position()).min()?;
@@ -151,7 +151,7 @@ impl Broker {
         &self,
         queue: QueueId,
     ) -> Result<Option<Vec<NamedOffset>>, Refusal> {
-        let Some(queue) = self.node().queue(queue) else {
+        let Some(queue) = self.node().context().queue(queue) else {
             return Ok(None);
         };
         Ok(Some(with_lags(self.node().named_offsets(&queue).await?)))
@@ -169,7 +169,11 @@ impl Broker {
         count: usize,
     ) -> Result<Vec<StreamMessage>, Refusal> {
         let (node, mut found) = (self.node(), Vec::new());
-        let Some(queue) = node.queue(queue).filter(|queue| queue.stream.is_some()) else {
+        let Some(queue) = node
+            .context()
+            .queue(queue)
+            .filter(|queue| queue.stream.is_some())
+        else {
             return Ok(found);
         };
         let time = match from {
@@ -217,7 +221,7 @@ impl Broker {
     /// # Errors
     /// The stream has no leader.
     pub async fn delete_stream_offset(&self, queue: QueueId, name: &str) -> Result<bool, Refusal> {
-        match self.node().queue(queue) {
+        match self.node().context().queue(queue) {
             Some(queue) if queue.stream.is_some() => {
                 self.node().delete_named_offset(&queue, name).await
             }

@@ -15,8 +15,8 @@ use crate::broker::Broker;
 impl Broker {
     /// Returns the socket traffic since the node started, including that of closed connections.
     pub fn socket_counts(&self) -> SocketCounts {
-        let mut sum = self.node().stats.traffic.socket_counts();
-        for session in &self.node().connections {
+        let mut sum = self.node().context().stats.traffic.socket_counts();
+        for session in &self.node().context().connections {
             let (received, reads) = session.received();
             let sent = session.options.outbox.sent();
             sum.received += received;
@@ -29,25 +29,25 @@ impl Broker {
 
     /// Counts a successful or failed AMQP login.
     pub fn record_login(&self, let_in: bool) {
-        self.node().stats.traffic.record_login(let_in);
+        self.node().context().stats.traffic.record_login(let_in);
     }
 
     /// Returns the numbers of successful and of failed AMQP logins.
     pub fn logins(&self) -> (u64, u64) {
-        self.node().stats.traffic.logins()
+        self.node().context().stats.traffic.logins()
     }
 
     /// Returns how many connections, channels and queues were created and closed or deleted since
     /// the node started.
     pub fn churn(&self) -> ChurnCounts {
-        self.node().stats.traffic.churn()
+        self.node().context().stats.traffic.churn()
     }
 
     /// Returns the message counts since the node started: for each existing vhost, and in total.
     pub fn traffic(&self) -> (HashMap<VhostName, TrafficCounts>, TrafficCounts) {
-        let (closed, mut total) = self.node().stats.traffic.closed_channel_totals();
+        let (closed, mut total) = self.node().context().stats.traffic.closed_channel_totals();
         let mut by_vhost: HashMap<VhostName, TrafficCounts> = closed.into_iter().collect();
-        for session in &self.node().connections {
+        for session in &self.node().context().connections {
             let channels = session.channels.lock().clone();
             for channel in channels {
                 if session.is_vhost_deleted.load(Ordering::Acquire) {
@@ -67,7 +67,7 @@ impl Broker {
     /// Returns a generation number for each vhost created since the node started. A vhost that is
     /// recreated under the same name gets a new number.
     pub fn vhost_generations(&self) -> HashMap<VhostName, u64> {
-        let generations = self.node().stats.traffic.generations.iter();
+        let generations = self.node().context().stats.traffic.generations.iter();
         generations
             .map(|entry| (entry.key().clone(), *entry.value()))
             .collect()
@@ -75,18 +75,22 @@ impl Broker {
 
     /// Returns the summed message counts of the deleted queues of a type.
     pub fn traffic_of_deleted_queues(&self, kind: QueueKind) -> QueueTraffic {
-        self.node().stats.traffic.deleted_queue_totals(kind)
+        self.node()
+            .context()
+            .stats
+            .traffic
+            .deleted_queue_totals(kind)
     }
 
     /// Returns how many messages were dead-lettered or dropped in queues of a type.
     pub fn deaths(&self, kind: QueueKind) -> DeathCounts {
-        self.node().stats.traffic.deaths(kind)
+        self.node().context().stats.traffic.deaths(kind)
     }
 
     /// Returns the histogram of the sizes of published messages.
     pub fn message_sizes(&self) -> SizeCounts {
-        let mut sizes = self.node().stats.traffic.sizes();
-        for session in &self.node().connections {
+        let mut sizes = self.node().context().stats.traffic.sizes();
+        for session in &self.node().context().connections {
             for channel in session.channels.lock().iter() {
                 sizes += channel.traffic.sizes.counts();
             }
@@ -99,6 +103,7 @@ impl Broker {
     pub fn exchange_traffic(&self, vhost: &VhostName, exchange: &str) -> Option<(u64, u64)> {
         Some(
             self.node()
+                .context()
                 .stats
                 .traffic
                 .exchanges
@@ -114,31 +119,42 @@ impl Broker {
         vhost: &VhostName,
         exchange: &str,
     ) -> Option<(u64, (u64, u64))> {
-        let traffic = self.node().stats.traffic.exchanges.find(vhost, exchange)?;
+        let traffic = self
+            .node()
+            .context()
+            .stats
+            .traffic
+            .exchanges
+            .find(vhost, exchange)?;
         Some((traffic.id, traffic.counts()))
     }
 
     /// Returns the number of messages published to exchanges that have since been deleted, and of
     /// copies that they routed to queues.
     pub fn traffic_of_deleted_exchanges(&self) -> (u64, u64) {
-        self.node().stats.traffic.exchanges.deleted_totals()
+        self.node()
+            .context()
+            .stats
+            .traffic
+            .exchanges
+            .deleted_totals()
     }
 
     /// Returns the numbers of returned and of dropped unroutable messages of an exchange.
     pub fn exchange_unroutable(&self, vhost: &VhostName, exchange: &str) -> Option<(u64, u64)> {
-        let exchanges = &self.node().stats.traffic.exchanges;
+        let exchanges = &self.node().context().stats.traffic.exchanges;
         Some(exchanges.find(vhost, exchange)?.unroutable_counts())
     }
 
     /// Returns the confirms and the per-queue routing counts of each exchange that was published
     /// to, by vhost and name.
     pub fn exchange_outcomes(&self) -> HashMap<(VhostName, Box<str>), ExchangeOutcomes> {
-        let exchanges = &self.node().stats.traffic.exchanges.by_name;
+        let exchanges = &self.node().context().stats.traffic.exchanges.by_name;
         let each = exchanges
             .iter()
             .map(|entry| (entry.key().clone(), entry.value().closed_channel_totals()));
         let mut reach: HashMap<_, _> = each.collect();
-        for session in &self.node().connections {
+        for session in &self.node().context().connections {
             let channels = session.channels.lock().clone();
             for sent in channels.iter().flat_map(|channel| channel.publish_stats()) {
                 let key = (session.options.vhost.clone(), sent.exchange().into());

@@ -56,7 +56,7 @@ impl Broker {
     /// Returns the node's usage. Locks each queue briefly.
     pub fn usage(&self) -> UsageView {
         let node = self.node();
-        let (flow, status) = (&node.flow, node.flow.disk.status());
+        let (flow, status) = (&node.context().flow, node.context().flow.disk.status());
         let of_disk = |scope: DiskScope, used_bytes: u64, limit_bytes: Option<u64>| Usage {
             used_bytes,
             limit_bytes,
@@ -64,7 +64,10 @@ impl Broker {
         };
         let mut vhosts = self.vhost_limits();
         let (mut store_bytes, mut temp_bytes) = (0, flow.parked_bytes().1);
-        for (name, queues) in node.measure_queues(|queue| queue.disk_bytes(node)) {
+        for (name, queues) in node
+            .engine
+            .measure_queues(|queue| queue.disk_bytes(node.context()))
+        {
             let store: u64 = queues.iter().map(|(_, bytes)| bytes.store).sum();
             let temp: u64 = queues.iter().map(|(_, bytes)| bytes.temp).sum();
             store_bytes += store;
@@ -97,7 +100,7 @@ impl Broker {
 
     /// Returns every vhost with its limits, and without its usage.
     fn vhost_limits(&self) -> BTreeMap<VhostName, VhostUsage> {
-        let metadata = self.node().metadata.read();
+        let metadata = self.node().engine.metadata.read();
         let disk_limits: BTreeMap<&VhostName, u64> = metadata.disk_limits().collect();
         let mut vhosts = BTreeMap::new();
         for vhost in metadata.vhosts() {
@@ -112,12 +115,19 @@ impl Broker {
 
     /// Returns which of the store limit and the temporary limit this node has reached.
     pub fn disk_limit_alarms(&self) -> Vec<DiskLimit> {
-        self.node().flow.disk.status().holds.alarms.clone()
+        self.node()
+            .context()
+            .flow
+            .disk
+            .status()
+            .holds
+            .alarms
+            .clone()
     }
 
     /// Like [`Broker::disk_limit_alarms`] for the other nodes, each limit with its node's number.
     pub fn remote_disk_limit_alarms(&self) -> Vec<(u64, DiskLimit)> {
-        let remote = self.node().flow.disk.remote.lock();
+        let remote = self.node().context().flow.disk.remote.lock();
         let mut alarms = Vec::new();
         for (node, holds) in &*remote {
             alarms.extend(holds.alarms.iter().map(|limit| (*node, *limit)));
@@ -127,6 +137,10 @@ impl Broker {
 
     /// Sets the store limit and the temporary limit. `None` removes a limit.
     pub fn set_disk_limits(&self, store_bytes: Option<u64>, temp_bytes: Option<u64>) {
-        self.node().flow.disk.set_limits(store_bytes, temp_bytes);
+        self.node()
+            .context()
+            .flow
+            .disk
+            .set_limits(store_bytes, temp_bytes);
     }
 }

@@ -122,7 +122,7 @@ impl StateMachine for QueueGroupMachine {
     fn can_apply_inline(&self) -> bool {
         self.engine
             .upgrade()
-            .is_some_and(|engine| engine.preload.is_finished())
+            .is_some_and(|engine| engine.context.preload.is_finished())
     }
 
     fn apply(&self, entry: CommittedEntry, origins: Vec<Completion>) -> Bytes {
@@ -141,7 +141,7 @@ impl StateMachine for QueueGroupMachine {
 
     fn fail(&self, why: &str) {
         if let Some(engine) = self.engine.upgrade() {
-            engine.fail(why);
+            engine.context.fail(why);
         }
     }
 }
@@ -172,8 +172,12 @@ impl Engine {
                 );
             }
             if let Some(engine) = engine.upgrade() {
-                engine.write_backlog.remove(message_bytes(&batch.payload));
                 engine
+                    .context
+                    .write_backlog
+                    .remove(message_bytes(&batch.payload));
+                engine
+                    .context
                     .groups
                     .retry_abandoned(number, &batch.payload, &batch.contexts);
                 complete::report_lost(&engine, &batch.contexts);
@@ -184,7 +188,7 @@ impl Engine {
     /// Records that the removals in the batch with these completions are committed.
     pub(crate) fn mark_removals_committed(&self, stream: StreamId, origins: &[Completion]) {
         if let Some(group) = group_of(stream) {
-            self.groups.on_committed(group, origins);
+            self.context.groups.on_committed(group, origins);
         }
     }
 
@@ -202,7 +206,7 @@ impl Engine {
         if let Err(fault) = &contents {
             self.fail_to_apply(entry.index, fault);
         }
-        let Some(contents) = contents.ok().filter(|_| !self.failure.has_failed()) else {
+        let Some(contents) = contents.ok().filter(|_| !self.context.failure.has_failed()) else {
             self.reject_unapplied(&entry.payload, origins);
             return None;
         };
@@ -218,17 +222,17 @@ impl Engine {
             commanded_streams,
         } = contents;
         for (queue, up_to_index) in marks {
-            if let Some(queue) = self.queue(queue) {
+            if let Some(queue) = self.context.queue(queue) {
                 self.with_queue(&queue, |deferred| {
-                    queue.on_watermark_committed(self, up_to_index, deferred)
+                    queue.on_watermark_committed(&self.context, up_to_index, deferred)
                 });
             }
         }
         for run in delivery_states.chunk_by(|one, other| one.0 == other.0) {
-            if let Some(queue) = self.queue(run[0].0) {
+            if let Some(queue) = self.context.queue(run[0].0) {
                 let records = run.iter().map(|(_, id, record)| (*id, *record));
                 self.with_queue(&queue, |deferred| {
-                    queue.on_records_committed(self, records, deferred)
+                    queue.on_records_committed(&self.context, records, deferred)
                 });
             }
         }
@@ -243,6 +247,7 @@ impl Engine {
             let id = QueueId(queue);
             self.journal_index.record(entry.at, stream, entry.index, id);
             let Some(queue) = self
+                .context
                 .queue(id)
                 .or_else(|| self.defer_batch(stream, entry, id))
             else {
@@ -265,7 +270,7 @@ impl Engine {
                 meta: &new.meta,
                 blobs: &blobs[new.ordinals.clone()],
             });
-            queue.enqueue(self, now, &batch, rows, &mut deferred);
+            queue.enqueue(&self.context, now, &batch, rows, &mut deferred);
             let ordinals = run.clone().flat_map(|new| new.ordinals.clone());
             let mut ids = ordinals.map(|ordinal| entry_id(entry.index, ordinal));
             if run
@@ -281,7 +286,7 @@ impl Engine {
             enqueued(&queue);
         }
         for id in commanded_streams {
-            let queue = self.queue(id);
+            let queue = self.context.queue(id);
             if let Some(queue) = queue.or_else(|| self.defer_batch(stream, entry, id)) {
                 streams.add(&queue);
             }
@@ -291,7 +296,7 @@ impl Engine {
         }
         rejected.sort_unstable();
         if !origins.is_empty() {
-            self.write_backlog.remove(bytes);
+            self.context.write_backlog.remove(bytes);
             complete::report_outcomes(self, origins, |publish| {
                 match rejected.binary_search(&publish) {
                     Ok(_) => PublishOutcome::Rejected,
@@ -305,7 +310,7 @@ impl Engine {
     /// Fails the node, because its queues would lack the effects of a committed batch.
     #[cold]
     pub(crate) fn fail_to_apply(&self, index: u64, why: &dyn fmt::Display) {
-        self.fail(&format!(
+        self.context.fail(&format!(
             "the committed log entry {index} cannot be applied: {why}; check the data directory \
              with `sluicemq check-data`"
         ));
@@ -314,7 +319,7 @@ impl Engine {
     /// Rejects the publishes of a committed batch that this node has not applied.
     pub(crate) fn reject_unapplied(&self, payload: &[u8], origins: &[Completion]) {
         if !origins.is_empty() {
-            self.write_backlog.remove(message_bytes(payload));
+            self.context.write_backlog.remove(message_bytes(payload));
             complete::report_lost(self, origins);
         }
     }
@@ -332,12 +337,12 @@ impl Engine {
         if why == Abandoned::LeadershipLost
             && let Some(group) = group_of(stream)
         {
-            self.groups.retry_abandoned(group, payload, origins);
+            self.context.groups.retry_abandoned(group, payload, origins);
         }
         if completion::message_count(origins) == 0 {
             return;
         }
-        self.write_backlog.remove(message_bytes(payload));
+        self.context.write_backlog.remove(message_bytes(payload));
         before_rejecting();
         tracing::warn!(
             publishes = completion::message_count(origins),
@@ -464,7 +469,7 @@ mod tests {
 
     /// Applies a batch with one publish, and returns the outcome of that.
     fn apply(engine: &Engine, index: u64, batch: Vec<u8>) -> PublishOutcome {
-        engine.write_backlog.add(message_bytes(&batch));
+        engine.context.write_backlog.add(message_bytes(&batch));
         let entry = CommittedEntry {
             index,
             payload: batch.into(),
@@ -497,7 +502,7 @@ mod tests {
             let mut batch = valid_batch();
             damage(&mut batch);
             assert_eq!(apply(&engine, 2, batch), PublishOutcome::Rejected);
-            assert!(engine.failure.has_failed());
+            assert!(engine.context.failure.has_failed());
             assert_eq!(apply(&engine, 3, valid_batch()), PublishOutcome::Rejected);
         }
     }

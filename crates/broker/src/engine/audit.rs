@@ -38,7 +38,7 @@ impl Engine {
         events: &[MetadataEvent],
         origin: Option<ChangeOrigin>,
     ) {
-        self.stats.audit.update(&self.metadata.read());
+        self.context.stats.audit.update(&self.metadata.read());
         let Some(origin) = origin else {
             return self.on_events(events);
         };
@@ -56,7 +56,7 @@ impl Engine {
         if is_bookkeeping(change, &origin.actor) {
             return;
         }
-        let (trail, metadata) = (&self.stats.audit, self.metadata.read());
+        let (trail, metadata) = (&self.context.stats.audit, self.metadata.read());
         for action in audit::actions_of(change, events, &metadata, origin.keeps_password) {
             trail.record(origin.actor.clone(), action);
         }

@@ -34,14 +34,14 @@ impl Engine {
 
     /// Tells the queues which of their deliveries are held by clients under back-pressure.
     pub(crate) fn mark_blocked_consumers(&self) {
-        let connections = self.connections.iter();
+        let connections = self.context.connections.iter();
         let blocked = connections.filter(|own| own.is_under_back_pressure());
         for connection in Vec::from_iter(blocked.map(|own| own.value().clone())) {
             let channels = connection.channels.lock().clone();
             for channel in channels {
                 let queues = channel.deliveries.lock().queues.to_vec();
-                for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
-                    if !self.is_remote(&queue) {
+                for queue in queues.into_iter().filter_map(|id| self.context.queue(id)) {
+                    if !self.context.is_remote(&queue) {
                         queue.mark_blocked(channel.id);
                     } else if let Some(cluster) = self.cluster() {
                         cluster.mark_blocked_remote(&queue, channel.id);

@@ -113,7 +113,7 @@ fn serve(
         return Some((paused, Err(why.to_owned())));
     }
     let (mut paused, mut next) = (Some(paused), None);
-    let image = engine.storage.capture_backup(|| {
+    let image = engine.context.storage.capture_backup(|| {
         if let Some(paused) = paused.take() {
             let _ = paused.send(Ok(BackupReply::Done));
         }
@@ -152,10 +152,10 @@ fn serve(
 /// know where a segment ends until it has been indexed.
 fn await_recovery(engine: &Engine) -> bool {
     let deadline = std::time::Instant::now() + RECOVERY_WAIT_MAX;
-    while !engine.preload.is_finished() && std::time::Instant::now() < deadline {
+    while !engine.context.preload.is_finished() && std::time::Instant::now() < deadline {
         std::thread::sleep(RECOVERY_POLL);
     }
-    engine.preload.is_finished()
+    engine.context.preload.is_finished()
 }
 
 /// Encodes a node's files as a stream of tar entries.
@@ -169,13 +169,13 @@ struct TarStream {
 impl TarStream {
     fn new(engine: &Engine, mut image: storage::BackupImage) -> Result<Self, StorageError> {
         let mut files = VecDeque::new();
-        if engine.is_clustered() {
+        if engine.context.is_clustered() {
             // The marker is part of the archive, so that a member is safe even if the archive is
             // unpacked by hand.
             files.push_back(BackupFile::in_memory(RESTORED, Vec::new()));
             for name in [IDENTITY, PEERS] {
-                let path = engine.data_dir.join(name);
-                match engine.data_dir.read(name) {
+                let path = engine.context.data_dir.join(name);
+                match engine.context.data_dir.read(name) {
                     Ok(content) => files.push_back(BackupFile::in_memory(name, content)),
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     Err(source) => {

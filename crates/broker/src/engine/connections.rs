@@ -28,7 +28,7 @@ impl Engine {
         let holders = session.channels.lock().clone();
         for channel in &holders {
             let queues = channel.deliveries.lock().queues.to_vec();
-            for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
+            for queue in queues.into_iter().filter_map(|id| self.context.queue(id)) {
                 queue.stop_deliveries(channel.id);
             }
         }
@@ -44,11 +44,13 @@ impl Engine {
         channel: &Arc<ChannelState>,
         cause: ReturnCause,
     ) -> Vec<PendingDeletion> {
-        channel.end_hold(&self.flow, |queue, keeps_parked| {
+        channel.end_hold(&self.context.flow, |queue, keeps_parked| {
             // A deleted queue has already unblocked its channels.
-            match self.queue(queue) {
+            match self.context.queue(queue) {
                 Some(queue) if keeps_parked => queue.admission.keep_parked(channel),
-                Some(queue) => queue.admission.discard_parked(self, &queue, channel),
+                Some(queue) => queue
+                    .admission
+                    .discard_parked(&self.context, &queue, channel),
                 None => {}
             }
         });
@@ -57,7 +59,7 @@ impl Engine {
             deliveries.open = false;
             std::mem::take(&mut deliveries.queues).to_vec()
         };
-        let queues = queues.into_iter().filter_map(|id| self.queue(id));
+        let queues = queues.into_iter().filter_map(|id| self.context.queue(id));
         let gone = queues
             .filter_map(|queue| {
                 let mut deferred = Deferred::default();
@@ -72,15 +74,15 @@ impl Engine {
     /// Discards and logs the messages that closed channels have left parked. Call it when the node
     /// stops, after all connections have ended.
     pub(crate) fn discard_parked_at_stop(&self) {
-        for queue in self.all_queues() {
-            queue.admission.discard_at_stop(self, &queue);
+        for queue in self.context.all_queues() {
+            queue.admission.discard_at_stop(&self.context, &queue);
         }
     }
 
     pub(crate) fn remove_session(&self, session: &ConnectionState) {
-        if self.connections.remove(&session.id).is_some() {
-            session.record_close(&self.stats);
-            if let Some(watcher) = PatternWatcher::of(session, &self.stats) {
+        if self.context.connections.remove(&session.id).is_some() {
+            session.record_close(&self.context.stats);
+            if let Some(watcher) = PatternWatcher::of(session, &self.context.stats) {
                 watcher.on_connection_close();
             }
         }
@@ -98,7 +100,7 @@ impl Engine {
     pub(crate) fn channel_consumer_count(&self, channel: &ChannelState) -> usize {
         let queues = channel.deliveries.lock().queues.to_vec();
         let mut consumers = FxHashSet::default();
-        for queue in queues.into_iter().filter_map(|id| self.queue(id)) {
+        for queue in queues.into_iter().filter_map(|id| self.context.queue(id)) {
             queue.with_state(|state| consumers.extend(state.machine.consumers_of(channel.id)));
             if let Some(stream) = &queue.stream {
                 consumers.extend(stream.consumers_of(channel.id));

@@ -67,7 +67,7 @@ fn publish_all(engine: &Engine, queue: &Arc<Queue>) {
     while let Some(batch) = jobs {
         for job in &batch {
             publish(engine, queue, job);
-            engine.dead_letters_in_flight.complete();
+            engine.context.dead_letters_in_flight.complete();
         }
         jobs = next(true);
     }
@@ -118,7 +118,7 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
     };
     match job.retention {
         DeadLetterRetention::None => {
-            queue.count_dead_letter(engine, (job.reason, strategy), if_dropped);
+            queue.count_dead_letter(&engine.context, (job.reason, strategy), if_dropped);
         }
         DeadLetterRetention::UntilStored => {
             let has_exchange = engine.settings_of(queue).dead_letter_exchange.is_some();
@@ -232,7 +232,7 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
     }
     let attempt = (attempt_of(job), progress);
     engine.send_dead_letter(queue, attempt, &parts, &letter.meta, &message);
-    engine.stats.counters.dead_lettered();
+    engine.context.stats.counters.dead_lettered();
     Ok(())
 }
 
@@ -274,7 +274,7 @@ impl DeadLetterRouting<'_> {
         drop(metadata);
         let mut has_cycle = false;
         routed.queues.retain(|id| {
-            let to = engine.queue(*id);
+            let to = engine.context.queue(*id);
             let is_cycle = to.is_some_and(|to| self.forms_cycle(from, &to, cycles));
             has_cycle |= is_cycle;
             !is_cycle
@@ -308,10 +308,18 @@ impl Engine {
     }
 
     pub(crate) fn retry_dead_letters_of(&self, which: impl Fn(&Queue) -> bool) {
-        let holding: Vec<QueueId> = self.holding_dead_letters.lock().iter().copied().collect();
-        for queue in holding.into_iter().filter_map(|id| self.queue(id)) {
+        let holding: Vec<QueueId> = self
+            .context
+            .holding_dead_letters
+            .lock()
+            .iter()
+            .copied()
+            .collect();
+        for queue in holding.into_iter().filter_map(|id| self.context.queue(id)) {
             if which(&queue) {
-                self.with_queue(&queue, |deferred| queue.retry_dead_letters(self, deferred));
+                self.with_queue(&queue, |deferred| {
+                    queue.retry_dead_letters(&self.context, deferred)
+                });
             }
         }
     }

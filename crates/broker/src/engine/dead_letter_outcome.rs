@@ -37,7 +37,7 @@ impl Engine {
             return self.finish_dead_letter(source, attempt, RemovalReason::DeadLettered);
         }
         if attempt.retention != DeadLetterRetention::UntilConfirmed {
-            self.dead_letters_in_flight.submit();
+            self.context.dead_letters_in_flight.submit();
         }
         let outcomes: u32 = parts.iter().map(|part| part.outcome_count()).sum();
         let receipt = DeadLetterReceipt::new(source.id, attempt, progress, outcomes);
@@ -56,11 +56,11 @@ impl Engine {
 
     /// Handles the last outcome of an attempt.
     pub(super) fn complete_dead_letter(&self, receipt: &DeadLetterReceipt) {
-        if let Some(source) = self.queue(receipt.queue) {
+        if let Some(source) = self.context.queue(receipt.queue) {
             self.apply_outcomes(&source, receipt);
         }
         if receipt.attempt.retention != DeadLetterRetention::UntilConfirmed {
-            self.dead_letters_in_flight.complete();
+            self.context.dead_letters_in_flight.complete();
         }
     }
 
@@ -78,7 +78,7 @@ impl Engine {
             _ if attempt.fallback.is_some() => self.retry_default_queue(source, attempt.entry),
             DeadLetterRetention::UntilConfirmed => {
                 // Record the progress first, because the retry may start at once.
-                source.record_progress(self, attempt.entry, progress, &accepted);
+                source.record_progress(&self.context, attempt.entry, progress, &accepted);
                 self.hold_dead_letter(source, attempt, DeadLetterFailure::Refused);
             }
             _ if !accepted.is_empty() || progress.is_accepted() || progress.replied => {
@@ -86,9 +86,9 @@ impl Engine {
             }
             DeadLetterRetention::UntilStored => {
                 progress.is_refused = true;
-                source.record_progress(self, attempt.entry, progress, &[]);
+                source.record_progress(&self.context, attempt.entry, progress, &[]);
                 self.with_queue(source, |deferred| {
-                    source.resend_dead_letters(self, &[attempt.entry], deferred)
+                    source.resend_dead_letters(&self.context, &[attempt.entry], deferred)
                 });
             }
             DeadLetterRetention::None => {
@@ -107,13 +107,17 @@ impl Engine {
         let strategy = attempt.fallback.unwrap_or(DeathStrategy::AtMostOnce);
         let death = match attempt.retention {
             DeadLetterRetention::None => {
-                return source.count_dead_letter(self, (attempt.reason, strategy), outcome);
+                return source.count_dead_letter(
+                    &self.context,
+                    (attempt.reason, strategy),
+                    outcome,
+                );
             }
             DeadLetterRetention::UntilStored => Some((attempt.reason, strategy)),
             DeadLetterRetention::UntilConfirmed => None,
         };
         self.with_queue(source, |deferred| {
-            source.remove_dead_letter(self, attempt.entry, death, outcome, deferred)
+            source.remove_dead_letter(&self.context, attempt.entry, death, outcome, deferred)
         });
     }
 
@@ -125,7 +129,7 @@ impl Engine {
         why: DeadLetterFailure,
     ) {
         self.with_queue(source, |deferred| {
-            source.hold_dead_letter(self, attempt.entry, why, deferred)
+            source.hold_dead_letter(&self.context, attempt.entry, why, deferred)
         });
     }
 }

@@ -25,13 +25,16 @@ pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
                  message TTLs follow the new time"
             );
             alive
+                .context
                 .all_queues()
                 .iter()
                 .for_each(|queue| queue.on_clock_jump(&alive));
         }
         for id in timers.take_due(now) {
-            if let Some(queue) = alive.queue(id) {
-                alive.with_queue(&queue, |deferred| queue.on_deadline(&alive, deferred));
+            if let Some(queue) = alive.context.queue(id) {
+                alive.with_queue(&queue, |deferred| {
+                    queue.on_deadline(&alive.context, deferred)
+                });
             }
         }
         drop(alive);

@@ -83,7 +83,7 @@ impl Engine {
             .queue(DEFAULT_DEAD_LETTER_QUEUE)?
             .id;
         drop(metadata);
-        self.queue(id)
+        self.context.queue(id)
     }
 
     /// Returns whether a message would displace all others and then be dropped itself.
@@ -97,7 +97,7 @@ impl Engine {
     pub(super) fn retry_default_queue(&self, source: &Queue, entry: EntryId) {
         let not_before = clock::now() + RETRY_DELAY;
         self.waiting_dead_letters.add(source.id, entry, not_before);
-        source.report_held(self, Some(DeadLetterFailure::Refused));
+        source.report_held(&self.context, Some(DeadLetterFailure::Refused));
     }
 
     /// Sends the waiting dead letters that are due again. Returns the vhosts whose default
@@ -106,7 +106,10 @@ impl Engine {
         let sources = Vec::from_iter(self.waiting_dead_letters.0.lock().keys().copied());
         let mut missing = BTreeSet::new();
         for id in sources {
-            let source = self.queue(id).filter(|source| !self.is_remote(source));
+            let source = self
+                .context
+                .queue(id)
+                .filter(|source| !self.context.is_remote(source));
             if let Some(source) = &source
                 && self.default_queue_of(&source.vhost).is_none()
             {
@@ -123,7 +126,7 @@ impl Engine {
             drop(all);
             if let Some(source) = source {
                 self.with_queue(&source, |deferred| {
-                    source.resend_dead_letters(self, &entries, deferred)
+                    source.resend_dead_letters(&self.context, &entries, deferred)
                 });
             }
         }
@@ -140,13 +143,15 @@ impl Engine {
         }
         let ids = Vec::from_iter(metadata.default_dead_letter_queues());
         drop(metadata);
-        let queues = Vec::from_iter(ids.into_iter().filter_map(|id| self.queue(id)));
+        let queues = Vec::from_iter(ids.into_iter().filter_map(|id| self.context.queue(id)));
         let sizes = Vec::from_iter(queues.iter().map(|queue| size_of(queue)));
         let Some(share) = limits.share_of_total(sizes.clone()) else {
             return;
         };
         for (queue, _) in queues.iter().zip(sizes).filter(|(_, size)| *size > share) {
-            self.with_queue(queue, |deferred| queue.trim_to(self, share, deferred));
+            self.with_queue(queue, |deferred| {
+                queue.trim_to(&self.context, share, deferred)
+            });
         }
     }
 }

@@ -39,7 +39,7 @@ impl Engine {
             self.release_parked(queue);
         }
         for (channel, timed_out, told) in deferred.timed_out {
-            self.report_incident(queue, told);
+            self.context.report_incident(queue, told);
             self.on_ack_timeout(&channel, &timed_out);
             self.wake_channel_quotas(&channel);
         }

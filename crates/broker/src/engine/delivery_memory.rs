@@ -13,7 +13,7 @@ use crate::client::delivery_memory::STALL_TIME;
 impl Engine {
     /// Starts a task for each connection whose consumers have begun to wait for memory.
     pub(super) fn serve_memory_waits(&self) {
-        let connections = std::mem::take(&mut *self.flow.memory_waits.lock());
+        let connections = std::mem::take(&mut *self.context.flow.memory_waits.lock());
         for connection in connections {
             tokio::spawn(resume_in_turn(self.weak_engine.clone(), connection));
         }
@@ -22,13 +22,13 @@ impl Engine {
     /// Disconnects the clients that have stopped reading while others wait for their memory. Their
     /// requeues do not count towards a delivery limit.
     pub(super) fn disconnect_stalled_clients(&self) {
-        let mut contended = self.flow.memory.budget.contended();
+        let mut contended = self.context.flow.memory.budget.contended();
         contended.retain(|(kind, _)| kind.is_for_clients());
         if contended.is_empty() {
             return;
         }
         let now = Instant::now();
-        for connection in &self.connections {
+        for connection in &self.context.connections {
             let (outbox, memory) = (&connection.options.outbox, &connection.delivery_memory);
             if !memory.is_stalled(&contended, outbox.sent().bytes, now) {
                 continue;

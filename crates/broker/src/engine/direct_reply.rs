@@ -135,8 +135,9 @@ impl DirectReplies {
         let options = &channel.connection.options;
         options.outbox.push(channel.number, &[deliver]);
         drop(deliveries);
-        if engine.firehose.is_tracing(&options.vhost) {
-            let copy = TraceCopy::delivered(&engine.firehose, &channel, &message, name, false);
+        if engine.context.firehose.is_tracing(&options.vhost) {
+            let copy =
+                TraceCopy::delivered(&engine.context.firehose, &channel, &message, name, false);
             firehose::publish(engine, &options.vhost, copy);
         }
     }

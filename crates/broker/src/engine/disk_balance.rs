@@ -83,13 +83,13 @@ impl Engine {
         if self.is_stored_on(queue, self.node_id().0) {
             let found = queue.with_state(|state| {
                 let view = state.machine.entry(entry)?;
-                let loaded = self.load_blob(queue.store(), &view.content)?;
+                let loaded = self.context.load_blob(queue.store(), &view.content)?;
                 let blob = loaded.blob()?;
                 let weight = message_weight(blob.properties.len() as u64, blob.body.len() as u64);
                 Some((weight, view.persistent))
             });
             // A follower may not have applied the message yet.
-            if found.is_some() || !self.is_remote(queue) {
+            if found.is_some() || !self.context.is_remote(queue) {
                 return found;
             }
         }
@@ -102,7 +102,7 @@ impl Engine {
     }
 
     fn holds_of(&self, targets: &QueueWeights) -> BTreeSet<TargetHold> {
-        let (me, status) = (self.node_id().0, self.flow.disk.status());
+        let (me, status) = (self.node_id().0, self.context.flow.disk.status());
         let mut holds = BTreeSet::new();
         let mut add = |node: u64, limit: DiskLimit| {
             holds.insert(TargetHold {
@@ -119,7 +119,7 @@ impl Engine {
                     add(me, pool.limit);
                 }
             }
-            for (node, remote) in self.flow.disk.remote.lock().iter() {
+            for (node, remote) in self.context.flow.disk.remote.lock().iter() {
                 if let Some(limit) = remote.queues.get(id) {
                     add(*node, *limit);
                 }
@@ -147,7 +147,7 @@ impl Engine {
         match queue.driver {
             QueueDriver::Transient | QueueDriver::Logged(_) => node == self.node_id().0,
             QueueDriver::Replicated(group) => {
-                let status = self.groups.status(group);
+                let status = self.context.groups.status(group);
                 status.is_some_and(|status| status.members.contains(&NodeId(node)))
             }
             QueueDriver::Remote(_) => node == queue.home.0,

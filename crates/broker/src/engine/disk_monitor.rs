@@ -74,7 +74,7 @@ impl Engine {
         let limits = self.disk_limits();
         if limits.iter().any(|(scope, _)| *scope != DiskScope::Temp) {
             // A very large store must not keep its consumers out.
-            let _ = timeout(LOAD_WAIT_MAX, self.preload.wait_finished()).await;
+            let _ = timeout(LOAD_WAIT_MAX, self.context.preload.wait_finished()).await;
             self.enforce_disk_limits();
         }
     }
@@ -82,12 +82,12 @@ impl Engine {
     /// Compares the usage with every disk limit, and holds or releases the publishers of each
     /// queue.
     pub(super) fn enforce_disk_limits(&self) {
-        let disk = &self.flow.disk;
+        let disk = &self.context.flow.disk;
         let (limits, before) = (self.disk_limits(), disk.status());
         let (mut status, mut stops) = (DiskStatus::default(), Vec::new());
         if !limits.is_empty() {
             status.own_groups = self.own_groups();
-            let queues = self.measure_queues(|queue| queue.refresh_disk_charge(self));
+            let queues = self.measure_queues(|queue| queue.refresh_disk_charge(&self.context));
             let paged = queues.values().flatten().map(|(_, bytes)| bytes.temp);
             disk.paged_bytes.store(paged.sum(), Ordering::Relaxed);
             for (scope, limit) in limits {
@@ -117,7 +117,7 @@ impl Engine {
 
     /// Returns the limits that are set, each with its value in bytes.
     fn disk_limits(&self) -> Vec<(DiskScope, u64)> {
-        let disk = &self.flow.disk;
+        let disk = &self.context.flow.disk;
         let mut limits = Vec::new();
         limits.extend(disk.store_limit().map(|limit| (DiskScope::Store, limit)));
         limits.extend(disk.temp_limit().map(|limit| (DiskScope::Temp, limit)));
@@ -134,7 +134,7 @@ impl Engine {
         measure: impl Fn(&Queue) -> QueueDiskBytes,
     ) -> MeasuredQueues {
         let (groups, mut measured) = (self.own_groups(), MeasuredQueues::new());
-        for queue in self.all_queues() {
+        for queue in self.context.all_queues() {
             if is_stored_here(&queue, &groups) {
                 let bytes = measure(&queue);
                 let of_vhost = measured.entry(queue.vhost.clone()).or_default();
@@ -148,7 +148,7 @@ impl Engine {
     fn own_groups(&self) -> Vec<u32> {
         let me = NodeId(self.node_id().0);
         let groups = (1..=self.group_count).filter(|group| {
-            let status = self.groups.status(*group);
+            let status = self.context.groups.status(*group);
             status.is_some_and(|status| status.members.contains(&me))
         });
         groups.collect()
@@ -174,7 +174,7 @@ impl Engine {
             .unzip();
         let limit = scope.limit();
         let parked_bytes = match limit {
-            DiskLimit::Temp => self.flow.parked_bytes().1,
+            DiskLimit::Temp => self.context.flow.parked_bytes().1,
             DiskLimit::Store | DiskLimit::Vhost => 0,
         };
         let was_reached = before.reached.get(&scope) == Some(&limit_bytes);
@@ -219,7 +219,7 @@ impl Engine {
         let stored_bytes: u64 = counted.map(|(_, bytes)| bytes.store).sum();
         let paged_bytes = used_bytes.saturating_sub(stored_bytes);
         let pool = before.pools.get(&scope).cloned();
-        let pool = pool.unwrap_or_else(|| self.flow.disk.new_pool(limit));
+        let pool = pool.unwrap_or_else(|| self.context.flow.disk.new_pool(limit));
         status.pools.insert(scope, pool.clone());
         Some((pool, decision.stop_at_bytes.saturating_sub(paged_bytes)))
     }
@@ -233,7 +233,7 @@ impl Engine {
         limit: DiskLimit,
         status: &mut DiskStatus,
     ) {
-        for queue in self.all_queues() {
+        for queue in self.context.all_queues() {
             if vhosts.contains(&queue.vhost)
                 && !queue.is_default_dead_letter_queue
                 && !status.holds.queues.contains_key(&queue.id)
@@ -251,10 +251,10 @@ impl Engine {
 
     /// Makes every queue report to exactly the pools that count it.
     fn update_disk_pools(&self, status: &DiskStatus) {
-        for queue in self.all_queues() {
+        for queue in self.context.all_queues() {
             let pools = pools_for(&queue, status);
             if queue.admission.set_disk_pools(queue.kind, pools) {
-                queue.refresh_disk_charge(self);
+                queue.refresh_disk_charge(&self.context);
             }
         }
     }
@@ -263,7 +263,7 @@ impl Engine {
     /// before the next tick.
     pub(super) fn add_to_disk_pools(&self, queue: &Queue) {
         // The lock is kept, so that the monitor cannot retire a pool before the queue has it.
-        let status = self.flow.disk.status.read();
+        let status = self.context.flow.disk.status.read();
         if !status.pools.is_empty() {
             let pools = pools_for(queue, &status);
             queue.admission.set_disk_pools(queue.kind, pools);
@@ -273,20 +273,20 @@ impl Engine {
     /// Holds the publishers of the queues that this node or another one holds, and lifts all other
     /// disk holds. Returns the queues whose hold has changed.
     fn apply_disk_holds(&self, status: &DiskStatus) -> Vec<Arc<Queue>> {
-        let disk = &self.flow.disk;
+        let disk = &self.context.flow.disk;
         let mut wanted = BTreeMap::new();
         for holds in disk.remote.lock().values().chain([&status.holds]) {
             wanted.extend(holds.queues.iter().map(|(id, limit)| (*id, *limit)));
         }
         // Another node may hold a queue whose declaration has not arrived here yet.
-        wanted.retain(|id, _| self.has_queue(*id));
+        wanted.retain(|id, _| self.context.has_queue(*id));
         let before = std::mem::replace(&mut *disk.applied.lock(), wanted.clone());
         let lifted = before.keys().filter(|id| !wanted.contains_key(*id));
         let mut changed = Vec::new();
         for id in lifted.chain(wanted.keys()) {
             let limit = wanted.get(id).copied();
             if limit != before.get(id).copied()
-                && let Some(queue) = self.queue(*id)
+                && let Some(queue) = self.context.queue(*id)
             {
                 queue.admission.set_disk_hold(&queue, limit);
                 changed.push(queue);

@@ -25,29 +25,29 @@ impl Engine {
     pub(crate) fn lacks_event_exchange(&self, vhost: &VhostName) -> bool {
         let metadata = self.metadata.read();
         let found = metadata.vhost(vhost);
-        self.stats.audit.event_vhost() == Some(vhost)
+        self.context.stats.audit.event_vhost() == Some(vhost)
             && found.is_ok_and(|found| found.exchange(EVENT_EXCHANGE).is_none())
     }
 
     /// Publishes the oldest buffered events. Must be called with no lock held.
     pub(crate) fn publish_events(&self, count_max: usize) {
-        let trail = &self.stats.audit;
+        let trail = &self.context.stats.audit;
         let Some(vhost) = trail.event_vhost() else {
             return;
         };
         let mut records = trail.take_events(count_max);
         // An alarm cannot block whoever causes events, and that may be anyone with a wrong password.
-        if !records.is_empty() && self.flow.alarms.any() {
+        if !records.is_empty() && self.context.flow.alarms.any() {
             trail.drop_events(records.len() as u64);
             records.clear();
         }
-        records.extend(trail.alarm_events(self.flow.alarms.local()));
+        records.extend(trail.alarm_events(self.context.flow.alarms.local()));
         if records.is_empty() {
             return;
         }
         let mut turn = TransientBatch::default();
         for record in records {
-            let headers = headers(&record, self.firehose.node_name());
+            let headers = headers(&record, self.context.firehose.node_name());
             let properties = PropertiesBuilder::new()
                 .headers(&headers)
                 .delivery_mode(PERSISTENT)

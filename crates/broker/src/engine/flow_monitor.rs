@@ -31,9 +31,13 @@ pub(crate) async fn run(engine: Weak<Engine>) {
     let mut rounds = tokio::time::interval(TICK_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let Some((step_stored, disk_check_due, wait_added)) = engine.upgrade().map(|engine| {
-        let step_stored = engine.write_backlog.step_stored.clone();
-        let wait_added = engine.flow.memory_wait_added.clone();
-        (step_stored, engine.flow.disk.check_due.clone(), wait_added)
+        let step_stored = engine.context.write_backlog.step_stored.clone();
+        let wait_added = engine.context.flow.memory_wait_added.clone();
+        (
+            step_stored,
+            engine.context.flow.disk.check_due.clone(),
+            wait_added,
+        )
     }) else {
         return;
     };
@@ -54,7 +58,7 @@ pub(crate) async fn run(engine: Weak<Engine>) {
                 engine.tick_flow_control();
             }
             Wakeup::StepStored => {
-                engine.flow.alarms.check_memory();
+                engine.context.flow.alarms.check_memory();
                 engine.page_out_near_watermark(0);
             }
             Wakeup::DiskCheckDue => engine.enforce_disk_limits(),
@@ -70,29 +74,29 @@ impl Engine {
         self.disconnect_stalled_clients();
         self.page_out_near_watermark(0);
         self.enforce_disk_limits();
-        let watched: Vec<_> = self.flow.watched.lock().iter().copied().collect();
+        let watched: Vec<_> = self.context.flow.watched.lock().iter().copied().collect();
         for id in watched {
-            let Some(queue) = self.queue(id) else {
-                self.flow.watched.lock().remove(&id);
+            let Some(queue) = self.context.queue(id) else {
+                self.context.flow.watched.lock().remove(&id);
                 continue;
             };
             // Remove the queue before checking it, so that a concurrent `watch` is not lost.
-            self.flow.watched.lock().remove(&id);
+            self.context.flow.watched.lock().remove(&id);
             // Release first, so that no message times out while there is capacity for it.
             self.release_parked(&queue);
             if self.expire_parked(&queue, now) {
-                self.flow.watch(id);
+                self.context.flow.watch(id);
             }
             self.release_parked(&queue);
         }
-        for channel in self.flow.held_channels() {
-            channel.tick_hold(&self.flow);
+        for channel in self.context.flow.held_channels() {
+            channel.tick_hold(&self.context.flow);
         }
     }
 
     /// Checks memory and disk space, and raises or clears their alarms.
     pub(crate) fn check_resources(&self) {
-        self.flow.alarms.check_memory();
+        self.context.flow.alarms.check_memory();
         self.trim_memory(clock::now());
         self.check_disk_space(clock::now());
         self.notify_alarms_cleared();
@@ -100,9 +104,9 @@ impl Engine {
 
     /// Returns freed memory to the operating system, if that is due.
     fn trim_memory(&self, now: Timestamp) {
-        let alarms = &self.flow.alarms;
-        let (used, explained) = (alarms.memory_used(), self.flow.memory.root.used());
-        let freed = &self.flow.trim;
+        let alarms = &self.context.flow.alarms;
+        let (used, explained) = (alarms.memory_used(), self.context.flow.memory.root.used());
+        let freed = &self.context.flow.trim;
         if !freed
             .lock()
             .is_due(now, used, explained, alarms.is_low_on_memory())
@@ -118,8 +122,8 @@ impl Engine {
             let Some(engine) = engine.upgrade() else {
                 return;
             };
-            engine.flow.alarms.check_memory();
-            let left = engine.flow.alarms.memory_used();
+            engine.context.flow.alarms.check_memory();
+            let left = engine.context.flow.alarms.memory_used();
             freed.lock().record_trim(used, left);
             engine.notify_alarms_cleared();
             tracing::debug!(
@@ -134,8 +138,14 @@ impl Engine {
     // Unblocks the alarmed connections once no alarm is active. The messages that were parked
     // during the alarm are released by the next tick.
     pub(crate) fn notify_alarms_cleared(&self) {
-        if !self.flow.alarms.any() && self.flow.connections_alarmed.swap(false, Ordering::AcqRel) {
-            for session in &self.connections {
+        if !self.context.flow.alarms.any()
+            && self
+                .context
+                .flow
+                .connections_alarmed
+                .swap(false, Ordering::AcqRel)
+        {
+            for session in &self.context.connections {
                 session.flow.unblock_for_alarm(&session.signals);
             }
         }
@@ -143,14 +153,17 @@ impl Engine {
 
     /// Sets or clears the disk alarm. Low disk space blocks publishers only after this is called.
     pub(crate) fn check_disk_space(&self, now: Timestamp) {
-        match self.disk_space.check(&self.storage, &self.flow.alarms) {
+        match self
+            .disk_space
+            .check(&self.context.storage, &self.context.flow.alarms)
+        {
             Ok(true) => self.notify_alarms_cleared(),
             Ok(false) => {}
-            Err(error) => self.fail(&error.to_string()),
+            Err(error) => self.context.fail(&error.to_string()),
         }
         // Segments count only once they are loaded, so loading them would look like growth.
-        if self.preload.is_finished() {
-            self.disk_space.sample(&self.storage, now);
+        if self.context.preload.is_finished() {
+            self.disk_space.sample(&self.context.storage, now);
         }
     }
 }

@@ -50,11 +50,11 @@ impl Engine {
     /// Checks every memory pool. While one is full, the publishers of queues above their fair share
     /// are blocked. If that does not help within a second, all publishers are blocked.
     pub(super) fn enforce_memory_limits(&self, now: Timestamp) {
-        let memory = &self.flow.memory;
+        let memory = &self.context.flow.memory;
         let mut over_share = FxHashSet::default();
         let (mut is_tight, exhausted) =
             self.enforce_pool_limit(now, memory.producer_pool(), None, &mut over_share);
-        self.flow.alarms.set_pool_full(exhausted);
+        self.context.flow.alarms.set_pool_full(exhausted);
         is_tight |= memory.node_pool().is_almost_full();
         for (name, vhost) in memory.vhosts() {
             let limit = self.metadata.read().memory_limit(&name);
@@ -77,7 +77,7 @@ impl Engine {
     /// `coming_bytes` is memory that is about to be allocated. Returns whether paging was needed
     /// and there was something to page out.
     pub(super) fn page_out_near_watermark(&self, coming_bytes: u64) -> bool {
-        let (alarms, memory) = (&self.flow.alarms, &self.flow.memory);
+        let (alarms, memory) = (&self.context.flow.alarms, &self.context.flow.memory);
         let Some(watermark) = alarms.memory_limit() else {
             return false;
         };
@@ -96,7 +96,7 @@ impl Engine {
     /// Waits until `coming_bytes` more would take the process at most `excess_bytes` beyond its
     /// watermark. Returns earlier if paging out cannot achieve that, or takes too long.
     pub(crate) async fn wait_for_paging(&self, coming_bytes: u64, excess_bytes: u64) {
-        let alarms = &self.flow.alarms;
+        let alarms = &self.context.flow.alarms;
         for _ in 0..PAGING_CHECKS_MAX {
             let Some(watermark) = alarms.memory_limit() else {
                 return;
@@ -160,15 +160,18 @@ impl Engine {
     /// Blocks the publishers of exactly these queues for their memory use, and lifts that block
     /// from all other queues.
     fn block_over_share(&self, over_share: FxHashSet<QueueId>) {
-        let before = std::mem::replace(&mut *self.flow.over_share.lock(), over_share.clone());
+        let before = std::mem::replace(
+            &mut *self.context.flow.over_share.lock(),
+            over_share.clone(),
+        );
         for id in before.symmetric_difference(&over_share) {
-            if let Some(queue) = self.queue(*id) {
+            if let Some(queue) = self.context.queue(*id) {
                 queue
                     .admission
-                    .set_over_share(self, &queue, over_share.contains(id));
+                    .set_over_share(&self.context, &queue, over_share.contains(id));
             }
         }
-        if !self.flow.alarms.any() {
+        if !self.context.flow.alarms.any() {
             self.notify_alarms_cleared();
         }
     }
@@ -180,7 +183,7 @@ impl Engine {
     /// rest of the queue is paged out with them. Meanwhile, a consumer above its share gets no more
     /// deliveries.
     fn limit_unacked_memory(&self) {
-        let part = &self.flow.memory.consumers;
+        let part = &self.context.flow.memory.consumers;
         let Some(mark) = part.high_water().filter(|mark| part.used() >= *mark) else {
             return self.clear_byte_limits();
         };
@@ -190,7 +193,7 @@ impl Engine {
         self.set_byte_limits(&holding, mark);
         for (queue, handed_out) in holding {
             if handed_out > share / 2 {
-                self.page_out(&queue, 0);
+                self.context.page_out(&queue, 0);
             }
         }
     }
@@ -204,21 +207,21 @@ impl Engine {
             })
         });
         let share = fair_share(bytes, consumers.sum());
-        let mut rationed = self.flow.byte_limited.lock();
+        let mut rationed = self.context.flow.byte_limited.lock();
         rationed.extend(queues.iter().map(|(queue, _)| queue.id));
         drop(rationed);
         for (queue, _) in queues {
             self.with_queue(queue, |deferred| {
-                queue.set_byte_credit(self, Some(share), deferred)
+                queue.set_byte_credit(&self.context, Some(share), deferred)
             });
         }
     }
 
     fn clear_byte_limits(&self) {
-        let rationed = std::mem::take(&mut *self.flow.byte_limited.lock());
-        for queue in rationed.into_iter().filter_map(|id| self.queue(id)) {
+        let rationed = std::mem::take(&mut *self.context.flow.byte_limited.lock());
+        for queue in rationed.into_iter().filter_map(|id| self.context.queue(id)) {
             self.with_queue(&queue, |deferred| {
-                queue.set_byte_credit(self, None, deferred)
+                queue.set_byte_credit(&self.context, None, deferred)
             });
         }
     }
@@ -231,7 +234,7 @@ impl Engine {
         vhost: Option<&VhostName>,
         taken: impl Fn(&QueueMemory) -> u64,
     ) -> (Vec<(Arc<Queue>, u64)>, u64) {
-        let queues = self.all_queues().into_iter();
+        let queues = self.context.all_queues().into_iter();
         let queues = queues.filter(|queue| vhost.is_none_or(|vhost| queue.vhost == *vhost));
         let queues: Vec<_> = queues
             .map(|queue| {
@@ -250,7 +253,7 @@ impl Engine {
         let small = PAGE_OUT_BYTES_MIN.min(share / 2);
         for (queue, resident) in queues {
             if resident > share / 2 + small {
-                self.page_out(&queue, share / 2);
+                self.context.page_out(&queue, share / 2);
             }
         }
     }

@@ -12,8 +12,8 @@ impl Engine {
     /// Handles the events that a committed metadata change has produced.
     pub(crate) fn on_events(&self, events: &[MetadataEvent]) {
         for event in events {
-            self.stats.traffic.on_event(event);
-            self.stats.events.metadata(event);
+            self.context.stats.traffic.on_event(event);
+            self.context.stats.events.metadata(event);
             match event {
                 MetadataEvent::QueueDeclared {
                     record,
@@ -25,10 +25,10 @@ impl Engine {
                 }
                 MetadataEvent::QueueDeleted { record, .. } => self.remove_queue(record.id),
                 MetadataEvent::QueueReconfigured { record } => {
-                    if let Some(queue) = self.queue(record.id) {
+                    if let Some(queue) = self.context.queue(record.id) {
                         self.reconfigure(&queue, &record.settings);
                         self.with_queue(&queue, |deferred| {
-                            queue.retry_dead_letters(self, deferred)
+                            queue.retry_dead_letters(&self.context, deferred)
                         });
                     }
                 }
@@ -71,7 +71,8 @@ impl Engine {
                 }
                 MetadataEvent::UserDeleted { user } => {
                     let refusal = Refusal::UserDeleted { user: user.clone() };
-                    self.close_connections(refusal, |session| session.options.user == *user);
+                    self.context
+                        .close_connections(refusal, |session| session.options.user == *user);
                     self.forget_tenant(&Tenant::User(user.clone()));
                 }
                 MetadataEvent::UserLimitsChanged { user } => {
@@ -79,35 +80,36 @@ impl Engine {
                 }
                 MetadataEvent::VhostLimitsChanged { vhost } => {
                     self.on_unacked_limit_changed(&Tenant::Vhost(vhost.clone()));
-                    self.flow.disk.check_due.notify_one();
+                    self.context.flow.disk.check_due.notify_one();
                 }
                 MetadataEvent::VhostTracing { .. } => {
-                    self.firehose.update(&self.metadata.read());
+                    self.context.firehose.update(&self.metadata.read());
                 }
                 MetadataEvent::VhostDeleted { vhost } => self.forget_vhost(vhost),
                 _ => {}
             }
         }
-        self.stats.topology.on_events(events);
+        self.context.stats.topology.on_events(events);
     }
 
     /// Drops the state that the node keeps for a deleted vhost, and closes its connections. Its
     /// queues and exchanges have already been deleted.
     fn forget_vhost(&self, vhost: &VhostName) {
-        self.firehose.update(&self.metadata.read());
-        self.flow.memory.remove_vhost(vhost);
-        for session in &self.connections {
+        self.context.firehose.update(&self.metadata.read());
+        self.context.flow.memory.remove_vhost(vhost);
+        for session in &self.context.connections {
             if session.options.vhost == *vhost {
                 session.is_vhost_deleted.store(true, Ordering::Release);
             }
         }
-        self.stats.traffic.vhost_deleted(vhost);
-        self.stats.incidents.remove_vhost(vhost);
-        self.stats.removals.remove_vhost(vhost);
+        self.context.stats.traffic.vhost_deleted(vhost);
+        self.context.stats.incidents.remove_vhost(vhost);
+        self.context.stats.removals.remove_vhost(vhost);
         let refusal = Refusal::VhostDeleted {
             vhost: vhost.clone(),
         };
-        self.close_connections(refusal, |session| session.options.vhost == *vhost);
+        self.context
+            .close_connections(refusal, |session| session.options.vhost == *vhost);
         self.forget_tenant(&Tenant::Vhost(vhost.clone()));
     }
 

@@ -36,7 +36,7 @@ impl StateMachine for MetadataMachine {
 
     fn fail(&self, why: &str) {
         if let Some(engine) = self.engine.upgrade() {
-            engine.fail(why);
+            engine.context.fail(why);
         }
     }
 

@@ -43,7 +43,7 @@ impl Engine {
         }
         let actor = AuditScope::current_actor();
         let answered = self.propose_as(change, author, actor).await;
-        let (index, outcome) = answered.map_err(|_| self.failure.refusal())?;
+        let (index, outcome) = answered.map_err(|_| self.context.failure.refusal())?;
         Ok((index, outcome?))
     }
 

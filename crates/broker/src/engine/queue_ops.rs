@@ -26,15 +26,18 @@ impl Engine {
         let is_replicated = queue.driver.is_replicated();
         let is_replayable_requeue = is_replicated && matches!(how, Settlement::Requeue(_));
         if is_replicated && !is_replayable_requeue {
-            self.redeliveries.forget(queue.id, channel, entries);
+            self.context.redeliveries.forget(queue.id, channel, entries);
         }
         // During a resync, the state machine may not know yet which channel holds them.
-        if is_replayable_requeue || self.is_remote(queue) || self.is_resyncing(queue.driver) {
+        if is_replayable_requeue
+            || self.context.is_remote(queue)
+            || self.context.is_resyncing(queue.driver)
+        {
             return self
                 .cluster()
                 .is_some_and(|cluster| cluster.settle_remote(queue, channel, entries, how));
         }
-        queue.settle_local(self, channel, entries, how, deferred);
+        queue.settle_local(&self.context, channel, entries, how, deferred);
         true
     }
 
@@ -48,7 +51,7 @@ impl Engine {
         }
         if let Some(cluster) = self.cluster() {
             cluster.record_pause(consumer, pause, true);
-            if self.is_remote(queue) {
+            if self.context.is_remote(queue) {
                 return cluster.pause_remote(queue, consumer, pause);
             }
         }
@@ -65,19 +68,19 @@ impl Engine {
         }
         if let Some(cluster) = self.cluster() {
             cluster.record_pause(consumer, pause, false);
-            if self.is_remote(queue) {
+            if self.context.is_remote(queue) {
                 return cluster.resume_remote(queue, consumer, pause);
             }
         }
         self.with_queue(queue, |deferred| {
-            queue.resume(self, consumer, pause, deferred)
+            queue.resume(&self.context, consumer, pause, deferred)
         });
     }
 
     /// Like [`Engine::resume`]. Does nothing for a deleted queue, whose consumers have been
     /// cancelled.
     pub(super) fn resume_by_id(&self, queue: QueueId, consumer: ConsumerId, pause: Pause) {
-        if let Some(queue) = self.queue(queue) {
+        if let Some(queue) = self.context.queue(queue) {
             self.resume(&queue, consumer, pause);
         }
     }
@@ -98,11 +101,11 @@ impl Engine {
             stream.cancel(consumer);
             return;
         }
-        if let Some(peers) = self.peers() {
+        if let Some(peers) = self.context.peers() {
             peers.consumer_removed(queue, consumer);
         }
-        if !self.is_remote(queue) {
-            queue.remove_consumer(self, consumer, deferred);
+        if !self.context.is_remote(queue) {
+            queue.remove_consumer(&self.context, consumer, deferred);
         }
     }
 
@@ -120,51 +123,57 @@ impl Engine {
         }
         if let Some(cluster) = self.cluster() {
             cluster.forget_channel(queue, channel);
-            if self.is_remote(queue) {
+            if self.context.is_remote(queue) {
                 return cluster.detach_remote(queue, channel, cause);
             }
         }
-        queue.detach(self, channel, cause, deferred);
+        queue.detach(&self.context, channel, cause, deferred);
     }
 
     /// Removes the ready messages of a queue that this node leads. Returns how many.
     pub(crate) fn purge_local(&self, queue: &Arc<Queue>) -> u64 {
         offload::in_place(queue.counts().messages(), || {
-            self.with_queue(queue, |deferred| queue.purge(self, deferred))
+            self.with_queue(queue, |deferred| queue.purge(&self.context, deferred))
         })
     }
 
     /// Applies new settings to a queue.
     pub(crate) fn reconfigure(&self, queue: &Arc<Queue>, settings: &QueueSettings) {
-        queue.admission.reconfigure(self, queue, settings);
-        if let Some(peers) = self.peers() {
+        queue.admission.reconfigure(&self.context, queue, settings);
+        if let Some(peers) = self.context.peers() {
             peers.limits_changed(queue);
         }
         // Followers need the rules too: they use them to compute the expiry of messages, and may
         // become the leader.
         queue.set_rules(settings);
-        self.with_queue(queue, |deferred| queue.enforce_rules(self, deferred));
+        self.with_queue(queue, |deferred| {
+            queue.enforce_rules(&self.context, deferred)
+        });
         self.release_parked(queue);
     }
 
     /// Starts the deliveries and timers of a queue that this node begins to lead, and runs the
     /// deferred work.
     pub(crate) fn activate_queue(&self, queue: &Arc<Queue>) {
-        self.with_queue(queue, |deferred| queue.start_leading(self, deferred));
+        self.with_queue(queue, |deferred| {
+            queue.start_leading(&self.context, deferred)
+        });
     }
 
     /// Runs the periodic check of the queues that log their deliveries or wait for the log.
     pub(crate) fn check_delivery_records(&self) {
-        let listed = std::mem::take(&mut *self.queues_to_check.lock());
-        for queue in listed.into_iter().filter_map(|id| self.queue(id)) {
-            self.with_queue(&queue, |deferred| queue.check_records(self, deferred));
+        let listed = std::mem::take(&mut *self.context.queues_to_check.lock());
+        for queue in listed.into_iter().filter_map(|id| self.context.queue(id)) {
+            self.with_queue(&queue, |deferred| {
+                queue.check_records(&self.context, deferred)
+            });
         }
     }
 
     /// Updates the memory accounting and the admission control of a queue whose contents were changed
     /// by another node's decisions, and releases the parked messages that fit now.
     pub(crate) fn refresh_size(&self, queue: &Arc<Queue>) {
-        if queue.with_state(|state| queue.report_size(self, clock::now(), state)) {
+        if queue.with_state(|state| queue.report_size(&self.context, clock::now(), state)) {
             self.release_parked(queue);
         }
     }

@@ -40,7 +40,7 @@ impl Engine {
 
     /// Creates the live queue for a record, without registering it.
     pub(crate) fn new_queue(&self, record: &QueueRecord) -> Queue {
-        let memory = QueueMemory::new(&self.flow.memory, &record.vhost);
+        let memory = QueueMemory::new(&self.context.flow.memory, &record.vhost);
         Queue::new(record, self.driver_of(record), memory)
     }
 
@@ -51,7 +51,7 @@ impl Engine {
         // A queue has the same group on every node, even on one that does not run that group.
         let group = record.group.saturating_add(1);
         match (record.kind, record.durable) {
-            (QueueKind::Quorum | QueueKind::Stream, _) if self.is_clustered() => {
+            (QueueKind::Quorum | QueueKind::Stream, _) if self.context.is_clustered() => {
                 self.require_groups(group);
                 QueueDriver::Replicated(group)
             }
@@ -64,7 +64,7 @@ impl Engine {
     /// Stops this node if it runs fewer groups than its cluster needs.
     pub(crate) fn require_groups(&self, needed: u32) {
         if needed > self.group_count {
-            self.fail(&too_few_groups(self.group_count, needed));
+            self.context.fail(&too_few_groups(self.group_count, needed));
         }
     }
 
@@ -80,7 +80,7 @@ impl Engine {
         // Node ids start at 1 and are bounded by `NODES_MAX`, so these group numbers follow the
         // real ones and are bounded too.
         let driver = GROUPS_MAX + record.home.0 as u32;
-        self.groups.open_remote(driver, || {
+        self.context.groups.open_remote(driver, || {
             self.new_staging(driver, hooks.remote_group(cluster::NodeId(record.home.0)))
         });
         Some(QueueDriver::Remote(driver))
@@ -89,12 +89,12 @@ impl Engine {
     /// Inserts a queue into the node's queue map.
     pub(crate) fn register_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
-        self.queues.insert(id, queue.clone());
+        self.context.queues.insert(id, queue.clone());
         if let Some(stream) = &queue.stream {
             self.register_stream(stream);
         }
         self.add_to_disk_pools(&queue);
-        if let Some(peers) = self.peers() {
+        if let Some(peers) = self.context.peers() {
             peers.limits_changed(&queue);
         }
         // This must come last, because a known id without a registered queue counts as deleted.
@@ -106,32 +106,35 @@ impl Engine {
     }
 
     pub(crate) fn remove_queue(&self, id: QueueId) {
-        let Some((_, queue)) = self.queues.remove(&id) else {
+        let Some((_, queue)) = self.context.queues.remove(&id) else {
             return;
         };
         if queue.with_state(|state| state.is_deleting_if_empty()) {
             self.tombstones.add(id);
         }
-        self.set_dead_letters_held(id, false);
+        self.context.set_dead_letters_held(id, false);
         if queue.delayed_exchange.is_none() {
             let (_, traffic) = queue.local_stats();
-            self.stats.traffic.queue_deleted(queue.kind, traffic);
+            self.context
+                .stats
+                .traffic
+                .queue_deleted(queue.kind, traffic);
         }
-        queue.close(self);
+        queue.close(&self.context);
         if let Some(stream) = &queue.stream {
             stream.close();
         }
         if let Some(cluster) = self.cluster() {
             cluster.cancel_attached(id);
-            self.redeliveries.forget_queue(id);
+            self.context.redeliveries.forget_queue(id);
         }
-        for parked in queue.admission.close(self, &queue) {
+        for parked in queue.admission.close(&self.context, &queue) {
             complete_for_deleted_queue(self, parked);
         }
         match queue.driver {
-            QueueDriver::Transient => self.storage.paged().drop_store(queue.store()),
+            QueueDriver::Transient => self.context.storage.paged().drop_store(queue.store()),
             QueueDriver::Logged(_) | QueueDriver::Replicated(_) => {
-                self.storage.drop_store(queue.store())
+                self.context.storage.drop_store(queue.store())
             }
             QueueDriver::Remote(_) => {}
         }
@@ -143,8 +146,8 @@ impl Engine {
         for store in stores {
             // The order of the checks matters: a queue is registered before its id becomes known.
             let id = QueueId(store.0);
-            if self.is_known_queue(id) && self.queue(id).is_none() {
-                self.storage.drop_store(store);
+            if self.is_known_queue(id) && self.context.queue(id).is_none() {
+                self.context.storage.drop_store(store);
             }
         }
     }
@@ -168,7 +171,7 @@ impl Engine {
 
     /// Returns the queues of a replica group.
     pub(crate) fn queues_of(&self, stream: StreamId) -> Vec<Arc<Queue>> {
-        let mut queues = self.all_queues();
+        let mut queues = self.context.all_queues();
         queues.retain(|queue| queue.driver.group().map(stream_of) == Some(stream));
         queues
     }

@@ -35,7 +35,9 @@ impl Engine {
                 messages,
                 grants,
                 reports,
-            } = queue.admission.next_batch(self, queue, leader.is_some());
+            } = queue
+                .admission
+                .next_batch(&self.context, queue, leader.is_some());
             let is_last = messages.is_empty() && grants.is_empty();
             if let Some(cluster) = &cluster {
                 cluster.distribute_grants(queue, grants);
@@ -79,7 +81,7 @@ impl Engine {
                     if !commit.finish(TurnState::Granted) {
                         queue
                             .admission
-                            .release_reservation(self, queue, commit.load);
+                            .release_reservation(&self.context, queue, commit.load);
                     }
                     continue;
                 }
@@ -87,7 +89,7 @@ impl Engine {
             completion.mark_submitted();
             let bytes = stored.blob();
             let Some(blob) = bytes.as_deref().and_then(Blob::parse) else {
-                queue.count_never_enqueued(self, RemovalReason::Unreadable, 1);
+                queue.count_never_enqueued(&self.context, RemovalReason::Unreadable, 1);
                 complete::report_outcomes(self, &[completion], |_| PublishOutcome::Rejected);
                 continue;
             };
@@ -111,11 +113,11 @@ impl Engine {
     /// Rejects the messages that have waited too long for a queue. Returns whether the queue needs
     /// another check.
     pub(super) fn expire_parked(&self, queue: &Queue, now: Timestamp) -> bool {
-        let expired = queue.admission.poll(self, queue, now);
+        let expired = queue.admission.poll(&self.context, queue, now);
         if !expired.messages.is_empty() {
             let each = expired.messages.iter().map(|parked| parked.load().messages);
             let messages: u64 = each.sum();
-            count(&self.flow.counters.timed_out, messages);
+            count(&self.context.flow.counters.timed_out, messages);
             for parked in &expired.messages {
                 if let ParkedContent::Message { completion, .. } = &parked.content
                     && let Completion::Channel { channel, .. } = completion
@@ -123,7 +125,8 @@ impl Engine {
                     channel.count_refused(queue.id);
                 }
             }
-            self.report_incident(queue, IncidentKind::WaitedTooLong { messages });
+            self.context
+                .report_incident(queue, IncidentKind::WaitedTooLong { messages });
             let outcomes = (PublishOutcome::Rejected, TurnState::TimedOut(expired.limit));
             complete_parked(self, expired.messages, outcomes);
         }
@@ -132,7 +135,7 @@ impl Engine {
             .iter()
             .filter(|channel| channel.is_fire_and_forget())
         {
-            channel.close_for_refusal(&self.flow, &queue.vhost, &queue.name);
+            channel.close_for_refusal(&self.context.flow, &queue.vhost, &queue.name);
         }
         expired.needs_another_check
     }

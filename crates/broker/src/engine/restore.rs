@@ -25,13 +25,13 @@ pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: QueueChe
     }
     if let Some(stream) = &queue.stream {
         // A stream has a checkpoint of its own kind, and its index is small enough to load now.
-        if let Err(error) = stream.load(&engine.storage) {
+        if let Err(error) = stream.load(&engine.context.storage) {
             tracing::error!(queue = %queue.name, %error, "failed to read the files of a stream");
-            engine.fail(&error.to_string());
+            engine.context.fail(&error.to_string());
         }
         return;
     }
-    queue.with_state_unloaded(|state| state.set_unloaded(engine, queue, checkpoint));
+    queue.with_state_unloaded(|state| state.set_unloaded(&engine.context, queue, checkpoint));
 }
 
 fn restore_entry(queue: &Queue, state: &mut QueueState, entry: Entry<MessageRef>) {
@@ -194,6 +194,7 @@ fn restore_removals(
             state.checkpoint.record_removal(id, stored);
             if let Some((tier, location)) = content.segment_location() {
                 engine
+                    .context
                     .storage
                     .tier(tier)
                     .release(queue.store(), &[*location]);

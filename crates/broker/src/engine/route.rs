@@ -60,7 +60,10 @@ impl Route {
 
     /// Resolves a routing decision to live queues and to the stores of delayed exchanges.
     pub(crate) fn resolve(engine: &Engine, vhost: &VhostName, routed: &RouteResult) -> Self {
-        let queues = routed.queues.iter().filter_map(|id| engine.queue(*id));
+        let queues = routed
+            .queues
+            .iter()
+            .filter_map(|id| engine.context.queue(*id));
         let mut route = Self::of(queues);
         if !routed.delays.is_empty() {
             route.delays = delay_stores(engine, vhost, routed);
@@ -205,7 +208,7 @@ impl Route {
     /// addresses.
     pub(crate) fn queue_names(&self, engine: &Engine) -> Vec<String> {
         let grouped = self.groups.iter().flat_map(|(_, queues)| queues);
-        let grouped = grouped.filter_map(|id| engine.queue(QueueId(*id)));
+        let grouped = grouped.filter_map(|id| engine.context.queue(QueueId(*id)));
         let queues = self.transient.iter().cloned().chain(grouped);
         let names = queues.map(|queue| queue.name.as_str().to_owned());
         names
@@ -216,8 +219,8 @@ impl Route {
     /// Returns whether a publish of this size can skip the admission control of its queues and
     /// delay stores.
     pub(crate) fn skips_admission(&self, engine: &Engine, body_bytes: usize) -> bool {
-        !engine.flow.alarms.any()
-            && !engine.flow.memory.needs_check(body_bytes as u64)
+        !engine.context.flow.alarms.any()
+            && !engine.context.flow.memory.needs_check(body_bytes as u64)
             && self.queues().all(|queue| queue.admission.is_unrestricted())
             && (self.delays.is_empty() || self.are_delay_stores_unrestricted())
     }
@@ -235,8 +238,8 @@ impl Route {
         for queue in self.queues() {
             let bytes = queue.logical_bytes(message.lengths());
             let load = Load::of(bytes, message.blob_len() as u64);
-            engine.flow.memory.allow_excess(load.memory_bytes);
-            queue.admission.admit_internal(engine, queue, load);
+            engine.context.flow.memory.allow_excess(load.memory_bytes);
+            queue.admission.admit_internal(&engine.context, queue, load);
         }
     }
 
@@ -305,9 +308,12 @@ impl Route {
                 message,
                 logged: log::is_logged(*group, meta),
             };
-            engine
-                .groups
-                .publish(*group, &engine.write_backlog, &publication, origin());
+            engine.context.groups.publish(
+                *group,
+                &engine.context.write_backlog,
+                &publication,
+                origin(),
+            );
         }
         if !self.transient.is_empty() {
             turn.add(self, meta, message, origin());
@@ -339,7 +345,7 @@ fn delay_stores(
     };
     let delays = routed.delays.iter().filter_map(|(exchange, delay_ms)| {
         let store = vhost.exchange(exchange.as_str())?.record().delay_store?;
-        let store = Route::of(std::iter::once(engine.queue(store)?));
+        let store = Route::of(std::iter::once(engine.context.queue(store)?));
         Some((Arc::new(store), *delay_ms))
     });
     delays.collect()

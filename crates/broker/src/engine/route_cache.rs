@@ -153,6 +153,7 @@ impl RouteCache {
             return counters.clone();
         }
         let counters = engine
+            .context
             .stats
             .traffic
             .exchanges

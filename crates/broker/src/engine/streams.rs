@@ -92,7 +92,7 @@ impl<'a> StreamBatch<'a> {
             };
             let copy = is_small_share.then(|| copy_messages(batch, &mut part.entries));
             if !stream.apply(
-                &engine.storage,
+                &engine.context.storage,
                 (index, copy.as_ref().unwrap_or(batch)),
                 part.entries,
                 &part.commands,
@@ -102,7 +102,10 @@ impl<'a> StreamBatch<'a> {
             if is_leading {
                 stream.count_published(part.published);
             }
-            if part.queue.report_stream_arrivals(engine, part.load) {
+            if part
+                .queue
+                .report_stream_arrivals(&engine.context, part.load)
+            {
                 engine.release_parked(&part.queue);
             }
         }
@@ -172,14 +175,14 @@ impl Drop for CommandReceipt {
 impl Engine {
     /// Starts the periodic work for a stream that has just been put into the queue map.
     pub(super) fn register_stream(&self, stream: &Stream) {
-        stream.on_registered(&self.storage);
+        stream.on_registered(&self.context.storage);
         self.streams.ids.lock().insert(stream.id);
     }
 
     pub(crate) fn all_streams(&self) -> Vec<(Arc<Queue>, Arc<Stream>)> {
         let mut found = Vec::new();
         self.streams.ids.lock().retain(|id| {
-            let queue = self.queue(*id);
+            let queue = self.context.queue(*id);
             let pair = queue.and_then(|queue| Some((queue.clone(), queue.stream.clone()?)));
             pair.map(|pair| found.push(pair)).is_some()
         });
@@ -188,9 +191,9 @@ impl Engine {
 
     /// Runs the periodic work of all streams.
     pub(crate) fn tick_streams(&self) {
-        let is_memory_low = self.flow.alarms.is_low_on_memory();
+        let is_memory_low = self.context.flow.alarms.is_low_on_memory();
         for (queue, stream) in self.all_streams() {
-            stream.write_out_if_due(&self.storage, is_memory_low);
+            stream.write_out_if_due(&self.context.storage, is_memory_low);
             if !stream.pending_offsets.is_being_logged() {
                 drop(self.log_named_offsets(&queue));
             }
@@ -201,7 +204,7 @@ impl Engine {
     /// Logs the removal of the messages that are beyond a stream's limits. Only the leader does,
     /// and only while it knows the current policies.
     fn enforce_retention(&self, queue: &Queue, stream: &Stream) {
-        if !self.leads(queue.driver) || self.is_starting() {
+        if !self.context.leads(queue.driver) || self.context.is_starting() {
             return;
         }
         let is_held = queue.admission.is_held_for_disk();
@@ -209,7 +212,7 @@ impl Engine {
             return;
         };
         let is_outdated = self.cluster().is_some_and(|own| !own.is_up_to_date());
-        if is_outdated || self.is_fenced(queue.driver) {
+        if is_outdated || self.context.is_fenced(queue.driver) {
             return;
         }
         let (id, trimming) = (queue.id, self.streams.trimming.clone());
@@ -225,9 +228,13 @@ impl Engine {
     fn log_stream_commands(&self, queue: &Queue, commands: &[StreamCommand<'_>], then: OnOutcome) {
         let receipt = Arc::new(CommandReceipt(Mutex::new(Some(then))));
         if let Some(group) = queue.driver.group() {
-            let (backlog, completion) = (&self.write_backlog, Completion::Peer(receipt, 0));
-            self.groups
-                .stage_stream_commands(group, backlog, (queue.id, commands), completion);
+            let (backlog, completion) = (&self.context.write_backlog, Completion::Peer(receipt, 0));
+            self.context.groups.stage_stream_commands(
+                group,
+                backlog,
+                (queue.id, commands),
+                completion,
+            );
         }
     }
 
@@ -272,7 +279,8 @@ impl Engine {
         if let Some(outcome) = stream.read_in_memory(offset) {
             return outcome;
         }
-        let (Some((slot, bytes)), Some(queue)) = (stream.block_slot(offset), self.queue(stream.id))
+        let (Some((slot, bytes)), Some(queue)) =
+            (stream.block_slot(offset), self.context.queue(stream.id))
         else {
             return self.read_from_disk(stream, offset).await;
         };
@@ -280,7 +288,7 @@ impl Engine {
         if let Some(block) = shared.upgrade().filter(|block| block.contains(offset)) {
             return ReadOutcome::Block(block);
         }
-        let budget = &self.flow.memory.budget;
+        let budget = &self.context.flow.memory.budget;
         let request = budget.request(InFlightKind::StreamBlocks, &queue.vhost, bytes);
         let charge = request.await.ok();
         let mut outcome = self.read_from_disk(stream, offset).await;
@@ -309,13 +317,14 @@ impl Engine {
     /// Reads this node's replica at an offset, and reports a failure as an incident. Blocks if the
     /// message is not in memory.
     pub(crate) fn read_replica_blocking(&self, stream: &Stream, offset: u64) -> ReadOutcome {
-        let outcome = stream.read(&self.storage, offset);
+        let outcome = stream.read(&self.context.storage, offset);
         if let ReadOutcome::Unreadable { end, why } = &outcome
-            && let Some(queue) = self.queue(stream.id)
+            && let Some(queue) = self.context.queue(stream.id)
             && stream.record_unreadable(clock::now())
         {
             let (end, why) = (*end, why.clone());
-            self.report_incident(&queue, IncidentKind::StreamUnreadable { offset, end, why });
+            self.context
+                .report_incident(&queue, IncidentKind::StreamUnreadable { offset, end, why });
         }
         outcome
     }
@@ -329,19 +338,19 @@ impl Engine {
         reader: &Reader,
         mut block: Arc<StreamBlock>,
     ) -> (Arc<StreamBlock>, Option<u64>) {
-        let is_traced = self.firehose.is_tracing(&queue.vhost);
-        let has_queue = |id: QueueId| self.has_queue(id);
+        let is_traced = self.context.firehose.is_tracing(&queue.vhost);
+        let has_queue = |id: QueueId| self.context.has_queue(id);
         let mut run = DeliveryRun {
             queue_name: queue.name.as_str(),
-            firehose: is_traced.then_some(&self.firehose),
-            has_quotas: self.unacked_quotas.any(),
+            firehose: is_traced.then_some(&self.context.firehose),
+            has_quotas: self.context.unacked_quotas.any(),
             has_queue: &has_queue,
             messages_left: DISPATCH_SLICE,
             bytes_left: DISPATCH_SLICE_BYTES,
             properties: Vec::new(),
             trace_copies: Vec::new(),
             exhausted_quotas: Default::default(),
-            reserve_from_bytes: self.flow.memory.budget.reserve_from_bytes(),
+            reserve_from_bytes: self.context.flow.memory.budget.reserve_from_bytes(),
             reservations: Vec::new(),
             missing_bytes: None,
         };

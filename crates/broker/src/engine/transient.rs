@@ -94,7 +94,7 @@ impl TransientBatch {
                     meta: &row.meta,
                     blobs: &self.blobs[row.messages.clone()],
                 });
-                let base = queue.enqueue(engine, now, &batch, rows, &mut deferred);
+                let base = queue.enqueue(&engine.context, now, &batch, rows, &mut deferred);
                 let last = EntryId(base + (end - first) as u64 - 1);
                 engine
                     .unpinner

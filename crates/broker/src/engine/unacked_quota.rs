@@ -36,7 +36,7 @@ impl Engine {
         channel: &Arc<ChannelState>,
         no_ack: bool,
     ) -> Result<Option<QuotaReservation>, Refusal> {
-        if no_ack || !self.unacked_quotas.any() {
+        if no_ack || !self.context.unacked_quotas.any() {
             return Ok(None);
         }
         let taken = channel.deliveries.lock().quota_share.try_reserve();
@@ -51,7 +51,7 @@ impl Engine {
     }
 
     fn quotas_of(&self, channel: &ChannelState) -> Quotas {
-        match self.unacked_quotas.any() {
+        match self.context.unacked_quotas.any() {
             true => channel.deliveries.lock().quota_share.quotas.clone(),
             false => Quotas::new(),
         }
@@ -90,7 +90,7 @@ impl Engine {
             consumer,
             channel: channel.id,
         };
-        full.wait(waiter, |id| self.has_queue(id));
+        full.wait(waiter, |id| self.context.has_queue(id));
         self.wake_quota(full);
     }
 
@@ -128,10 +128,10 @@ impl Engine {
     /// consumers that are now within the limit.
     pub(crate) fn on_unacked_limit_changed(&self, tenant: &Tenant) {
         let limit = self.metadata.read().unacked_limit(tenant);
-        if self.unacked_quotas.limit_of(tenant) == limit {
+        if self.context.unacked_quotas.limit_of(tenant) == limit {
             return;
         }
-        for session in &self.connections {
+        for session in &self.context.connections {
             let options = &session.options;
             let is_meant = match tenant {
                 Tenant::User(user) => options.user == *user,
@@ -145,7 +145,7 @@ impl Engine {
                 .iter()
                 .for_each(|channel| self.assign_quotas(channel));
         }
-        if let Some(count) = self.unacked_quotas.set_limit(tenant, limit) {
+        if let Some(count) = self.context.unacked_quotas.set_limit(tenant, limit) {
             self.wake_quota(&count);
         }
     }
@@ -153,7 +153,7 @@ impl Engine {
     /// Assigns a channel's deliveries to the quotas that its user and vhost currently have.
     fn assign_quotas(&self, channel: &ChannelState) {
         let ConnectionState { options, .. } = &*channel.connection;
-        self.unacked_quotas.assign(channel, || {
+        self.context.unacked_quotas.assign(channel, || {
             let metadata = self.metadata.read();
             let limits = metadata.unacked_limits(&options.user, &options.vhost);
             limits.collect()

@@ -88,7 +88,7 @@ impl PinnedBatch {
         let Some(batch) = self.batch.upgrade() else {
             return false;
         };
-        let Some(queue) = engine.queue(self.queue) else {
+        let Some(queue) = engine.context.queue(self.queue) else {
             return false;
         };
         queue.with_state(|state| {
@@ -158,7 +158,7 @@ mod tests {
         };
         let now = Timestamp(1_000);
         let base = queue.enqueue(
-            engine,
+            &engine.context,
             now,
             &batch,
             [arrivals].into_iter(),

@@ -85,7 +85,7 @@ impl StoreOwner {
     }
 
     fn queue(&self, store: StoreId) -> Option<Arc<Queue>> {
-        self.node.upgrade()?.queue(QueueId(store.0))
+        self.node.upgrade()?.context().queue(QueueId(store.0))
     }
 
     fn stream(&self, store: StoreId) -> Option<Arc<Stream>> {
@@ -147,7 +147,8 @@ fn add_pending_removals(
         return;
     };
     let live = out.len();
-    node.groups
+    node.context()
+        .groups
         .for_each_pending_removal(group, queue.id, |ended| {
             let wanted = ended.residents.iter().filter(|(id, content)| {
                 ids.contains(&id.0) && (file.is_none() || content.file() == file)
@@ -164,10 +165,15 @@ fn add_pending_removals(
 /// Returns the bytes that may still be paged out to this tier. Transient messages beyond
 /// `storage.temp_limit` stay in memory, where the memory limits bound them.
 fn pageable_bytes(node: &Node, tier: Tier) -> u64 {
-    let limit = node.flow.disk.temp_limit().filter(|_| tier == Tier::Paged);
+    let limit = node
+        .context()
+        .flow
+        .disk
+        .temp_limit()
+        .filter(|_| tier == Tier::Paged);
     limit.map_or(u64::MAX, |limit| {
-        let paged_bytes = node.storage.paged().usage_of_all().live_bytes;
-        limit.saturating_sub(paged_bytes + node.flow.parked_bytes().1)
+        let paged_bytes = node.context().storage.paged().usage_of_all().live_bytes;
+        limit.saturating_sub(paged_bytes + node.context().flow.parked_bytes().1)
     })
 }
 
@@ -183,7 +189,7 @@ impl Owner for StoreOwner {
                 .replication
                 .as_ref()
                 .is_none_or(|replication| replication.has_applied(file))
-            && !node.failure.has_failed()
+            && !node.context().failure.has_failed()
     }
 
     fn applying_needs_writes(&self) -> bool {
@@ -202,24 +208,29 @@ impl Owner for StoreOwner {
         let group = queue.driver.group()?;
         // A thread that holds the queue's lock may have released a segment location without having
         // passed the removal to the group yet.
-        queue.with_state_unloaded(|state| queue.log_removals(&node, state));
-        let (removal_batch, node) = (node.groups.flush_removals(group)?, self.node.clone());
+        queue.with_state_unloaded(|state| queue.log_removals(node.context(), state));
+        let (removal_batch, node) = (
+            node.context().groups.flush_removals(group)?,
+            self.node.clone(),
+        );
         let is_committed = move |node: Node| {
-            node.groups.commit_status(group, removal_batch) == CommitStatus::Committed
+            node.context().groups.commit_status(group, removal_batch) == CommitStatus::Committed
         };
         Some(Box::new(move || node.upgrade().is_some_and(is_committed)))
     }
 
     fn set_cap_exceeded(&self, is_overdrawn: bool) {
         if let Some(node) = self.node.upgrade() {
-            node.write_backlog.set_journal_over_cap(is_overdrawn);
+            node.context()
+                .write_backlog
+                .set_journal_over_cap(is_overdrawn);
         }
     }
 
     fn touched(&self, file: FileId) -> Vec<StoreId> {
         self.node
             .upgrade()
-            .map_or_else(Vec::new, |node| node.journal_index.begin_flush(file))
+            .map_or_else(Vec::new, |node| node.engine.journal_index.begin_flush(file))
     }
 
     fn live_items(&self, store: StoreId, file: FileId, from: u64, out: &mut Vec<LiveItem>) {
@@ -232,7 +243,11 @@ impl Owner for StoreOwner {
         let Some(group) = queue.driver.group() else {
             return;
         };
-        let Some((first, last)) = node.journal_index.index_range(file, stream_of(group)) else {
+        let Some((first, last)) = node
+            .engine
+            .journal_index
+            .index_range(file, stream_of(group))
+        else {
             return;
         };
         let from = from.max(entry_id(first, 0).0);
@@ -281,11 +296,11 @@ impl Owner for StoreOwner {
                 }
                 unwanted.push(*location);
             }
-            let room = queue.report_size(&node, clock::now(), state);
+            let room = queue.report_size(node.context(), clock::now(), state);
             (unwanted, room)
         });
         if room {
-            node.release_parked(&queue);
+            node.engine.release_parked(&queue);
         }
         unwanted
     }
@@ -364,13 +379,13 @@ impl Owner for StoreOwner {
         let (Some(node), Some(stream)) = (self.node.upgrade(), self.stream(store)) else {
             return Ok(false);
         };
-        stream.write_out(&node.storage).map(|()| true)
+        stream.write_out(&node.context().storage).map(|()| true)
     }
 
     fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
         let node = self.node.upgrade()?;
         if store == METADATA_STORE {
-            return node.metadata.checkpoint(out);
+            return node.engine.metadata.checkpoint(out);
         }
         if let Some(replication) = &node.replication
             && stream_of_control(store).is_some()
@@ -384,7 +399,7 @@ impl Owner for StoreOwner {
         let group = queue.driver.group()?;
         // The checkpoint covers the log up to the end of the file being flushed. Recovery replays
         // later records from their own files.
-        let covered = node.journal_index.flushed_index(stream_of(group));
+        let covered = node.engine.journal_index.flushed_index(stream_of(group));
         queue.with_state(|state| {
             if state.is_deleted() {
                 return None;
@@ -397,7 +412,8 @@ impl Owner for StoreOwner {
             let floor = first_live.unwrap_or_else(|| first_id_after(covered));
             state.merge_removed_ranges();
             let mut open = Vec::new();
-            node.groups
+            node.context()
+                .groups
                 .for_each_pending_removal(group, queue.id, |ended| open.extend(&ended.ranges));
             state.checkpoint.write_with_pending(floor, open, out);
             Some(covered)
@@ -406,7 +422,7 @@ impl Owner for StoreOwner {
 
     fn released(&self, file: FileId) {
         if let Some(node) = self.node.upgrade() {
-            node.journal_index.remove(file);
+            node.engine.journal_index.remove(file);
             if let Some(replication) = &node.replication {
                 replication.on_file_released();
             }

@@ -43,7 +43,7 @@ impl Preloader {
 }
 
 fn load_queues(node: &Node, stop: &AtomicBool) {
-    let queues: Vec<Arc<Queue>> = node.all_queues();
+    let queues: Vec<Arc<Queue>> = node.context().all_queues();
     let started = Instant::now();
     for queue in &queues {
         // Load in pieces, so that a caller that needs the queue meanwhile waits only for the
@@ -52,9 +52,11 @@ fn load_queues(node: &Node, stop: &AtomicBool) {
         if stop.load(Ordering::Acquire) {
             return;
         }
-        node.with_queue(queue, |deferred| queue.finish_loading(node, deferred));
+        node.engine.with_queue(queue, |deferred| {
+            queue.finish_loading(node.context(), deferred)
+        });
     }
-    node.preload.finish();
+    node.context().preload.finish();
     let elapsed_ms = started.elapsed().as_millis() as u64;
     tracing::info!(queues = queues.len(), elapsed_ms, "queues recovered");
 }

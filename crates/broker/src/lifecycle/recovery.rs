@@ -92,6 +92,8 @@ impl RecoveredStores {
 
 /// Restores the node's state. The journal can be started afterwards.
 pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenError> {
+    let engine = &node.engine;
+    let context = node.context();
     let checkpoint = recovery.checkpoint(METADATA_STORE)?;
     let control = recovery.checkpoint(control_store(METADATA_STREAM))?;
     match &node.replication {
@@ -101,41 +103,43 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     }
     let has_metadata = checkpoint.is_some();
     if let Some(checkpoint) = checkpoint {
-        node.metadata.restore(&checkpoint.blob)?;
+        engine.metadata.restore(&checkpoint.blob)?;
         if let Some(replication) = &node.replication {
             replication.check_group_count()?;
             replication.refresh_nodes();
         }
     }
-    node.preload.begin(node.storage.segments().segment_count());
+    context
+        .preload
+        .begin(context.storage.segments().segment_count());
     let mut stores = RecoveredStores::read(&recovery)?;
     let on_disk = recovery.stores();
-    let records: Vec<Arc<QueueRecord>> = node.metadata.read().queues().cloned().collect();
-    let delaying: Vec<Arc<ExchangeRecord>> = delayed::exchanges(&node.metadata.read());
+    let records: Vec<Arc<QueueRecord>> = engine.metadata.read().queues().cloned().collect();
+    let delaying: Vec<Arc<ExchangeRecord>> = delayed::exchanges(&engine.metadata.read());
     for record in records {
         check_group_exists(node, &record)?;
-        let queue = Arc::new(node.new_queue(&record));
+        let queue = Arc::new(engine.new_queue(&record));
         let checkpoint = stores.take_checkpoint(queue.store());
-        restore_queue(node, &queue, checkpoint);
-        node.register_queue(queue);
+        restore_queue(engine, &queue, checkpoint);
+        engine.register_queue(queue);
     }
     for record in delaying {
-        if let Some(queue) = delayed::store(node, &record).map(Arc::new) {
+        if let Some(queue) = delayed::store(engine, &record).map(Arc::new) {
             let checkpoint = stores.take_checkpoint(queue.store());
-            restore_queue(node, &queue, checkpoint);
-            node.register_queue(queue);
+            restore_queue(engine, &queue, checkpoint);
+            engine.register_queue(queue);
         }
     }
     // A queue below this id that does not exist now has been deleted.
-    let next = node.metadata.read().next_queue_id();
-    node.mark_queues_known_below(next.0);
+    let next = engine.metadata.read().next_queue_id();
+    engine.mark_queues_known_below(next.0);
     let replayed =
         recovery.replay::<OpenError>(|record| replay_record(node, &mut stores, record))?;
-    node.firehose.update(&node.metadata.read());
+    context.firehose.update(&engine.metadata.read());
     for id in &stores.reconfigured {
-        let record = node.metadata.read().queue_by_id(*id).cloned();
-        if let (Some(queue), Some(record)) = (node.queue(*id), record) {
-            node.reconfigure(&queue, &record.settings);
+        let record = engine.metadata.read().queue_by_id(*id).cloned();
+        if let (Some(queue), Some(record)) = (context.queue(*id), record) {
+            engine.reconfigure(&queue, &record.settings);
         }
     }
     if let Some(replication) = &node.replication {
@@ -145,23 +149,23 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
             return Err(OpenError::NotClustered);
         }
         replication.check_group_count()?;
-        node.drop_deleted_stores(on_disk);
+        engine.drop_deleted_stores(on_disk);
         let checkpoints = stores.checkpoints.into_iter();
         replication.keep_unclaimed_checkpoints(
             checkpoints.map(|(store, (_, checkpoint))| (store, checkpoint)),
         );
         return Ok(replayed);
     }
-    let next = node.metadata.read().next_queue_id();
+    let next = engine.metadata.read().next_queue_id();
     for store in on_disk {
-        if store == METADATA_STORE || node.queue(QueueId(store.0)).is_some() {
+        if store == METADATA_STORE || context.queue(QueueId(store.0)).is_some() {
             continue;
         }
         // A store can belong to a deleted queue only if the metadata has allocated its id.
         if store.0 >= next.0 {
             return Err(OpenError::OldMetadata { queue: store.0 });
         }
-        node.storage.drop_store(store);
+        context.storage.drop_store(store);
     }
     Ok(replayed)
 }
@@ -169,9 +173,9 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
 /// Fails if the queue belongs to a replica group that this node does not run. Such a queue would
 /// otherwise be lost silently.
 fn check_group_exists(node: &Node, record: &QueueRecord) -> Result<(), OpenError> {
-    if record.kind.is_replicated() && record.group >= node.group_count {
+    if record.kind.is_replicated() && record.group >= node.engine.group_count {
         return Err(OpenError::FewerGroups {
-            configured: node.group_count,
+            configured: node.engine.group_count,
             needed: record.group + 1,
         });
     }
@@ -194,7 +198,7 @@ fn replay_record(
     if record.stream == METADATA_STREAM {
         return replay_metadata(node, stores, &record);
     }
-    restore_batch(node, &record, &mut |queue| {
+    restore_batch(&node.engine, &record, &mut |queue| {
         replay_target(node, stores, &record, queue)
     })
 }
@@ -208,11 +212,12 @@ fn replay_target(
     queue: u64,
 ) -> Option<Arc<Queue>> {
     let id = QueueId(queue);
-    let found = node.queue(id);
+    let found = node.context().queue(id);
     if found.is_none() && node.replication.is_none() {
         return None;
     }
-    node.journal_index
+    node.engine
+        .journal_index
         .record(Some(record.at), record.stream, record.index, id);
     match found {
         _ if record.index <= stores.covered_index(StoreId(queue)) => None,
@@ -227,17 +232,19 @@ fn replay_metadata(
     stores: &mut RecoveredStores,
     record: &ReplayedRecord,
 ) -> Result<(), OpenError> {
-    node.journal_index.record_store(
+    let engine = &node.engine;
+    engine.journal_index.record_store(
         Some(record.at),
         METADATA_STREAM,
         record.index,
         METADATA_STORE,
     );
-    if node.metadata.covers(record.index) {
+    if engine.metadata.covers(record.index) {
         return Ok(());
     }
     let mut events = Vec::new();
-    node.metadata
+    engine
+        .metadata
         .apply_entry(record.index, &record.payload, |_, outcome, _| {
             events.extend(outcome.into_iter().flat_map(|outcome| outcome.events));
         });
@@ -248,32 +255,32 @@ fn replay_metadata(
                 created: true,
             } => {
                 check_group_exists(node, &record)?;
-                let queue = Arc::new(node.new_queue(&record));
+                let queue = Arc::new(engine.new_queue(&record));
                 let checkpoint = stores.take_checkpoint(queue.store());
-                restore_queue(node, &queue, checkpoint);
-                node.register_queue(queue);
+                restore_queue(engine, &queue, checkpoint);
+                engine.register_queue(queue);
             }
             MetadataEvent::ExchangeDeclared {
                 record,
                 created: true,
             } => {
-                if let Some(queue) = delayed::store(node, &record).map(Arc::new) {
+                if let Some(queue) = delayed::store(engine, &record).map(Arc::new) {
                     let checkpoint = stores.take_checkpoint(queue.store());
-                    restore_queue(node, &queue, checkpoint);
-                    node.register_queue(queue);
+                    restore_queue(engine, &queue, checkpoint);
+                    engine.register_queue(queue);
                 }
             }
             MetadataEvent::ExchangeDeleted { record, .. } => {
                 if let Some(id) = record.delay_store {
-                    node.queues.remove(&id);
+                    node.context().queues.remove(&id);
                 }
             }
             // The queue's segments are dropped at the end of recovery.
             MetadataEvent::QueueDeleted { record, .. } => {
-                node.queues.remove(&record.id);
+                node.context().queues.remove(&record.id);
             }
             MetadataEvent::QueueReconfigured { record } => {
-                if let Some(queue) = node.queue(record.id) {
+                if let Some(queue) = node.context().queue(record.id) {
                     queue.set_rules(&record.settings);
                 }
                 // The settings are enforced after the replay, because the journal may still hold

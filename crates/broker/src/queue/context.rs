@@ -1,9 +1,8 @@
 //! [`QueueContext`]: the node's services that a running queue uses.
 //!
-//! It is the innermost part of a node. `Engine` owns it and dereferences to it, and `Replication`
-//! and `session::Node` dereference to `Engine`. Nothing here runs another queue or changes the
-//! metadata. A queue returns such work in [`Deferred`](super::Deferred), and `engine` runs it once
-//! the lock is released.
+//! It is the innermost part of a node, owned by `Engine`. Nothing here runs another queue or
+//! changes the metadata. A queue returns such work in [`Deferred`](super::Deferred), and `engine`
+//! runs it once the lock is released.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -33,7 +33,7 @@ impl Replication {
             return;
         };
         tokio::spawn(async move {
-            let answer = CallResponse::Backup(this.backup.run(&this.engine, id, step).await);
+            let answer = CallResponse::Backup(this.engine.backup.run(&this.engine, id, step).await);
             this.send_to(
                 coordinator,
                 &Wire::Response {

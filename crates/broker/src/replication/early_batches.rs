@@ -49,8 +49,8 @@ impl Replication {
     ) -> Option<Arc<Queue>> {
         let mut early = self.early_batches.lock();
         // Look the queue up again, under the lock that is held while a new queue is registered.
-        let found = self.queue(queue);
-        if found.is_some() || self.is_known_queue(queue) {
+        let found = self.context().queue(queue);
+        if found.is_some() || self.engine.is_known_queue(queue) {
             return found;
         }
         let batches = early.batches.get(&queue);
@@ -63,7 +63,7 @@ impl Replication {
         }
         if early.count >= EARLY_BATCHES_MAX {
             let why = "too many batches are waiting for the declarations of their queues";
-            self.fail_to_apply(record.index, &why);
+            self.engine.fail_to_apply(record.index, &why);
             return None;
         }
         early.count += 1;
@@ -108,17 +108,17 @@ impl Replication {
     /// Restores a newly declared queue from its checkpoint and its early batches, and registers it.
     pub(super) fn register_declared(&self, queue: &Arc<Queue>) {
         let checkpoint = self.claim_checkpoint(queue.store()).unwrap_or_default();
-        restore_queue(self, queue, checkpoint);
+        restore_queue(&self.engine, queue, checkpoint);
         self.take_early_batches(queue.id, |batches| {
             for early in batches {
-                let kept = restore_batch(self, &early, &mut |target| {
+                let kept = restore_batch(&self.engine, &early, &mut |target| {
                     (target == queue.id.0).then(|| queue.clone())
                 });
                 if let Err(error) = kept {
-                    self.fail_to_apply(early.index, &error);
+                    self.engine.fail_to_apply(early.index, &error);
                 }
             }
-            self.register_queue(queue.clone());
+            self.engine.register_queue(queue.clone());
         });
     }
 }

@@ -67,8 +67,11 @@ impl Service for Replication {
         self.set_peer_runs_links(node, false);
         self.reject_remote_batches(node);
         self.sent_depths.forget(node);
-        self.flow.alarms.set_remote(node.0, false, false);
-        self.flow.disk.set_remote(node.0, DiskHolds::default());
+        self.context().flow.alarms.set_remote(node.0, false, false);
+        self.context()
+            .flow
+            .disk
+            .set_remote(node.0, DiskHolds::default());
         self.remote_stats.forget(node);
         self.remote_balances.forget(node);
         self.forget_stream_consumers(node);
@@ -82,7 +85,7 @@ impl Service for Replication {
         if gone.is_empty() {
             return;
         }
-        for queue in self.all_queues() {
+        for queue in self.context().all_queues() {
             let own: BTreeSet<ChannelId> = queue.with_state(|state| {
                 let holders = state.clients.channels.keys().copied();
                 holders.filter(|channel| gone.contains(channel)).collect()
@@ -168,7 +171,7 @@ impl Replication {
                 grants,
                 leader,
             } => {
-                if let Some(queue) = self.queue(QueueId(queue)) {
+                if let Some(queue) = self.context().queue(QueueId(queue)) {
                     self.on_grants(&queue, &grants, leader);
                 }
             }
@@ -227,7 +230,7 @@ impl Replication {
             Wire::ExtendedQueueStats(figures) => self.remote_stats.receive_extended(from, figures),
             Wire::QueueBalances(rows) => self.remote_balances.receive(from, rows),
             Wire::ChannelBlocked { queue, channel_id } => {
-                if let Some(queue) = self.queue(QueueId(queue)) {
+                if let Some(queue) = self.context().queue(QueueId(queue)) {
                     queue.mark_blocked(ChannelId(channel_id));
                 }
             }
@@ -250,12 +253,13 @@ impl Replication {
                 last_index,
             } => self.on_lease_grant(from, asked_ms, last_index),
             Wire::DirectReply { message } => self.on_direct_reply(&message),
-            Wire::DirectReplyTo { name, message } => {
-                self.direct_replies
-                    .deliver_local(self, &name, &message.as_new_message())
-            }
+            Wire::DirectReplyTo { name, message } => self.engine.direct_replies.deliver_local(
+                &self.engine,
+                &name,
+                &message.as_new_message(),
+            ),
             Wire::Alarms { memory, disk } => self.on_peer_alarms(from, memory, disk),
-            Wire::DiskHolds(holds) => self.flow.disk.set_remote(from.0, holds),
+            Wire::DiskHolds(holds) => self.context().flow.disk.set_remote(from.0, holds),
             Wire::Maintenance { is_drained } => self.on_peer_maintenance(from, is_drained),
             Wire::LatencyProbe { sent_ms } => self.on_latency_probe(from, sent_ms),
             Wire::LatencyReport { sent_ms, report } => {
@@ -272,8 +276,9 @@ impl Replication {
     fn dispatch_to_led_queue(&self, from: NodeId, queue: &Arc<Queue>, message: Wire) {
         match message {
             Wire::Cancel { consumer, .. } => {
-                self.with_queue(queue, |deferred| {
-                    self.remove_consumer(queue, ConsumerId(consumer), deferred)
+                self.engine.with_queue(queue, |deferred| {
+                    self.engine
+                        .remove_consumer(queue, ConsumerId(consumer), deferred)
                 });
             }
             Wire::Settle {
@@ -283,8 +288,14 @@ impl Replication {
                 ..
             } => {
                 let (channel_state, entries) = (ChannelId(channel_state), entry_ids(entries));
-                self.with_queue(queue, |deferred| {
-                    queue.settle_local(self, channel_state, &entries, how.settlement(), deferred)
+                self.engine.with_queue(queue, |deferred| {
+                    queue.settle_local(
+                        self.context(),
+                        channel_state,
+                        &entries,
+                        how.settlement(),
+                        deferred,
+                    )
                 });
             }
             Wire::Detach {
@@ -303,8 +314,8 @@ impl Replication {
             Wire::SetPrefetch {
                 consumer, prefetch, ..
             } => {
-                self.with_queue(queue, |deferred| {
-                    queue.set_prefetch(self, ConsumerId(consumer), prefetch, deferred)
+                self.engine.with_queue(queue, |deferred| {
+                    queue.set_prefetch(self.context(), ConsumerId(consumer), prefetch, deferred)
                 });
             }
             Wire::ExtendTimeout {
@@ -312,8 +323,13 @@ impl Replication {
                 entry,
                 ..
             } => {
-                self.with_queue(queue, |deferred| {
-                    queue.extend_timeout(self, ChannelId(channel_state), EntryId(entry), deferred)
+                self.engine.with_queue(queue, |deferred| {
+                    queue.extend_timeout(
+                        self.context(),
+                        ChannelId(channel_state),
+                        EntryId(entry),
+                        deferred,
+                    )
                 });
             }
             Wire::SetReason {

@@ -17,13 +17,13 @@ use crate::format::ids::{METADATA_STREAM, control_store, group_of, stream_of, st
 impl Replication {
     /// Reads the node's identity and the groups' saved states, before the journal is replayed.
     pub(crate) fn prepare_replay(&self, recovery: &Recovery) -> Result<(), OpenError> {
-        let identity = identity::load(&self.data_dir, self.options.node)?;
+        let identity = identity::load(&self.context().data_dir, self.options.node)?;
         self.identity.get_or_init(|| identity);
-        let streams = (1..=self.group_count)
+        let streams = (1..=self.engine.group_count)
             .map(stream_of)
             .chain([METADATA_STREAM]);
         let mut logs = self.replayed_logs.lock();
-        let is_restored = self.data_dir.contains(RESTORED);
+        let is_restored = self.context().data_dir.contains(RESTORED);
         for stream in streams {
             let saved = recovery.checkpoint(control_store(stream))?;
             let saved = saved.as_ref().map(|saved| &saved.blob[..]);
@@ -39,7 +39,7 @@ impl Replication {
     /// Adds a replayed journal record to the log of its replica group. Returns `false` if the
     /// record belongs to no replicated group.
     pub(crate) fn replay_record(&self, record: &ReplayedRecord) -> Result<bool, OpenError> {
-        let files = &self.journal_index;
+        let files = &self.engine.journal_index;
         let mut logs = self.replayed_logs.lock();
         let ReplayedRecord {
             at, stream, index, ..
@@ -55,7 +55,7 @@ impl Replication {
             return Ok(true);
         }
         let own = StreamId(stream.0 & !(1 << 30));
-        if let Some(group) = group_of(own).filter(|group| *group > self.group_count) {
+        if let Some(group) = group_of(own).filter(|group| *group > self.engine.group_count) {
             // The start fails after the replay, when the highest such group is known.
             let replayed = &self.group_counts.replayed;
             replayed.fetch_max(group, Ordering::AcqRel);
@@ -85,7 +85,7 @@ impl Replication {
     /// Until then the file must be kept. It is this member's only stored copy of an uncommitted
     /// entry, and of a batch that waits for the declaration of its queue.
     pub(crate) fn has_applied(&self, file: FileId) -> bool {
-        let files = &self.journal_index;
+        let files = &self.engine.journal_index;
         let last_of = |stream| files.index_range(file, stream).map_or(0, |(_, last)| last);
         let metadata = self.metadata_group();
         // Check the queues last, because the queues of an entry are recorded when it is applied.
@@ -95,13 +95,13 @@ impl Replication {
                 .all(|(number, group)| group.has_applied(last_of(stream_of(number))))
             && files
                 .newest_queue(file)
-                .is_none_or(|queue| self.is_known_queue(queue))
+                .is_none_or(|queue| self.engine.is_known_queue(queue))
     }
 
     /// Writes a group's Raft state for a journal file that is being flushed.
     pub(crate) fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
         let stream = stream_of_control(store)?;
-        let flushed = self.journal_index.flushed_index(stream);
+        let flushed = self.engine.journal_index.flushed_index(stream);
         if stream == METADATA_STREAM {
             return self.metadata_group()?.checkpoint(flushed, out);
         }
@@ -111,7 +111,7 @@ impl Replication {
     /// Lets the logs discard the entries that checkpoints cover. Called after a journal file has
     /// been released.
     pub(crate) fn on_file_released(&self) {
-        let files = &self.journal_index;
+        let files = &self.engine.journal_index;
         if let Some(metadata) = self.metadata_group() {
             metadata.compact_log(files.flushed_index(METADATA_STREAM));
         }

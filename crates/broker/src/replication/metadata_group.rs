@@ -26,9 +26,12 @@ impl Replication {
         change: &MetadataChange,
         author: Option<&UserName>,
     ) -> Result<MetadataOutcome, Refusal> {
-        self.metadata.check_patterns(change).await?;
-        let placed = self.with_placement(change, |wanted| self.groups_for(wanted));
+        self.engine.metadata.check_patterns(change).await?;
+        let placed = self
+            .engine
+            .with_placement(change, |wanted| self.groups_for(wanted));
         let (index, outcome) = self
+            .engine
             .commit(placed.as_ref().unwrap_or(change), author)
             .await?;
         self.wait_for_apply_barrier(index).await;
@@ -46,7 +49,7 @@ pub(crate) struct ReplicatedMetadata {
 impl ReplicatedMetadata {
     pub(super) fn new(replication: &Replication) -> Self {
         Self {
-            local: MetadataMachine::new(replication),
+            local: MetadataMachine::new(&replication.engine),
             replication: replication.weak_self.clone(),
         }
     }
@@ -63,12 +66,12 @@ impl StateMachine for ReplicatedMetadata {
         let Some(replication) = self.replication() else {
             return Bytes::new();
         };
-        replication.index_metadata_entry(&entry);
+        replication.engine.index_metadata_entry(&entry);
         // The checkpoint may be ahead of the log that is being replayed.
-        if replication.metadata.covers(entry.index) {
+        if replication.engine.metadata.covers(entry.index) {
             return Bytes::new();
         }
-        let reconfigures = replication.apply_metadata_entry(&entry, waiting);
+        let reconfigures = replication.engine.apply_metadata_entry(&entry, waiting);
         replication.require_enabled_features();
         replication.end_deliveries_of_recovering_groups();
         let has_new_groups = replication.adopt_group_count();
@@ -96,12 +99,14 @@ impl StateMachine for ReplicatedMetadata {
 /// The number of groups must be known before the groups are opened.
 fn checkpoint_now(replication: &Replication) {
     let mut blob = Vec::new();
-    if let Some(index) = replication.metadata.checkpoint(&mut blob)
-        && let Err(error) = replication
-            .storage
-            .checkpoints()
-            .put(&[(METADATA_STORE, index, &blob)])
+    if let Some(index) = replication.engine.metadata.checkpoint(&mut blob)
+        && let Err(error) =
+            replication
+                .context()
+                .storage
+                .checkpoints()
+                .put(&[(METADATA_STORE, index, &blob)])
     {
-        replication.fail(&error.to_string());
+        replication.context().fail(&error.to_string());
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct ReplicatedGroup {
 impl ReplicatedGroup {
     pub(super) fn new(replication: &Replication, stream: StreamId) -> Self {
         Self {
-            local: QueueGroupMachine::new(replication, stream),
+            local: QueueGroupMachine::new(&replication.engine, stream),
             replication: replication.weak_self.clone(),
             resync: Resync::default(),
         }
@@ -62,9 +62,10 @@ impl ReplicatedGroup {
     /// Applies a committed batch as a follower, which records the leader's decisions and runs no
     /// queue rules.
     fn apply_as_follower(&self, replication: &Replication, entry: &CommittedEntry) {
+        let engine = &replication.engine;
         let Some(at) = entry.at else {
             let why = "it has no position in the journal";
-            return replication.fail_to_apply(entry.index, &why);
+            return engine.fail_to_apply(entry.index, &why);
         };
         let record = ReplayedRecord {
             at,
@@ -73,25 +74,26 @@ impl ReplicatedGroup {
             payload: entry.payload.clone(),
         };
         let mut touched: Vec<Arc<Queue>> = Vec::new();
-        let kept = restore_batch(replication, &record, &mut |queue| {
+        let kept = restore_batch(engine, &record, &mut |queue| {
             let id = QueueId(queue);
             if let Some(last) = touched.last().filter(|last| last.id == id) {
                 return Some(last.clone());
             }
-            replication
+            engine
                 .journal_index
                 .record(entry.at, self.stream(), entry.index, id);
             let queue = replication
+                .context()
                 .queue(id)
                 .or_else(|| replication.keep_early_batch(id, &record))?;
             touched.push(queue.clone());
             Some(queue)
         });
         for queue in touched {
-            replication.refresh_size(&queue);
+            engine.refresh_size(&queue);
         }
         if let Err(error) = kept {
-            replication.fail_to_apply(entry.index, &error);
+            engine.fail_to_apply(entry.index, &error);
         }
     }
 }
@@ -107,27 +109,36 @@ impl StateMachine for ReplicatedGroup {
         let Some(replication) = self.replication() else {
             return Bytes::new();
         };
-        replication.mark_removals_committed(self.stream(), &origins);
+        replication
+            .engine
+            .mark_removals_committed(self.stream(), &origins);
         if !entry.leading {
             self.apply_as_follower(&replication, &entry);
-            if replication.failure.has_failed() {
-                replication.reject_unapplied(&entry.payload, &origins);
+            if replication.context().failure.has_failed() {
+                replication
+                    .engine
+                    .reject_unapplied(&entry.payload, &origins);
             } else if !origins.is_empty() {
                 replication
+                    .context()
                     .write_backlog
                     .remove(message_bytes(&entry.payload));
-                complete::report_outcomes(&replication, &origins, |_| PublishOutcome::Stored);
+                complete::report_outcomes(&replication.engine, &origins, |_| {
+                    PublishOutcome::Stored
+                });
             }
             return Bytes::new();
         }
         if entry.forwarded {
             apply_previous_leader_commands(&replication, &entry.payload);
         }
-        let rejected = replication.apply_batch(self.stream(), &entry, &origins, |queue| {
-            if entry.forwarded {
-                replication.broadcast_depth(queue);
-            }
-        });
+        let rejected = replication
+            .engine
+            .apply_batch(self.stream(), &entry, &origins, |queue| {
+                if entry.forwarded {
+                    replication.broadcast_depth(queue);
+                }
+            });
         if !origins.is_empty() {
             return Bytes::new();
         }
@@ -139,10 +150,12 @@ impl StateMachine for ReplicatedGroup {
         let Some(replication) = self.replication() else {
             return;
         };
-        replication.abandon_batch(self.stream(), &payload, &origins, why, || {
-            self.complete_as_non_member(&replication, &payload);
-            replication.restart_dead_letter_retries();
-        });
+        replication
+            .engine
+            .abandon_batch(self.stream(), &payload, &origins, why, || {
+                self.complete_as_non_member(&replication, &payload);
+                replication.restart_dead_letter_retries();
+            });
     }
 
     fn committed_remotely(&self, payload: Bytes, origins: Vec<Completion>, answer: Bytes) {
@@ -152,11 +165,16 @@ impl StateMachine for ReplicatedGroup {
         if origins.is_empty() {
             return;
         }
-        replication.write_backlog.remove(message_bytes(&payload));
-        replication.mark_removals_committed(self.stream(), &origins);
+        replication
+            .context()
+            .write_backlog
+            .remove(message_bytes(&payload));
+        replication
+            .engine
+            .mark_removals_committed(self.stream(), &origins);
         self.complete_as_non_member(&replication, &payload);
         let refused = decode_rejected(&answer);
-        complete::report_outcomes(&replication, &origins, |publish| {
+        complete::report_outcomes(&replication.engine, &origins, |publish| {
             match refused.contains(&publish) {
                 true => PublishOutcome::Rejected,
                 false => PublishOutcome::Stored,
@@ -177,7 +195,8 @@ impl StateMachine for ReplicatedGroup {
             return !replication.is_up_to_date();
         }
         let metadata = replication.metadata_group();
-        replication.is_starting() && metadata.is_some_and(|group| !group.has_applied(u64::MAX))
+        replication.context().is_starting()
+            && metadata.is_some_and(|group| !group.has_applied(u64::MAX))
     }
 
     fn fail(&self, why: &str) {
@@ -206,8 +225,11 @@ impl StateMachine for ReplicatedGroup {
             return;
         };
         self.resync.step_down();
-        for queue in replication.queues_of(self.stream()) {
-            queue.step_down(&replication, &replication.settings_of(&queue));
+        for queue in replication.engine.queues_of(self.stream()) {
+            queue.step_down(
+                replication.context(),
+                &replication.engine.settings_of(&queue),
+            );
         }
         replication.invalidate_group_attachments(self.stream(), replication.me());
         replication.request_reattach(self.stream());
@@ -247,9 +269,14 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
                 entry,
                 delivery_state: counted,
             } => {
-                if let Some(queue) = replication.queue(QueueId(queue)) {
-                    replication.with_queue(&queue, |deferred| {
-                        queue.restore_returned(replication, EntryId(entry), counted, deferred)
+                if let Some(queue) = replication.context().queue(QueueId(queue)) {
+                    replication.engine.with_queue(&queue, |deferred| {
+                        queue.restore_returned(
+                            replication.context(),
+                            EntryId(entry),
+                            counted,
+                            deferred,
+                        )
                     });
                 }
             }

@@ -245,7 +245,7 @@ impl Replication {
             match self.queue_leader(queue) {
                 // Wait while the group is fenced: `basic.get` could return a message that another
                 // client holds.
-                Leader::Local if is_get && self.is_fenced(queue.driver) => {}
+                Leader::Local if is_get && self.context().is_fenced(queue.driver) => {}
                 Leader::Local => return Ok(None),
                 Leader::Remote(node) => match self.call_while_leader(node, queue, &call).await {
                     Some(CallResponse::Error(WireError::Unavailable)) | None => {}
@@ -256,7 +256,7 @@ impl Replication {
                 },
                 Leader::Unknown => {}
             }
-            if self.queue(queue.id).is_none() {
+            if self.context().queue(queue.id).is_none() {
                 return Err(CallError::Queue(QueueError::BeingDeleted));
             }
             // rabbitmq: a classic queue is unavailable while its home node is down, and operations

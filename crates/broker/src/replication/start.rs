@@ -37,7 +37,7 @@ impl Replication {
     ) -> Result<(), OpenError> {
         let runtime = tokio::runtime::Handle::current();
         let options = &self.options;
-        let dir = &self.data_dir;
+        let dir = &self.context().data_dir;
         let is_restored = dir.contains(RESTORED);
         if is_restored {
             tracing::warn!(
@@ -82,7 +82,7 @@ impl Replication {
                 .await?;
             let set = self.metadata_group.set(metadata).is_ok();
             let mut groups = Vec::new();
-            for group in 1..=self.group_count {
+            for group in 1..=self.engine.group_count {
                 let stream = stream_of(group);
                 let machine = Arc::new(ReplicatedGroup::new(self, stream));
                 let members = self.initial_members(group);
@@ -94,7 +94,7 @@ impl Replication {
             let leaders = groups
                 .iter()
                 .map(|group| group.clone() as Arc<dyn Leadership>);
-            self.leaders.open(leaders.collect());
+            self.context().leaders.open(leaders.collect());
             let set = set && self.queue_groups.set(groups).is_ok();
             debug_assert!(set, "the groups are opened once");
             if is_restored {
@@ -139,7 +139,7 @@ impl Replication {
         log.continue_control(journal.last_index(cluster::control_stream(stream)));
         let disk = JournalDisk::open(stream, journal.clone(), commits);
         let notes = Arc::new(JournalIndexer {
-            engine: self.weak_engine.clone(),
+            engine: self.engine.weak_engine.clone(),
             stream,
         });
         let times = RaftTimeouts {
@@ -183,7 +183,7 @@ impl Replication {
     pub(crate) fn mark_started(&self) {
         self.identity().set_blank(false);
         self.record_inherited_links();
-        self.finish_start();
+        self.context().finish_start();
     }
 
     /// Waits until all queue groups are initialized, because an operator who sees that all nodes

@@ -20,7 +20,7 @@ impl Replication {
         self.tick_disk_holds();
         self.tick_lease();
         self.tick_latencies();
-        match self.maintenance.is_drained() {
+        match self.engine.maintenance.is_drained() {
             // A drained node can still win an election.
             true => drop(self.start_transfers()),
             false => self.tick_rebalance(),

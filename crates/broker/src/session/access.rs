@@ -89,7 +89,11 @@ impl ChannelAccess {
         operation: &Operation<'_>,
     ) -> Result<(), Refusal> {
         if let Some(remote) = self.remote() {
-            let requests = node.metadata.read().access_requests(&self.vhost, operation);
+            let requests = node
+                .engine
+                .metadata
+                .read()
+                .access_requests(&self.vhost, operation);
             Box::pin(remote.fetch_for_operation(requests, operation.is_passive())).await;
         }
         self.check(node, operation)
@@ -100,14 +104,14 @@ impl ChannelAccess {
         if self.is_operator {
             return Ok(());
         }
-        let (metadata, user, vhost) = (node.metadata.read(), &self.user, &self.vhost);
+        let (metadata, user, vhost) = (node.engine.metadata.read(), &self.user, &self.vhost);
         match &self.external {
             Some(external) => metadata
                 .check_granted_access(user, vhost, operation, |request| external.allows(request)),
             None => metadata.check_access(user, vhost, operation),
         }?;
         if operation.uses_event_exchange()
-            && node.stats.audit.is_restricted(vhost, &metadata)
+            && node.context().stats.audit.is_restricted(vhost, &metadata)
             && !self.is_monitor(&metadata)
         {
             return Err(Refusal::EventExchangeRestricted { user: user.clone() });
@@ -135,7 +139,12 @@ impl ChannelAccess {
         {
             Box::pin(remote.fetch_for_operation(vec![request], false)).await;
         }
-        self.check_key(&node.metadata.read(), exchange, key, Permission::Read)
+        self.check_key(
+            &node.engine.metadata.read(),
+            exchange,
+            key,
+            Permission::Read,
+        )
     }
 
     fn check_key(
@@ -165,7 +174,7 @@ impl ChannelAccess {
         key: &[u8],
         permission: Permission,
     ) -> Option<AccessRequest<'static>> {
-        let metadata = node.metadata.read();
+        let metadata = node.engine.metadata.read();
         let request = metadata.topic_request(&self.vhost, exchange, key, permission)?;
         Some(request.to_static())
     }
@@ -193,6 +202,7 @@ impl ChannelAccess {
     ) -> Vec<AccessRequest<'static>> {
         let operation = Operation::Publish { exchange };
         let mut requests = node
+            .engine
             .metadata
             .read()
             .access_requests(&self.vhost, &operation);
@@ -221,12 +231,12 @@ impl ChannelAccess {
         key: &[u8],
         properties: Properties<'_>,
     ) -> Result<(), Refusal> {
-        let version = node.metadata.version();
+        let version = node.engine.metadata.version();
         if self.version != version {
             self.publishable.clear();
             self.last = None;
             self.size_limit = {
-                let metadata = node.metadata.read();
+                let metadata = node.engine.metadata.read();
                 metadata.message_size_limit(&self.user, &self.vhost)
             };
             self.rate_limits = node.publish_rate_limits(&self.user, &self.vhost)?;
@@ -284,7 +294,7 @@ impl ChannelAccess {
             return Ok(PublishPermission::AnyKey);
         }
         self.check(node, &Operation::Publish { exchange })?;
-        let metadata = node.metadata.read();
+        let metadata = node.engine.metadata.read();
         let has_topic_permission = match self.external.is_some() {
             true => metadata.is_topic_exchange(&self.vhost, exchange),
             false => metadata
@@ -310,7 +320,7 @@ impl ChannelAccess {
         key: &[u8],
         properties: Properties<'_>,
     ) -> Result<(), Refusal> {
-        let metadata = node.metadata.read();
+        let metadata = node.engine.metadata.read();
         let check = |key: &[u8]| self.check_key(&metadata, exchange, key, Permission::Write);
         check(key)?;
         let headers = properties.headers().ok().flatten().unwrap_or_default();
@@ -325,7 +335,11 @@ impl ChannelAccess {
             return Ok(());
         }
         match self.is_impersonator {
-            None => node.metadata.read().check_user_id(&self.user, claimed),
+            None => node
+                .engine
+                .metadata
+                .read()
+                .check_user_id(&self.user, claimed),
             Some(false) if claimed != self.user.as_str().as_bytes() => {
                 Err(Refusal::UserIdMismatch {
                     claimed: String::from_utf8_lossy(claimed).into(),

@@ -193,7 +193,7 @@ impl Channel {
     pub fn end_turn(&mut self) {
         self.turn_time = None;
         self.flush_batch();
-        self.transient.flush(&self.node);
+        self.transient.flush(&self.node.engine);
         self.flush_settles();
         self.publish_counts.flush(&self.state);
         self.send_due_confirms();
@@ -229,7 +229,11 @@ impl Channel {
         if self.state.connection.has_in_flight() {
             self.state.connection.wait_all_completed().await;
         }
-        self.node.dead_letters_in_flight.wait_all_completed().await;
+        self.node
+            .context()
+            .dead_letters_in_flight
+            .wait_all_completed()
+            .await;
     }
 
     /// Handles `confirm.select`.
@@ -251,9 +255,9 @@ impl Channel {
         let pause = broker_core::queue::Pause::CHANNEL_FLOW;
         for (queue, consumer) in self.consumers.values() {
             if active {
-                self.node.resume(queue, *consumer, pause);
+                self.node.engine.resume(queue, *consumer, pause);
             } else {
-                self.node.pause(queue, *consumer, pause);
+                self.node.engine.pause(queue, *consumer, pause);
             }
         }
     }
@@ -264,8 +268,11 @@ impl Channel {
     async fn wait_for_settlements(&mut self) {
         let (node, channel) = (&self.node, &self.state);
         if self.has_settled_locally {
-            node.groups
-                .channel_barrier(LOCAL_GROUP, &node.write_backlog, channel);
+            node.context().groups.channel_barrier(
+                LOCAL_GROUP,
+                &node.context().write_backlog,
+                channel,
+            );
             // The timeout keeps a full disk from blocking the close.
             let _ = timeout(SETTLE_LOG_WAIT_MAX, channel.connection.wait_all_completed()).await;
         }
@@ -285,6 +292,7 @@ impl Channel {
         let session = self.state.connection.clone();
         let streams = self.streams_with_named_offsets();
         self.node
+            .engine
             .detach(&self.state, ReturnCause::ChannelClosed)
             .await;
         self.wait_for_settlements().await;
@@ -296,7 +304,7 @@ impl Channel {
             place.map(|place| channels.remove(place)).is_ok()
         };
         if ended {
-            self.state.record_close(&self.node.stats);
+            self.state.record_close(&self.node.context().stats);
         }
         session.signals.forget_channel(self.state.number);
     }

@@ -83,7 +83,7 @@ impl ControlExchange {
         let Some(unsettled) = unsettled else {
             return Ok(false);
         };
-        let Some(queue) = node.queue(unsettled.queue) else {
+        let Some(queue) = node.context().queue(unsettled.queue) else {
             return Ok(false);
         };
         Ok(match self {

@@ -23,7 +23,7 @@ impl DefaultQueueCreator {
     /// Sends the dead letters that wait for a default queue, and creates those that are missing.
     pub(crate) fn tick(&mut self, node: &Node, now: Timestamp) {
         self.0.retain(|_, task| !task.is_finished());
-        for vhost in node.resend_to_default_queues(now) {
+        for vhost in node.engine.resend_to_default_queues(now) {
             self.0.entry(vhost.clone()).or_insert_with(|| {
                 let node = node.clone();
                 tokio::spawn(async move {
@@ -44,7 +44,12 @@ impl DefaultQueueCreator {
 impl Node {
     /// Creates the default dead-letter queue of a vhost, if it is missing.
     pub(super) async fn ensure_default_queue(&self, vhost: &VhostName) -> Result<(), Refusal> {
-        if !self.metadata.read().lacks_default_dead_letter_queue(vhost) {
+        if !self
+            .engine
+            .metadata
+            .read()
+            .lacks_default_dead_letter_queue(vhost)
+        {
             return Ok(());
         }
         let change = MetadataChange::create_default_dead_letter_queue(vhost.clone());
@@ -55,7 +60,7 @@ impl Node {
 
     /// Keeps all default dead-letter queues together within their limit.
     pub(crate) fn enforce_default_queue_limits(&self) {
-        self.enforce_default_queue_total(|queue| {
+        self.engine.enforce_default_queue_total(|queue| {
             // A local replica is more recent than the leader's report, but there may be none.
             let replication = self.replication.as_ref();
             let reported = replication.and_then(|own| own.stats_from_leader(queue));

@@ -166,7 +166,7 @@ async fn close_at(engine: Weak<Engine>, connection: Weak<ConnectionState>, at_ms
         tokio::time::sleep(left.min(EXPIRY_CHECK_INTERVAL)).await;
     }
     if let Some((engine, connection)) = engine.upgrade().zip(connection.upgrade()) {
-        connection.record_forced_close(&engine.stats, &Refusal::CredentialExpired);
+        connection.record_forced_close(&engine.context.stats, &Refusal::CredentialExpired);
         connection.request_close(Refusal::CredentialExpired);
     }
 }

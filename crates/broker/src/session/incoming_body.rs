@@ -51,7 +51,7 @@ pub struct RoutedBody {
 
 impl Drop for RoutedBody {
     fn drop(&mut self) {
-        self.node.write_backlog.remove(self.bytes);
+        self.node.context().write_backlog.remove(self.bytes);
     }
 }
 
@@ -70,7 +70,7 @@ impl IncomingBodies {
     /// blocks its publisher at once.
     pub fn on_content_header(&self, size: u64) {
         if Self::is_large(size) {
-            self.node.flow.block_if_alarmed(&self.session);
+            self.node.context().flow.block_if_alarmed(&self.session);
         }
     }
 
@@ -84,7 +84,7 @@ impl IncomingBodies {
 
     /// Returns whether the part of the channel's body received so far must be written to the file.
     pub fn must_spill(&self, channel: u16) -> bool {
-        let memory = &self.node.flow.memory;
+        let memory = &self.node.context().flow.memory;
         self.regions.iter().any(|region| region.channel == channel)
             || self.memory_bytes > INCOMING_EXEMPT_BYTES
                 && memory.ingest.used() > memory.buffer_share()
@@ -101,7 +101,7 @@ impl IncomingBodies {
     /// # Errors
     /// The node's limit for these files is reached, or the write fails.
     pub fn spill(&mut self, channel: u16, size: u64, part: &[u8]) -> Result<(), Refusal> {
-        let on_disk = &self.node.flow.incoming_disk_bytes;
+        let on_disk = &self.node.context().flow.incoming_disk_bytes;
         if on_disk.load(Ordering::Relaxed) >= INCOMING_DISK_BYTES_MAX {
             return Err(Refusal::TableFull {
                 what: "partly received messages of this node (bytes)".into(),
@@ -111,7 +111,7 @@ impl IncomingBodies {
         let file = match &self.file {
             Some(file) => file,
             None => {
-                let file = self.node.data_dir.temporary_file();
+                let file = self.node.context().data_dir.temporary_file();
                 self.file.insert(file.map_err(buffering_failed)?)
             }
         };
@@ -133,12 +133,18 @@ impl IncomingBodies {
     /// a large message at once. It waits only for the disk, never for a client.
     pub async fn begin_routing(&self, size: u64) -> RoutedBody {
         let (node, bytes) = (self.node.clone(), size as usize);
-        node.write_backlog.reserve(bytes).await;
+        node.context().write_backlog.reserve(bytes).await;
         let routed = RoutedBody { node, bytes };
-        let watermark = self.node.flow.alarms.memory_limit().unwrap_or(u64::MAX);
+        let watermark = self
+            .node
+            .context()
+            .flow
+            .alarms
+            .memory_limit()
+            .unwrap_or(u64::MAX);
         let (coming, headroom) = (COPIES * size, watermark / HEADROOM_DIVISOR);
         if coming > headroom {
-            self.node.wait_for_paging(coming, headroom).await;
+            self.node.engine.wait_for_paging(coming, headroom).await;
         }
         routed
     }
@@ -167,7 +173,7 @@ impl IncomingBodies {
             .regions
             .extract_if(.., |region| region.channel == channel)
         {
-            let on_disk = &self.node.flow.incoming_disk_bytes;
+            let on_disk = &self.node.context().flow.incoming_disk_bytes;
             on_disk.fetch_sub(region.written, Ordering::Relaxed);
         }
         if self.regions.is_empty() {
@@ -180,7 +186,7 @@ impl Drop for IncomingBodies {
     fn drop(&mut self) {
         self.set_memory_bytes(0);
         let written = self.regions.iter().map(|region| region.written).sum();
-        let on_disk = &self.node.flow.incoming_disk_bytes;
+        let on_disk = &self.node.context().flow.incoming_disk_bytes;
         on_disk.fetch_sub(written, Ordering::Relaxed);
     }
 }

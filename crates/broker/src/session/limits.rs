@@ -18,7 +18,12 @@ impl Node {
     /// limit, because counting scans all connections.
     pub(crate) fn connection_counts(&self, options: &SessionOptions) -> TenantCounts {
         let (user, vhost) = (&options.user, &options.vhost);
-        if !self.metadata.read().has_connection_limit(user, vhost) {
+        if !self
+            .engine
+            .metadata
+            .read()
+            .has_connection_limit(user, vhost)
+        {
             return TenantCounts::default();
         }
         let mut open = self.tenant_counts(options, |_| 1);
@@ -29,24 +34,28 @@ impl Node {
     /// Checks that the session may open another channel.
     pub(super) fn check_channel_limit(&self, session: &ConnectionState) -> Result<(), Refusal> {
         let (user, vhost) = (&session.options.user, &session.options.vhost);
-        if !self.metadata.read().has_channel_limit(user, vhost) {
+        if !self.engine.metadata.read().has_channel_limit(user, vhost) {
             return Ok(());
         }
         let mut open = self.tenant_counts(&session.options, |other| other.channels.lock().len());
         open += self.remote_counts(user, vhost, |open| open.channels);
-        self.metadata.read().check_channel(user, vhost, open)
+        self.engine.metadata.read().check_channel(user, vhost, open)
     }
 
     /// Checks that the session may start another consumer.
     pub(super) fn check_consumer_limit(&self, session: &ConnectionState) -> Result<(), Refusal> {
         let (user, vhost) = (&session.options.user, &session.options.vhost);
-        if !self.metadata.read().has_consumer_limit(user, vhost) {
+        if !self.engine.metadata.read().has_consumer_limit(user, vhost) {
             return Ok(());
         }
-        let mut running =
-            self.tenant_counts(&session.options, |other| self.session_consumer_count(other));
+        let mut running = self.tenant_counts(&session.options, |other| {
+            self.engine.session_consumer_count(other)
+        });
         running += self.remote_counts(user, vhost, |open| open.consumers);
-        self.metadata.read().check_consumer(user, vhost, running)
+        self.engine
+            .metadata
+            .read()
+            .check_consumer(user, vhost, running)
     }
 
     /// Sums `count` over the local sessions of the same user, and over those in the same vhost.
@@ -56,7 +65,7 @@ impl Node {
         count: impl Fn(&ConnectionState) -> usize,
     ) -> TenantCounts {
         let mut counts = TenantCounts::default();
-        for other in &self.connections {
+        for other in &self.context().connections {
             let is_users = other.options.user == of.user;
             let is_vhosts = other.options.vhost == of.vhost;
             if is_users || is_vhosts {
@@ -92,12 +101,17 @@ impl Node {
         user: &UserName,
         vhost: &VhostName,
     ) -> Result<Vec<PublishLimit>, Refusal> {
-        let rates: Vec<_> = self.metadata.read().publish_rates(user, vhost).collect();
+        let rates: Vec<_> = self
+            .engine
+            .metadata
+            .read()
+            .publish_rates(user, vhost)
+            .collect();
         let pace = |(what, holder, limit)| match NonZeroU64::new(limit) {
             Some(per_second) => Ok(PublishLimit {
                 what,
                 per_second,
-                limiter: self.publish_rates.limiter(what, &holder),
+                limiter: self.engine.publish_rates.limiter(what, &holder),
                 tenant: holder,
             }),
             None => Err(Refusal::TenantLimit {

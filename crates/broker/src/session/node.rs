@@ -1,7 +1,6 @@
 //! [`Node`], the interface that sessions and operators use. Each method calls either the standalone
 //! engine or the cluster, so that callers need not distinguish them.
 
-use std::ops::Deref;
 use std::sync::{Arc, Weak};
 
 use broker_core::audit::Actor;
@@ -12,14 +11,12 @@ use cluster::NodeId;
 use storage::Storage;
 
 use crate::engine::{Engine, EngineOptions};
+use crate::queue::context::QueueContext;
 use crate::replication::Replication;
 use crate::replication::options::ClusterOptions;
 use crate::stats::audit_scope::AuditScope;
 
 /// A running node. Cheap to clone.
-///
-/// It dereferences to its [`Engine`], so everything that works the same with and without a cluster
-/// can be used directly.
 #[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) engine: Arc<Engine>,
@@ -48,15 +45,6 @@ impl WeakNode {
     }
 }
 
-impl Deref for Node {
-    type Target = Engine;
-
-    #[inline(always)]
-    fn deref(&self) -> &Engine {
-        &self.engine
-    }
-}
-
 impl Node {
     pub(crate) fn new(
         options: EngineOptions,
@@ -74,6 +62,11 @@ impl Node {
             engine: replication.engine.clone(),
             replication: Some(replication),
         }
+    }
+
+    #[inline(always)]
+    pub(crate) fn context(&self) -> &QueueContext {
+        &self.engine.context
     }
 
     pub(crate) fn downgrade(&self) -> WeakNode {
@@ -116,14 +109,14 @@ impl Node {
     ) -> Result<MetadataOutcome, Refusal> {
         match &self.replication {
             Some(replication) => replication.apply_as(change, author).await,
-            None => self.apply_standalone(change, author).await,
+            None => self.engine.apply_standalone(change, author).await,
         }
     }
 
     /// Creates the event exchange, if it is missing and this is its vhost. It is created on first
     /// use, so a broker whose clients do not ask for it has the exchanges that it always had.
     pub(super) async fn ensure_event_exchange(&self, vhost: &VhostName) -> Result<(), Refusal> {
-        if !self.lacks_event_exchange(vhost) {
+        if !self.engine.lacks_event_exchange(vhost) {
             return Ok(());
         }
         let vhost = vhost.clone();

@@ -32,7 +32,7 @@ impl Node {
         match &self.replication {
             Some(replication) => replication.attach(queue, channel, consumer, deferred).await,
             None => queue
-                .add_consumer(self, channel, consumer, deferred)
+                .add_consumer(self.context(), channel, consumer, deferred)
                 .map_err(CallError::Queue),
         }
     }
@@ -65,8 +65,8 @@ impl Node {
         let replication = self.replication.as_deref();
         let sent_to =
             replication.and_then(|replication| replication.set_prefetch(consumer, prefetch));
-        self.with_queue(queue, |deferred| {
-            queue.set_prefetch(self, consumer, prefetch, deferred)
+        self.engine.with_queue(queue, |deferred| {
+            queue.set_prefetch(self.context(), consumer, prefetch, deferred)
         });
         sent_to
     }
@@ -121,7 +121,7 @@ impl Node {
     ) {
         if let Some(stream) = &queue.stream {
             let acked = stream.settle(channel, entries, how);
-            return self.stats.counters.acked(acked);
+            return self.context().stats.counters.acked(acked);
         }
         let replication = self.replication.as_deref();
         let sending =
@@ -131,11 +131,13 @@ impl Node {
         }
         offload::in_place(entries.len() as u64, || {
             let mut deferred = Deferred::default();
-            let is_sent = self.settle(queue, channel, entries, how, &mut deferred);
+            let is_sent = self
+                .engine
+                .settle(queue, channel, entries, how, &mut deferred);
             if let Some(replication) = replication {
                 replication.mark_settlement_sent(sending.filter(|_| is_sent));
             }
-            self.run_deferred(queue, deferred);
+            self.engine.run_deferred(queue, deferred);
         });
     }
 
@@ -155,12 +157,12 @@ impl Node {
         entry: EntryId,
     ) -> bool {
         match &self.replication {
-            Some(replication) if self.is_remote(queue) => {
+            Some(replication) if self.context().is_remote(queue) => {
                 replication.extend_timeout_remote(queue, channel, entry);
                 true
             }
-            _ => self.with_queue(queue, |deferred| {
-                queue.extend_timeout(self, channel, entry, deferred)
+            _ => self.engine.with_queue(queue, |deferred| {
+                queue.extend_timeout(self.context(), channel, entry, deferred)
             }),
         }
     }
@@ -174,7 +176,7 @@ impl Node {
         reason: &str,
     ) -> bool {
         match &self.replication {
-            Some(replication) if self.is_remote(queue) => {
+            Some(replication) if self.context().is_remote(queue) => {
                 replication.set_reason_remote(queue, channel, entry, reason)
             }
             _ => queue.set_application_reason(channel, entry, reason),
@@ -205,11 +207,12 @@ impl Node {
         }
         let purged = match &self.replication {
             Some(replication) => replication.purge(queue).await?,
-            None => self.purge_local(queue),
+            None => self.engine.purge_local(queue),
         };
         let action = Action::named("queue.purged", Some(&queue.vhost), &queue.name);
         let action = action.number("messages", purged);
-        self.stats
+        self.context()
+            .stats
             .record_action(AuditScope::current_actor(), action);
         Ok(purged)
     }
@@ -225,7 +228,7 @@ impl Node {
         // rabbitmq: a stream reports no messages
         if queue.stream.is_some() {
             self.check_stream_deletion(queue, &deletion).await?;
-            if self.queue(queue.id).is_none() {
+            if self.context().queue(queue.id).is_none() {
                 // The stream is already deleted, and its name may now belong to another queue.
                 return Ok(0);
             }

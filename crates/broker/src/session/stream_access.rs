@@ -102,7 +102,7 @@ impl Node {
 
     /// Reads this node's replica, or that of another node where this one has lost the message.
     pub(crate) async fn read_retained(&self, stream: &Arc<Stream>, offset: u64) -> ReadOutcome {
-        let local = self.read_replica(stream, offset).await;
+        let local = self.engine.read_replica(stream, offset).await;
         match &self.replication {
             Some(own) => own.recover_stream_read(stream, offset, local).await,
             None => local,
@@ -137,7 +137,7 @@ impl Node {
         }
         stream_of(queue)?.pending_offsets.remove(name);
         let time_limit = Duration::from_millis(REMOTE_CALL_MS_MAX);
-        match timeout(time_limit, self.log_offset_deletion(queue, name)).await {
+        match timeout(time_limit, self.engine.log_offset_deletion(queue, name)).await {
             Ok(Ok(true)) => Ok(true),
             _ => Err(no_leader_refusal(queue)),
         }
@@ -148,7 +148,7 @@ impl Node {
     pub(crate) async fn commit_named_offsets(&self, queues: &[Arc<Queue>]) {
         let end = Instant::now() + NAMED_OFFSETS_WAIT_MAX;
         for queue in queues {
-            while let Some(outcome) = self.log_named_offsets(queue) {
+            while let Some(outcome) = self.engine.log_named_offsets(queue) {
                 match timeout_at(end, outcome).await {
                     Ok(Ok(true)) => break,
                     Ok(_) if Instant::now() < end => sleep(NAMED_OFFSETS_RETRY_DELAY).await,

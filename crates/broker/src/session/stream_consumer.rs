@@ -97,7 +97,7 @@ impl StreamConsumer {
             match outcome {
                 ReadOutcome::Block(block) => {
                     let source = (&self.queue, &*self.stream);
-                    let deliver = || node.deliver_from_stream(source, &self.reader, block);
+                    let deliver = || node.engine.deliver_from_stream(source, &self.reader, block);
                     let (last, missing) = self.reader.channel.connection.with_grant(grant, deliver);
                     (held, missing_bytes) = (Some(last), missing);
                     drop(node);
@@ -146,10 +146,10 @@ impl StreamConsumer {
             && let ReadOutcome::Block(block) = &outcome
             && self.stream.read_in_memory(block.end()).is_none()
             && let Some(node) = self.node.upgrade()
-            && !node.flow.memory.budget.is_scarce()
+            && !node.context().flow.memory.budget.is_scarce()
         {
             let (stream, next) = (self.stream.clone(), block.end());
-            let reading = async move { node.read_replica(&stream, next).await };
+            let reading = async move { node.engine.read_replica(&stream, next).await };
             self.read_ahead = Some(tokio::spawn(reading));
         }
         outcome
@@ -175,7 +175,7 @@ impl StreamConsumer {
             }
             return ReadOutcome::End;
         }
-        let is_clustered = node.is_clustered();
+        let is_clustered = node.context().is_clustered();
         drop(node);
         tokio::select! {
             biased;
@@ -200,7 +200,7 @@ impl StreamConsumer {
             messages: std::mem::take(&mut self.missed),
             offset,
         };
-        node.report_incident(&self.queue, kind);
+        node.context().report_incident(&self.queue, kind);
     }
 
     /// Cancels the consumer at messages that cannot be read. Skipping them would hide their loss

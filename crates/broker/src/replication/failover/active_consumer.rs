@@ -38,7 +38,10 @@ impl Replication {
         queue: QueueId,
         consumer: ConsumerId,
     ) {
-        let leader = self.queue(queue).map(|queue| self.queue_leader(&queue));
+        let leader = self
+            .context()
+            .queue(queue)
+            .map(|queue| self.queue_leader(&queue));
         if leader == Some(Leader::Remote(from)) {
             self.attachments.set_active(queue, consumer);
         }
@@ -65,8 +68,8 @@ impl Replication {
 
     /// Handles a report about a queue that this node leads.
     pub(in crate::replication) fn on_was_active(&self, queue: &Arc<Queue>, consumer: ConsumerId) {
-        self.with_queue(queue, |deferred| {
-            queue.restore_active_consumer(self, consumer, deferred)
+        self.engine.with_queue(queue, |deferred| {
+            queue.restore_active_consumer(self.context(), consumer, deferred)
         });
     }
 }

@@ -42,7 +42,7 @@ impl Replication {
             .fetch_add(1, Ordering::Relaxed)
             + 1;
         if DEAD_LETTER_RETRIES_S.contains(&calm_s) {
-            self.retry_dead_letters_of(|_| true);
+            self.engine.retry_dead_letters_of(|_| true);
         }
         self.delete_orphaned_queues();
         self.broadcast_depths();
@@ -64,21 +64,21 @@ impl Replication {
             .filter(|node| decides && self.is_unreachable(*node));
         let mut missed_s = self.failover_cleanup.unreachable_s.lock();
         *missed_s = gone
-            .map(|node| (node, missed_s.get(&node).map_or(0, |before| before + 1)))
+            .map(|node| (node, missed_s.get(node).map_or(0, |before| before + 1)))
             .collect();
         // Repeated at the same interval, in case a proposal was refused.
         for (node, _) in missed_s
             .iter()
             .filter(|(_, for_s)| **for_s > 0 && for_s.is_multiple_of(ORPHANED_AFTER_S))
         {
-            let metadata = self.metadata.read();
+            let metadata = self.engine.metadata.read();
             let orphans = metadata
                 .queues()
                 .filter(|record| !record.durable && record.home.0 == node.0);
             let orphans = Vec::from_iter(orphans.map(|record| record.id));
             drop(metadata);
             for queue in orphans {
-                drop(self.propose(&MetadataChange::RemoveQueue {
+                drop(self.engine.propose(&MetadataChange::RemoveQueue {
                     queue,
                     why: QueueDeleteReason::OwnerGone,
                 }));

@@ -13,13 +13,15 @@ use crate::replication::Replication;
 impl Replication {
     /// Runs the queues of the groups that are no longer fenced. Called on each tick.
     pub(in crate::replication) fn resume_unfenced_groups(&self) {
-        let waiting = self.leaders.take_fenced();
+        let waiting = self.context().leaders.take_fenced();
         // The check puts a group that still lacks its lease back on the list.
         let free = waiting
             .into_iter()
-            .filter(|group| !self.is_fenced(QueueDriver::Replicated(*group)));
-        for queue in free.flat_map(|group| self.queues_of(stream_of(group))) {
-            self.with_queue(&queue, |deferred| queue.enforce_rules(self, deferred));
+            .filter(|group| !self.context().is_fenced(QueueDriver::Replicated(*group)));
+        for queue in free.flat_map(|group| self.engine.queues_of(stream_of(group))) {
+            self.engine.with_queue(&queue, |deferred| {
+                queue.enforce_rules(self.context(), deferred)
+            });
         }
     }
 }

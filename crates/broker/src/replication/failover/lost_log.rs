@@ -25,7 +25,13 @@ pub(in crate::replication) struct RecoveringGroups(Mutex<BTreeSet<u32>>);
 impl Replication {
     /// Handles the groups whose recovery has begun since the last call.
     pub(in crate::replication) fn end_deliveries_of_recovering_groups(&self) {
-        let now = self.metadata.read().group_recovery().groups().clone();
+        let now = self
+            .engine
+            .metadata
+            .read()
+            .group_recovery()
+            .groups()
+            .clone();
         let before = std::mem::replace(&mut *self.recovering_groups.0.lock(), now.clone());
         for group in now.difference(&before).copied() {
             for channel in self.local_channels() {

@@ -144,7 +144,7 @@ impl Replication {
     /// Sends a resync request for every group that this node leads to a node whose link has come
     /// up. That node may have missed the election, and so cannot tell that it has to respond.
     pub(in crate::replication) fn request_resyncs_from(&self, node: NodeId) {
-        for group in 1..=self.group_count {
+        for group in 1..=self.engine.group_count {
             // The request of a replaced leader would cancel the response to its successor.
             if let Some(own) = self.group(group).filter(|own| own.has_quorum_lease()) {
                 own.machine().resync().wait_also_for(node);
@@ -156,7 +156,7 @@ impl Replication {
     /// Handles a resync request from the leader of a group.
     pub(in crate::replication) fn on_resync_request(&self, leader: NodeId, group: u32) {
         // A response for a group that does not exist would stay pending forever.
-        if (1..=self.group_count).contains(&group) {
+        if (1..=self.engine.group_count).contains(&group) {
             self.schedule_resync_response(group, leader);
         }
         if let Some(this) = self.weak_self.upgrade() {
@@ -168,7 +168,8 @@ impl Replication {
     /// re-established. Messages on the old link may have been lost, and `node` has requeued the
     /// unacknowledged deliveries of this node's clients.
     pub(in crate::replication) fn resync_after_reconnect(&self, node: NodeId) {
-        for group in (1..=self.group_count).filter(|group| self.group_leader(*group) == Some(node))
+        for group in
+            (1..=self.engine.group_count).filter(|group| self.group_leader(*group) == Some(node))
         {
             self.schedule_resync_response(group, node);
         }
@@ -280,10 +281,10 @@ impl Replication {
         acquired_counts: &[u32],
         cause: ReturnCause,
     ) {
-        if let Some(queue) = self.queue(queue) {
+        if let Some(queue) = self.context().queue(queue) {
             let deliveries = entries.iter().copied().zip(acquired_counts.iter().copied());
-            self.with_queue(&queue, |deferred| {
-                queue.requeue_after_failover(self, deliveries, cause, deferred);
+            self.engine.with_queue(&queue, |deferred| {
+                queue.requeue_after_failover(self.context(), deliveries, cause, deferred);
             });
         }
     }
@@ -295,10 +296,10 @@ impl Replication {
         entries: &[EntryId],
         how: Settlement,
     ) {
-        if let Some(queue) = self.queue(queue) {
+        if let Some(queue) = self.context().queue(queue) {
             let mut deferred = Deferred::default();
-            queue.settle_after_failover(self, entries, how, &mut deferred);
-            self.run_deferred(&queue, deferred);
+            queue.settle_after_failover(self.context(), entries, how, &mut deferred);
+            self.engine.run_deferred(&queue, deferred);
         }
     }
 
@@ -315,7 +316,10 @@ impl Replication {
             }
             loose.retain(|queue, _| {
                 // The leader of a stream knows nothing of its deliveries.
-                let queue = self.queue(*queue).filter(|queue| queue.stream.is_none());
+                let queue = self
+                    .context()
+                    .queue(*queue)
+                    .filter(|queue| queue.stream.is_none());
                 queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
             });
             if leader == self.me() {
@@ -341,7 +345,7 @@ impl Replication {
     /// Returns the channels of this node's clients.
     pub(super) fn local_channels(&self) -> Vec<Arc<ChannelState>> {
         let mut channels = Vec::new();
-        for connection in &self.connections {
+        for connection in &self.context().connections {
             channels.extend(connection.channels.lock().iter().cloned());
         }
         channels
@@ -353,8 +357,8 @@ impl Replication {
         loose: &BTreeMap<QueueId, Vec<EntryId>>,
     ) {
         for (queue, entries) in loose {
-            if let Some(queue) = self.queue(*queue) {
-                queue.reserve_entries(self, channel, entries);
+            if let Some(queue) = self.context().queue(*queue) {
+                queue.reserve_entries(self.context(), channel, entries);
                 self.detach_if_closed(&queue, channel);
             }
         }
@@ -370,7 +374,7 @@ impl Replication {
     }
 
     pub(super) fn is_in_group(&self, queue: QueueId, group: u32) -> bool {
-        let queue = self.queue(queue);
+        let queue = self.context().queue(queue);
         queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
     }
 
@@ -383,7 +387,7 @@ impl Replication {
     /// tick.
     pub(in crate::replication) fn tick_resyncs(&self) {
         let me = self.me();
-        for group in 1..=self.group_count {
+        for group in 1..=self.engine.group_count {
             self.advance_resync(group, |node| node != me && !self.links.is_up(node));
         }
     }
@@ -394,7 +398,7 @@ impl Replication {
         else {
             return;
         };
-        let queues = self.queues_of(stream_of(group));
+        let queues = self.engine.queues_of(stream_of(group));
         if !silent.is_empty() && !queues.is_empty() {
             let nodes: Vec<u64> = silent.iter().map(|node| node.0).collect();
             tracing::warn!(
@@ -410,7 +414,9 @@ impl Replication {
         };
         let (runtime, count) = (Handle::try_current().ok(), queues.len() as u64);
         offload::in_background(runtime.as_ref(), count, move || {
-            queues.iter().for_each(|queue| this.activate_queue(queue));
+            queues
+                .iter()
+                .for_each(|queue| this.engine.activate_queue(queue));
         });
     }
 
@@ -426,8 +432,9 @@ impl Replication {
         }
         let mut deferred = Deferred::default();
         let cause = ReturnCause::ChannelClosed;
-        self.detach_from(queue, channel.id, cause, &mut deferred);
-        self.run_deferred(queue, deferred);
+        self.engine
+            .detach_from(queue, channel.id, cause, &mut deferred);
+        self.engine.run_deferred(queue, deferred);
     }
 
     /// Marks these messages as unacknowledged deliveries of a channel on another node.
@@ -439,11 +446,11 @@ impl Replication {
         entries: &[EntryId],
     ) {
         let (queue, remote_channel) = (
-            self.queue(queue),
+            self.context().queue(queue),
             self.remote_channel(from, channel_state.0, channel),
         );
         if let Some(queue) = queue {
-            queue.reserve_entries(self, &remote_channel, entries);
+            queue.reserve_entries(self.context(), &remote_channel, entries);
         }
     }
 }

@@ -418,8 +418,9 @@ impl Replication {
             step_downs: self.step_downs(group),
         };
         let completion = Completion::Peer(Arc::new(receipt), 0);
-        self.groups
-            .stage_barrier(group, &self.write_backlog, completion);
+        self.context()
+            .groups
+            .stage_barrier(group, &self.context().write_backlog, completion);
     }
 
     /// Confirms a committed barrier to the node that requested it. Does nothing if this node has

@@ -17,7 +17,7 @@ pub(in crate::replication) struct SentAlarms(Mutex<(bool, bool)>);
 impl Replication {
     /// Sends this node's alarms to the other nodes if they have changed. Called on each tick.
     pub(in crate::replication) fn tick_alarms(&self) {
-        let now = self.flow.alarms.local();
+        let now = self.context().flow.alarms.local();
         let before = std::mem::replace(&mut *self.sent_alarms.0.lock(), now);
         if before != now {
             for node in self.other_nodes() {
@@ -27,19 +27,19 @@ impl Replication {
     }
 
     pub(in crate::replication) fn send_alarms(&self, to: NodeId) {
-        let (memory, disk) = self.flow.alarms.local();
+        let (memory, disk) = self.context().flow.alarms.local();
         self.send_to(to, &Wire::Alarms { memory, disk });
     }
 
     pub(in crate::replication) fn on_peer_alarms(&self, from: NodeId, memory: bool, disk: bool) {
-        if self.flow.alarms.set_remote(from.0, memory, disk) {
+        if self.context().flow.alarms.set_remote(from.0, memory, disk) {
             tracing::warn!(
                 node = from.0,
                 memory,
                 disk,
                 "resource alarms changed on another node"
             );
-            self.notify_alarms_cleared();
+            self.engine.notify_alarms_cleared();
         }
     }
 }

@@ -18,7 +18,7 @@ pub(in crate::replication) struct SentDiskHolds(Mutex<DiskHolds>);
 impl Replication {
     /// Sends this node's holds to the other nodes if they have changed. Called on each tick.
     pub(in crate::replication) fn tick_disk_holds(&self) {
-        let status = self.flow.disk.status();
+        let status = self.context().flow.disk.status();
         let mut sent = self.sent_disk_holds.0.lock();
         if *sent != status.holds {
             sent.clone_from(&status.holds);

@@ -161,7 +161,7 @@ impl Replication {
         }
         let before = state.detector.slowness();
         state.received.retain(|node, _| self.links.is_up(*node));
-        state.run_round(now, self.storage.sync_times());
+        state.run_round(now, self.context().storage.sync_times());
         let after = state.detector.slowness();
         let attempt = state.next_transfer_attempt(now);
         drop(state);
@@ -215,7 +215,7 @@ impl Replication {
             return self.slowness().is_some();
         }
         let state = self.latency_monitor.state.lock();
-        let received = state.received.get(&node);
+        let received = state.received.get(node);
         received.is_some_and(|received| received.report.is_slow)
     }
 }

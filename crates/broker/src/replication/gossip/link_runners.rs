@@ -29,7 +29,7 @@ impl Replication {
     /// Call it before this node can store a parameter. The first node of a new cluster then inherits
     /// none, so the nodes never all wait for each other.
     pub(in crate::replication) fn record_inherited_links(&self) {
-        let (runners, metadata) = (&self.link_runners, self.metadata.read());
+        let (runners, metadata) = (&self.link_runners, self.engine.metadata.read());
         let mut parameters = metadata.vhosts().flat_map(|vhost| vhost.parameters());
         if runners.started_blank.load(Ordering::Relaxed) && parameters.next().is_some() {
             runners.has_inherited_links.store(true, Ordering::Relaxed);

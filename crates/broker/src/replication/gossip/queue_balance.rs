@@ -92,7 +92,7 @@ impl Replication {
     pub(super) fn send_balances(&self, queues: &[Arc<Queue>], are_all: bool) {
         if are_all {
             let reports = &self.remote_balances.0;
-            reports.retain(|(queue, _), _| self.has_queue(*queue));
+            reports.retain(|(queue, _), _| self.context().has_queue(*queue));
         }
         let rows = Vec::from_iter(queues.iter().filter_map(|queue| self.local_balance(queue)));
         let mut nodes = self.other_nodes();
@@ -111,7 +111,7 @@ impl Replication {
             led = queue
                 .with_state_unloaded(|state| state.removals.is_some().then(|| state.balance()));
         }
-        let parked = self.stats.removals.parked_for(queue.id);
+        let parked = self.context().stats.removals.parked_for(queue.id);
         (led.is_some() || parked.is_some()).then(|| WireBalance {
             queue: queue.id.0,
             led: led.map(|own| (own.entered, own.present, encode(&own.removed))),

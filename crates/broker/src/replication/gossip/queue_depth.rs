@@ -44,18 +44,19 @@ impl Replication {
     pub(crate) fn has_replica(&self, node: NodeId, driver: QueueDriver) -> bool {
         match driver {
             QueueDriver::Replicated(group) => self
+                .context()
                 .groups
                 .status(group)
                 .is_some_and(|status| status.members.contains(&node)),
             QueueDriver::Remote(_) => false,
-            QueueDriver::Logged(_) | QueueDriver::Transient => node.0 == self.node_id().0,
+            QueueDriver::Logged(_) | QueueDriver::Transient => node.0 == self.engine.node_id().0,
         }
     }
 
     /// Sends a queue's depth to all nodes without a replica, if the queue has a capacity and this
     /// node leads it.
     pub(crate) fn broadcast_depth(&self, queue: &Queue) {
-        if queue.admission.is_unrestricted() || self.is_remote(queue) {
+        if queue.admission.is_unrestricted() || self.context().is_remote(queue) {
             return;
         }
         for node in self.other_nodes() {
@@ -77,7 +78,10 @@ impl Replication {
     /// leader or a limit is new. Called once a second.
     pub(in crate::replication) fn broadcast_depths(&self) {
         let limited = std::mem::take(&mut *self.sent_depths.limited.lock());
-        for queue in limited.into_iter().filter_map(|id| self.queue(id)) {
+        for queue in limited
+            .into_iter()
+            .filter_map(|id| self.context().queue(id))
+        {
             self.track_limits(&queue);
             self.broadcast_depth(&queue);
         }
@@ -113,7 +117,11 @@ impl Replication {
     pub(in crate::replication) fn tick_depths(&self) {
         let told = Vec::from_iter(self.sent_depths.depths.lock().keys().copied());
         for (id, to) in told {
-            match self.queue(id).filter(|queue| !self.is_remote(queue)) {
+            match self
+                .context()
+                .queue(id)
+                .filter(|queue| !self.context().is_remote(queue))
+            {
                 Some(queue) => self.send_depth_if_changed(to, &queue),
                 None => drop(self.sent_depths.depths.lock().remove(&(id, to))),
             }
@@ -122,15 +130,19 @@ impl Replication {
 
     /// Handles the depth that the leader of a remote queue has reported.
     pub(in crate::replication) fn on_queue_depth(&self, queue: QueueId, messages: u64, bytes: u64) {
-        let queue = self.queue(queue);
+        let queue = self.context().queue(queue);
         if let Some(queue) =
-            queue.filter(|queue| !self.has_replica(NodeId(self.node_id().0), queue.driver))
+            queue.filter(|queue| !self.has_replica(NodeId(self.engine.node_id().0), queue.driver))
         {
             let size = Some((messages, bytes));
-            queue
-                .admission
-                .remote_size_changed(self, &queue, clock::now(), size, Load::default());
-            self.release_parked(&queue);
+            queue.admission.remote_size_changed(
+                self.context(),
+                &queue,
+                clock::now(),
+                size,
+                Load::default(),
+            );
+            self.engine.release_parked(&queue);
         }
     }
 
@@ -149,7 +161,7 @@ impl Replication {
             };
             for queue in targets
                 .iter()
-                .filter_map(|queue| self.queue(QueueId(queue)))
+                .filter_map(|queue| self.context().queue(QueueId(queue)))
             {
                 if queue.admission.is_unrestricted() {
                     continue;
@@ -160,10 +172,14 @@ impl Replication {
                 };
                 let bytes = queue.logical_bytes(blob.lengths());
                 let load = Load::of(bytes, u64::from(blob_len));
-                queue
-                    .admission
-                    .remote_size_changed(self, &queue, clock::now(), None, load);
-                self.release_parked(&queue);
+                queue.admission.remote_size_changed(
+                    self.context(),
+                    &queue,
+                    clock::now(),
+                    None,
+                    load,
+                );
+                self.engine.release_parked(&queue);
             }
         }
     }

@@ -360,7 +360,7 @@ impl Replication {
         };
         let changed = std::mem::take(&mut *self.remote_stats.changed.lock());
         let count = match are_all {
-            true => self.queues.len(),
+            true => self.context().queues.len(),
             false => changed.len(),
         };
         self.remote_stats.is_scanning.store(true, Ordering::Release);
@@ -378,8 +378,11 @@ impl Replication {
         // A node that refuses parked messages lists their queue each time.
         let changed = BTreeSet::from_iter(changed.iter().copied());
         let queues: Vec<Arc<Queue>> = match are_all {
-            true => self.all_queues(),
-            false => changed.iter().filter_map(|id| self.queue(*id)).collect(),
+            true => self.context().all_queues(),
+            false => changed
+                .iter()
+                .filter_map(|id| self.context().queue(*id))
+                .collect(),
         };
         // Any other queue stays marked as changed until the full scan that follows an election.
         let led = queues

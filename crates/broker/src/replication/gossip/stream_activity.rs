@@ -48,13 +48,13 @@ impl Replication {
         let repeat = round.is_multiple_of(ROUNDS_BETWEEN_REPEATS);
         let nodes = self.other_nodes();
         let mut reports: BTreeMap<NodeId, Vec<StreamReport>> = BTreeMap::new();
-        for (queue, stream) in self.all_streams() {
+        for (queue, stream) in self.engine.all_streams() {
             let Some(activity) = stream.take_report(repeat) else {
                 continue;
             };
             for node in &nodes {
                 let needs_summary =
-                    self.leads(queue.driver) && !self.has_replica(*node, queue.driver);
+                    self.context().leads(queue.driver) && !self.has_replica(*node, queue.driver);
                 reports.entry(*node).or_default().push(StreamReport {
                     queue: queue.id.0,
                     activity,
@@ -75,11 +75,11 @@ impl Replication {
         reports: Vec<StreamReport>,
     ) {
         for report in reports {
-            if let Some(queue) = self.queue(QueueId(report.queue))
+            if let Some(queue) = self.context().queue(QueueId(report.queue))
                 && let Some(stream) = &queue.stream
             {
                 if let Some(summary) = &report.summary {
-                    stream.follow_retention(&self.storage, summary);
+                    stream.follow_retention(&self.context().storage, summary);
                 }
                 stream.on_report(from.0, report.activity, report.summary);
             }
@@ -88,7 +88,7 @@ impl Replication {
 
     /// Stops counting the stream consumers of a node whose link is down.
     pub(in crate::replication) fn forget_stream_consumers(&self, node: NodeId) {
-        for (_, stream) in self.all_streams() {
+        for (_, stream) in self.engine.all_streams() {
             stream.on_node_down(node.0);
         }
     }

@@ -104,13 +104,13 @@ impl RemoteUsage {
 impl Replication {
     /// Returns this node's tenant usage if it has changed since it was last sent.
     fn changed_tenant_usage(&self) -> Option<UsageByTenant> {
-        let counted = self.metadata.read().tenants_with_count_limits();
+        let counted = self.engine.metadata.read().tenants_with_count_limits();
         let mut open: UsageByTenant = counted
             .into_iter()
             .map(|tenant| (tenant, TenantUsage::default()))
             .collect();
         if !open.is_empty() {
-            for session in &self.connections {
+            for session in &self.context().connections {
                 self.count_session(session.value(), &mut open);
             }
         }
@@ -130,7 +130,7 @@ impl Replication {
         let has = TenantUsage {
             connections: 1,
             channels,
-            consumers: self.session_consumer_count(session) as u64,
+            consumers: self.engine.session_consumer_count(session) as u64,
         };
         for (_, open) in open.iter_mut().filter(|(tenant, _)| is_of(tenant)) {
             open.add(has);

@@ -21,7 +21,7 @@ impl Replication {
     /// Returns whether nothing is left to do.
     async fn try_to_name_cluster(&self, configured: Option<&str>) -> bool {
         let (is_named, has_feature) = {
-            let metadata = self.metadata.read();
+            let metadata = self.engine.metadata.read();
             let recorded = metadata.membership().cluster_name();
             let is_named = recorded.is_some() && (configured.is_none() || configured == recorded);
             (is_named, metadata.has_feature(Feature::MessageAccounting))

@@ -78,25 +78,26 @@ impl Replication {
 
     /// Returns the number of groups in use. Until it is recorded, that is all that this node runs.
     pub(crate) fn used_group_count(&self) -> u32 {
-        self.recorded_group_count().unwrap_or(self.group_count)
+        self.recorded_group_count()
+            .unwrap_or(self.engine.group_count)
     }
 
     /// Takes the number of groups from the metadata, and stops this node if it runs too few. Returns
     /// whether the number in use has changed.
     pub(in crate::replication) fn adopt_group_count(&self) -> bool {
         let (in_use, required) = {
-            let metadata = self.metadata.read();
+            let metadata = self.engine.metadata.read();
             let groups = metadata.replica_groups();
             (groups.in_use().unwrap_or(0), groups.required())
         };
-        self.require_groups(required);
+        self.engine.require_groups(required);
         self.group_counts.in_use.swap(in_use, Ordering::AcqRel) != in_use
     }
 
     /// Checks that this node runs the groups that its metadata and its journal have.
     pub(crate) fn check_group_count(&self) -> Result<(), OpenError> {
-        let configured = self.group_count;
-        let required = self.metadata.read().replica_groups().required();
+        let configured = self.engine.group_count;
+        let required = self.engine.metadata.read().replica_groups().required();
         if required > configured {
             return Err(OpenError::Failed(too_few_groups(configured, required)));
         }
@@ -108,12 +109,12 @@ impl Replication {
     }
 
     fn own_group_report(&self) -> GroupReport {
-        let required = self.metadata.read().replica_groups().required();
+        let required = self.engine.metadata.read().replica_groups().required();
         let initialized = self
             .queue_groups()
             .take_while(|group| group.is_initialized());
         GroupReport {
-            running: self.group_count,
+            running: self.engine.group_count,
             initialized: initialized.count() as u32,
             required,
         }
@@ -143,7 +144,7 @@ impl Replication {
 
     pub(in crate::replication) fn on_group_report(&self, from: NodeId, report: GroupReport) {
         self.group_counts.received.lock().insert(from, report);
-        self.require_groups(report.required);
+        self.engine.require_groups(report.required);
     }
 
     pub(in crate::replication) fn forget_group_report(&self, node: NodeId) {
@@ -167,7 +168,7 @@ impl Replication {
         let received = self.group_counts.received.lock();
         received
             .iter()
-            .filter(|(_, report)| report.running != self.group_count)
+            .filter(|(_, report)| report.running != self.engine.group_count)
             .map(|(node, report)| (*node, report.running))
             .collect()
     }
@@ -177,7 +178,7 @@ impl Replication {
             "{GROUPS_DIFFER}: it is {} on this node and {groups} on node {}. The cluster cannot \
              finish its first start or its upgrade like that; set it to the highest value on all \
              nodes",
-            self.group_count, node.0
+            self.engine.group_count, node.0
         )
     }
 
@@ -194,7 +195,7 @@ impl Replication {
             self.send_changed_group_report();
             let conflicts = self.group_count_conflicts();
             if let Some((node, groups)) = conflicts.iter().copied().max_by_key(|other| other.1) {
-                if groups > self.group_count {
+                if groups > self.engine.group_count {
                     return Err(OpenError::Failed(self.describe_conflict(node, groups)));
                 }
                 return Ok(());
@@ -219,7 +220,7 @@ impl Replication {
     /// are assigned to it.
     pub(super) async fn tick_group_count(&self) {
         self.send_changed_group_report();
-        if self.is_starting() {
+        if self.context().is_starting() {
             return;
         }
         if let Some((node, groups)) = self.group_count_conflicts().pop()
@@ -233,10 +234,10 @@ impl Replication {
         for group in self.queue_groups().skip(self.used_group_count() as usize) {
             group.stop_initializing();
         }
-        let groups = self.metadata.read().replica_groups().clone();
+        let groups = self.engine.metadata.read().replica_groups().clone();
         let planned: Vec<(u32, CoreNodeId)> = groups.planned().collect();
         for (number, founder) in planned {
-            if founder != self.node_id() || !self.is_up_to_date() {
+            if founder != self.engine.node_id() || !self.is_up_to_date() {
                 continue;
             }
             let Some(group) = self.group(number) else {
@@ -266,7 +267,7 @@ impl Replication {
 
     fn next_group_change(&self) -> Option<GroupChange> {
         let reports = self.all_group_reports()?;
-        let metadata = self.metadata.read();
+        let metadata = self.engine.metadata.read();
         // The feature keeps out nodes of 0.2.0, which cannot read the change.
         if !metadata.has_feature(Feature::MessageAccounting) {
             return None;

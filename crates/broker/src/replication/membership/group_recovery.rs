@@ -68,11 +68,11 @@ impl Replication {
 
     /// Runs the periodic work of every node.
     pub(super) async fn tick_group_recovery(&self) {
-        if self.is_starting() || !self.is_up_to_date() {
+        if self.context().is_starting() || !self.is_up_to_date() {
             return;
         }
         self.find_foreign_groups().await;
-        let recovery = self.metadata.read().group_recovery().clone();
+        let recovery = self.engine.metadata.read().group_recovery().clone();
         let numbers = Vec::from_iter(recovery.groups().iter().copied());
         let surveys = self.survey_groups(numbers, &self.other_nodes()).await;
         let is_metadata_leader = self.metadata_group().is_some_and(|own| own.is_leading());
@@ -88,18 +88,18 @@ impl Replication {
             }
         }
         self.log_awaited_nodes(awaited);
-        if !own_groups.is_empty() || recovery.lock_holder() == Some(self.node_id()) {
+        if !own_groups.is_empty() || recovery.lock_holder() == Some(self.engine.node_id()) {
             self.recover_groups(own_groups).await;
         }
     }
 
     /// Takes the lock, and continues those of these groups for which this node is still the one.
     async fn recover_groups(&self, mut numbers: Vec<u32>) {
-        let node = self.node_id();
+        let node = self.engine.node_id();
         if !self.log_recovery_step(RecoveryStep::Lock { node }).await {
             return;
         }
-        let recovery = self.metadata.read().group_recovery().clone();
+        let recovery = self.engine.metadata.read().group_recovery().clone();
         if recovery.lock_holder() != Some(node) {
             return;
         }
@@ -111,7 +111,7 @@ impl Replication {
             }
         }
         // After a failure, the new entry may be on the disk although no survey shows it.
-        if !self.failure.has_failed() {
+        if !self.context().failure.has_failed() {
             self.log_recovery_step(RecoveryStep::Unlock { node }).await;
         }
     }

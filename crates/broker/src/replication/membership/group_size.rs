@@ -74,7 +74,7 @@ impl Replication {
     /// Returns the target of each group that has queues. Scans all queues if the metadata has
     /// changed since the last call.
     pub(in crate::replication) fn group_targets(&self) -> GroupTargets {
-        let metadata = self.metadata.read();
+        let metadata = self.engine.metadata.read();
         let mut known = self.cached_group_targets.lock();
         if known.0 != metadata.version() {
             let mut most = BTreeMap::new();
@@ -117,7 +117,7 @@ impl Replication {
             .and_then(Value::as_i64);
         let size = self.effective_group_size(asked.and_then(|size| u32::try_from(size).ok()));
         let count = self.recorded_group_count();
-        let mut spare = reserved_groups(count.unwrap_or(self.group_count));
+        let mut spare = reserved_groups(count.unwrap_or(self.engine.group_count));
         if count.is_none() {
             // Another node may run fewer groups than this one, so no further group gets a queue.
             let occupied = self.group_targets().keys().max().map_or(1, |last| last + 1);
@@ -143,7 +143,7 @@ impl Replication {
         let has_majority = |group: &u32| self.has_majority_in(group + 1);
         let mut usable = Vec::from_iter((0..reserved.start).filter(has_majority));
         if usable.len() == reserved.start as usize
-            || !self.metadata.read().creates_replicated_queue(wanted)
+            || !self.engine.metadata.read().creates_replicated_queue(wanted)
         {
             return None;
         }
@@ -165,12 +165,17 @@ impl Replication {
         let members = group.status().members;
         if members.is_empty() {
             // No leader has announced the members yet. That is usual just after a start.
-            let has_forgotten_nodes = self.metadata.read().membership().has_forgotten_nodes();
+            let has_forgotten_nodes = self
+                .engine
+                .metadata
+                .read()
+                .membership()
+                .has_forgotten_nodes();
             return !has_forgotten_nodes && self.unreachable_nodes().is_empty();
         }
         let reached = members.iter().filter(|node| !self.is_unreachable(**node));
         let has_majority = reached.count() * 2 > members.len();
-        let metadata = self.metadata.read();
+        let metadata = self.engine.metadata.read();
         has_majority && !metadata.group_recovery().groups().contains(&number)
     }
 
@@ -184,7 +189,7 @@ impl Replication {
         {
             return false;
         }
-        let metadata = self.metadata.read();
+        let metadata = self.engine.metadata.read();
         let mut queues = metadata.queues();
         queues.any(|other| {
             let asked = other.settings.initial_group_size;

@@ -70,6 +70,7 @@ impl Replication {
     /// Stores the cluster id of the metadata in the data directory, unless it has one.
     pub(super) fn adopt_cluster_id(&self) {
         let agreed = self
+            .engine
             .metadata
             .read()
             .membership()

@@ -16,7 +16,7 @@ impl Replication {
 
     /// Sends this node's maintenance state to another node.
     pub(crate) fn send_maintenance(&self, to: NodeId) {
-        let is_drained = self.maintenance.is_drained();
+        let is_drained = self.engine.maintenance.is_drained();
         self.send_to(to, &Wire::Maintenance { is_drained });
     }
 }

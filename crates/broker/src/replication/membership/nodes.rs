@@ -71,7 +71,7 @@ impl ClusterNodes {
     }
 
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
-        self.addresses.read().get(&node).cloned()
+        self.addresses.read().get(node).cloned()
     }
 
     pub(in crate::replication) fn all(&self) -> Vec<ClusterMember> {
@@ -111,7 +111,7 @@ pub(in crate::replication) async fn run_membership_task(replication: Weak<Replic
         this.tick_group_recovery().await;
         // Only the leader proposes these changes here, so that there is one proposer at a time. A
         // starting node makes its own proposals.
-        if !this.is_starting()
+        if !this.context().is_starting()
             && this
                 .metadata_group()
                 .is_some_and(|group| group.is_leading())
@@ -130,7 +130,10 @@ pub(in crate::replication) async fn run_membership_task(replication: Weak<Replic
 /// logs belong to a different history.
 pub(in crate::replication) async fn forget_other_nodes(weak: Weak<Replication>) {
     // Nodes that joined recently are known only once the log has been replayed.
-    while weak.upgrade().is_some_and(|this| this.is_starting()) {
+    while weak
+        .upgrade()
+        .is_some_and(|this| this.context().is_starting())
+    {
         tokio::time::sleep(TICK_INTERVAL).await;
     }
     let others = weak.upgrade().map(|this| this.other_nodes());
@@ -160,7 +163,7 @@ impl Replication {
     /// Updates the node list, the links and the address book from the metadata.
     pub(crate) fn refresh_nodes(&self) {
         self.adopt_cluster_id();
-        let metadata = self.metadata.read();
+        let metadata = self.engine.metadata.read();
         let roster = metadata.membership();
         let configured = self.options.members.iter();
         let nodes =
@@ -202,7 +205,7 @@ impl Replication {
                 transport.remove_peer(node);
             }
             self.address_book
-                .update(self.nodes.all(), self.is_starting());
+                .update(self.nodes.all(), self.context().is_starting());
         }
     }
 
@@ -282,11 +285,11 @@ impl Replication {
             return;
         };
         let status = metadata.status();
-        if self.is_starting() {
+        if self.context().is_starting() {
             self.dial_stored_voters(&status.members);
         }
         self.address_book
-            .update(self.nodes.all(), self.is_starting());
+            .update(self.nodes.all(), self.context().is_starting());
         self.adopt_cluster_id();
         let waiting = !status.members.contains(&self.me());
         if self.nodes.is_joining.swap(waiting, Ordering::AcqRel) && !waiting {
@@ -297,7 +300,7 @@ impl Replication {
         if waiting || known.as_deref() != self.configured_address(self.me()) {
             self.announce_address();
         }
-        if self.is_starting() {
+        if self.context().is_starting() {
             return;
         }
         let nodes = self.nodes.ids();
@@ -330,7 +333,7 @@ impl Replication {
     /// not be configured with all of them.
     fn record_initial_members(&self) {
         let founders: Vec<(NodeId, String)> = {
-            let metadata = self.metadata.read();
+            let metadata = self.engine.metadata.read();
             let roster = metadata.membership();
             let known = self.nodes.addresses.read();
             let unwritten = known.iter().filter(|(node, _)| {

@@ -37,7 +37,7 @@ impl Replication {
         let status = self.group(number)?.status();
         let demand = self.group_targets().get(&(number - 1)).copied();
         let size = demand.map_or(self.effective_group_size(None), |demand| demand.size);
-        let roster = self.metadata.read().membership().clone();
+        let roster = self.engine.metadata.read().membership().clone();
         let may_join = |other: NodeId| {
             !self.is_unreachable(other) && roster.may_auto_add(number, CoreNodeId(other.0))
         };

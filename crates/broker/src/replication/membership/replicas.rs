@@ -33,13 +33,18 @@ impl Replication {
         queue: &Queue,
     ) -> Option<ReplicaStatus> {
         let group = queue.driver.group()?;
-        let status = self.groups.status(group)?;
+        let status = self.context().groups.status(group)?;
         Some(ReplicaStatus {
             term: status.term,
             last_index: status.last_index,
-            commit_index: self.groups.commit_index(group)?.min(status.last_index),
+            commit_index: self
+                .context()
+                .groups
+                .commit_index(group)?
+                .min(status.last_index),
             applied_index: status.applied_index,
             checkpoint_index: self
+                .context()
                 .storage
                 .checkpoints()
                 .covered(queue.store())

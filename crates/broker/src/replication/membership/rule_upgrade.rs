@@ -10,7 +10,7 @@ impl Replication {
     /// others, so that none of them still runs release 0.1.0. The cluster must have its id first,
     /// because the id keeps such a node from linking with one of release 0.2.0.
     pub(crate) async fn upgrade_rules(&self) {
-        let is_upgraded = self.metadata.read().has_upgraded_rules();
+        let is_upgraded = self.engine.metadata.read().has_upgraded_rules();
         if is_upgraded || self.identity().cluster_id().is_none() || !self.has_linked_with_all() {
             return;
         }
@@ -24,7 +24,7 @@ impl Replication {
     pub(crate) async fn enable_features(&self) {
         let feature = Feature::MessageAccounting;
         let supports = |node| self.links.supports(node, Capability::MessageAccounting);
-        if self.metadata.read().has_feature(feature)
+        if self.engine.metadata.read().has_feature(feature)
             || !self.other_nodes().into_iter().all(supports)
             || !self.group_count_conflicts().is_empty()
         {
@@ -38,7 +38,12 @@ impl Replication {
     /// Refuses new links with nodes that lack an enabled feature. They would skip the changes that
     /// they cannot read, and so give later queues other ids.
     pub(in crate::replication) fn require_enabled_features(&self) {
-        if self.metadata.read().has_feature(Feature::MessageAccounting) {
+        if self
+            .engine
+            .metadata
+            .read()
+            .has_feature(Feature::MessageAccounting)
+        {
             self.identity().require(Capability::MessageAccounting);
         }
     }

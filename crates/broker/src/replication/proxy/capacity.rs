@@ -49,7 +49,12 @@ impl Replication {
             by_node.entry(node).or_default().push(grant);
         }
         for (node, grants) in by_node {
-            self.send_grants(queue.id, node, grants, queue.admission.leader_state(self));
+            self.send_grants(
+                queue.id,
+                node,
+                grants,
+                queue.admission.leader_state(self.context()),
+            );
         }
     }
 
@@ -61,10 +66,14 @@ impl Replication {
         from: u64,
         reports: Vec<ParkedReport>,
     ) {
-        if let Some((grants, leader)) = queue.admission.on_reports(self, queue.id, from, reports) {
+        if let Some((grants, leader)) =
+            queue
+                .admission
+                .on_reports(self.context(), queue.id, from, reports)
+        {
             self.send_grants(queue.id, from, grants, leader);
         }
-        self.release_parked(queue);
+        self.engine.release_parked(queue);
     }
 
     /// Handles the capacity that a queue's leader has granted to channels of this node.
@@ -75,7 +84,9 @@ impl Replication {
         leader: LeaderState,
     ) {
         queue.admission.on_grants(grants, leader);
-        self.release_parked(queue);
-        queue.admission.unblock_idle(self, queue.id, leader);
+        self.engine.release_parked(queue);
+        queue
+            .admission
+            .unblock_idle(self.context(), queue.id, leader);
     }
 }

@@ -168,7 +168,7 @@ impl Replication {
         };
         // Register the attachment before its first delivery can arrive.
         self.attachments.insert(id, attachment);
-        let attached = match self.is_remote(queue) {
+        let attached = match self.context().is_remote(queue) {
             true => {
                 self.attach_remote(queue, channel, &consumer, Vec::new(), AttachKind::New)
                     .await
@@ -177,7 +177,7 @@ impl Replication {
         };
         let attached = match attached {
             Ok(None) => queue
-                .add_consumer(self, channel, consumer, deferred)
+                .add_consumer(self.context(), channel, consumer, deferred)
                 .map(|()| self.me())
                 .map_err(CallError::Queue),
             Ok(Some(at)) => Ok(at),
@@ -297,7 +297,7 @@ impl Replication {
             .filter(|own| !own.paused.contains(Pause::WINDOW))
             .map(|own| (own.queue.clone(), *own.key()))
             .collect();
-        silenced.retain(|(queue, _)| self.is_remote(queue));
+        silenced.retain(|(queue, _)| self.context().is_remote(queue));
         for (queue, consumer) in &silenced {
             self.pause_remote(queue, *consumer, Pause::WINDOW);
         }
@@ -381,7 +381,9 @@ impl Replication {
     /// Removes a closing channel's attachments to a queue. Its unsent settlements are replayed to
     /// the leader, so that those messages are not requeued with the channel's other deliveries.
     pub(crate) fn forget_channel(&self, queue: &Queue, channel: ChannelId) {
-        self.redeliveries.forget_channel(queue.id, channel);
+        self.context()
+            .redeliveries
+            .forget_channel(queue.id, channel);
         let mut is_attaching = false;
         for consumer in self.attachments.of_queue(queue.id, channel..=channel) {
             let attachment = self.attachments.remove(consumer);
@@ -429,7 +431,7 @@ impl Replication {
         if !counts || !deliveries.open {
             return;
         }
-        deliveries.record_queue(queue.id, |id| self.has_queue(id));
+        deliveries.record_queue(queue.id, |id| self.context().has_queue(id));
         let mut traffic = QueueTraffic::default();
         traffic.delivered(no_ack, redelivered);
         deliveries.stats.add(queue.id, traffic);
@@ -439,8 +441,12 @@ impl Replication {
         };
         deliveries.update_quotas();
         if redelivered && !no_ack {
-            self.redeliveries
-                .record_remote(&queue, channel.id, entry, message.properties);
+            self.context().redeliveries.record_remote(
+                &queue,
+                channel.id,
+                entry,
+                message.properties,
+            );
         }
         let deliver = Outgoing::Deliver {
             consumer_tag: tag.as_str(),
@@ -455,13 +461,20 @@ impl Replication {
         let waiting = outbox.push(channel.number, &[deliver]);
         drop(deliveries);
         channel.connection.after_push(waiting);
-        if self.firehose.is_tracing(&queue.vhost) {
+        if self.context().firehose.is_tracing(&queue.vhost) {
             let name = queue.name.as_str();
-            let copy = TraceCopy::delivered(&self.firehose, &channel, &message, name, redelivered);
-            firehose::publish(self, &queue.vhost, copy);
+            let copy = TraceCopy::delivered(
+                &self.context().firehose,
+                &channel,
+                &message,
+                name,
+                redelivered,
+            );
+            firehose::publish(&self.engine, &queue.vhost, copy);
         }
         if !no_ack {
-            self.check_quota_after_remote_delivery(&queue, &channel, consumer);
+            self.engine
+                .check_quota_after_remote_delivery(&queue, &channel, consumer);
         }
         if waiting > OUTBOX_HIGH_WATER && !is_paused {
             self.pause_for_full_outbox(&channel.connection, (queue, consumer), waiting);
@@ -483,7 +496,7 @@ impl Replication {
             }
         }
         // The outbox may have drained in the meantime.
-        self.resume_waiting(session);
+        self.engine.resume_waiting(session);
     }
 
     /// Removes a consumer that its queue has cancelled, and notifies the client.

@@ -26,7 +26,9 @@ impl Replication {
     pub(in crate::replication) fn on_direct_reply(&self, message: &WireMessage) {
         let reply = message.as_new_message();
         if let Ok(name) = str::from_utf8(&reply.routing_key.bytes()) {
-            self.direct_replies.deliver_local(self, name, &reply);
+            self.engine
+                .direct_replies
+                .deliver_local(&self.engine, name, &reply);
         }
     }
 }

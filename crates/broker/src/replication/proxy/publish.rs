@@ -266,31 +266,35 @@ impl Replication {
             let mut ids = targets.iter().map(QueueId);
             // Reject a message for a queue that may not be declared here yet. It would otherwise be
             // confirmed, like a message for a deleted queue.
-            if self.is_starting() || ids.any(|queue| !self.is_known_queue(queue)) {
+            if self.context().is_starting() || ids.any(|queue| !self.engine.is_known_queue(queue)) {
                 receipt.reject_as_lost(own);
                 return Ok(());
             }
             let queues = targets
                 .iter()
-                .filter_map(|queue| self.queue(QueueId(queue)));
+                .filter_map(|queue| self.context().queue(QueueId(queue)));
             let route = Arc::new(Route::of(queues));
             receipt.add_limited_queues(&route);
             let is_late = route.queues().count() < targets.iter().len()
                 && targets
                     .iter()
-                    .any(|queue| self.tombstones.contains(QueueId(queue)));
+                    .any(|queue| self.engine.tombstones.contains(QueueId(queue)));
             if is_late {
                 receipt.reject_as_lost(own);
             }
             receipt
                 .pending
                 .fetch_add(route.outcome_count(), Ordering::AcqRel);
-            route.send(self, &meta, &blob.as_new_message(), &mut inline, || {
-                Completion::Peer(receipt.clone(), own)
-            });
+            route.send(
+                &self.engine,
+                &meta,
+                &blob.as_new_message(),
+                &mut inline,
+                || Completion::Peer(receipt.clone(), own),
+            );
             Ok(())
         });
-        inline.flush(self);
+        inline.flush(&self.engine);
         submitted
     }
 
@@ -298,7 +302,9 @@ impl Replication {
     pub(in crate::replication) fn on_publish_result(&self, number: u64, refused: &[u32]) {
         let sent = self.remote_batches.waiting.lock().remove(&number);
         let Some(sent) = sent else { return };
-        self.write_backlog.remove(message_bytes(&sent.payload));
+        self.context()
+            .write_backlog
+            .remove(message_bytes(&sent.payload));
         self.on_remote_batch_completed(&sent.payload);
         let mut first = 0;
         for completion in &sent.completions {
@@ -311,7 +317,7 @@ impl Replication {
                 complete::record_loss(completion);
             }
         }
-        complete::report_outcomes(self, &sent.completions, |place| {
+        complete::report_outcomes(&self.engine, &sent.completions, |place| {
             match refused.contains(&(place as u32)) {
                 true => PublishOutcome::Rejected,
                 false => PublishOutcome::Stored,
@@ -335,9 +341,11 @@ impl Replication {
                 .collect()
         };
         for sent in lost {
-            self.write_backlog.remove(message_bytes(&sent.payload));
+            self.context()
+                .write_backlog
+                .remove(message_bytes(&sent.payload));
             self.on_remote_batch_completed(&sent.payload);
-            complete::report_lost(self, &sent.completions);
+            complete::report_lost(&self.engine, &sent.completions);
             sent.group.on_batch_completed();
         }
     }

@@ -145,13 +145,15 @@ impl Replication {
     ) {
         if let Some(channel) = self.find_channel(channel) {
             channel.withdraw(queue, entries);
-            self.redeliveries.forget(queue, channel.id, entries);
-            self.wake_channel_quotas(&channel);
+            self.context()
+                .redeliveries
+                .forget(queue, channel.id, entries);
+            self.engine.wake_channel_quotas(&channel);
         }
     }
 
     fn find_channel(&self, channel_state: ChannelId) -> Option<Arc<ChannelState>> {
-        self.connections.iter().find_map(|session| {
+        self.context().connections.iter().find_map(|session| {
             session
                 .channels
                 .lock()
@@ -170,10 +172,10 @@ impl Replication {
                 Err(CallError::Refused(refusal)) => return Err(refusal),
                 Ok(None) => {}
             }
-            let messages = self.purge_local(queue);
+            let messages = self.engine.purge_local(queue);
             // If this node has stepped down, the purge may be incomplete, and the next leader
             // finishes it.
-            if !self.is_remote(queue) {
+            if !self.context().is_remote(queue) {
                 return self.commit_removals(queue).await.map(|()| messages);
             }
         }
@@ -183,9 +185,11 @@ impl Replication {
     async fn commit_removals(&self, queue: &Queue) -> Result<(), Refusal> {
         let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
         if let Some(group) = queue.driver.group()
-            && let Some(removal_batch) = self.groups.flush_removals(group)
+            && let Some(removal_batch) = self.context().groups.flush_removals(group)
         {
-            while self.groups.commit_status(group, removal_batch) != CommitStatus::Committed {
+            while self.context().groups.commit_status(group, removal_batch)
+                != CommitStatus::Committed
+            {
                 if Instant::now() >= end {
                     return Err(no_leader_refusal(queue));
                 }
@@ -225,7 +229,7 @@ impl Replication {
         {
             self.send_channel_client(*leader, channel);
             if *redelivered {
-                self.redeliveries.record_remote(
+                self.context().redeliveries.record_remote(
                     queue,
                     channel.id,
                     EntryId(*entry),

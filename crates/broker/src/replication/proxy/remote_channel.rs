@@ -138,7 +138,8 @@ impl RemoteChannels {
                 replication: replication.weak_self.clone(),
                 to: from,
             };
-            let state = outbox.into_channel(&replication.flow, &name, channel_state, channel);
+            let state =
+                outbox.into_channel(&replication.context().flow, &name, channel_state, channel);
             (from, state)
         };
         self.channels
@@ -166,7 +167,9 @@ impl RemoteChannels {
         guests.shuffle(&mut rand::rng());
         for (at, remote_channel) in guests {
             if replication.links.waiting_bytes(at) <= OUTBOX_HIGH_WATER / 2 {
-                replication.resume_waiting(&remote_channel.connection);
+                replication
+                    .engine
+                    .resume_waiting(&remote_channel.connection);
             }
         }
     }
@@ -226,12 +229,12 @@ impl Replication {
                 .pause(consumer, remote_channel.connection.outbox_pause());
             Some(remote_channel.clone())
         });
-        self.resume(queue, consumer, why);
+        self.engine.resume(queue, consumer, why);
         if let Some(remote_channel) = remote_channel {
             remote_channel
                 .connection
                 .wait_for_outbox(queue.id, consumer);
-            self.resume_waiting(&remote_channel.connection);
+            self.engine.resume_waiting(&remote_channel.connection);
         }
     }
 
@@ -242,8 +245,9 @@ impl Replication {
         cause: ReturnCause,
     ) {
         let mut deferred = Deferred::default();
-        self.detach_from(queue, channel, cause, &mut deferred);
-        self.run_deferred(queue, deferred);
+        self.engine
+            .detach_from(queue, channel, cause, &mut deferred);
+        self.engine.run_deferred(queue, deferred);
     }
 
     /// Notifies a remote channel's node that deliveries have timed out, so that it withdraws them
@@ -291,7 +295,8 @@ mod tests {
         let remote = RemoteChannels::default();
         let open = |id: ChannelId| {
             let (replication, to) = (Weak::new(), NodeId(2));
-            let channel = RemoteOutbox { replication, to }.into_channel(&engine.flow, "app", id, 1);
+            let channel =
+                RemoteOutbox { replication, to }.into_channel(&engine.context.flow, "app", id, 1);
             remote.channels.insert(id, (to, channel.clone()));
             channel
         };
@@ -302,14 +307,14 @@ mod tests {
         let (polling, consuming) = (ChannelId(1), ChannelId(2));
         let deferred = &mut Deferred::default();
 
-        let got = queue.get(engine, &open(polling), false, deferred);
+        let got = queue.get(&engine.context, &open(polling), false, deferred);
         assert!(matches!(got, Ok(None)));
         let consumer = Consumer::new(ConsumerId(3), consuming, ConsumerTag::new("tag"));
-        let added = queue.add_consumer(engine, &open(consuming), consumer, deferred);
+        let added = queue.add_consumer(&engine.context, &open(consuming), consumer, deferred);
         assert!(added.is_ok());
         assert_eq!(kept(), [consuming]);
 
-        queue.step_down(engine, &engine.settings_of(&queue));
+        queue.step_down(&engine.context, &engine.settings_of(&queue));
         assert!(kept().is_empty());
     }
 }

@@ -23,7 +23,7 @@ use crate::replication::rpc::{GetRequest, Leader};
 impl Replication {
     /// Returns the queue if this node leads it and is not shutting down.
     pub(in crate::replication) fn led_queue(&self, queue: u64) -> Option<Arc<Queue>> {
-        let queue = self.queue(QueueId(queue))?;
+        let queue = self.context().queue(QueueId(queue))?;
         let is_ending = self.is_shutting_down.load(Ordering::Acquire);
         (self.queue_leader(&queue) == Leader::Local && !is_ending).then_some(queue)
     }
@@ -102,7 +102,9 @@ impl Replication {
             | Call::Stream(_)
             | Call::Backup { .. } => CallResponse::Error(WireError::Unavailable),
             // The caller retries shortly.
-            Call::Get { .. } if self.is_fenced(queue.driver) || self.is_starting() => {
+            Call::Get { .. }
+                if self.context().is_fenced(queue.driver) || self.context().is_starting() =>
+            {
                 CallResponse::Error(WireError::Unavailable)
             }
             Call::Get {
@@ -123,7 +125,7 @@ impl Replication {
     }
 
     fn serve_replica_status(&self, queue: u64) -> CallResponse {
-        let queue = self.queue(QueueId(queue));
+        let queue = self.context().queue(QueueId(queue));
         match queue.and_then(|queue| self.local_replica_status(&queue)) {
             Some(copy) => CallResponse::ExtendedReplicaStatus {
                 term: copy.term,
@@ -147,19 +149,19 @@ impl Replication {
     ) -> CallResponse {
         let remote_channel = self.remote_channel(from, channel, 0);
         if queue.counts().ready > 0
-            && let Some(group) = self.with_queue(queue, |deferred| {
-                queue.prepare_deliveries(self, 1, deferred)
+            && let Some(group) = self.engine.with_queue(queue, |deferred| {
+                queue.prepare_deliveries(self.context(), 1, deferred)
             })
         {
-            self.groups.flush_group(group);
+            self.context().groups.flush_group(group);
             // The caller retries shortly, by which time the commit should be done.
             return CallResponse::Error(WireError::Unavailable);
         }
         let mut deferred = Deferred::default();
         queue.touch();
-        let got = queue.get(self, &remote_channel, no_ack, &mut deferred);
+        let got = queue.get(self.context(), &remote_channel, no_ack, &mut deferred);
         let must_repeat = deferred.must_repeat_get;
-        self.run_deferred(queue, deferred);
+        self.engine.run_deferred(queue, deferred);
         match got {
             Ok(None) if must_repeat => CallResponse::Error(WireError::Unavailable),
             Err(error) => CallResponse::Error(WireError::of(error)),
@@ -200,11 +202,11 @@ impl Replication {
         let remote_channel = self.remote_channel(from, *channel_state, *channel);
         // A consumer with unacknowledged deliveries has been attached before.
         if held.is_empty()
-            && let Some(group) = self.with_queue(queue, |deferred| {
-                queue.prepare_deliveries(self, consumer.prefetch, deferred)
+            && let Some(group) = self.engine.with_queue(queue, |deferred| {
+                queue.prepare_deliveries(self.context(), consumer.prefetch, deferred)
             })
         {
-            self.groups.flush_group(group);
+            self.context().groups.flush_group(group);
         }
         let held: Vec<EntryId> = held.iter().copied().map(EntryId).collect();
         let consumer = Consumer {
@@ -220,9 +222,15 @@ impl Replication {
             paused: Pause::from_bits(consumer.paused),
         };
         let mut deferred = Deferred::default();
-        let taken =
-            queue.reattach_consumer(self, &remote_channel, consumer, &held, kind, &mut deferred);
-        self.run_deferred(queue, deferred);
+        let taken = queue.reattach_consumer(
+            self.context(),
+            &remote_channel,
+            consumer,
+            &held,
+            kind,
+            &mut deferred,
+        );
+        self.engine.run_deferred(queue, deferred);
         match taken {
             Ok(()) => CallResponse::Attached,
             Err(error) => CallResponse::Error(WireError::of(error)),

@@ -64,7 +64,7 @@ impl Replication {
         let is_replayable_requeue =
             queue.driver.is_replicated() && matches!(how, Settlement::Requeue(_));
         let acquired_counts = if is_replayable_requeue {
-            self.redeliveries.take(queue.id, channel, entries)
+            self.context().redeliveries.take(queue.id, channel, entries)
         } else {
             Vec::new()
         };
@@ -75,8 +75,11 @@ impl Replication {
             acquired_counts,
             how,
         };
-        if is_replayable_requeue && !self.is_remote(queue) && !self.is_resyncing(queue.driver) {
-            if let Some(queue) = self.queue(queue.id) {
+        if is_replayable_requeue
+            && !self.context().is_remote(queue)
+            && !self.context().is_resyncing(queue.driver)
+        {
+            if let Some(queue) = self.context().queue(queue.id) {
                 self.settle_as_leader(&queue, &settle);
             }
             return true;
@@ -118,8 +121,14 @@ impl Replication {
     }
 
     fn settle_as_leader(&self, queue: &Arc<Queue>, settle: &UnsentSettlement) {
-        self.with_queue(queue, |deferred| {
-            queue.settle_local(self, settle.channel, &settle.entries, settle.how, deferred);
+        self.engine.with_queue(queue, |deferred| {
+            queue.settle_local(
+                self.context(),
+                settle.channel,
+                &settle.entries,
+                settle.how,
+                deferred,
+            );
         });
         self.buffer_if_requeue(queue, settle, Some(self.me()));
     }
@@ -142,7 +151,7 @@ impl Replication {
         let unsent = std::mem::take(&mut *self.unsent_settlements.0.lock());
         let mut left = Vec::new();
         for settle in unsent {
-            let Some(queue) = self.queue(settle.queue) else {
+            let Some(queue) = self.context().queue(settle.queue) else {
                 continue;
             };
             let sent = match self.queue_leader(&queue) {

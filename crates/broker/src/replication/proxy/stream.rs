@@ -234,7 +234,9 @@ impl Replication {
 
     async fn serve_stream_call(&self, queue: u64, call: StreamCall) -> Option<StreamResponse> {
         let queue = match call {
-            StreamCall::ReplicaEnd | StreamCall::ReadReplica { .. } => self.queue(QueueId(queue)),
+            StreamCall::ReplicaEnd | StreamCall::ReadReplica { .. } => {
+                self.context().queue(QueueId(queue))
+            }
             StreamCall::Bounds { .. } | StreamCall::Read { .. } | StreamCall::NamedOffsets => {
                 self.led_queue(queue)
             }
@@ -246,9 +248,11 @@ impl Replication {
             StreamCall::Bounds { time_ms, name } => {
                 StreamResponse::Bounds(stream.bounds(Timestamp(time_ms), name.as_deref()))
             }
-            StreamCall::ReadReplica { offset } => {
-                read_response(&stream, offset, self.read_replica(&stream, offset).await)
-            }
+            StreamCall::ReadReplica { offset } => read_response(
+                &stream,
+                offset,
+                self.engine.read_replica(&stream, offset).await,
+            ),
             StreamCall::Read { offset, may_wait } => {
                 self.serve_read(&stream, offset, may_wait).await
             }
@@ -266,7 +270,7 @@ impl Replication {
             // The read below shows whether anything has arrived.
             let _ = timeout(POLL_WAIT, changed).await;
         }
-        let local = self.read_replica(stream, offset).await;
+        let local = self.engine.read_replica(stream, offset).await;
         let outcome = self.recover_stream_read(stream, offset, local).await;
         read_response(stream, offset, outcome)
     }

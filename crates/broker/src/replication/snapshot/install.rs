@@ -39,42 +39,45 @@ pub(super) fn install_metadata(
     index: u64,
     blob: &[u8],
 ) -> Result<(), SnapshotError> {
-    replication
+    let engine = &replication.engine;
+    let context = replication.context();
+    context
         .storage
         .checkpoints()
         .put(&[(METADATA_STORE, index, blob)])?;
     let tenants_before = tenants(replication);
-    replication.metadata.restore(blob)?;
-    replication.metadata.on_snapshot_installed();
+    engine.metadata.restore(blob)?;
+    engine.metadata.on_snapshot_installed();
     forget_exchanges(replication);
-    replication.firehose.update(&replication.metadata.read());
-    replication.stats.audit.update(&replication.metadata.read());
+    context.firehose.update(&engine.metadata.read());
+    context.stats.audit.update(&engine.metadata.read());
     replication.refresh_nodes();
     replication.require_enabled_features();
     replication.adopt_group_count();
     replication.end_deliveries_of_recovering_groups();
     let left = declare_missing(replication);
-    let next = replication.metadata.read().next_queue_id();
-    replication.mark_queues_known_below(next.0);
+    let next = engine.metadata.read().next_queue_id();
+    engine.mark_queues_known_below(next.0);
     replication.discard_early_batches_below(next);
-    for queue in replication.all_queues() {
+    for queue in context.all_queues() {
         if !left.contains(&queue.id) {
-            replication.remove_queue(queue.id);
+            engine.remove_queue(queue.id);
         }
     }
     // Drop the stores of deleted queues whose declarations have not been replayed since the start.
-    replication.drop_deleted_stores(replication.storage.segments().stores());
+    engine.drop_deleted_stores(context.storage.segments().stores());
     update_tenants(replication, tenants_before);
-    replication.stats.topology.send(TopologyChange::All);
+    context.stats.topology.send(TopologyChange::All);
     Ok(())
 }
 
 /// Drops the state that is kept by exchange name, for exchanges that may have been deleted in the
 /// changes that this node missed.
 fn forget_exchanges(replication: &Replication) {
-    replication.recent_histories.clear();
-    let metadata = replication.metadata.read();
+    replication.engine.recent_histories.clear();
+    let metadata = replication.engine.metadata.read();
     replication
+        .context()
         .stats
         .traffic
         .exchanges
@@ -85,7 +88,7 @@ fn forget_exchanges(replication: &Replication) {
 }
 
 fn tenants(replication: &Replication) -> HashSet<Tenant> {
-    let metadata = replication.metadata.read();
+    let metadata = replication.engine.metadata.read();
     let users = metadata.users().map(|(name, _)| Tenant::User(name.clone()));
     let vhosts = metadata
         .vhosts()
@@ -98,34 +101,35 @@ fn tenants(replication: &Replication) -> HashSet<Tenant> {
 fn update_tenants(replication: &Replication, before: HashSet<Tenant>) {
     let now = tenants(replication);
     now.iter()
-        .for_each(|tenant| replication.on_unacked_limit_changed(tenant));
+        .for_each(|tenant| replication.engine.on_unacked_limit_changed(tenant));
     let gone = before.into_iter().filter(|tenant| !now.contains(tenant));
     let events = gone.map(|tenant| match tenant {
         Tenant::User(user) => MetadataEvent::UserDeleted { user },
         Tenant::Vhost(vhost) => MetadataEvent::VhostDeleted { vhost },
     });
-    replication.on_events(&Vec::from_iter(events));
+    replication.engine.on_events(&Vec::from_iter(events));
 }
 
 /// Creates the queues that are in the metadata but not on this node, and reconfigures the others.
 /// Returns the ids of all queues that should exist.
 fn declare_missing(replication: &Replication) -> HashSet<QueueId> {
-    let records: Vec<_> = replication.metadata.read().queues().cloned().collect();
-    let delaying = delayed::exchanges(&replication.metadata.read());
+    let engine = &replication.engine;
+    let records: Vec<_> = engine.metadata.read().queues().cloned().collect();
+    let delaying = delayed::exchanges(&engine.metadata.read());
     let (known, missing): (Vec<_>, Vec<_>) = records
         .iter()
-        .partition(|record| replication.queue(record.id).is_some());
+        .partition(|record| replication.context().queue(record.id).is_some());
     let mut missing: Vec<Queue> = missing
         .iter()
-        .map(|record| replication.new_queue(record))
+        .map(|record| engine.new_queue(record))
         .collect();
     for exchange in &delaying {
         if exchange
             .delay_store
-            .and_then(|id| replication.queue(id))
+            .and_then(|id| replication.context().queue(id))
             .is_none()
         {
-            missing.extend(delayed::store(replication, exchange));
+            missing.extend(delayed::store(engine, exchange));
         }
     }
     // Declare in id order. Once a queue exists, missing queues with lower ids count as deleted, and
@@ -133,15 +137,15 @@ fn declare_missing(replication: &Replication) -> HashSet<QueueId> {
     missing.sort_unstable_by_key(|queue| queue.id);
     let declared: Vec<_> = missing
         .into_iter()
-        .map(|queue| replication.add_declared_queue(queue))
+        .map(|queue| engine.add_declared_queue(queue))
         .collect();
     // Run the queues only after all possible dead-letter targets exist.
     declared
         .iter()
-        .for_each(|queue| replication.activate_queue(queue));
+        .for_each(|queue| engine.activate_queue(queue));
     for record in known {
-        if let Some(queue) = replication.queue(record.id) {
-            replication.reconfigure(&queue, &record.settings);
+        if let Some(queue) = replication.context().queue(record.id) {
+            engine.reconfigure(&queue, &record.settings);
         }
     }
     let queues = records.iter().map(|record| record.id);
@@ -164,7 +168,7 @@ pub(super) fn install_group(
         let id = QueueId(first[0].queue);
         wait_for_declaration(replication, id)?;
         // The queue is missing only if it has been deleted.
-        let Some(queue) = replication.queue(id) else {
+        let Some(queue) = replication.context().queue(id) else {
             continue;
         };
         let is_own = |run: &MessageRun| !run.as_ref().is_ok_and(|run| run[0].queue != id.0);
@@ -176,7 +180,7 @@ pub(super) fn install_group(
     // been replayed yet.
     newest_on_disk(replication).map_or(Ok(()), |id| wait_for_declaration(replication, id))?;
     replication.discard_early_batches(stream, index);
-    let mut others = replication.queues_of(stream);
+    let mut others = replication.engine.queues_of(stream);
     others.retain(|queue| !installed.contains(&queue.id));
     others
         .iter()
@@ -201,7 +205,7 @@ fn decode_runs(chunk: io::Result<Bytes>) -> Result<Vec<MessageRun>, SnapshotErro
 /// Blocks until the queue's declaration has been applied. It comes through the metadata group and
 /// may arrive after the queue's messages.
 fn wait_for_declaration(replication: &Replication, queue: QueueId) -> Result<(), SnapshotError> {
-    while !replication.is_known_queue(queue) {
+    while !replication.engine.is_known_queue(queue) {
         if replication.is_shutting_down.load(Ordering::Acquire) {
             return Err(SnapshotError::Stopping);
         }
@@ -216,6 +220,8 @@ fn install_queue(
     index: u64,
     runs: impl Iterator<Item = MessageRun>,
 ) -> Result<(), SnapshotError> {
+    let engine = &replication.engine;
+    let context = replication.context();
     if let Some(stream) = &queue.stream {
         let pieces = runs.flat_map(|run| match run {
             Ok(pieces) => pieces.into_iter().map(Ok).collect(),
@@ -223,14 +229,14 @@ fn install_queue(
         });
         super::stream::install(replication, stream, pieces)?;
         // The stream may have been deleted in the meantime.
-        replication.drop_deleted_stores(vec![queue.store()]);
+        engine.drop_deleted_stores(vec![queue.store()]);
         return Ok(());
     }
-    let (store, segments) = (queue.store(), replication.storage.segments());
+    let (store, segments) = (queue.store(), context.storage.segments());
     let mut successor = QueueBuilder {
-        engine: replication,
+        engine: engine,
         queue,
-        machine: QueueMachine::new(queue.kind, &replication.settings_of(queue), clock::now()),
+        machine: QueueMachine::new(queue.kind, &engine.settings_of(queue), clock::now()),
         delivery_states: Vec::new(),
     };
     let checkpoint = segments.without_compaction(|| {
@@ -240,17 +246,17 @@ fn install_queue(
         segments.sync(&[store])?;
         Ok::<_, SnapshotError>(queue.with_state(|state| successor.finish(state, index)))
     })?;
-    replication
+    context
         .storage
         .checkpoints()
         .put(&[(store, index, &checkpoint)])?;
     // The queue may have been deleted or reconfigured in the meantime.
-    if replication.queue(queue.id).is_none() {
-        replication.storage.drop_store(store);
+    if context.queue(queue.id).is_none() {
+        context.storage.drop_store(store);
         return Ok(());
     }
-    queue.set_rules(&replication.settings_of(queue));
-    replication.refresh_size(queue);
+    queue.set_rules(&engine.settings_of(queue));
+    engine.refresh_size(queue);
     Ok(())
 }
 
@@ -283,7 +289,7 @@ impl QueueBuilder<'_> {
             attributes: attributes_of(queue, message).pack(),
             parts,
         });
-        let segments = self.engine.storage.segments();
+        let segments = self.engine.context.storage.segments();
         let mut written = segments
             .append(queue.store(), &Vec::from_iter(items))?
             .into_iter();
@@ -314,6 +320,7 @@ impl QueueBuilder<'_> {
             {
                 ledger.record_removal(old.id, tier == Tier::Durable);
                 self.engine
+                    .context
                     .storage
                     .tier(tier)
                     .release(self.queue.store(), &[*place]);

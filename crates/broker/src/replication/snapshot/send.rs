@@ -85,7 +85,7 @@ impl SnapshotMachine for ReplicatedMetadata {
     fn snapshot(&self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<u64, SnapshotError> {
         let replication = self.replication().ok_or(SnapshotError::Stopping)?;
         let mut blob = Vec::new();
-        let index = replication.metadata.checkpoint(&mut blob);
+        let index = replication.engine.metadata.checkpoint(&mut blob);
         chunk(blob.into());
         index.ok_or(SnapshotError::Empty)
     }
@@ -109,13 +109,13 @@ impl ReplicatedGroup {
     ) -> Result<u64, SnapshotError> {
         let replication = self.replication().ok_or(SnapshotError::Stopping)?;
 
-        let knows_all =
-            newest_on_disk(&replication).is_none_or(|queue| replication.is_known_queue(queue));
+        let knows_all = newest_on_disk(&replication)
+            .is_none_or(|queue| replication.engine.is_known_queue(queue));
         if !knows_all || replication.has_early_batches(self.stream()) {
             return Err(SnapshotError::UndeclaredQueues);
         }
         let mut out = ChunkWriter::default();
-        for queue in replication.queues_of(self.stream()) {
+        for queue in replication.engine.queues_of(self.stream()) {
             if let Some(own) = &queue.stream {
                 let add = |piece| out.add(piece, &mut *chunk);
                 if !super::stream::send(&replication, own, &mut receiver, add)? {
@@ -123,7 +123,7 @@ impl ReplicatedGroup {
                 }
                 continue;
             }
-            queue.log_watermark_again(&replication);
+            queue.log_watermark_again(replication.context());
             let mut from = 0;
             loop {
                 let slice = next_messages(&replication, &queue, from);
@@ -146,7 +146,7 @@ impl ReplicatedGroup {
         // the member that the majority lacks.
         group_of(self.stream())
             .into_iter()
-            .for_each(|group| replication.groups.wait_for_removals(group));
+            .for_each(|group| replication.context().groups.wait_for_removals(group));
         Ok(0)
     }
 }
@@ -168,15 +168,15 @@ impl SnapshotMachine for ReplicatedGroup {
 
     fn scratch(&self) -> io::Result<Box<dyn Scratch>> {
         let replication = self.replication().ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(replication.data_dir.temporary_file()?))
+        Ok(Box::new(replication.context().data_dir.temporary_file()?))
     }
 
     /// Returns the space that is left before the disk alarm.
     fn scratch_bytes_free(&self) -> u64 {
         self.replication().map_or(0, |replication| {
-            let free_bytes = replication.storage.free_bytes().unwrap_or(0);
+            let free_bytes = replication.context().storage.free_bytes().unwrap_or(0);
             free_bytes
-                .saturating_sub(replication.flow.alarms.disk_free_limit())
+                .saturating_sub(replication.context().flow.alarms.disk_free_limit())
                 .saturating_sub(RESERVE_FOR_ACKS_BYTES)
         })
     }
@@ -195,6 +195,7 @@ impl SnapshotMachine for ReplicatedGroup {
 /// its declaration is replayed.
 pub(super) fn newest_on_disk(replication: &Replication) -> Option<QueueId> {
     replication
+        .context()
         .storage
         .segments()
         .stores()
@@ -246,10 +247,11 @@ fn pending_removals(
     state: &mut QueueState,
     ids: RangeInclusive<EntryId>,
 ) -> BTreeMap<EntryId, MessageRef> {
-    queue.log_removals(replication, state);
+    queue.log_removals(replication.context(), state);
     let mut found = BTreeMap::new();
     if let Some(group) = queue.driver.group() {
         replication
+            .context()
             .groups
             .for_each_pending_removal(group, queue.id, |removed| {
                 removed.collect_lowest(&ids, MESSAGES_PER_LOCK, &mut found);
@@ -301,14 +303,16 @@ fn load_message(
             let removed = pending_removals(replication, queue, state, id..=id).remove(&id);
             let entry = state.machine.entry(id);
             let content = entry.map(|entry| entry.content.into_owned()).or(removed)?;
-            replication.load_blob(queue.store(), &content)
+            replication.context().load_blob(queue.store(), &content)
         })
     };
     let read = match &content {
         MessageRef::Stored(place) => {
-            replication.read_ahead(queue.store(), Tier::Durable, place, ahead)
+            replication
+                .context()
+                .read_ahead(queue.store(), Tier::Durable, place, ahead)
         }
-        content => replication.load_blob(queue.store(), content),
+        content => replication.context().load_blob(queue.store(), content),
     };
     let loaded = read.or_else(again)?;
     let blob = loaded.bytes();

@@ -48,7 +48,10 @@ fn ask_replica_end(replication: &Replication, node: NodeId, stream: QueueId) -> 
 
 /// Reads this node's replica, or that of another node where this one has lost the message.
 fn read(replication: &Replication, stream: &Stream, offset: u64) -> ReadOutcome {
-    let (local, id) = (replication.read_replica_blocking(stream, offset), stream.id);
+    let (local, id) = (
+        replication.engine.read_replica_blocking(stream, offset),
+        stream.id,
+    );
     if !stream.has_lost(offset, &local) {
         return local;
     }
@@ -114,7 +117,9 @@ pub(super) fn install(
     stream: &Stream,
     mut pieces: impl Iterator<Item = Result<SnapshotMessage, SnapshotError>>,
 ) -> Result<(), SnapshotError> {
-    let (storage, invalid) = (&replication.storage, || SnapshotError::Stream(stream.id.0));
+    let (storage, invalid) = (&replication.context().storage, || {
+        SnapshotError::Stream(stream.id.0)
+    });
     let Some(head) = pieces.next().transpose()? else {
         return Ok(stream.save(storage)?);
     };

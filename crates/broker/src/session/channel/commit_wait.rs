@@ -73,10 +73,12 @@ impl WaitingCommit {
             TurnState::Granted => {
                 self.turn = None;
                 self.targets[at].has_had_turn = true;
-                queue.admission.release_reservation(node, &queue, turn.load);
+                queue
+                    .admission
+                    .release_reservation(node.context(), &queue, turn.load);
                 let waits = self.wait_for_next_queue(node, channel);
                 if waits {
-                    node.release_parked(&queue);
+                    node.engine.release_parked(&queue);
                 }
                 Ok(!waits)
             }
@@ -89,21 +91,24 @@ impl WaitingCommit {
         for (at, target) in self.targets.iter().enumerate() {
             let (queue, admission) = (&target.queue, &target.queue.admission);
             let (load, has_had_turn) = (target.load, target.has_had_turn);
-            if !admission.holds_commit(node, load, has_had_turn, false) {
+            if !admission.holds_commit(node.context(), load, has_had_turn, false) {
                 continue;
             }
             // Weighing may read messages from the disk, so it is done at most once.
             let is_neutral = *neutrality.get_or_insert_with(|| self.commit.is_disk_neutral(node));
-            if is_neutral && !admission.holds_commit(node, load, has_had_turn, true) {
+            if is_neutral && !admission.holds_commit(node.context(), load, has_had_turn, true) {
                 continue;
             }
-            node.flow.block_if_alarmed(&channel.connection);
-            let readers = node.readers_of(queue);
+            node.context().flow.block_if_alarmed(&channel.connection);
+            let readers = node.engine.readers_of(queue);
             let turn = Arc::new(CommitTurn::new(channel.clone(), target.load, readers));
             let parked = ParkedPublish::of_commit(turn.clone(), clock::now(), is_neutral);
-            if admission.park(node, queue, channel, parked).is_none() {
+            if admission
+                .park(node.context(), queue, channel, parked)
+                .is_none()
+            {
                 self.turn = Some((at, turn));
-                node.release_parked(queue);
+                node.engine.release_parked(queue);
                 return true;
             }
             // Either the queue has been deleted, or the channel is about to close and will drop
@@ -121,8 +126,10 @@ impl WaitingCommit {
             && turn.abandon()
         {
             let queue = &self.targets[*at].queue;
-            queue.admission.release_reservation(node, queue, turn.load);
-            node.release_parked(queue);
+            queue
+                .admission
+                .release_reservation(node.context(), queue, turn.load);
+            node.engine.release_parked(queue);
         }
     }
 }

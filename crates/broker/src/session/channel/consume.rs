@@ -129,7 +129,7 @@ impl Channel {
             ConsumerArguments::parse(&consume.arguments, record.kind, &record.name, &record.vhost)?;
         let queue = self.live_queue(&record)?;
         self.await_log(&queue, self.prefetch.count()).await;
-        let id = ConsumerId(self.node.next_id());
+        let id = ConsumerId(self.node.engine.next_id());
         let mut paused = Pause::WINDOW;
         if !self.flowing {
             paused |= Pause::CHANNEL_FLOW;
@@ -152,14 +152,14 @@ impl Channel {
         self.state
             .deliveries
             .lock()
-            .record_queue(queue.id, |id| self.node.has_queue(id));
+            .record_queue(queue.id, |id| self.node.context().has_queue(id));
         self.state.connection.flow.set_consumes();
         let mut deferred = Deferred::default();
         self.node
             .attach(&queue, &self.state, consumer, &mut deferred)
             .await
             .map_err(|error| call_refusal(error, &queue))?;
-        self.node.run_deferred(&queue, deferred);
+        self.node.engine.run_deferred(&queue, deferred);
         self.publish_consumer_created(
             &tag,
             &queue.name,
@@ -180,13 +180,15 @@ impl Channel {
     /// queue must log that it has deliveries before it makes the first one. The client will take
     /// up to `prefetch` messages, where 0 means no limit.
     pub(super) async fn await_log(&mut self, queue: &Arc<Queue>, prefetch: u16) {
-        let awaited = self.node.with_queue(queue, |deferred| {
-            queue.prepare_deliveries(&self.node, prefetch, deferred)
+        let awaited = self.node.engine.with_queue(queue, |deferred| {
+            queue.prepare_deliveries(self.node.context(), prefetch, deferred)
         });
         if let Some(group) = awaited {
-            self.node
-                .groups
-                .channel_barrier(group, &self.node.write_backlog, &self.state);
+            self.node.context().groups.channel_barrier(
+                group,
+                &self.node.context().write_backlog,
+                &self.state,
+            );
             self.flush_and_wait().await;
         }
     }
@@ -200,8 +202,12 @@ impl Channel {
         if self.reply_consumer.is_some() {
             return Err(Refusal::ReplyConsumerExists);
         }
-        let node = self.node.node_id();
-        let name = self.node.direct_replies.register(node, &self.state, &tag);
+        let node = self.node.engine.node_id();
+        let name = self
+            .node
+            .engine
+            .direct_replies
+            .register(node, &self.state, &tag);
         self.reply_consumer = Some((tag.clone(), name));
         Ok(tag)
     }
@@ -209,7 +215,7 @@ impl Channel {
     /// Cancels the direct reply consumer, if any. Later replies are dropped.
     pub(super) fn stop_replies(&mut self) {
         if let Some((_, name)) = self.reply_consumer.take() {
-            self.node.direct_replies.unregister(&name);
+            self.node.engine.direct_replies.unregister(&name);
         }
     }
 
@@ -218,7 +224,7 @@ impl Channel {
         if let Some((queue, consumer)) = self.consumers.get(tag) {
             let session = &self.state.connection;
             session.wait_for_outbox(queue.id, *consumer);
-            self.node.resume_waiting(session);
+            self.node.engine.resume_waiting(session);
         }
     }
 
@@ -239,10 +245,12 @@ impl Channel {
         self.publish_consumer_deleted(tag, &queue.name);
         self.set_consuming(!self.consumers.is_empty());
         self.node.await_deliveries(&queue, consumer).await;
-        self.node.remove_quota_waiter(&self.state, consumer);
+        self.node.engine.remove_quota_waiter(&self.state, consumer);
         let mut deferred = Deferred::default();
-        self.node.remove_consumer(&queue, consumer, &mut deferred);
-        if let Some(deletion) = self.node.run_deferred(&queue, deferred) {
+        self.node
+            .engine
+            .remove_consumer(&queue, consumer, &mut deferred);
+        if let Some(deletion) = self.node.engine.run_deferred(&queue, deferred) {
             let _ = deletion.await;
         }
         if self.has_named_offsets {

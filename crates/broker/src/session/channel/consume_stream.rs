@@ -30,7 +30,7 @@ impl Channel {
             ConsumeRequest::parse(&arguments, prefetch, no_ack, &queue.name, &queue.vhost)?;
         let (start_offset, not_before) = self.prepare_start(&queue, &request).await?;
 
-        let id = ConsumerId(self.node.next_id());
+        let id = ConsumerId(self.node.engine.next_id());
         let mut paused = Pause::WINDOW;
         if !self.flowing {
             paused |= Pause::CHANNEL_FLOW;
@@ -51,7 +51,7 @@ impl Channel {
         self.state
             .deliveries
             .lock()
-            .record_queue(queue.id, |id| self.node.has_queue(id));
+            .record_queue(queue.id, |id| self.node.context().has_queue(id));
         self.state.connection.flow.set_consumes();
         self.has_named_offsets |= request.offset_name.is_some();
         let added = stream.add_reader(NewReader {
@@ -112,7 +112,9 @@ impl Channel {
             return Vec::new();
         }
         let used = self.state.deliveries.lock().queues.to_vec();
-        let queues = used.into_iter().filter_map(|id| self.node.queue(id));
+        let queues = used
+            .into_iter()
+            .filter_map(|id| self.node.context().queue(id));
         queues.filter(|queue| queue.stream.is_some()).collect()
     }
 }

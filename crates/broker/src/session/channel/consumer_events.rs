@@ -14,7 +14,7 @@ impl Channel {
         exclusive: bool,
         arguments: &Table,
     ) {
-        let (state, stats) = (&self.state, &self.node.stats);
+        let (state, stats) = (&self.state, &self.node.context().stats);
         state.publish_consumer_event(stats, "consumer.created", (tag.as_str(), queue), |action| {
             action
                 .flag("exclusive", exclusive)
@@ -25,7 +25,7 @@ impl Channel {
     }
 
     pub(super) fn publish_consumer_deleted(&self, tag: &str, queue: &QueueName) {
-        let (state, stats) = (&self.state, &self.node.stats);
+        let (state, stats) = (&self.state, &self.node.context().stats);
         state.publish_consumer_event(stats, "consumer.deleted", (tag, queue), |action| action);
     }
 

@@ -27,7 +27,7 @@ pub(super) struct MoveSource {
 impl Commit {
     /// Returns whether the commit is disk-neutral. It is false while no disk limit is near.
     pub(super) fn is_disk_neutral(&self, node: &Node) -> bool {
-        if self.parts.settlements.is_empty() || !node.flow.disk.may_hold() {
+        if self.parts.settlements.is_empty() || !node.context().flow.disk.may_hold() {
             return false;
         }
         let (mut added, mut removed) = (QueueWeights::default(), QueueWeights::default());
@@ -37,25 +37,26 @@ impl Commit {
             let weight = message_weight(lengths.properties.into(), lengths.body.into());
             largest = weight.max(largest);
             for (target, _) in publish.route().queues_and_stores() {
-                added.count(node, target, weight, publish.is_persistent());
+                added.count(&node.engine, target, weight, publish.is_persistent());
             }
         }
         for (how, deliveries) in &self.parts.settlements {
             let is_removed = |source: &Arc<Queue>| match how {
                 Settlement::Ack => true,
-                Settlement::Discard(_) => !node.has_dead_letter_exchange(source),
+                Settlement::Discard(_) => !node.engine.has_dead_letter_exchange(source),
                 Settlement::Requeue(_) => false,
             };
             for delivery in deliveries {
-                if let Some(source) = node.queue(delivery.queue).filter(is_removed)
+                if let Some(source) = node.context().queue(delivery.queue).filter(is_removed)
                     && let Some((weight, is_persistent)) =
-                        node.weight_of_delivery(&source, delivery.entry, largest)
+                        node.engine
+                            .weight_of_delivery(&source, delivery.entry, largest)
                 {
-                    removed.count(node, &source, weight, is_persistent);
+                    removed.count(&node.engine, &source, weight, is_persistent);
                 }
             }
         }
-        node.is_disk_neutral(&added, &removed)
+        node.engine.is_disk_neutral(&added, &removed)
     }
 }
 
@@ -69,7 +70,7 @@ impl Channel {
         queue: &QueueName,
         adds_properties: bool,
     ) {
-        let metadata = self.node.metadata.read();
+        let metadata = self.node.engine.metadata.read();
         let vhost = metadata.vhost(vhost).ok();
         let record = vhost.and_then(|vhost| vhost.queue(queue.as_str()));
         self.move_source = record.map(|record| MoveSource {
@@ -87,24 +88,26 @@ impl Channel {
         prepared: &PreparedPublish,
     ) -> bool {
         let node = &self.node;
-        if prepared.skips_admission(node, publish.body.len()) || !node.flow.disk.may_hold() {
+        if prepared.skips_admission(node, publish.body.len())
+            || !node.context().flow.disk.may_hold()
+        {
             return false;
         }
-        let Some(queue) = node.queue(source.queue) else {
+        let Some(queue) = node.context().queue(source.queue) else {
             return false;
         };
         let body_bytes = publish.body.len() as u64;
         let weight = message_weight(publish.properties.len() as u64, body_bytes);
         let (mut added, mut removed) = (QueueWeights::default(), QueueWeights::default());
         for (target, _) in prepared.route.queues_and_stores() {
-            added.count(node, target, weight, prepared.persistent);
+            added.count(&node.engine, target, weight, prepared.persistent);
         }
         let original = if source.adds_properties {
             message_weight(0, body_bytes)
         } else {
             weight
         };
-        removed.count(node, &queue, original, prepared.persistent);
-        node.is_disk_neutral(&added, &removed)
+        removed.count(&node.engine, &queue, original, prepared.persistent);
+        node.engine.is_disk_neutral(&added, &removed)
     }
 }

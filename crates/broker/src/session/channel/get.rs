@@ -83,14 +83,16 @@ impl Channel {
             return Err(Refusal::stream(StreamError::Get, &queue.name, &queue.vhost));
         }
         // The HTTP API has a budget of its own.
-        let _memory =
-            if self.node.flow.memory.budget.is_scarce() && !self.state.connection.is_internal() {
-                Box::pin(wait_for_memory(&self.state.connection, &queue)).await
-            } else {
-                None
-            };
-        let cannot_serve =
-            |own: &Self| own.node.is_remote(&queue) || own.node.is_fenced(queue.driver);
+        let _memory = if self.node.context().flow.memory.budget.is_scarce()
+            && !self.state.connection.is_internal()
+        {
+            Box::pin(wait_for_memory(&self.state.connection, &queue)).await
+        } else {
+            None
+        };
+        let cannot_serve = |own: &Self| {
+            own.node.context().is_remote(&queue) || own.node.context().is_fenced(queue.driver)
+        };
         // `await_log` prepares nothing in that state, so it is repeated below if the state ends.
         let is_unprepared = cannot_serve(self);
         // Skip this for an empty replicated queue, or polling clients would keep the log busy.
@@ -115,9 +117,9 @@ impl Channel {
         let mut waits = 0;
         let got = loop {
             let mut deferred = Deferred::default();
-            let got = queue.get(&self.node, &self.state, no_ack, &mut deferred);
+            let got = queue.get(self.node.context(), &self.state, no_ack, &mut deferred);
             let must_repeat = deferred.must_repeat_get;
-            self.node.run_deferred(&queue, deferred);
+            self.node.engine.run_deferred(&queue, deferred);
             if !must_repeat || waits == COMMIT_WAITS_MAX {
                 break got;
             }
@@ -143,7 +145,7 @@ impl Channel {
         let delivery_tag = match no_ack {
             true => deliveries.unacked.next_tag().0,
             false => {
-                deliveries.record_queue(queue.id, |id| self.node.has_queue(id));
+                deliveries.record_queue(queue.id, |id| self.node.context().has_queue(id));
                 deliveries.unacked.push(queue.id, delivery.entry, None).0
             }
         };
@@ -184,7 +186,7 @@ impl Channel {
         } = got;
         let mut deliveries = self.state.deliveries.lock();
         deliveries.record_get(queue.id, no_ack, redelivered);
-        deliveries.record_queue(queue.id, |id| self.node.has_queue(id));
+        deliveries.record_queue(queue.id, |id| self.node.context().has_queue(id));
         let delivery_tag = match no_ack {
             true => deliveries.unacked.next_tag().0,
             false => deliveries.unacked.push(queue.id, entry, None).0,
@@ -207,13 +209,19 @@ impl Channel {
     /// Publishes a firehose copy of a fetched message, if its vhost is traced.
     fn trace_get(&self, queue: &Queue, got: &GetResponse) {
         let (node, channel) = (&self.node, &self.state);
-        if !node.firehose.is_tracing(&queue.vhost) {
+        if !node.context().firehose.is_tracing(&queue.vhost) {
             return;
         }
         let name = queue.name.as_str();
         let told = |view: MessageView<'_>| {
-            TraceCopy::delivered(&node.firehose, channel, &view, name, got.redelivered)
+            TraceCopy::delivered(
+                &node.context().firehose,
+                channel,
+                &view,
+                name,
+                got.redelivered,
+            )
         };
-        firehose::publish(node, &queue.vhost, got.with_view(told).flatten());
+        firehose::publish(&node.engine, &queue.vhost, got.with_view(told).flatten());
     }
 }

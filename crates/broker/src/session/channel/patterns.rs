@@ -12,7 +12,7 @@ use crate::client::patterns::{PatternWatcher, UnackedAtClose};
 
 impl Channel {
     fn watcher(&self) -> Option<PatternWatcher<'_>> {
-        PatternWatcher::of(&self.state.connection, &self.node.stats)
+        PatternWatcher::of(&self.state.connection, &self.node.context().stats)
     }
 
     /// Records a get, unless the queue is paused: the client is not the reason that it finds nothing.
@@ -45,11 +45,12 @@ impl Channel {
         let consumers = self.consumers.iter();
         let tags: HashMap<ConsumerId, &ConsumerTag> =
             consumers.map(|(tag, (_, id))| (*id, tag)).collect();
-        let next_channel = ChannelId(self.node.next_id());
+        let next_channel = ChannelId(self.node.engine.next_id());
         for (queue, (consumer, messages)) in by_queue {
             // A stream requeues nothing.
             if let Some(queue) = self
                 .node
+                .context()
                 .queue(queue)
                 .filter(|queue| queue.stream.is_none())
             {

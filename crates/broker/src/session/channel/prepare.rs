@@ -60,7 +60,7 @@ impl Channel {
         let route = match control_exchange.is_some() {
             true => Ok(Arc::default()),
             false => self.routes.route(
-                &self.node,
+                &self.node.engine,
                 &self.state.connection.options.vhost,
                 publish.exchange,
                 publish.routing_key,
@@ -161,7 +161,7 @@ pub(super) struct PreparedPublish {
 impl PreparedPublish {
     /// Removes the queues that have been deleted since it was routed.
     pub(super) fn remove_deleted_queues(&mut self, node: &Node) {
-        let is_live = |queue: &&Arc<Queue>| node.queue(queue.id).is_some();
+        let is_live = |queue: &&Arc<Queue>| node.context().queue(queue.id).is_some();
         if self.route.queues().all(|queue| is_live(&queue)) {
             return;
         }
@@ -183,7 +183,7 @@ impl PreparedPublish {
             histories.clear();
         }
         progress.in_histories |= !histories.is_empty() && !self.route_may_be_stale;
-        let mut routes = self.route.parts(node, progress);
+        let mut routes = self.route.parts(&node.engine, progress);
         if self.route.is_empty() {
             routes.push(self.route.clone());
         } else if self.route.has_replies() && !progress.replied {
@@ -200,7 +200,7 @@ impl PreparedPublish {
 
     /// Returns whether a message of this size can skip the admission control of all its queues.
     pub(super) fn skips_admission(&self, node: &Node, body_bytes: usize) -> bool {
-        self.route.skips_admission(node, body_bytes)
+        self.route.skips_admission(&node.engine, body_bytes)
     }
 
     /// Returns the heap memory that it keeps alive. Its route is not counted if the `previous`
@@ -245,7 +245,7 @@ impl PreparedPublish {
         let is_plain = body_bytes <= BATCHED_BODY_BYTES_MAX
             && !self.route_may_be_stale
             && self.histories.is_empty();
-        (is_plain && self.route.skips_admission(node, body_bytes)).then_some(group)
+        (is_plain && self.route.skips_admission(&node.engine, body_bytes)).then_some(group)
     }
 
     /// Returns the attributes that queues need for the message when it is sent at `now`.

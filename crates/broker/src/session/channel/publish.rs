@@ -134,7 +134,7 @@ impl Channel {
             let own = Some(next.properties.raw()).filter(|own| !ptr::eq(*own, properties));
             let bytes = next.body.len();
             let is_alike = self.batch.has_capacity_for(bytes)
-                && !self.node.flow.memory.needs_check(bytes as u64)
+                && !self.node.context().flow.memory.needs_check(bytes as u64)
                 && self.access.check_size(bytes).is_ok()
                 && own.is_none_or(|own| cache.matches_properties(own));
             if !is_alike {
@@ -158,7 +158,7 @@ impl Channel {
         cache: &mut PublishCache,
     ) -> Result<(), Refusal> {
         // Read both before routing, because they may change in the meantime.
-        let (is_cut_off, version) = (self.node.is_cut_off(), self.node.metadata.version());
+        let (is_cut_off, version) = (self.node.is_cut_off(), self.node.engine.metadata.version());
         if !is_cut_off && cache.matches(publish, version) {
             return self.access.check_size(publish.body.len());
         }
@@ -184,7 +184,7 @@ impl Channel {
         self.access
             .charge(&self.state.connection, publish.body.len());
         let vhost = &self.state.connection.options.vhost;
-        let is_traced = self.node.firehose.is_tracing(vhost);
+        let is_traced = self.node.context().firehose.is_tracing(vhost);
         if is_traced {
             self.trace_publish(publish, prepared);
         }
@@ -213,7 +213,12 @@ impl Channel {
     pub(super) fn charge_and_trace(&mut self, publish: &Publish<'_>, prepared: &PreparedPublish) {
         let session = &self.state.connection;
         self.access.charge(session, publish.body.len());
-        if self.node.firehose.is_tracing(&session.options.vhost) {
+        if self
+            .node
+            .context()
+            .firehose
+            .is_tracing(&session.options.vhost)
+        {
             self.trace_publish(publish, prepared);
         }
     }
@@ -230,9 +235,14 @@ impl Channel {
             body: &owner,
             owner: &owner,
         };
-        let queues = prepared.route.queue_names(&self.node);
-        let copy = TraceCopy::published(&self.node.firehose, &self.state, &message, queues);
-        firehose::publish(&self.node, &self.state.connection.options.vhost, copy);
+        let queues = prepared.route.queue_names(&self.node.engine);
+        let copy =
+            TraceCopy::published(&self.node.context().firehose, &self.state, &message, queues);
+        firehose::publish(
+            &self.node.engine,
+            &self.state.connection.options.vhost,
+            copy,
+        );
     }
 
     /// Adds the message to the recent-history exchanges that it passed through.
@@ -240,8 +250,9 @@ impl Channel {
         let vhost = &self.state.connection.options.vhost;
         for exchange in histories {
             self.node
+                .engine
                 .recent_histories
-                .record(&self.node, vhost, exchange, message);
+                .record(&self.node.engine, vhost, exchange, message);
         }
     }
 
@@ -261,7 +272,7 @@ impl Channel {
         }
         self.record_in_histories(&message, &prepared.histories);
         let route = &prepared.route;
-        route.send_replies(&self.node, &message);
+        route.send_replies(&self.node.engine, &message);
         let taken = prepared.counts_as_routed;
         if !prepared.is_counted {
             self.count_publish(publish, route, taken);
@@ -271,12 +282,15 @@ impl Channel {
             self.send_due_confirms();
             self.return_unroutable(&message);
         }
-        if !route.skips_admission(&self.node, message.body.len()) {
+        if !route.skips_admission(&self.node.engine, message.body.len()) {
             if !route.is_empty() {
                 return self.send_with_admission(publish, prepared, &message, receipt);
             }
             // rabbitmq: an alarm blocks every publisher, wherever its message goes.
-            self.node.flow.block_if_alarmed(&self.state.connection);
+            self.node
+                .context()
+                .flow
+                .block_if_alarmed(&self.state.connection);
         }
         let verdicts = route.outcome_count();
         let number =
@@ -294,7 +308,13 @@ impl Channel {
         self.state.connection.submit(u64::from(verdicts));
         let channel = &self.state;
         let completion = || Completion::publish(channel, number, receipt);
-        route.send(&self.node, &meta, &message, &mut self.transient, completion);
+        route.send(
+            &self.node.engine,
+            &meta,
+            &message,
+            &mut self.transient,
+            completion,
+        );
         self.flush_transient_if_full();
     }
 
@@ -311,12 +331,14 @@ impl Channel {
 
     pub(super) fn complete_as_rejected(&self, completion: Completion) {
         completion.mark_submitted();
-        complete::report_outcomes(&self.node, &[completion], |_| PublishOutcome::Rejected);
+        complete::report_outcomes(&self.node.engine, &[completion], |_| {
+            PublishOutcome::Rejected
+        });
     }
 
     pub(super) fn flush_transient_if_full(&mut self) {
         if self.transient.is_full() {
-            self.transient.flush(&self.node);
+            self.transient.flush(&self.node.engine);
         }
     }
 

@@ -153,16 +153,20 @@ impl Channel {
             if receipt.is_some() {
                 let part = |_| Completion::publish(channel, None, receipt.as_ref());
                 let parts = (0..encoded.count).map(part);
-                node.groups
-                    .publish_batch(&node.write_backlog, encoded, parts);
+                node.context()
+                    .groups
+                    .publish_batch(&node.context().write_backlog, encoded, parts);
                 continue;
             }
             let completions = runs.into_iter().map(|run| {
                 let first_seq = first.map(|first| first + u64::from(run.start));
                 Completion::publishes(channel, first_seq, run.end - run.start)
             });
-            node.groups
-                .publish_batch(&node.write_backlog, encoded, completions);
+            node.context().groups.publish_batch(
+                &node.context().write_backlog,
+                encoded,
+                completions,
+            );
         }
         self.batch.last_bytes = bytes / groups;
     }

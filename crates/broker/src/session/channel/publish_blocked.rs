@@ -34,7 +34,7 @@ impl Channel {
     ) {
         let meta = prepared.meta(self.turn_time());
         let (node, channel) = (&self.node, &self.state);
-        node.flow.block_if_alarmed(&channel.connection);
+        node.context().flow.block_if_alarmed(&channel.connection);
         let is_of_commit = receipt.is_some();
         let mut open: SmallVec<[Arc<Queue>; 4]> = SmallVec::new();
         let mut closed: SmallVec<[_; 4]> = SmallVec::new();
@@ -46,7 +46,10 @@ impl Channel {
                 is_of_commit,
                 is_disk_neutral: prepared.is_disk_neutral,
             };
-            match queue.admission.admit(node, queue, channel, incoming) {
+            match queue
+                .admission
+                .admit(node.context(), queue, channel, incoming)
+            {
                 Admission::Admit if delay_ms.is_some() => {}
                 Admission::Admit => open.push(queue.clone()),
                 Admission::Park => closed.push((queue.clone(), bytes, delay_ms)),
@@ -62,18 +65,18 @@ impl Channel {
         let origin = || Completion::publish(channel, number, receipt);
         if !route.is_empty() {
             channel.connection.submit(u64::from(route.outcome_count()));
-            route.send(node, &meta, message, &mut self.transient, origin);
+            route.send(&node.engine, &meta, message, &mut self.transient, origin);
         }
         if closed.is_empty() {
             return self.flush_transient_if_full();
         }
         // Flush first, so that earlier messages for the same queues stay ahead of the parked one.
-        self.transient.flush(node);
+        self.transient.flush(&node.engine);
         let mut waiting: Option<Arc<ParkedMessage>> = None;
         let may_wait = |queue: &Queue| is_of_commit || !channel.is_refused_by(queue.id);
         for (queue, bytes, delay_ms) in closed {
             if waiting.is_none() && may_wait(&queue) {
-                waiting = ParkedMessage::new(node, channel, meta, message, is_of_commit);
+                waiting = ParkedMessage::new(node.context(), channel, meta, message, is_of_commit);
             }
             // If there is no space to park the message, every queue that it would wait for refuses
             // it.
@@ -93,8 +96,11 @@ impl Channel {
                 ticket: 0,
                 is_disk_neutral: prepared.is_disk_neutral,
             };
-            match queue.admission.park(node, &queue, channel, parked) {
-                None => node.release_parked(&queue),
+            match queue
+                .admission
+                .park(node.context(), &queue, channel, parked)
+            {
+                None => node.engine.release_parked(&queue),
                 Some(parked) => self.complete_unparked(parked),
             }
         }
@@ -105,7 +111,7 @@ impl Channel {
     fn complete_unparked(&self, parked: ParkedPublish) {
         let is_closed = self.state.flow.lock().is_closed;
         if !is_closed {
-            complete_for_deleted_queue(&self.node, vec![parked]);
+            complete_for_deleted_queue(&self.node.engine, vec![parked]);
         } else if let ParkedContent::Message { completion, .. } = parked.content {
             self.complete_as_rejected(completion);
         }
@@ -114,7 +120,7 @@ impl Channel {
     /// Refuses a message that cannot be parked for its queue. Returns whether a confirm is due.
     fn refuse(&self, publish: &Publish<'_>, queue: &Arc<Queue>, completion: Completion) -> bool {
         let (node, channel) = (&self.node, &self.state);
-        count(&node.flow.counters.not_parked, 1);
+        count(&node.context().flow.counters.not_parked, 1);
         channel.count_refused(queue.id);
         if publish.mandatory {
             self.return_refused(publish, queue);
@@ -123,11 +129,11 @@ impl Channel {
             Some(_) => RemovalReason::DroppedWhileBlocked,
             None => RemovalReason::HoldTimeout,
         };
-        queue.count_never_enqueued(node, reason, 1);
+        queue.count_never_enqueued(node.context(), reason, 1);
         channel.connection.back_pressure.record_refusal();
         self.complete_as_rejected(completion);
         if channel.is_fire_and_forget() {
-            channel.on_unconfirmed_refusal(&node.flow, &queue.vhost, &queue.name);
+            channel.on_unconfirmed_refusal(&node.context().flow, &queue.vhost, &queue.name);
         }
         self.mode == ChannelMode::Confirm
     }

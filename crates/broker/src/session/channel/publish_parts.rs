@@ -116,7 +116,7 @@ impl Channel {
         if progress.is_accepted() {
             // A message that a queue has is not returned, even if its bindings are gone.
             whole.counts_as_routed = true;
-            progress.add(&[], |target| self.node.has_queue(target));
+            progress.add(&[], |target| self.node.context().has_queue(target));
         }
         let mut parts = whole.clone().split(&self.node, &mut progress);
         if parts.is_empty() {

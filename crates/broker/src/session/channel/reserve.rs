@@ -39,17 +39,17 @@ impl Channel {
     /// unacked.
     pub fn reserve_messages(&mut self, queue: QueueId, entries: &[u64]) -> Vec<u64> {
         let decides = |queue: &Arc<Queue>| {
-            !self.node.is_remote(queue) && !self.node.is_resyncing(queue.driver)
+            !self.node.context().is_remote(queue) && !self.node.context().is_resyncing(queue.driver)
         };
-        let Some(queue) = self.node.queue(queue).filter(decides) else {
+        let Some(queue) = self.node.context().queue(queue).filter(decides) else {
             return Vec::new();
         };
         self.state
             .deliveries
             .lock()
-            .record_queue(queue.id, |id| self.node.has_queue(id));
+            .record_queue(queue.id, |id| self.node.context().has_queue(id));
         let entries: Vec<EntryId> = entries.iter().copied().map(EntryId).collect();
-        let held = queue.reserve_entries(&self.node, &self.state, &entries);
+        let held = queue.reserve_entries(self.node.context(), &self.state, &entries);
         held.into_iter().map(|id| id.0).collect()
     }
 
@@ -67,7 +67,7 @@ impl Channel {
         if publish.immediate {
             return Err(Refusal::ImmediateNotSupported);
         }
-        let Some(source) = self.node.queue(queue) else {
+        let Some(source) = self.node.context().queue(queue) else {
             return Ok(None);
         };
         let entry = EntryId(entry);
@@ -104,7 +104,7 @@ impl Channel {
         let parts = confirmed.iter().filter_map(|part| planned.parts.get(*part));
         let taken: Vec<QueueId> = parts.flat_map(PreparedPublish::targets).collect();
         let source = planned.source;
-        source.record_progress(&self.node, planned.entry, planned.progress, &taken);
+        source.record_progress(self.node.context(), planned.entry, planned.progress, &taken);
     }
 
     /// Ends the reservation of messages. They are removed if `moved` is true, and otherwise
@@ -112,7 +112,7 @@ impl Channel {
     pub fn settle_reserved(&mut self, queue: QueueId, entries: &[u64], moved: bool) {
         let how = match moved {
             true => Settlement::Ack,
-            false => Settlement::Requeue(self.node.broker_cause_or(ReturnCause::NodeDown)),
+            false => Settlement::Requeue(self.node.engine.broker_cause_or(ReturnCause::NodeDown)),
         };
         let entries = entries.iter().map(|id| (queue, EntryId(*id), how));
         self.settles.extend(entries);

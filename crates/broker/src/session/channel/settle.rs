@@ -75,7 +75,7 @@ impl Channel {
     }
 
     fn requeue_for(&self, cause: ReturnCause) -> Settlement {
-        Settlement::Requeue(self.node.return_cause(&self.state.connection, cause))
+        Settlement::Requeue(self.node.engine.return_cause(&self.state.connection, cause))
     }
 
     fn settle(
@@ -85,7 +85,7 @@ impl Channel {
     ) -> Result<(), Refusal> {
         self.resolved.clear();
         let keep = |deliveries: &mut ChannelDeliveries, taken: &[_]| match how {
-            _ if !self.node.is_clustered() => {}
+            _ if !self.node.context().is_clustered() => {}
             _ if self.mode == ChannelMode::Tx => deliveries.uncommitted.extend_from_slice(taken),
             // Any leader may deliver a requeued message to anyone, so it need not be tracked across
             // a failover.
@@ -107,9 +107,13 @@ impl Channel {
     /// may take its queue's lock.
     fn count_late_settles(&self) {
         let late = self.resolved.late();
-        self.node.stats.counters.settled_late(late.len() as u64);
+        self.node
+            .context()
+            .stats
+            .counters
+            .settled_late(late.len() as u64);
         for of_queue in late.chunk_by(|one, other| one == other) {
-            if let Some(queue) = self.node.queue(of_queue[0]) {
+            if let Some(queue) = self.node.context().queue(of_queue[0]) {
                 let count = of_queue.len() as u64;
                 queue.with_state(|state| state.machine.count_late_settles(count));
             }
@@ -136,7 +140,7 @@ impl Channel {
         let settles = std::mem::take(&mut self.settles);
         for run in settles.chunk_by(|a, b| a.0 == b.0 && a.2 == b.2) {
             // If the queue has been deleted, there is nothing to settle. That is not an error.
-            let Some(queue) = self.node.queue(run[0].0) else {
+            let Some(queue) = self.node.context().queue(run[0].0) else {
                 continue;
             };
             if run[0].2 == Settlement::Ack {
@@ -146,8 +150,8 @@ impl Channel {
                 };
                 self.state.deliveries.lock().stats.add(queue.id, acked);
             }
-            self.has_settled_locally |=
-                queue.driver == QueueDriver::Logged(LOCAL_GROUP) && self.node.is_clustered();
+            self.has_settled_locally |= queue.driver == QueueDriver::Logged(LOCAL_GROUP)
+                && self.node.context().is_clustered();
             let entries: SmallVec<[_; 64]> = run.iter().map(|(_, entry, _)| *entry).collect();
             self.node.settle_deliveries(
                 &queue,
@@ -159,9 +163,9 @@ impl Channel {
         }
         self.settles = settles;
         self.settles.clear();
-        if self.node.is_clustered() {
+        if self.node.context().is_clustered() {
             self.state.deliveries.lock().clear_settling();
         }
-        self.node.wake_channel_quotas(&self.state);
+        self.node.engine.wake_channel_quotas(&self.state);
     }
 }

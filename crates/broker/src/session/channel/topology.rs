@@ -183,7 +183,7 @@ impl Channel {
             if exchange == EVENT_EXCHANGE {
                 Box::pin(self.node.ensure_event_exchange(&vhost)).await?;
             }
-            let metadata = self.node.metadata.read();
+            let metadata = self.node.engine.metadata.read();
             return match metadata.vhost(&vhost)?.exchange(declare.exchange.as_str()) {
                 Some(_) => Ok(()),
                 None => Err(Refusal::ExchangeNotFound {
@@ -401,7 +401,7 @@ impl Channel {
     async fn delete_if_orphaned(&self, queue: &QueueName) -> bool {
         let vhost = self.vhost();
         let record = {
-            let metadata = self.node.metadata.read();
+            let metadata = self.node.engine.metadata.read();
             let found = metadata.vhost(&vhost).ok();
             found.and_then(|found| found.queue(queue.as_str()).cloned())
         };
@@ -441,8 +441,9 @@ impl Channel {
         ReplyName::of(queue.as_str()) == Some(ReplyName::Requester)
             && self
                 .node
+                .engine
                 .direct_replies
-                .has_requester(&self.node, queue.as_str())
+                .has_requester(&self.node.engine, queue.as_str())
     }
 
     async fn declare_ok(&mut self, record: &Arc<QueueRecord>) -> Result<QueueDeclared, Refusal> {
@@ -468,7 +469,7 @@ impl Channel {
     /// Returns the record of a queue, if it exists and is not exclusive to another connection.
     pub(super) fn accessible_queue(&self, queue: &QueueName) -> Result<Arc<QueueRecord>, Refusal> {
         let vhost = self.vhost();
-        let metadata = self.node.metadata.read();
+        let metadata = self.node.engine.metadata.read();
         let Some(record) = metadata.vhost(&vhost)?.queue(queue.as_str()) else {
             return Err(Refusal::QueueNotFound {
                 queue: queue.clone(),
@@ -486,6 +487,7 @@ impl Channel {
 
     pub(super) fn live_queue(&self, record: &QueueRecord) -> Result<Arc<Queue>, Refusal> {
         self.node
+            .context()
             .queue(record.id)
             .ok_or_else(|| Refusal::QueueNotFound {
                 queue: record.name.clone(),
@@ -568,9 +570,11 @@ impl Channel {
         let scope = self.state.connection.audit_scope();
         let purged = scope.run(self.node.purge(&queue)).await?;
         if let Some(group) = queue.driver.group() {
-            self.node
-                .groups
-                .channel_barrier(group, &self.node.write_backlog, &self.state);
+            self.node.context().groups.channel_barrier(
+                group,
+                &self.node.context().write_backlog,
+                &self.state,
+            );
             self.flush_and_wait().await;
         }
         Ok(u32::try_from(purged).unwrap_or(u32::MAX))
@@ -603,7 +607,7 @@ impl Channel {
             Err(refusal) => return Err(refusal),
         };
         // A concurrent declaration that is not live yet counts as coming after this deletion.
-        let Some(live) = record.and_then(|record| self.node.queue(record.id)) else {
+        let Some(live) = record.and_then(|record| self.node.context().queue(record.id)) else {
             return Ok(0);
         };
         let deletion = QueueDeletion {

@@ -193,7 +193,7 @@ impl Channel {
         if !oldest.seek_admission(&self.node, &self.state)? {
             return Ok(None);
         }
-        self.node.flow.check_commit_capacity()?;
+        self.node.context().flow.check_commit_capacity()?;
         let admitted = self.waiting_commits.pop_front();
         self.update_waiting_counts();
         Ok(admitted.map(|waiting| waiting.commit))
@@ -210,11 +210,11 @@ impl Channel {
         if let Some(mut store) = commit.contents {
             // A transaction can be larger than the limit of the write backlog, and the journal
             // can store it faster than its queues page it out. So it is published in parts.
-            let (step_bytes, mut part_bytes) = (self.node.write_backlog.step_bytes(), 0);
+            let (step_bytes, mut part_bytes) = (self.node.context().write_backlog.step_bytes(), 0);
             for held in publishes {
                 part_bytes += held.body_bytes;
                 self.commit_publish(held, &mut store, &receipt)?;
-                if part_bytes >= step_bytes || self.node.write_backlog.is_high() {
+                if part_bytes >= step_bytes || self.node.context().write_backlog.is_high() {
                     part_bytes = 0;
                     self.end_turn();
                     self.wait_for_next_part().await;
@@ -240,13 +240,13 @@ impl Channel {
 
     /// Waits until the next part of a large commit fits into the write backlog and into memory.
     async fn wait_for_next_part(&mut self) {
-        let backlog = &self.node.write_backlog;
+        let backlog = &self.node.context().write_backlog;
         if backlog.is_high() {
             backlog.wait_drained().await;
         }
         // What is on its way to the journal will be copied once more.
         let coming_bytes = backlog.staged_bytes() + 2 * backlog.step_bytes() as u64;
-        self.node.wait_for_paging(coming_bytes, 0).await;
+        self.node.engine.wait_for_paging(coming_bytes, 0).await;
     }
 
     fn commit_publish(

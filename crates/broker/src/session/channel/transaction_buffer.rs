@@ -51,7 +51,7 @@ impl TransactionBuffer {
                 TRANSACTION_BYTES_MAX,
             ));
         }
-        let memory = &self.node.flow.memory;
+        let memory = &self.node.context().flow.memory;
         let (used, share) = (memory.transactions.used(), memory.buffer_share());
         let is_small = |more| self.memory_bytes + more <= TRANSACTION_EXEMPT_BYTES;
         if used + overhead_bytes > 2 * share && !is_small(overhead_bytes) {
@@ -75,7 +75,12 @@ impl TransactionBuffer {
         match kept {
             UncommittedBytes::Memory(bytes) => {
                 self.memory_bytes -= bytes.len() as u64;
-                self.node.flow.memory.transactions.sub(bytes.len() as u64);
+                self.node
+                    .context()
+                    .flow
+                    .memory
+                    .transactions
+                    .sub(bytes.len() as u64);
                 Ok(bytes)
             }
             UncommittedBytes::Disk(spot) => self.file.read(spot).map_err(buffering_failed),
@@ -84,11 +89,11 @@ impl TransactionBuffer {
 
     fn charge(&mut self, bytes: u64) {
         self.memory_bytes += bytes;
-        self.node.flow.memory.transactions.add(bytes);
+        self.node.context().flow.memory.transactions.add(bytes);
     }
 
     fn spill(&mut self, parts: [&[u8]; 2], bytes: u64) -> Result<SpillSpan, Refusal> {
-        let flow = &self.node.flow;
+        let flow = &self.node.context().flow;
         let (on_disk, limit) = (
             &flow.uncommitted_disk_bytes,
             flow.options.parked_disk_max_bytes,
@@ -97,7 +102,7 @@ impl TransactionBuffer {
             let what = "disk space for the open transactions of this node (bytes)";
             return Err(limit_reached(what, limit));
         }
-        let spot = self.file.write(&self.node.data_dir, &parts);
+        let spot = self.file.write(&self.node.context().data_dir, &parts);
         let spot = spot.map_err(buffering_failed)?;
         on_disk.fetch_add(bytes, Ordering::Relaxed);
         Ok(spot)
@@ -106,7 +111,7 @@ impl TransactionBuffer {
 
 impl Drop for TransactionBuffer {
     fn drop(&mut self) {
-        let flow = &self.node.flow;
+        let flow = &self.node.context().flow;
         flow.memory.transactions.sub(self.memory_bytes);
         let on_disk = &flow.uncommitted_disk_bytes;
         on_disk.fetch_sub(self.file.len(), Ordering::Relaxed);

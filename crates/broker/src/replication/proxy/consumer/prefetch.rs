@@ -57,8 +57,8 @@ impl Replication {
             if wanted == applied {
                 return;
             }
-            self.with_queue(queue, |deferred| {
-                queue.set_prefetch(self, consumer, wanted, deferred)
+            self.engine.with_queue(queue, |deferred| {
+                queue.set_prefetch(self.context(), consumer, wanted, deferred)
             });
             applied = wanted;
         }

@@ -120,14 +120,14 @@ impl Replication {
                 let mut deferred = Deferred::default();
                 let paused = consumer.paused;
                 let taken = queue.reattach_consumer(
-                    self,
+                    self.context(),
                     &channel,
                     consumer,
                     &held,
                     AttachKind::Existing,
                     &mut deferred,
                 );
-                self.run_deferred(&queue, deferred);
+                self.engine.run_deferred(&queue, deferred);
                 if taken.is_err() {
                     self.on_consumer_cancelled(id);
                 }
@@ -187,7 +187,7 @@ impl Replication {
         // A full outbox pauses the consumer again by itself.
         queue.pause(consumer, further.without(Pause::WINDOW));
         if !lifted.is_none() {
-            self.resume(queue, consumer, lifted);
+            self.engine.resume(queue, consumer, lifted);
         }
     }
 
@@ -203,8 +203,8 @@ impl Replication {
             Some(at) if at != self.me() => self.send_cancel(at, queue, consumer),
             Some(_) => {
                 let mut deferred = Deferred::default();
-                self.remove_consumer(queue, consumer, &mut deferred);
-                self.run_deferred(queue, deferred);
+                self.engine.remove_consumer(queue, consumer, &mut deferred);
+                self.engine.run_deferred(queue, deferred);
             }
             None => {}
         }
