@@ -123,6 +123,28 @@ impl QueueDriver {
     }
 }
 
+/// What a [`Queue`] is used as, with the state that only this use has.
+pub(crate) enum QueueRole {
+    /// A classic or quorum queue.
+    Queue,
+    /// The store of this delayed exchange. It runs like a classic or quorum queue, but clients
+    /// cannot see it. Boxed, so that other queues spend one word on it.
+    DelayStore(Box<ExchangeName>),
+    /// A stream, which has its own messages and consumers. Of the queue's locked state it uses the
+    /// parts for admission, statistics and deletion.
+    Stream(Arc<Stream>),
+}
+
+impl QueueRole {
+    /// Returns the role of a queue that a client has declared.
+    pub(crate) fn of(record: &QueueRecord) -> Self {
+        match record.kind {
+            QueueKind::Classic | QueueKind::Quorum => Self::Queue,
+            QueueKind::Stream => Self::Stream(Arc::new(Stream::new(record.id, &record.settings))),
+        }
+    }
+}
+
 /// A queue on this node: its fixed attributes, its admission control and its locked state.
 pub(crate) struct Queue {
     pub(crate) id: QueueId,
@@ -136,11 +158,7 @@ pub(crate) struct Queue {
     pub(crate) is_default_dead_letter_queue: bool,
     /// Decides whether a publish is enqueued or parked.
     pub(crate) admission: AdmissionControl,
-    /// Set if this is the store of a delayed exchange. Clients cannot see such a queue.
-    /// Boxed, so that other queues spend one word on it.
-    pub(crate) delayed_exchange: Option<Box<ExchangeName>>,
-    /// Set if this is a stream. The state machine then has no messages and no consumers.
-    pub(crate) stream: Option<Arc<Stream>>,
+    pub(crate) role: QueueRole,
     state: StateLock,
 }
 
@@ -227,7 +245,12 @@ const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
 const YIELD_DELAY: Millis = Millis(10);
 
 impl Queue {
-    pub(crate) fn new(record: &QueueRecord, driver: QueueDriver, memory: QueueMemory) -> Self {
+    pub(crate) fn new(
+        record: &QueueRecord,
+        role: QueueRole,
+        driver: QueueDriver,
+        memory: QueueMemory,
+    ) -> Self {
         let state = QueueState {
             machine: QueueMachine::new(record.kind, &record.settings, clock::now()),
             clients: LazyClients::default(),
@@ -259,11 +282,26 @@ impl Queue {
             auto_delete: record.auto_delete,
             is_default_dead_letter_queue: record.is_default_dead_letter_queue,
             admission: AdmissionControl::new(&record.settings),
-            delayed_exchange: None,
-            stream: (record.kind == QueueKind::Stream)
-                .then(|| Arc::new(Stream::new(record.id, &record.settings))),
+            role,
             state: StateLock::new(state),
         }
+    }
+
+    #[inline]
+    pub(crate) fn as_stream(&self) -> Option<&Arc<Stream>> {
+        match &self.role {
+            QueueRole::Stream(stream) => Some(stream),
+            QueueRole::Queue | QueueRole::DelayStore(_) => None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_stream(&self) -> bool {
+        self.as_stream().is_some()
+    }
+
+    pub(crate) fn is_delay_store(&self) -> bool {
+        matches!(self.role, QueueRole::DelayStore(_))
     }
 
     /// Returns the store that holds the queue's data on disk.
@@ -272,27 +310,33 @@ impl Queue {
     }
 
     pub(crate) fn counts(&self) -> QueueCounts {
-        match &self.stream {
-            Some(stream) => stream.local_stats().0,
-            None => self.state.lock().machine.counts(),
+        match &self.role {
+            QueueRole::Stream(stream) => stream.local_stats().0,
+            QueueRole::Queue | QueueRole::DelayStore(_) => self.state.lock().machine.counts(),
         }
     }
 
     /// Returns the counts and the traffic on this node.
     pub(crate) fn local_stats(&self) -> (QueueCounts, QueueTraffic) {
-        match &self.stream {
-            Some(stream) => stream.local_stats(),
-            None => self.with_state(|state| (state.machine.counts(), state.clients.traffic)),
+        match &self.role {
+            QueueRole::Stream(stream) => stream.local_stats(),
+            QueueRole::Queue | QueueRole::DelayStore(_) => {
+                self.with_state(|state| (state.machine.counts(), state.clients.traffic))
+            }
         }
     }
 
     /// Returns the ready messages and the consumers, for `queue.declare-ok`.
     pub(crate) fn declare_ok_counts(&self) -> (u64, u64) {
-        let Some(stream) = &self.stream else {
-            return self.state.lock().machine.declare_ok_counts();
-        };
-        let (counts, _) = stream.cluster_stats();
-        (counts.ready, counts.consumers)
+        match &self.role {
+            QueueRole::Stream(stream) => {
+                let (counts, _) = stream.cluster_stats();
+                (counts.ready, counts.consumers)
+            }
+            QueueRole::Queue | QueueRole::DelayStore(_) => {
+                self.state.lock().machine.declare_ok_counts()
+            }
+        }
     }
 
     /// Gives access to the state without running any rule. Used for recovery, checkpoints,
@@ -421,7 +465,7 @@ impl Queue {
 
     /// Sets the settings that apply to messages enqueued from now on.
     pub(crate) fn set_rules(&self, settings: &QueueSettings) {
-        if let Some(stream) = &self.stream {
+        if let Some(stream) = self.as_stream() {
             stream.set_settings(settings);
         }
         self.with_state_unloaded(|state| state.machine.set_rules(clock::now(), settings));

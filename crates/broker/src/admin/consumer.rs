@@ -16,7 +16,7 @@ use super::client::ChannelView;
 use crate::broker::Broker;
 use crate::client::channel_state::ChannelState;
 use crate::engine::Engine;
-use crate::queue::{Queue, QueueState};
+use crate::queue::{Queue, QueueRole, QueueState};
 use crate::replication::Replication;
 use crate::replication::proxy::consumer::AttachedConsumer;
 use crate::stream::reader::Reader;
@@ -190,11 +190,14 @@ fn local_consumers(
     queue: &Queue,
     record: &Arc<QueueRecord>,
 ) -> Vec<ConsumerSnapshot> {
-    if let Some(stream) = &queue.stream {
-        let readers = stream.readers().into_iter();
-        return readers
-            .map(|reader| stream_consumer(engine, &reader, record))
-            .collect();
+    match &queue.role {
+        QueueRole::Queue | QueueRole::DelayStore(_) => {}
+        QueueRole::Stream(stream) => {
+            let readers = stream.readers().into_iter();
+            return readers
+                .map(|reader| stream_consumer(engine, &reader, record))
+                .collect();
+        }
     }
     queue.with_state(|state| {
         let views = state.machine.consumers();

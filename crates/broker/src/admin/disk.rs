@@ -191,7 +191,7 @@ impl QueueDiskUsage {
         while let Some(first) = from {
             from = queue.with_state(|state| walk.scan_slice(node, state, first));
         }
-        if let Some(stream) = &queue.stream {
+        if let Some(stream) = queue.as_stream() {
             walk.journal_bytes = stream.tail_bytes();
         }
         let store = queue.store();
@@ -215,7 +215,7 @@ impl QueueDiskUsage {
             queue: queue.id,
             vhost: queue.vhost.clone(),
             name: queue.name.clone(),
-            is_delayed_exchange: queue.delayed_exchange.is_some(),
+            is_delayed_exchange: queue.is_delay_store(),
             segments: usage.segments,
             live_bytes: usage.live_bytes,
             dead_bytes: usage.dead_bytes,
@@ -237,7 +237,7 @@ impl QueueDiskUsage {
 
 fn forecast_of(node: &Node, queue: &Queue) -> Option<QueueForecast> {
     // The store of a delayed exchange has no consumers that could stall it.
-    if queue.driver.group().is_none() || queue.delayed_exchange.is_some() {
+    if queue.driver.group().is_none() || queue.is_delay_store() {
         return None;
     }
     let settings = node.engine.settings_of(queue);

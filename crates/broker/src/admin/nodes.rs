@@ -168,7 +168,7 @@ fn describe_losses(replication: &Replication, lost: &[(u32, Survey)]) -> Option<
         let Some((_, survey)) = lost.iter().find(is_own) else {
             continue;
         };
-        let kind = if queue.delayed_exchange.is_some() {
+        let kind = if queue.is_delay_store() {
             "delayed exchange "
         } else {
             ""

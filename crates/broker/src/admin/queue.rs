@@ -237,7 +237,7 @@ impl Broker {
     pub fn queue_view(&self, record: &Arc<QueueRecord>) -> Option<QueueView> {
         let queue = self.node().context().queue(record.id)?;
         let mut view = QueueView::of(&queue, record.clone());
-        if let Some(stream) = &queue.stream {
+        if let Some(stream) = queue.as_stream() {
             (view.counts, view.traffic) = stream.local_stats();
         }
         if let Some(figures) = self.remote_stats(&queue) {
@@ -255,7 +255,7 @@ impl Broker {
     /// Completes the balance that this node's copy of a queue has.
     fn cluster_balance(&self, queue: &Queue, view: &QueueView) -> MessageBalance {
         let (node, mut balance) = (self.node(), view.balance);
-        if let Some(stream) = &queue.stream {
+        if let Some(stream) = queue.as_stream() {
             let summary = stream.summary();
             balance.entered = summary.next_offset;
             balance.present = summary.next_offset.saturating_sub(summary.first_offset);
@@ -300,7 +300,7 @@ impl Broker {
     /// delayed exchanges are skipped.
     pub fn for_each_queue(&self, mut look: impl FnMut(QueueId, &QueueCounts, &QueueTraffic)) {
         let queues = self.node().context().all_queues().into_iter();
-        for queue in queues.filter(|queue| queue.delayed_exchange.is_none()) {
+        for queue in queues.filter(|queue| !queue.is_delay_store()) {
             let (counts, traffic) = queue.local_stats();
             look(queue.id, &counts, &traffic);
         }

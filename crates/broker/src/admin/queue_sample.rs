@@ -45,7 +45,7 @@ impl Broker {
     pub fn sample_queues(&self, mut sample: impl FnMut(QueueSample)) {
         let (replication, now) = (self.node().replication.as_ref(), clock::now());
         let queues = self.node().context().all_queues().into_iter();
-        for queue in queues.filter(|queue| queue.delayed_exchange.is_none()) {
+        for queue in queues.filter(|queue| !queue.is_delay_store()) {
             let leader = match replication.map(|own| own.queue_leader(&queue)) {
                 None | Some(Leader::Local) => QueueLeader::Local,
                 Some(Leader::Remote(node)) => QueueLeader::Remote(node.0),

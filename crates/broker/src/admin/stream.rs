@@ -109,7 +109,7 @@ impl Broker {
     /// Returns the state of a stream, or `None` if the queue is not a stream or no longer exists.
     pub fn stream_view(&self, queue: QueueId) -> Option<StreamView> {
         let queue = self.node().context().queue(queue)?;
-        let stream = queue.stream.as_ref()?;
+        let stream = queue.as_stream()?;
         let summary = stream.summary();
         let (first_offset, next_offset) = (summary.first_offset, summary.next_offset);
         let if_retained = |ms: u64| (first_offset < next_offset).then_some(ms);
@@ -131,7 +131,7 @@ impl Broker {
     /// or `None` if the stream has no such consumer.
     pub fn stream_consumer_lag(&self, queue: QueueId) -> Option<u64> {
         let queue = self.node().context().queue(queue)?;
-        let stream = queue.stream.as_ref()?;
+        let stream = queue.as_stream()?;
         let readers = stream.readers();
         let slowest = readers.iter().map(|reader| reader.position()).min()?;
         let summary = stream.summary();
@@ -172,7 +172,7 @@ impl Broker {
         let Some(queue) = node
             .context()
             .queue(queue)
-            .filter(|queue| queue.stream.is_some())
+            .filter(|queue| queue.is_stream())
         else {
             return Ok(found);
         };
@@ -222,9 +222,7 @@ impl Broker {
     /// The stream has no leader.
     pub async fn delete_stream_offset(&self, queue: QueueId, name: &str) -> Result<bool, Refusal> {
         match self.node().context().queue(queue) {
-            Some(queue) if queue.stream.is_some() => {
-                self.node().delete_named_offset(&queue, name).await
-            }
+            Some(queue) if queue.is_stream() => self.node().delete_named_offset(&queue, name).await,
             _ => Ok(false),
         }
     }

@@ -35,7 +35,7 @@ use crate::format::ids::{entry_id, group_of, ordinal};
 use crate::format::message_ref::ResidentBatch;
 use crate::format::placements::MessagesByQueue;
 use crate::log::completion::{self, Completion};
-use crate::queue::{Deferred, IncomingRun, Queue};
+use crate::queue::{Deferred, IncomingRun, Queue, QueueRole};
 
 /// Consecutive messages of a batch that have the same target queues and the same `EntryMeta`.
 struct PublishedRun {
@@ -256,13 +256,16 @@ impl Engine {
                 }
                 continue;
             };
-            if let Some(own) = &queue.stream {
-                // A stream is ahead of its log only after entries were lost, and then skips these.
-                if own.applied_index() >= entry.index {
-                    rejected.extend(run.flat_map(|new| new.ordinals.clone()));
+            match &queue.role {
+                QueueRole::Queue | QueueRole::DelayStore(_) => {}
+                QueueRole::Stream(own) => {
+                    // A stream is ahead of its log only after entries were lost, and then skips these.
+                    if own.applied_index() >= entry.index {
+                        rejected.extend(run.flat_map(|new| new.ordinals.clone()));
+                    }
+                    streams.add(&queue);
+                    continue;
                 }
-                streams.add(&queue);
-                continue;
             }
             let mut deferred = Deferred::default();
             let rows = run.clone().map(|new| IncomingRun {

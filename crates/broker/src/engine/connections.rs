@@ -102,7 +102,7 @@ impl Engine {
         let mut consumers = FxHashSet::default();
         for queue in queues.into_iter().filter_map(|id| self.context.queue(id)) {
             queue.with_state(|state| consumers.extend(state.machine.consumers_of(channel.id)));
-            if let Some(stream) = &queue.stream {
+            if let Some(stream) = queue.as_stream() {
                 consumers.extend(stream.consumers_of(channel.id));
             }
         }

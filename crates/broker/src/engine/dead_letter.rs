@@ -26,8 +26,8 @@ use crate::base::clock;
 use crate::format::batch::{Blob, EntryMeta, NewMessage};
 use crate::format::routing_key::{self, RoutingKey};
 use crate::log::completion::{DeadLetterAttempt, DeadLetterRetention};
-use crate::queue::Queue;
 use crate::queue::dead_letter::DeadLetterJob;
+use crate::queue::{Queue, QueueRole};
 use crate::stats::deaths::DeathStrategy;
 use crate::stats::incidents::DeadLetterFailure;
 
@@ -97,12 +97,14 @@ pub(super) fn attempt_of(job: &DeadLetterJob) -> DeadLetterAttempt {
 }
 
 fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
-    let sent = match &queue.delayed_exchange {
-        Some(exchange) => delayed::release(engine, queue, exchange, job).map_err(Unsent::from),
-        None if job.retention == DeadLetterRetention::UntilStored && job.progress.is_refused => {
+    let sent = match &queue.role {
+        QueueRole::DelayStore(exchange) => {
+            delayed::release(engine, queue, exchange, job).map_err(Unsent::from)
+        }
+        _ if job.retention == DeadLetterRetention::UntilStored && job.progress.is_refused => {
             Err(DeadLetterFailure::Refused.into())
         }
-        None => try_publish(engine, queue, job),
+        QueueRole::Queue | QueueRole::Stream(_) => try_publish(engine, queue, job),
     };
     let Err(unsent) = sent else { return };
     let (failure, if_dropped) = match unsent {

@@ -131,7 +131,7 @@ impl Engine {
     /// Returns whether a removal from `source` counts for every limit that the targets are under.
     fn frees_space_for(&self, source: &Queue, targets: &QueueWeights) -> bool {
         // A stream keeps what is acknowledged, and no limit counts a default dead-letter queue.
-        if source.stream.is_some() || source.is_default_dead_letter_queue {
+        if source.is_stream() || source.is_default_dead_letter_queue {
             return false;
         }
         targets.0.values().all(|(target, _)| {

@@ -10,7 +10,7 @@ use broker_core::settings::QueueSettings;
 use super::Engine;
 use crate::base::{clock, offload};
 use crate::client::connection_state::ConnectionState;
-use crate::queue::{Deferred, Queue};
+use crate::queue::{Deferred, Queue, QueueRole};
 
 impl Engine {
     /// Settles deliveries of a local channel. Returns false if the settlement has to wait for a
@@ -43,11 +43,14 @@ impl Engine {
 
     /// Pauses a consumer, wherever its queue is led.
     pub(crate) fn pause(&self, queue: &Queue, consumer: ConsumerId, pause: Pause) {
-        if let Some(stream) = &queue.stream {
-            if let Some(reader) = stream.reader(consumer) {
-                reader.pause(pause);
+        match &queue.role {
+            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Stream(stream) => {
+                if let Some(reader) = stream.reader(consumer) {
+                    reader.pause(pause);
+                }
+                return;
             }
-            return;
         }
         if let Some(cluster) = self.cluster() {
             cluster.record_pause(consumer, pause, true);
@@ -60,11 +63,14 @@ impl Engine {
 
     /// Clears one reason for a consumer's pause, wherever its queue is led.
     pub(crate) fn resume(&self, queue: &Arc<Queue>, consumer: ConsumerId, pause: Pause) {
-        if let Some(stream) = &queue.stream {
-            if let Some(reader) = stream.reader(consumer) {
-                reader.resume(pause);
+        match &queue.role {
+            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Stream(stream) => {
+                if let Some(reader) = stream.reader(consumer) {
+                    reader.resume(pause);
+                }
+                return;
             }
-            return;
         }
         if let Some(cluster) = self.cluster() {
             cluster.record_pause(consumer, pause, false);
@@ -97,9 +103,12 @@ impl Engine {
         consumer: ConsumerId,
         deferred: &mut Deferred,
     ) {
-        if let Some(stream) = &queue.stream {
-            stream.cancel(consumer);
-            return;
+        match &queue.role {
+            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Stream(stream) => {
+                stream.cancel(consumer);
+                return;
+            }
         }
         if let Some(peers) = self.context.peers() {
             peers.consumer_removed(queue, consumer);
@@ -118,8 +127,9 @@ impl Engine {
         cause: ReturnCause,
         deferred: &mut Deferred,
     ) {
-        if let Some(stream) = &queue.stream {
-            return stream.detach(channel);
+        match &queue.role {
+            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Stream(stream) => return stream.detach(channel),
         }
         if let Some(cluster) = self.cluster() {
             cluster.forget_channel(queue, channel);

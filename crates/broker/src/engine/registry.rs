@@ -16,7 +16,7 @@ use super::{Engine, delayed};
 use crate::base::error::too_few_groups;
 use crate::format::ids::stream_of;
 use crate::log::LOCAL_GROUP;
-use crate::queue::{Queue, QueueDriver};
+use crate::queue::{Queue, QueueDriver, QueueRole};
 use crate::resources::memory::QueueMemory;
 
 impl Engine {
@@ -33,15 +33,17 @@ impl Engine {
 
     /// Creates the store of a delayed exchange, without registering it.
     pub(super) fn new_delay_store(&self, record: &QueueRecord, exchange: ExchangeName) -> Queue {
-        let mut store = self.new_queue(record);
-        store.delayed_exchange = Some(Box::new(exchange));
-        store
+        self.new_queue_as(record, QueueRole::DelayStore(Box::new(exchange)))
     }
 
     /// Creates the live queue for a record, without registering it.
     pub(crate) fn new_queue(&self, record: &QueueRecord) -> Queue {
+        self.new_queue_as(record, QueueRole::of(record))
+    }
+
+    fn new_queue_as(&self, record: &QueueRecord, role: QueueRole) -> Queue {
         let memory = QueueMemory::new(&self.context.flow.memory, &record.vhost);
-        Queue::new(record, self.driver_of(record), memory)
+        Queue::new(record, role, self.driver_of(record), memory)
     }
 
     fn driver_of(&self, record: &QueueRecord) -> QueueDriver {
@@ -90,7 +92,7 @@ impl Engine {
     pub(crate) fn register_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
         self.context.queues.insert(id, queue.clone());
-        if let Some(stream) = &queue.stream {
+        if let Some(stream) = queue.as_stream() {
             self.register_stream(stream);
         }
         self.add_to_disk_pools(&queue);
@@ -113,7 +115,7 @@ impl Engine {
             self.tombstones.add(id);
         }
         self.context.set_dead_letters_held(id, false);
-        if queue.delayed_exchange.is_none() {
+        if !queue.is_delay_store() {
             let (_, traffic) = queue.local_stats();
             self.context
                 .stats
@@ -121,7 +123,7 @@ impl Engine {
                 .queue_deleted(queue.kind, traffic);
         }
         queue.close(&self.context);
-        if let Some(stream) = &queue.stream {
+        if let Some(stream) = queue.as_stream() {
             stream.close();
         }
         if let Some(cluster) = self.cluster() {
@@ -159,7 +161,7 @@ impl Engine {
 
     /// Returns the current settings of a queue, or the defaults if it has just been deleted.
     pub(crate) fn settings_of(&self, queue: &Queue) -> Arc<QueueSettings> {
-        if let Some(exchange) = &queue.delayed_exchange {
+        if let QueueRole::DelayStore(exchange) = &queue.role {
             return Arc::new(delayed::settings(exchange));
         }
         let metadata = self.metadata.read();

@@ -15,7 +15,7 @@ use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::entry_id;
 use crate::format::message_ref::{MessageRef, ResidentBatch};
 use crate::queue::admission::Load;
-use crate::queue::{Queue, QueueState, resident};
+use crate::queue::{Queue, QueueRole, QueueState, resident};
 
 /// Restores a queue from its checkpoint. Its segments are loaded only when they are needed. Must be
 /// called before the queue is registered.
@@ -23,13 +23,16 @@ pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: QueueChe
     if queue.driver.group().is_none() {
         return;
     }
-    if let Some(stream) = &queue.stream {
-        // A stream has a checkpoint of its own kind, and its index is small enough to load now.
-        if let Err(error) = stream.load(&engine.context.storage) {
-            tracing::error!(queue = %queue.name, %error, "failed to read the files of a stream");
-            engine.context.fail(&error.to_string());
+    match &queue.role {
+        QueueRole::Queue | QueueRole::DelayStore(_) => {}
+        QueueRole::Stream(stream) => {
+            // A stream has a checkpoint of its own kind, and its index is small enough to load now.
+            if let Err(error) = stream.load(&engine.context.storage) {
+                tracing::error!(queue = %queue.name, %error, "failed to read the files of a stream");
+                engine.context.fail(&error.to_string());
+            }
+            return;
         }
-        return;
     }
     queue.with_state_unloaded(|state| state.set_unloaded(&engine.context, queue, checkpoint));
 }
@@ -99,9 +102,12 @@ pub(crate) fn restore_batch(
                     let Some(queue) = live(target) else {
                         continue;
                     };
-                    if queue.stream.is_some() {
-                        streams.add(&queue);
-                        continue;
+                    match queue.role {
+                        QueueRole::Queue | QueueRole::DelayStore(_) => {}
+                        QueueRole::Stream(_) => {
+                            streams.add(&queue);
+                            continue;
+                        }
                     }
                     if !is_persisted(queue.kind, meta.persistent) {
                         continue;

@@ -87,7 +87,7 @@ impl<'a> StreamBatch<'a> {
         let bytes: usize = entries.map(|entry| entry.len as usize).sum();
         let is_small_share = bytes < batch.len() / COPY_RATIO;
         for mut part in self.0.into_values() {
-            let Some(stream) = &part.queue.stream else {
+            let Some(stream) = part.queue.as_stream() else {
                 continue;
             };
             let copy = is_small_share.then(|| copy_messages(batch, &mut part.entries));
@@ -183,7 +183,7 @@ impl Engine {
         let mut found = Vec::new();
         self.streams.ids.lock().retain(|id| {
             let queue = self.context.queue(*id);
-            let pair = queue.and_then(|queue| Some((queue.clone(), queue.stream.clone()?)));
+            let pair = queue.and_then(|queue| Some((queue.clone(), queue.as_stream()?.clone())));
             pair.map(|pair| found.push(pair)).is_some()
         });
         found
@@ -241,7 +241,7 @@ impl Engine {
     /// Stages the named offsets that this node's consumers have advanced, if there are any. The
     /// result receives whether they were committed.
     pub(crate) fn log_named_offsets(&self, queue: &Queue) -> Option<oneshot::Receiver<bool>> {
-        let stream = queue.stream.as_ref()?;
+        let stream = queue.as_stream()?;
         let offsets = stream.pending_offsets.begin_attempt()?;
         let commands = offsets.iter().map(|(name, offset)| {
             let offset = *offset;

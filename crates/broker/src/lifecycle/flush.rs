@@ -89,7 +89,7 @@ impl StoreOwner {
     }
 
     fn stream(&self, store: StoreId) -> Option<Arc<Stream>> {
-        self.queue(store)?.stream.clone()
+        self.queue(store)?.as_stream().cloned()
     }
 }
 
@@ -393,7 +393,7 @@ impl Owner for StoreOwner {
             return replication.checkpoint(store, out);
         }
         let queue = self.queue(store)?;
-        if let Some(stream) = &queue.stream {
+        if let Some(stream) = queue.as_stream() {
             return Some(stream.checkpoint(out));
         }
         let group = queue.driver.group()?;

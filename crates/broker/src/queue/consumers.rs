@@ -17,7 +17,7 @@ use rustc_hash::FxHashMap;
 use super::context::QueueContext;
 use super::delivery_records::DeliveryRecords;
 use super::demand::DemandSignal;
-use super::{Deferred, Queue, QueueState};
+use super::{Deferred, Queue, QueueRole, QueueState};
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
 use crate::stats::traffic::QueueTraffic;
@@ -177,10 +177,12 @@ impl Queue {
 
     /// Returns whether the queue still has this consumer.
     pub(crate) fn has_consumer(&self, consumer: ConsumerId) -> bool {
-        if let Some(stream) = &self.stream {
-            return stream.reader(consumer).is_some();
+        match &self.role {
+            QueueRole::Stream(stream) => stream.reader(consumer).is_some(),
+            QueueRole::Queue | QueueRole::DelayStore(_) => {
+                self.state.lock().clients.tags.contains_key(&consumer)
+            }
         }
-        self.state.lock().clients.tags.contains_key(&consumer)
     }
 
     /// Clears one pause reason of a consumer, and dispatches.
@@ -277,7 +279,7 @@ impl Queue {
 
     /// Stops all deliveries to a channel that is about to be detached.
     pub(crate) fn stop_deliveries(&self, channel: ChannelId) {
-        if let Some(stream) = &self.stream {
+        if let Some(stream) = self.as_stream() {
             for consumer in stream.consumers_of(channel) {
                 stream.cancel(consumer);
             }

@@ -44,7 +44,7 @@ impl Queue {
         strategy: DeathStrategy,
         outcome: RemovalReason,
     ) {
-        if self.delayed_exchange.is_some() {
+        if self.is_delay_store() {
             return;
         }
         let deaths = &mut state.removals.get_or_insert_default().deaths;
@@ -88,7 +88,7 @@ impl Queue {
         });
         let is_released = self.with_state(|state| {
             match death {
-                _ if !is_removed || self.delayed_exchange.is_some() => {}
+                _ if !is_removed || self.is_delay_store() => {}
                 Some((reason, strategy)) => {
                     self.record_death(context, state, reason, strategy, outcome);
                 }

@@ -10,7 +10,7 @@ use broker_core::settings::QueueKind;
 use storage::Tier;
 
 use super::context::QueueContext;
-use super::{Queue, QueueState};
+use super::{Queue, QueueRole, QueueState};
 use crate::resources::disk_limits::DiskPools;
 use crate::resources::memory::ENTRY_BYTES;
 
@@ -46,12 +46,15 @@ impl Queue {
     }
 
     fn measure_disk(&self, context: &QueueContext, state: &QueueState) -> QueueDiskBytes {
-        if let Some(stream) = &self.stream {
-            return QueueDiskBytes {
-                store: stream.stored_bytes(),
-                temp: 0,
-                overhead: 0,
-            };
+        match &self.role {
+            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Stream(stream) => {
+                return QueueDiskBytes {
+                    store: stream.stored_bytes(),
+                    temp: 0,
+                    overhead: 0,
+                };
+            }
         }
         let counts = state.machine.counts();
         let mut copies = state.memory.resident_messages();

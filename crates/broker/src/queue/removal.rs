@@ -134,7 +134,7 @@ impl Queue {
 
     fn report_exit(&self, context: &QueueContext, reason: RemovalReason, messages: u64) {
         let removals = &context.stats.removals;
-        let is_delayed_exchange = self.delayed_exchange.is_some();
+        let is_delayed_exchange = self.is_delay_store();
         if is_delayed_exchange && reason == RemovalReason::DeadLettered {
             // The message was due, and has only now been routed.
             return;

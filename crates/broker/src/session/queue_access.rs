@@ -14,7 +14,7 @@ use cluster::NodeId;
 use super::node::Node;
 use crate::base::offload;
 use crate::client::channel_state::ChannelState;
-use crate::queue::{Deferred, Queue};
+use crate::queue::{Deferred, Queue, QueueRole};
 use crate::replication::failover::settle_replay::LastSettlements;
 use crate::replication::proxy::queue_ops::RemoteFetched;
 use crate::replication::rpc::CallError;
@@ -58,9 +58,12 @@ impl Node {
         consumer: ConsumerId,
         prefetch: u16,
     ) -> Option<NodeId> {
-        if let Some(stream) = &queue.stream {
-            stream.reader(consumer)?.set_prefetch(prefetch);
-            return None;
+        match &queue.role {
+            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Stream(stream) => {
+                stream.reader(consumer)?.set_prefetch(prefetch);
+                return None;
+            }
         }
         let replication = self.replication.as_deref();
         let sent_to =
@@ -119,9 +122,12 @@ impl Node {
         how: Settlement,
         last: &mut LastSettlements,
     ) {
-        if let Some(stream) = &queue.stream {
-            let acked = stream.settle(channel, entries, how);
-            return self.context().stats.counters.acked(acked);
+        match &queue.role {
+            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Stream(stream) => {
+                let acked = stream.settle(channel, entries, how);
+                return self.context().stats.counters.acked(acked);
+            }
         }
         let replication = self.replication.as_deref();
         let sending =
@@ -198,7 +204,7 @@ impl Node {
 
     /// Removes the ready messages of a queue. Returns how many.
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
-        if queue.stream.is_some() {
+        if queue.is_stream() {
             return Err(Refusal::stream(
                 StreamError::Purge,
                 &queue.name,
@@ -226,7 +232,7 @@ impl Node {
         mut deletion: QueueDeletion,
     ) -> Result<u64, Refusal> {
         // rabbitmq: a stream reports no messages
-        if queue.stream.is_some() {
+        if queue.is_stream() {
             self.check_stream_deletion(queue, &deletion).await?;
             if self.context().queue(queue.id).is_none() {
                 // The stream is already deleted, and its name may now belong to another queue.

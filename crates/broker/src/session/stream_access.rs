@@ -25,7 +25,7 @@ const NAMED_OFFSETS_RETRY_DELAY: Duration = Duration::from_millis(50);
 const CONSUMER_REPORT_WAIT: Duration = Duration::from_millis(1_500);
 
 pub(super) fn stream_of(queue: &Queue) -> Result<&Arc<Stream>, Refusal> {
-    queue.stream.as_ref().ok_or_else(|| Refusal::QueueNotFound {
+    queue.as_stream().ok_or_else(|| Refusal::QueueNotFound {
         queue: queue.name.clone(),
         vhost: queue.vhost.clone(),
     })

@@ -16,6 +16,7 @@ use crate::base::data_dir::DataDir;
 use crate::client::flow::{FlowControl, FlowOptions};
 use crate::client::trace::Firehose;
 use crate::format::message_ref::MessageRef;
+use crate::queue::QueueRole;
 use crate::queue::{Deferred, QueueDriver};
 use crate::resources::memory::QueueMemory;
 
@@ -54,7 +55,7 @@ fn queue(context: &QueueContext, settings: QueueSettings, count: u64) -> Arc<Que
         settings: Arc::new(settings),
     };
     let memory = QueueMemory::new(&context.flow.memory, &record.vhost);
-    let queue = Queue::new(&record, QueueDriver::Logged(1), memory);
+    let queue = Queue::new(&record, QueueRole::Queue, QueueDriver::Logged(1), memory);
     for id in 1..=count {
         let content = MessageRef::Stored(Location {
             segment: 1,

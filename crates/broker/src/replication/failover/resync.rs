@@ -319,7 +319,7 @@ impl Replication {
                 let queue = self
                     .context()
                     .queue(*queue)
-                    .filter(|queue| queue.stream.is_none());
+                    .filter(|queue| !queue.is_stream());
                 queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
             });
             if leader == self.me() {

@@ -313,7 +313,7 @@ impl Replication {
         &self,
         queue: &Queue,
     ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
-        if let Some(stream) = &queue.stream {
+        if let Some(stream) = queue.as_stream() {
             let (counts, traffic) = stream.cluster_stats();
             return Some((counts, traffic, ResidentCounts::default()));
         }

@@ -76,7 +76,7 @@ impl Replication {
     ) {
         for report in reports {
             if let Some(queue) = self.context().queue(QueueId(report.queue))
-                && let Some(stream) = &queue.stream
+                && let Some(stream) = queue.as_stream()
             {
                 if let Some(summary) = &report.summary {
                     stream.follow_retention(&self.context().storage, summary);

@@ -241,7 +241,7 @@ impl Replication {
                 self.led_queue(queue)
             }
         };
-        let stream = queue?.stream.clone()?;
+        let stream = queue?.as_stream()?.clone();
         Some(match call {
             StreamCall::ReplicaEnd => StreamResponse::ReplicaEnd(stream.next_offset()),
             StreamCall::NamedOffsets => StreamResponse::NamedOffsets(stream.named_offsets()),

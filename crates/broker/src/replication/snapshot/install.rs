@@ -222,7 +222,7 @@ fn install_queue(
 ) -> Result<(), SnapshotError> {
     let engine = &replication.engine;
     let context = replication.context();
-    if let Some(stream) = &queue.stream {
+    if let Some(stream) = queue.as_stream() {
         let pieces = runs.flat_map(|run| match run {
             Ok(pieces) => pieces.into_iter().map(Ok).collect(),
             Err(error) => vec![Err(error)],

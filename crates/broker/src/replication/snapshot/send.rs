@@ -116,7 +116,7 @@ impl ReplicatedGroup {
         }
         let mut out = ChunkWriter::default();
         for queue in replication.engine.queues_of(self.stream()) {
-            if let Some(own) = &queue.stream {
+            if let Some(own) = queue.as_stream() {
                 let add = |piece| out.add(piece, &mut *chunk);
                 if !super::stream::send(&replication, own, &mut receiver, add)? {
                     return Ok(0);

@@ -115,6 +115,6 @@ impl Channel {
         let queues = used
             .into_iter()
             .filter_map(|id| self.node.context().queue(id));
-        queues.filter(|queue| queue.stream.is_some()).collect()
+        queues.filter(|queue| queue.is_stream()).collect()
     }
 }

@@ -79,7 +79,7 @@ impl Channel {
         }
         let record = self.accessible_queue(&queue)?;
         let queue = self.live_queue(&record)?;
-        if queue.stream.is_some() {
+        if queue.is_stream() {
             return Err(Refusal::stream(StreamError::Get, &queue.name, &queue.vhost));
         }
         // The HTTP API has a budget of its own.

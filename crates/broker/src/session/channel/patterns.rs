@@ -52,7 +52,7 @@ impl Channel {
                 .node
                 .context()
                 .queue(queue)
-                .filter(|queue| queue.stream.is_none())
+                .filter(|queue| !queue.is_stream())
             {
                 watcher.on_close_with_unacked(UnackedAtClose {
                     channel: self.state.id,
