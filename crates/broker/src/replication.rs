@@ -48,8 +48,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use cluster::{Links, NodeId, NodeIdentity, RaftGroup, ReplayedLog};
 use parking_lot::Mutex;
-use storage::{Storage, StoreId, StreamId};
-use tokio::time::Instant;
+use storage::{Storage, StreamId};
 
 use self::early_batches::EarlyBatches;
 use self::failover::{cleanup, lost_log, resync, settle_replay};
@@ -67,7 +66,6 @@ use self::proxy::{publish, registry};
 use self::queue_group::ReplicatedGroup;
 use crate::engine::hooks::ClusterHandles;
 use crate::engine::{Engine, EngineOptions};
-use crate::format::checkpoint::QueueCheckpoint;
 use crate::queue::context::QueueContext;
 
 pub use self::options::{ClusterMember, ClusterOptions, NODES_MAX};
@@ -81,16 +79,14 @@ pub(crate) struct Replication {
     pub(crate) options: ClusterOptions,
     /// The replayed Raft logs, kept until their groups are opened.
     replayed_logs: Mutex<HashMap<StreamId, ReplayedLog>>,
-    /// Checkpoints of queues whose declarations have not been replayed yet.
-    unclaimed_checkpoints: Mutex<HashMap<StoreId, QueueCheckpoint>>,
-    early_batches: Mutex<EarlyBatches>,
+    pub(crate) early_batches: EarlyBatches,
     /// Whether the groups are shutting down, so that nothing should wait for them any more.
     is_shutting_down: AtomicBool,
 
     metadata_group: OnceLock<Arc<RaftGroup<ReplicatedMetadata>>>,
     queue_groups: OnceLock<Vec<Arc<RaftGroup<ReplicatedGroup>>>>,
-    group_counts: group_count::GroupCounts,
-    survey_findings: group_recovery::SurveyFindings,
+    pub(crate) group_counts: group_count::GroupCounts,
+    pub(crate) survey_findings: group_recovery::SurveyFindings,
     recovering_groups: lost_log::RecoveringGroups,
     pub(crate) remote_usage: RemoteUsage,
     pub(crate) attachments: registry::Attachments,
@@ -103,20 +99,20 @@ pub(crate) struct Replication {
     remote_channels: RemoteChannels,
     remote_batches: publish::RemoteBatches,
     leader_balancer: rebalance::LeaderBalancer,
-    latency_monitor: LatencyMonitor,
+    pub(crate) latency_monitor: LatencyMonitor,
     settlement_buffer: settle_replay::SettlementBuffer,
 
     sent_depths: queue_depth::SentDepths,
     apply_barrier: barrier::ApplyBarrier,
     granted_leases: grant::GrantedLeases,
-    metadata_lease: renew::MetadataLease,
+    pub(crate) metadata_lease: renew::MetadataLease,
     sent_alarms: alarms::SentAlarms,
-    shared_settings: SharedSettings,
-    link_runners: LinkRunners,
+    pub(crate) shared_settings: SharedSettings,
+    pub(crate) link_runners: LinkRunners,
     sent_disk_holds: disk_holds::SentDiskHolds,
     /// The other nodes that are in maintenance mode and must not lead.
     drained_nodes: Mutex<BTreeSet<NodeId>>,
-    remote_stats: queue_stats::RemoteStats,
+    pub(crate) remote_stats: queue_stats::RemoteStats,
     remote_balances: queue_balance::RemoteBalances,
     stream_report_rounds: gossip::stream_activity::StreamReportRounds,
     pending_resyncs: resync::PendingResyncs,
@@ -124,8 +120,6 @@ pub(crate) struct Replication {
     address_book: address_book::AddressBook,
     identity: OnceLock<Arc<NodeIdentity>>,
     pub(crate) query_handler: OnceLock<Arc<dyn peer_query::QueryHandler>>,
-    /// When this node last checked whether to send its tenant usage to the other nodes.
-    usage_checked_at: Mutex<Option<Instant>>,
 }
 
 impl Replication {
@@ -155,12 +149,10 @@ impl Replication {
             weak_self,
             identity: OnceLock::new(),
             query_handler: OnceLock::new(),
-            usage_checked_at: Mutex::default(),
             links: Links::new(NodeId(options.node)),
             options,
             replayed_logs: Mutex::default(),
-            unclaimed_checkpoints: Mutex::default(),
-            early_batches: Mutex::default(),
+            early_batches: EarlyBatches::default(),
             is_shutting_down: AtomicBool::new(false),
 
             metadata_group: OnceLock::new(),

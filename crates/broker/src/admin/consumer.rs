@@ -17,7 +17,6 @@ use crate::broker::Broker;
 use crate::client::channel_state::ChannelState;
 use crate::engine::Engine;
 use crate::queue::{Queue, QueueRole, QueueState};
-use crate::replication::Replication;
 use crate::replication::proxy::consumer::AttachedConsumer;
 use crate::stream::reader::Reader;
 
@@ -137,7 +136,7 @@ impl Broker {
         // them from the client's side.
         let replication = self.node().replication.as_deref();
         let mut attached = replication
-            .map(Replication::list_attached)
+            .map(|replication| replication.attachments.list())
             .unwrap_or_default();
         for sight in &mut seen {
             if let Some(own) = attached.remove(&sight.id) {

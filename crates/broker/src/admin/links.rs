@@ -29,7 +29,7 @@ impl Broker {
     /// parameters from its cluster.
     pub fn has_inherited_links(&self) -> bool {
         let replication = self.node().replication.as_ref();
-        replication.is_some_and(|replication| replication.has_inherited_links())
+        replication.is_some_and(|replication| replication.link_runners.has_inherited_links())
     }
 
     /// Records that the links of a restored node have been paused.

@@ -215,7 +215,8 @@ impl Broker {
         if let Some((counts, traffic, _)) = replication.stats_from_leader(queue) {
             return Some((counts, traffic));
         }
-        if matches!(leader, Leader::Remote(node) if replication.awaits_stats_from(node)) {
+        if matches!(leader, Leader::Remote(node) if replication.remote_stats.awaits_stats_from(node))
+        {
             return None;
         }
         let (counts, traffic) = queue.local_stats();

@@ -62,7 +62,7 @@ impl Broker {
         if self.is_cut_off() || metadata.is_some_and(|group| !group.has_majority()) {
             return Err(NotReady::NoMajority);
         }
-        for (node, groups) in replication.group_count_conflicts() {
+        for (node, groups) in replication.group_counts.conflicts(&replication.engine) {
             if groups < replication.engine.group_count {
                 let node = node.0;
                 return Err(NotReady::GroupsDiffer { node, groups });
@@ -74,7 +74,8 @@ impl Broker {
             let is_member = status.members.contains(&replication.me());
             // Every node joins the metadata group. A node with an empty log learns from the leader
             // which other groups it is in, or from the other nodes if there is no leader.
-            let is_unknown = status.members.is_empty() && !replication.is_foreign_group(group);
+            let is_unknown =
+                status.members.is_empty() && !replication.survey_findings.is_foreign_group(group);
             let may_be_needed = is_member || group == 0 || is_unknown;
             if may_be_needed && !(is_member && status.votes) {
                 return Err(NotReady::CatchingUp { group });

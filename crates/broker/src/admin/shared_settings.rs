@@ -28,6 +28,6 @@ impl Broker {
     /// Returns the shared settings in which this node deviates from the reachable nodes.
     pub fn setting_differences(&self) -> Vec<SettingDifference> {
         let replication = self.node().replication.as_ref();
-        replication.map_or_else(Vec::new, |own| own.setting_differences())
+        replication.map_or_else(Vec::new, |own| own.shared_settings.differences())
     }
 }

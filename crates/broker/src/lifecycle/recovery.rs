@@ -105,7 +105,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     if let Some(checkpoint) = checkpoint {
         engine.metadata.restore(&checkpoint.blob)?;
         if let Some(replication) = &node.replication {
-            replication.check_group_count()?;
+            replication.group_counts.check(&replication.engine)?;
             replication.refresh_nodes();
         }
     }
@@ -148,10 +148,10 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
         if has_metadata && control.is_none() && !replication.was_in_a_cluster() {
             return Err(OpenError::NotClustered);
         }
-        replication.check_group_count()?;
+        replication.group_counts.check(&replication.engine)?;
         engine.drop_deleted_stores(on_disk);
         let checkpoints = stores.checkpoints.into_iter();
-        replication.keep_unclaimed_checkpoints(
+        replication.early_batches.keep_unclaimed_checkpoints(
             checkpoints.map(|(store, (_, checkpoint))| (store, checkpoint)),
         );
         return Ok(replayed);

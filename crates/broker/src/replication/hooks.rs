@@ -61,7 +61,7 @@ impl ClusterHooks for Replication {
     }
 
     fn cancel_attached(&self, queue: QueueId) {
-        Self::cancel_attached(self, queue);
+        self.attachments.cancel_all(queue);
     }
 
     fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<[ConsumerId; 4]> {
@@ -102,11 +102,11 @@ impl ClusterHooks for Replication {
     }
 
     fn register_declared(&self, queue: &Arc<Queue>) {
-        Self::register_declared(self, queue);
+        self.early_batches.register_declared(&self.engine, queue);
     }
 
     fn keep_early_batch(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>> {
-        Self::keep_early_batch(self, queue, record)
+        self.early_batches.keep(&self.engine, queue, record)
     }
 
     fn refresh_nodes(&self) {
@@ -123,17 +123,17 @@ impl ClusterHooks for Replication {
     }
 
     fn is_up_to_date(&self) -> bool {
-        Self::is_up_to_date(self)
+        self.metadata_lease.is_up_to_date()
     }
 }
 
 impl PeerEvents for Replication {
     fn stats_changed(&self, queue: QueueId) {
-        Self::mark_stats_changed(self, queue);
+        self.remote_stats.mark_changed(queue);
     }
 
     fn limits_changed(&self, queue: &Queue) {
-        Self::track_limits(self, queue);
+        self.sent_depths.track_limits(queue);
     }
 
     fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId) {

@@ -1,6 +1,5 @@
 //! Dispatches messages from other nodes, and link events, to their handlers.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
@@ -13,6 +12,13 @@ use super::protocol::{self, Wire};
 use super::protocol_delivery::Delivery;
 use crate::client::outbox;
 use crate::queue::Queue;
+use crate::replication::failover::resync::{apply_replayed_requeues, apply_replayed_settlements};
+use crate::replication::gossip::alarms::on_peer_alarms;
+use crate::replication::gossip::stream_activity::{forget_stream_consumers, on_stream_reports};
+use crate::replication::proxy::queue_ops::{close_timed_out_channel, on_deliveries_withdrawn};
+use crate::replication::proxy::remote_channel::{
+    detach_remote_channel, resume_remote_channel_consumer,
+};
 use crate::resources::disk_limits::DiskHolds;
 
 impl Service for Replication {
@@ -62,9 +68,9 @@ impl Service for Replication {
         self.invalidate_attachments(node);
         self.settlement_buffer.on_link_change(node);
         self.remote_usage.forget(node);
-        self.forget_group_report(node);
-        self.forget_shared_settings(node);
-        self.set_peer_runs_links(node, false);
+        self.group_counts.forget_report(node);
+        self.shared_settings.forget(node);
+        self.link_runners.set_peer_runs_links(node, false);
         self.reject_remote_batches(node);
         self.sent_depths.forget(node);
         self.context().flow.alarms.set_remote(node.0, false, false);
@@ -74,29 +80,8 @@ impl Service for Replication {
             .set_remote(node.0, DiskHolds::default());
         self.remote_stats.forget(node);
         self.remote_balances.forget(node);
-        self.forget_stream_consumers(node);
-        let gone: BTreeSet<ChannelId> = self
-            .remote_channels
-            .channels
-            .iter()
-            .filter(|remote_channel| remote_channel.value().0 == node)
-            .map(|remote_channel| *remote_channel.key())
-            .collect();
-        if gone.is_empty() {
-            return;
-        }
-        for queue in self.context().all_queues() {
-            let own: BTreeSet<ChannelId> = queue.with_state(|state| {
-                let holders = state.clients.channels.keys().copied();
-                holders.filter(|channel| gone.contains(channel)).collect()
-            });
-            for channel in own {
-                self.detach_remote_channel(&queue, channel, ReturnCause::NodeDown);
-            }
-        }
-        for channel in gone {
-            self.remote_channels.channels.remove(&channel);
-        }
+        forget_stream_consumers(&self.engine, node);
+        self.remote_channels.detach_all(&self.engine, node);
     }
 }
 
@@ -147,20 +132,23 @@ impl Replication {
                 };
                 self.on_remote_delivery(from, delivery);
             }
-            Wire::Cancelled { consumer } => self.on_consumer_cancelled(ConsumerId(consumer)),
+            Wire::Cancelled { consumer } => {
+                self.attachments.on_consumer_cancelled(ConsumerId(consumer))
+            }
             Wire::ActiveConsumer { queue, consumer } => {
                 self.on_active_consumer(from, QueueId(queue), ConsumerId(consumer))
             }
             Wire::TimedOut {
                 channel_id: channel,
                 timeout_ms,
-            } => self.close_timed_out_channel(ChannelId(channel), timeout_ms),
+            } => close_timed_out_channel(self.context(), ChannelId(channel), timeout_ms),
             Wire::Withdrawn {
                 queue,
                 channel_id: channel,
                 entries,
             } => {
-                self.on_deliveries_withdrawn(
+                on_deliveries_withdrawn(
+                    &self.engine,
                     QueueId(queue),
                     ChannelId(channel),
                     &entry_ids(entries),
@@ -182,9 +170,9 @@ impl Replication {
                 // were lost.
                 self.reject_remote_batches(from);
             }
-            Wire::ReattachGroup { stream } => {
-                self.invalidate_group_attachments(storage::StreamId(stream), from)
-            }
+            Wire::ReattachGroup { stream } => self
+                .attachments
+                .invalidate_group(storage::StreamId(stream), from),
             Wire::Publish { number, batch } => self.on_remote_publish(from, number, &batch),
             Wire::PublishResult {
                 number,
@@ -198,7 +186,8 @@ impl Replication {
                 entries,
                 how,
             } => {
-                self.apply_replayed_settlements(
+                apply_replayed_settlements(
+                    &self.engine,
                     QueueId(queue),
                     &entry_ids(entries),
                     how.settlement(),
@@ -211,7 +200,13 @@ impl Replication {
                 cause,
             } => {
                 let (queue, entries) = (QueueId(queue), entry_ids(entries));
-                self.apply_replayed_requeues(queue, &entries, &acquired_counts, cause.cause());
+                apply_replayed_requeues(
+                    &self.engine,
+                    queue,
+                    &entries,
+                    &acquired_counts,
+                    cause.cause(),
+                );
             }
             Wire::BarrierRequest {
                 group,
@@ -234,17 +229,21 @@ impl Replication {
                     queue.mark_blocked(ChannelId(channel_id));
                 }
             }
-            Wire::StreamReports(reports) => self.on_stream_reports(from, reports),
+            Wire::StreamReports(reports) => on_stream_reports(self.context(), from, reports),
             Wire::TimeAtPrefetch(rows) => self.remote_stats.receive_time_at_prefetch(from, rows),
             Wire::ChannelClient {
                 channel_id,
                 channel_number,
                 client_name,
-            } => self.on_channel_client(ChannelId(channel_id), channel_number, client_name),
-            Wire::MetadataApplied { index } => self.pass_apply_barrier([from], index),
-            Wire::WithoutLease { index, nodes } => {
-                self.pass_apply_barrier(nodes.into_iter().map(NodeId), index)
-            }
+            } => self.remote_channels.on_channel_client(
+                ChannelId(channel_id),
+                channel_number,
+                client_name,
+            ),
+            Wire::MetadataApplied { index } => self.apply_barrier.pass([from], index),
+            Wire::WithoutLease { index, nodes } => self
+                .apply_barrier
+                .pass(nodes.into_iter().map(NodeId), index),
             Wire::LeaseRequest {
                 requested_ms: asked_ms,
             } => self.on_lease_request(from, asked_ms),
@@ -258,16 +257,16 @@ impl Replication {
                 &name,
                 &message.as_new_message(),
             ),
-            Wire::Alarms { memory, disk } => self.on_peer_alarms(from, memory, disk),
+            Wire::Alarms { memory, disk } => on_peer_alarms(&self.engine, from, memory, disk),
             Wire::DiskHolds(holds) => self.context().flow.disk.set_remote(from.0, holds),
             Wire::Maintenance { is_drained } => self.on_peer_maintenance(from, is_drained),
             Wire::LatencyProbe { sent_ms } => self.on_latency_probe(from, sent_ms),
             Wire::LatencyReport { sent_ms, report } => {
-                self.on_latency_report(from, sent_ms, report)
+                self.latency_monitor.on_report(from, sent_ms, report)
             }
-            Wire::Groups(report) => self.on_group_report(from, report),
-            Wire::SharedSettings(values) => self.on_shared_settings(from, values),
-            Wire::RunsLinks(runs_links) => self.set_peer_runs_links(from, runs_links),
+            Wire::Groups(report) => self.group_counts.on_report(&self.engine, from, report),
+            Wire::SharedSettings(values) => self.shared_settings.receive(from, values),
+            Wire::RunsLinks(runs_links) => self.link_runners.set_peer_runs_links(from, runs_links),
             Wire::Rebalance => self.rebalance_now(),
         }
     }
@@ -302,11 +301,14 @@ impl Replication {
                 channel_id: channel_state,
                 cause,
                 ..
-            } => self.detach_remote_channel(queue, ChannelId(channel_state), cause.cause()),
+            } => {
+                detach_remote_channel(&self.engine, queue, ChannelId(channel_state), cause.cause())
+            }
             Wire::Pause { consumer, why, .. } => {
                 queue.pause(ConsumerId(consumer), Pause::from_bits(why))
             }
-            Wire::Resume { consumer, why, .. } => self.resume_remote_channel_consumer(
+            Wire::Resume { consumer, why, .. } => resume_remote_channel_consumer(
+                &self.engine,
                 queue,
                 ConsumerId(consumer),
                 Pause::from_bits(why),
@@ -368,7 +370,7 @@ impl Replication {
         self.resend_runs_links(node);
         self.settlement_buffer.on_link_change(node);
         self.resync_after_reconnect(node);
-        self.restart_dead_letter_retries();
+        self.failover_cleanup.restart_dead_letter_retries();
     }
 }
 

@@ -2,7 +2,6 @@
 //! checkpoints.
 
 use std::sync::Weak;
-use std::sync::atomic::Ordering;
 
 use cluster::{LogError, LogObserver, ReplayedLog};
 use storage::{FileId, Position, Recovery, ReplayedRecord, StoreId, StreamId};
@@ -57,8 +56,7 @@ impl Replication {
         let own = StreamId(stream.0 & !(1 << 30));
         if let Some(group) = group_of(own).filter(|group| *group > self.engine.group_count) {
             // The start fails after the replay, when the highest such group is known.
-            let replayed = &self.group_counts.replayed;
-            replayed.fetch_max(group, Ordering::AcqRel);
+            self.group_counts.record_replayed(group);
             return Ok(true);
         }
         let Some(log) = logs.get_mut(&own).filter(|_| own != stream) else {

@@ -74,7 +74,7 @@ impl StateMachine for ReplicatedMetadata {
         let reconfigures = replication.engine.apply_metadata_entry(&entry, waiting);
         replication.require_enabled_features();
         replication.end_deliveries_of_recovering_groups();
-        let has_new_groups = replication.adopt_group_count();
+        let has_new_groups = replication.group_counts.adopt(&replication.engine);
         if reconfigures || has_new_groups {
             checkpoint_now(&replication);
         }

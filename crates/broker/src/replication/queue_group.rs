@@ -20,6 +20,8 @@ use crate::format::ids::{ENTRY_ID_MAX, group_of};
 use crate::log::completion::Completion;
 use crate::log::leadership::Leadership;
 use crate::queue::{Queue, QueueDriver};
+use crate::replication::failover::resync::apply_replayed_settlements;
+use crate::replication::gossip::queue_depth::on_remote_batch_completed;
 
 /// One replicated group of queues on this node.
 pub(crate) struct ReplicatedGroup {
@@ -55,7 +57,7 @@ impl ReplicatedGroup {
         if let Some(group) = group_of(self.stream())
             && !replication.has_replica(replication.me(), QueueDriver::Replicated(group))
         {
-            replication.on_remote_batch_completed(payload);
+            on_remote_batch_completed(&replication.engine, payload);
         }
     }
 
@@ -82,10 +84,11 @@ impl ReplicatedGroup {
             engine
                 .journal_index
                 .record(entry.at, self.stream(), entry.index, id);
-            let queue = replication
-                .context()
-                .queue(id)
-                .or_else(|| replication.keep_early_batch(id, &record))?;
+            let queue = replication.context().queue(id).or_else(|| {
+                replication
+                    .early_batches
+                    .keep(&replication.engine, id, &record)
+            })?;
             touched.push(queue.clone());
             Some(queue)
         });
@@ -154,7 +157,7 @@ impl StateMachine for ReplicatedGroup {
             .engine
             .abandon_batch(self.stream(), &payload, &origins, why, || {
                 self.complete_as_non_member(&replication, &payload);
-                replication.restart_dead_letter_retries();
+                replication.failover_cleanup.restart_dead_letter_retries();
             });
     }
 
@@ -192,7 +195,7 @@ impl StateMachine for ReplicatedGroup {
             return false;
         };
         if !is_leader {
-            return !replication.is_up_to_date();
+            return !replication.metadata_lease.is_up_to_date();
         }
         let metadata = replication.metadata_group();
         replication.context().is_starting()
@@ -209,7 +212,7 @@ impl StateMachine for ReplicatedGroup {
     fn is_ready_to_lead(&self) -> bool {
         !self
             .replication()
-            .is_some_and(|replication| replication.has_early_batches(self.stream()))
+            .is_some_and(|replication| replication.early_batches.has_any(self.stream()))
     }
 
     fn become_leader(&self) {
@@ -231,7 +234,9 @@ impl StateMachine for ReplicatedGroup {
                 &replication.engine.settings_of(&queue),
             );
         }
-        replication.invalidate_group_attachments(self.stream(), replication.me());
+        replication
+            .attachments
+            .invalidate_group(self.stream(), replication.me());
         replication.request_reattach(self.stream());
     }
 }
@@ -262,7 +267,12 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
             BatchCommand::Remove { queue, entries } => {
                 let entries = entries.iter().filter(|entry| *entry <= ENTRY_ID_MAX);
                 let entries = Vec::from_iter(entries.map(EntryId));
-                replication.apply_replayed_settlements(QueueId(queue), &entries, Settlement::Ack);
+                apply_replayed_settlements(
+                    &replication.engine,
+                    QueueId(queue),
+                    &entries,
+                    Settlement::Ack,
+                );
             }
             BatchCommand::Returned {
                 queue,

@@ -58,9 +58,9 @@ impl Replication {
             .get(&METADATA_STREAM)
             .map(ReplayedLog::last_index);
         self.identity().set_blank(last_index == Some(0));
-        self.set_started_blank(last_index == Some(0));
+        self.link_runners.set_started_blank(last_index == Some(0));
         self.require_enabled_features();
-        self.adopt_group_count();
+        self.group_counts.adopt(&self.engine);
         runtime.block_on(async {
             let peers = self.nodes.all();
             let tcp = TcpOptions {
@@ -182,7 +182,7 @@ impl Replication {
     /// been applied, because all earlier changes have then been applied too.
     pub(crate) fn mark_started(&self) {
         self.identity().set_blank(false);
-        self.record_inherited_links();
+        self.link_runners.record_inherited_links(&self.engine);
         self.context().finish_start();
     }
 

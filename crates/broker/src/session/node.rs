@@ -158,20 +158,20 @@ impl Node {
     pub(crate) fn is_cut_off(&self) -> bool {
         self.replication
             .as_deref()
-            .is_some_and(Replication::is_cut_off)
+            .is_some_and(|replication| replication.metadata_lease.is_cut_off())
     }
 
     /// Returns whether the client requests received so far must wait for [`Node::caught_up`].
     pub(crate) fn is_catching_up(&self) -> bool {
         self.replication
             .as_deref()
-            .is_some_and(Replication::is_catching_up)
+            .is_some_and(|replication| replication.metadata_lease.is_catching_up())
     }
 
     /// Waits until the node is up to date or cut off.
     pub(crate) async fn caught_up(&self) {
         if let Some(replication) = &self.replication {
-            replication.wait_for_lease().await;
+            replication.metadata_lease.wait().await;
         }
     }
 }

@@ -45,7 +45,9 @@ impl Node {
         arguments: Table,
     ) {
         match &self.replication {
-            Some(replication) => replication.set_consumer_arguments(queue, consumer, arguments),
+            Some(replication) => replication
+                .attachments
+                .set_consumer_arguments(queue, consumer, arguments),
             None => queue.set_consumer_arguments(consumer, arguments),
         }
     }
@@ -80,7 +82,7 @@ impl Node {
             || self
                 .replication
                 .as_ref()
-                .is_some_and(|replication| replication.has_attachment(consumer))
+                .is_some_and(|replication| replication.attachments.contains(consumer))
     }
 
     /// Waits for the deliveries that another node has already sent to a consumer that is about to

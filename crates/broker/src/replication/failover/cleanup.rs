@@ -25,15 +25,15 @@ pub(in crate::replication) struct FailoverCleanup {
     unreachable_s: Mutex<BTreeMap<NodeId, u32>>,
 }
 
-impl Replication {
+impl FailoverCleanup {
     /// Restarts the dead-letter retry schedule. Called after a reconnect, and when a leader was
     /// lost with batches of this node.
     pub(crate) fn restart_dead_letter_retries(&self) {
-        self.failover_cleanup
-            .since_change_s
-            .store(0, Ordering::Relaxed);
+        self.since_change_s.store(0, Ordering::Relaxed);
     }
+}
 
+impl Replication {
     /// Retries dead letters, deletes orphaned queues and sends queue depths. Called once a second.
     pub(crate) fn tick_failover_cleanup(&self) {
         let calm_s = self

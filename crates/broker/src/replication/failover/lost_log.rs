@@ -14,13 +14,33 @@ use broker_core::queue::EntryId;
 use parking_lot::Mutex;
 
 use crate::client::channel_state::ChannelState;
+use crate::queue::context::QueueContext;
 use crate::replication::Replication;
+use crate::replication::failover::resync::{is_in_group, local_channels};
 
 const REASON: &str = "a queue has lost its majority and is being recovered; connect again";
 
 /// The groups that were being recovered at the last metadata change.
 #[derive(Default)]
 pub(in crate::replication) struct RecoveringGroups(Mutex<BTreeSet<u32>>);
+
+/// Closes the connection of a channel that has deliveries from this group. Until it has closed,
+/// their acks have no effect.
+fn close_if_holding(context: &QueueContext, channel: &ChannelState, group: u32) {
+    let mut held: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
+    for delivery in channel.deliveries.lock().outstanding() {
+        held.entry(delivery.queue).or_default().push(delivery.entry);
+    }
+    held.retain(|queue, _| is_in_group(context, *queue, group));
+    for (queue, entries) in &held {
+        channel.withdraw(*queue, entries);
+    }
+    if !held.is_empty() {
+        let reason = REASON.into();
+        let refusal = Refusal::ClosedByOperator { reason };
+        channel.connection.request_close(refusal);
+    }
+}
 
 impl Replication {
     /// Handles the groups whose recovery has begun since the last call.
@@ -34,30 +54,12 @@ impl Replication {
             .clone();
         let before = std::mem::replace(&mut *self.recovering_groups.0.lock(), now.clone());
         for group in now.difference(&before).copied() {
-            for channel in self.local_channels() {
-                self.close_if_holding(&channel, group);
+            for channel in local_channels(self.context()) {
+                close_if_holding(self.context(), &channel, group);
             }
             self.settlement_buffer.discard(group);
             self.unsent_settlements
-                .remove_where(|settle| self.is_in_group(settle.queue, group));
-        }
-    }
-
-    /// Closes the connection of a channel that has deliveries from this group. Until it has closed,
-    /// their acks have no effect.
-    fn close_if_holding(&self, channel: &ChannelState, group: u32) {
-        let mut held: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
-        for delivery in channel.deliveries.lock().outstanding() {
-            held.entry(delivery.queue).or_default().push(delivery.entry);
-        }
-        held.retain(|queue, _| self.is_in_group(*queue, group));
-        for (queue, entries) in &held {
-            channel.withdraw(*queue, entries);
-        }
-        if !held.is_empty() {
-            let reason = REASON.into();
-            let refusal = Refusal::ClosedByOperator { reason };
-            channel.connection.request_close(refusal);
+                .remove_where(|settle| is_in_group(self.context(), settle.queue, group));
         }
     }
 }

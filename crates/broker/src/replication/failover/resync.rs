@@ -23,7 +23,9 @@ use tokio::time::Instant;
 
 use crate::base::offload;
 use crate::client::channel_state::ChannelState;
+use crate::engine::Engine;
 use crate::format::ids::stream_of;
+use crate::queue::context::QueueContext;
 use crate::queue::{Deferred, Queue, QueueDriver};
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireCause, WireSettlement};
@@ -110,6 +112,79 @@ impl Resync {
 #[derive(Default)]
 pub(in crate::replication) struct PendingResyncs(Mutex<BTreeMap<u32, (NodeId, bool)>>);
 
+/// Returns the channels of this node's clients.
+pub(super) fn local_channels(context: &QueueContext) -> Vec<Arc<ChannelState>> {
+    let mut channels = Vec::new();
+    for connection in &context.connections {
+        channels.extend(connection.channels.lock().iter().cloned());
+    }
+    channels
+}
+
+pub(super) fn is_in_group(context: &QueueContext, queue: QueueId, group: u32) -> bool {
+    let queue = context.queue(queue);
+    queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
+}
+
+/// Applies requeues that clients made under an earlier leader, unless they have been counted.
+pub(in crate::replication) fn apply_replayed_requeues(
+    engine: &Engine,
+    queue: QueueId,
+    entries: &[EntryId],
+    acquired_counts: &[u32],
+    cause: ReturnCause,
+) {
+    if let Some(queue) = engine.context.queue(queue) {
+        let deliveries = entries.iter().copied().zip(acquired_counts.iter().copied());
+        engine.with_queue(&queue, |deferred| {
+            queue.requeue_after_failover(&engine.context, deliveries, cause, deferred);
+        });
+    }
+}
+
+/// Applies settlements that clients made under an earlier leader.
+pub(crate) fn apply_replayed_settlements(
+    engine: &Engine,
+    queue: QueueId,
+    entries: &[EntryId],
+    how: Settlement,
+) {
+    if let Some(queue) = engine.context.queue(queue) {
+        let mut deferred = Deferred::default();
+        queue.settle_after_failover(&engine.context, entries, how, &mut deferred);
+        engine.run_deferred(&queue, deferred);
+    }
+}
+
+fn restore_local_unacked(
+    engine: &Engine,
+    channel: &Arc<ChannelState>,
+    loose: &BTreeMap<QueueId, Vec<EntryId>>,
+) {
+    for (queue, entries) in loose {
+        if let Some(queue) = engine.context.queue(*queue) {
+            queue.reserve_entries(&engine.context, channel, entries);
+            detach_if_closed(engine, &queue, channel);
+        }
+    }
+}
+
+/// Detaches a channel from a queue if the channel has closed. It may have closed while a
+/// consumer or deliveries were being restored for it, and must not keep any messages.
+pub(in crate::replication) fn detach_if_closed(
+    engine: &Engine,
+    queue: &Arc<Queue>,
+    channel: &ChannelState,
+) {
+    if channel.deliveries.lock().open {
+        return;
+    }
+    let mut deferred = Deferred::default();
+    let cause = ReturnCause::ChannelClosed;
+    engine.detach_from(queue, channel.id, cause, &mut deferred);
+    engine.run_deferred(queue, deferred);
+}
+
 impl Replication {
     /// Schedules a full response to this leader, which may have missed everything that was sent so
     /// far.
@@ -192,7 +267,7 @@ impl Replication {
                 // below.
                 self.unsent_settlements.remove_where(|settle| {
                     !matches!(settle.how, Settlement::Requeue(_))
-                        && self.is_in_group(settle.queue, group)
+                        && is_in_group(self.context(), settle.queue, group)
                 });
                 self.replay_settlements(group, leader);
                 self.report_unacked(group, leader);
@@ -238,7 +313,7 @@ impl Replication {
                 continue;
             }
             if leader == self.me() {
-                self.apply_replayed_settlements(queue, &entries, how);
+                apply_replayed_settlements(&self.engine, queue, &entries, how);
                 continue;
             }
             let entries = entries.iter().map(|entry| entry.0).collect();
@@ -261,7 +336,7 @@ impl Replication {
         cause: ReturnCause,
     ) {
         if leader == self.me() {
-            self.apply_replayed_requeues(queue, entries, &acquired_counts, cause);
+            apply_replayed_requeues(&self.engine, queue, entries, &acquired_counts, cause);
         } else if self.links.supports(leader, Capability::MessageAccounting) {
             let requeues = Wire::ReplayRequeues {
                 queue: queue.0,
@@ -273,44 +348,14 @@ impl Replication {
         }
     }
 
-    /// Applies requeues that clients made under an earlier leader, unless they have been counted.
-    pub(in crate::replication) fn apply_replayed_requeues(
-        &self,
-        queue: QueueId,
-        entries: &[EntryId],
-        acquired_counts: &[u32],
-        cause: ReturnCause,
-    ) {
-        if let Some(queue) = self.context().queue(queue) {
-            let deliveries = entries.iter().copied().zip(acquired_counts.iter().copied());
-            self.engine.with_queue(&queue, |deferred| {
-                queue.requeue_after_failover(self.context(), deliveries, cause, deferred);
-            });
-        }
-    }
-
-    /// Applies settlements that clients made under an earlier leader.
-    pub(crate) fn apply_replayed_settlements(
-        &self,
-        queue: QueueId,
-        entries: &[EntryId],
-        how: Settlement,
-    ) {
-        if let Some(queue) = self.context().queue(queue) {
-            let mut deferred = Deferred::default();
-            queue.settle_after_failover(self.context(), entries, how, &mut deferred);
-            self.engine.run_deferred(&queue, deferred);
-        }
-    }
-
     /// Reports the unacknowledged deliveries that no reattached consumer covers: those from
     /// `basic.get` and those of cancelled consumers.
     fn report_unacked(&self, group: u32, leader: NodeId) {
-        for channel in self.local_channels() {
+        for channel in local_channels(self.context()) {
             let deliveries = channel.deliveries.lock();
             let mut loose: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
             for own in deliveries.outstanding() {
-                if own.consumer.is_none_or(|id| !self.has_attachment(id)) {
+                if own.consumer.is_none_or(|id| !self.attachments.contains(id)) {
                     loose.entry(own.queue).or_default().push(own.entry);
                 }
             }
@@ -324,7 +369,7 @@ impl Replication {
             });
             if leader == self.me() {
                 drop(deliveries);
-                self.restore_local_unacked(&channel, &loose);
+                restore_local_unacked(&self.engine, &channel, &loose);
                 continue;
             }
             // Send under the lock, so that if the channel closes, its detach message follows this
@@ -342,40 +387,15 @@ impl Replication {
         }
     }
 
-    /// Returns the channels of this node's clients.
-    pub(super) fn local_channels(&self) -> Vec<Arc<ChannelState>> {
-        let mut channels = Vec::new();
-        for connection in &self.context().connections {
-            channels.extend(connection.channels.lock().iter().cloned());
-        }
-        channels
-    }
-
-    fn restore_local_unacked(
-        &self,
-        channel: &Arc<ChannelState>,
-        loose: &BTreeMap<QueueId, Vec<EntryId>>,
-    ) {
-        for (queue, entries) in loose {
-            if let Some(queue) = self.context().queue(*queue) {
-                queue.reserve_entries(self.context(), channel, entries);
-                self.detach_if_closed(&queue, channel);
-            }
-        }
-    }
-
     /// Returns whether all consumers of the group's queues are attached to this leader, and no
     /// settlements for those queues are unsent.
     fn is_group_attached(&self, group: u32, leader: NodeId) -> bool {
         let mut own = self.attachments.iter();
         own.all(|own| {
             own.queue.driver != QueueDriver::Replicated(group) || own.is_attached_to(leader)
-        }) && !self.has_unsent_settlements(|queue| self.is_in_group(queue, group))
-    }
-
-    pub(super) fn is_in_group(&self, queue: QueueId, group: u32) -> bool {
-        let queue = self.context().queue(queue);
-        queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
+        }) && !self
+            .unsent_settlements
+            .has_any(|queue| is_in_group(self.context(), queue, group))
     }
 
     /// Handles a node's message that its resync response is complete.
@@ -418,23 +438,6 @@ impl Replication {
                 .iter()
                 .for_each(|queue| this.engine.activate_queue(queue));
         });
-    }
-
-    /// Detaches a channel from a queue if the channel has closed. It may have closed while a
-    /// consumer or deliveries were being restored for it, and must not keep any messages.
-    pub(in crate::replication) fn detach_if_closed(
-        &self,
-        queue: &Arc<Queue>,
-        channel: &ChannelState,
-    ) {
-        if channel.deliveries.lock().open {
-            return;
-        }
-        let mut deferred = Deferred::default();
-        let cause = ReturnCause::ChannelClosed;
-        self.engine
-            .detach_from(queue, channel.id, cause, &mut deferred);
-        self.engine.run_deferred(queue, deferred);
     }
 
     /// Marks these messages as unacknowledged deliveries of a channel on another node.

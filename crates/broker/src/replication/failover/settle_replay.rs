@@ -33,6 +33,7 @@ use crate::log::COMMIT_POLL_INTERVAL;
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::{Queue, QueueDriver};
 use crate::replication::Replication;
+use crate::replication::failover::resync::is_in_group;
 use crate::replication::protocol::Wire;
 
 /// The maximum number of buffered settlements per group. That is a few megabytes, and more than a
@@ -292,6 +293,21 @@ impl SettlementBuffer {
         }
         untold
     }
+
+    /// Buffers a requeue that has been sent to `leader`, if any, until it is committed. `deliveries`
+    /// are its entries and their acquired counts.
+    pub(in crate::replication) fn push_requeue(
+        &self,
+        queue: &Queue,
+        deliveries: (&[EntryId], &[u32]),
+        how: Settlement,
+        leader: Option<NodeId>,
+    ) {
+        if let QueueDriver::Replicated(group) = queue.driver {
+            let seq = self.push(group, queue.id, deliveries, how);
+            self.mark_sent(&self.ticket(group, seq, leader));
+        }
+    }
 }
 
 impl Replication {
@@ -312,22 +328,6 @@ impl Replication {
                 let seq = buffer.push(group, queue.id, (entries, &[]), how);
                 Some(buffer.ticket(group, seq, self.group_leader(group)))
             }
-        }
-    }
-
-    /// Buffers a requeue that has been sent to `leader`, if any, until it is committed. `deliveries`
-    /// are its entries and their acquired counts.
-    pub(in crate::replication) fn buffer_requeue(
-        &self,
-        queue: &Queue,
-        deliveries: (&[EntryId], &[u32]),
-        how: Settlement,
-        leader: Option<NodeId>,
-    ) {
-        if let QueueDriver::Replicated(group) = queue.driver {
-            let buffer = &self.settlement_buffer;
-            let seq = buffer.push(group, queue.id, deliveries, how);
-            buffer.mark_sent(&buffer.ticket(group, seq, leader));
         }
     }
 
@@ -379,7 +379,9 @@ impl Replication {
         };
         let leader_of = |group| {
             let leader = self.group_leader(group)?;
-            let has_unsent = self.has_unsent_settlements(|queue| self.is_in_group(queue, group));
+            let has_unsent = self
+                .unsent_settlements
+                .has_any(|queue| is_in_group(self.context(), queue, group));
             (!has_unsent && !self.is_unreachable(leader)).then_some(leader)
         };
         for (group, leader, due) in self

@@ -7,12 +7,30 @@
 use cluster::NodeId;
 use parking_lot::Mutex;
 
+use crate::engine::Engine;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 /// This node's memory and disk alarms as they were last sent to the other nodes.
 #[derive(Default)]
 pub(in crate::replication) struct SentAlarms(Mutex<(bool, bool)>);
+
+pub(in crate::replication) fn on_peer_alarms(
+    engine: &Engine,
+    from: NodeId,
+    memory: bool,
+    disk: bool,
+) {
+    if engine.context.flow.alarms.set_remote(from.0, memory, disk) {
+        tracing::warn!(
+            node = from.0,
+            memory,
+            disk,
+            "resource alarms changed on another node"
+        );
+        engine.notify_alarms_cleared();
+    }
+}
 
 impl Replication {
     /// Sends this node's alarms to the other nodes if they have changed. Called on each tick.
@@ -29,17 +47,5 @@ impl Replication {
     pub(in crate::replication) fn send_alarms(&self, to: NodeId) {
         let (memory, disk) = self.context().flow.alarms.local();
         self.send_to(to, &Wire::Alarms { memory, disk });
-    }
-
-    pub(in crate::replication) fn on_peer_alarms(&self, from: NodeId, memory: bool, disk: bool) {
-        if self.context().flow.alarms.set_remote(from.0, memory, disk) {
-            tracing::warn!(
-                node = from.0,
-                memory,
-                disk,
-                "resource alarms changed on another node"
-            );
-            self.engine.notify_alarms_cleared();
-        }
     }
 }

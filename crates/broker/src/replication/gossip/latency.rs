@@ -38,7 +38,7 @@ struct ReceivedReport {
 }
 
 /// The latencies of this node and of the others.
-pub(in crate::replication) struct LatencyMonitor {
+pub(crate) struct LatencyMonitor {
     /// The instant that the timestamps in probes are relative to.
     epoch: Instant,
     state: Mutex<MonitorState>,
@@ -71,6 +71,25 @@ impl Default for LatencyMonitor {
 impl LatencyMonitor {
     fn now_ms(&self) -> u64 {
         self.epoch.elapsed().as_millis() as u64
+    }
+
+    pub(in crate::replication) fn on_report(
+        &self,
+        from: NodeId,
+        sent_ms: u64,
+        report: LatencyReport,
+    ) {
+        let received = ReceivedReport {
+            report,
+            round_trip_ms: self.now_ms().saturating_sub(sent_ms).max(1),
+            at: Instant::now(),
+        };
+        self.state.lock().received.insert(from, received);
+    }
+
+    /// Returns why this node counts as slow, if it does.
+    pub(crate) fn slowness(&self) -> Option<Slowness> {
+        self.state.lock().detector.slowness()
     }
 }
 
@@ -189,30 +208,10 @@ impl Replication {
         self.send_latency_message(from, &Wire::LatencyReport { sent_ms, report });
     }
 
-    pub(in crate::replication) fn on_latency_report(
-        &self,
-        from: NodeId,
-        sent_ms: u64,
-        report: LatencyReport,
-    ) {
-        let monitor = &self.latency_monitor;
-        let received = ReceivedReport {
-            report,
-            round_trip_ms: monitor.now_ms().saturating_sub(sent_ms).max(1),
-            at: Instant::now(),
-        };
-        monitor.state.lock().received.insert(from, received);
-    }
-
-    /// Returns why this node counts as slow, if it does.
-    pub(crate) fn slowness(&self) -> Option<Slowness> {
-        self.latency_monitor.state.lock().detector.slowness()
-    }
-
     /// Returns whether a node, which may be this one, was slow at its last report.
     pub(in crate::replication) fn is_slow(&self, node: NodeId) -> bool {
         if node == self.me() {
-            return self.slowness().is_some();
+            return self.latency_monitor.slowness().is_some();
         }
         let state = self.latency_monitor.state.lock();
         let received = state.received.get(node);

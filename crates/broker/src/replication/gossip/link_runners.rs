@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use cluster::{Capability, NodeId};
 use parking_lot::Mutex;
 
+use crate::engine::Engine;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 #[derive(Default)]
-pub(in crate::replication) struct LinkRunners {
+pub(crate) struct LinkRunners {
     /// Whether this node runs links. Locked while that is sent, so that changes leave in order.
     own: Mutex<bool>,
     /// The reachable nodes that have announced that they run links.
@@ -20,27 +21,36 @@ pub(in crate::replication) struct LinkRunners {
     has_inherited_links: AtomicBool,
 }
 
-impl Replication {
+impl LinkRunners {
     pub(in crate::replication) fn set_started_blank(&self, is_blank: bool) {
-        let started_blank = &self.link_runners.started_blank;
-        started_blank.store(is_blank, Ordering::Relaxed);
+        self.started_blank.store(is_blank, Ordering::Relaxed);
     }
 
     /// Call it before this node can store a parameter. The first node of a new cluster then inherits
     /// none, so the nodes never all wait for each other.
-    pub(in crate::replication) fn record_inherited_links(&self) {
-        let (runners, metadata) = (&self.link_runners, self.engine.metadata.read());
+    pub(in crate::replication) fn record_inherited_links(&self, engine: &Engine) {
+        let metadata = engine.metadata.read();
         let mut parameters = metadata.vhosts().flat_map(|vhost| vhost.parameters());
-        if runners.started_blank.load(Ordering::Relaxed) && parameters.next().is_some() {
-            runners.has_inherited_links.store(true, Ordering::Relaxed);
+        if self.started_blank.load(Ordering::Relaxed) && parameters.next().is_some() {
+            self.has_inherited_links.store(true, Ordering::Relaxed);
         }
     }
 
     pub(crate) fn has_inherited_links(&self) -> bool {
-        let has_inherited = &self.link_runners.has_inherited_links;
-        has_inherited.load(Ordering::Relaxed)
+        self.has_inherited_links.load(Ordering::Relaxed)
     }
 
+    pub(in crate::replication) fn set_peer_runs_links(&self, node: NodeId, runs_links: bool) {
+        let mut others = self.others.lock();
+        if runs_links {
+            others.insert(node);
+        } else {
+            others.remove(&node);
+        }
+    }
+}
+
+impl Replication {
     pub(crate) fn set_runs_links(&self, runs_links: bool) {
         let nodes = self.other_nodes();
         let mut own = self.link_runners.own.lock();
@@ -61,15 +71,6 @@ impl Replication {
     fn send_runs_links(&self, to: NodeId, runs_links: bool) {
         if self.links.supports(to, Capability::LinkRunners) {
             self.send_to(to, &Wire::RunsLinks(runs_links));
-        }
-    }
-
-    pub(in crate::replication) fn set_peer_runs_links(&self, node: NodeId, runs_links: bool) {
-        let mut others = self.link_runners.others.lock();
-        if runs_links {
-            others.insert(node);
-        } else {
-            others.remove(&node);
         }
     }
 

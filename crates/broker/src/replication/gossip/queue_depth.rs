@@ -11,6 +11,7 @@ use cluster::NodeId;
 use parking_lot::Mutex;
 
 use crate::base::clock;
+use crate::engine::Engine;
 use crate::format::batch::{BatchCommand, BatchCommands, Blob};
 use crate::queue::admission::Load;
 use crate::queue::{Queue, QueueDriver};
@@ -31,11 +32,53 @@ impl SentDepths {
     pub(in crate::replication) fn forget(&self, node: NodeId) {
         self.depths.lock().retain(|(_, to), _| *to != node);
     }
+
+    /// Starts tracking a queue if it has a capacity. Called when a queue is created or
+    /// reconfigured.
+    pub(crate) fn track_limits(&self, queue: &Queue) {
+        if !queue.admission.is_unrestricted() {
+            self.limited.lock().insert(queue.id);
+        }
+    }
 }
 
 fn queue_depth(queue: &Queue) -> (u64, u64) {
     let counts = queue.counts();
     (counts.messages(), counts.bytes())
+}
+
+/// Tells admission control that a batch for queues without a local replica has completed, so
+/// its messages are no longer in flight.
+pub(crate) fn on_remote_batch_completed(engine: &Engine, payload: &[u8]) {
+    for command in BatchCommands::of(payload).into_iter().flatten() {
+        let Ok(BatchCommand::Publish {
+            targets,
+            blob_at,
+            blob_len,
+            ..
+        }) = command
+        else {
+            continue;
+        };
+        for queue in targets
+            .iter()
+            .filter_map(|queue| engine.context.queue(QueueId(queue)))
+        {
+            if queue.admission.is_unrestricted() {
+                continue;
+            }
+            let blob = payload.get(blob_at as usize..(blob_at + blob_len) as usize);
+            let Some(blob) = blob.and_then(Blob::parse) else {
+                continue;
+            };
+            let bytes = queue.logical_bytes(blob.lengths());
+            let load = Load::of(bytes, u64::from(blob_len));
+            queue
+                .admission
+                .remote_size_changed(&engine.context, &queue, clock::now(), None, load);
+            engine.release_parked(&queue);
+        }
+    }
 }
 
 impl Replication {
@@ -66,14 +109,6 @@ impl Replication {
         }
     }
 
-    /// Starts tracking a queue if it has a capacity. Called when a queue is created or
-    /// reconfigured.
-    pub(crate) fn track_limits(&self, queue: &Queue) {
-        if !queue.admission.is_unrestricted() {
-            self.sent_depths.limited.lock().insert(queue.id);
-        }
-    }
-
     /// Sends the depth of every queue with a capacity to the nodes that lack it because a link, a
     /// leader or a limit is new. Called once a second.
     pub(in crate::replication) fn broadcast_depths(&self) {
@@ -82,7 +117,7 @@ impl Replication {
             .into_iter()
             .filter_map(|id| self.context().queue(id))
         {
-            self.track_limits(&queue);
+            self.sent_depths.track_limits(&queue);
             self.broadcast_depth(&queue);
         }
     }
@@ -143,44 +178,6 @@ impl Replication {
                 Load::default(),
             );
             self.engine.release_parked(&queue);
-        }
-    }
-
-    /// Tells admission control that a batch for queues without a local replica has completed, so
-    /// its messages are no longer in flight.
-    pub(crate) fn on_remote_batch_completed(&self, payload: &[u8]) {
-        for command in BatchCommands::of(payload).into_iter().flatten() {
-            let Ok(BatchCommand::Publish {
-                targets,
-                blob_at,
-                blob_len,
-                ..
-            }) = command
-            else {
-                continue;
-            };
-            for queue in targets
-                .iter()
-                .filter_map(|queue| self.context().queue(QueueId(queue)))
-            {
-                if queue.admission.is_unrestricted() {
-                    continue;
-                }
-                let blob = payload.get(blob_at as usize..(blob_at + blob_len) as usize);
-                let Some(blob) = blob.and_then(Blob::parse) else {
-                    continue;
-                };
-                let bytes = queue.logical_bytes(blob.lengths());
-                let load = Load::of(bytes, u64::from(blob_len));
-                queue.admission.remote_size_changed(
-                    self.context(),
-                    &queue,
-                    clock::now(),
-                    None,
-                    load,
-                );
-                self.engine.release_parked(&queue);
-            }
         }
     }
 }

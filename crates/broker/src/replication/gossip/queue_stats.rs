@@ -151,7 +151,7 @@ impl WireQueueStats {
 /// The queue statistics received from, and sent to, other nodes. Each collection has at most one
 /// entry per queue.
 #[derive(Default)]
-pub(in crate::replication) struct RemoteStats {
+pub(crate) struct RemoteStats {
     received: DashMap<QueueId, (NodeId, WireQueueStats)>,
     /// When the link to each reachable node came up.
     linked_at: DashMap<NodeId, Instant>,
@@ -276,6 +276,17 @@ impl RemoteStats {
         }
         news
     }
+
+    /// Records that the statistics of a queue have changed.
+    pub(crate) fn mark_changed(&self, queue: QueueId) {
+        self.changed.lock().push(queue);
+    }
+
+    /// Returns whether a node's first report since its link came up may still be to come.
+    pub(crate) fn awaits_stats_from(&self, node: NodeId) -> bool {
+        let linked_at = self.linked_at.entry(node);
+        linked_at.or_insert_with(Instant::now).elapsed() < FIRST_REPORT_TIME
+    }
 }
 
 /// Returns a row of `Wire::ExtendedQueueStats`.
@@ -301,11 +312,6 @@ fn prefetch_rows(now: Timestamp, stats: &[(u64, WireQueueStats)]) -> Vec<(u64, u
 }
 
 impl Replication {
-    /// Records that the statistics of a queue have changed.
-    pub(crate) fn mark_stats_changed(&self, queue: QueueId) {
-        self.remote_stats.changed.lock().push(queue);
-    }
-
     /// Returns the statistics that a queue's leader has reported. Returns `None` if this node leads
     /// the queue or the current leader has reported nothing. For a stream, every node reports a
     /// part, and the result is their sum.
@@ -323,12 +329,6 @@ impl Replication {
         let heard = self.remote_stats.received.get(&queue.id)?;
         let (from, figures) = &*heard;
         (*from == node).then(|| (figures.counts(), figures.traffic(), figures.resident))
-    }
-
-    /// Returns whether a node's first report since its link came up may still be to come.
-    pub(crate) fn awaits_stats_from(&self, node: NodeId) -> bool {
-        let linked_at = self.remote_stats.linked_at.entry(node);
-        linked_at.or_insert_with(Instant::now).elapsed() < FIRST_REPORT_TIME
     }
 
     /// Like `stats_from_leader`, for the time with every consumer at its prefetch.
@@ -393,7 +393,7 @@ impl Replication {
                 // A queue that has not been loaded yet is scanned again next time.
                 state.stats_dirty = state.is_unloaded();
                 if state.stats_dirty {
-                    self.mark_stats_changed(queue.id);
+                    self.remote_stats.mark_changed(queue.id);
                 }
                 let counts = state.machine.counts();
                 (!state.is_unloaded()).then(|| WireQueueStats {

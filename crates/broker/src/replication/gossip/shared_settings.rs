@@ -28,7 +28,7 @@ pub struct SettingDifference {
 }
 
 #[derive(Default)]
-pub(in crate::replication) struct SharedSettings {
+pub(crate) struct SharedSettings {
     /// Locked while they are sent, so that changes leave in order.
     own: Mutex<SettingValues>,
     /// The settings of the nodes whose links are up.
@@ -67,6 +67,22 @@ fn differences(
     found
 }
 
+impl SharedSettings {
+    pub(in crate::replication) fn receive(&self, from: NodeId, values: SettingValues) {
+        self.received.lock().insert(from, values);
+    }
+
+    pub(in crate::replication) fn forget(&self, node: NodeId) {
+        self.received.lock().remove(&node);
+    }
+
+    /// Returns the shared settings in which this node deviates from the reachable nodes.
+    pub(crate) fn differences(&self) -> Vec<SettingDifference> {
+        let own = self.own.lock().clone();
+        differences(&own, &self.received.lock())
+    }
+}
+
 impl Replication {
     /// Replaces this node's shared settings, and sends them to the other nodes.
     pub(crate) fn set_shared_settings(&self, values: SettingValues) {
@@ -81,20 +97,6 @@ impl Replication {
             let own = self.shared_settings.own.lock();
             self.send_to(to, &Wire::SharedSettings(own.clone()));
         }
-    }
-
-    pub(in crate::replication) fn on_shared_settings(&self, from: NodeId, values: SettingValues) {
-        self.shared_settings.received.lock().insert(from, values);
-    }
-
-    pub(in crate::replication) fn forget_shared_settings(&self, node: NodeId) {
-        self.shared_settings.received.lock().remove(&node);
-    }
-
-    /// Returns the shared settings in which this node deviates from the reachable nodes.
-    pub(crate) fn setting_differences(&self) -> Vec<SettingDifference> {
-        let own = self.shared_settings.own.lock().clone();
-        differences(&own, &self.shared_settings.received.lock())
     }
 }
 

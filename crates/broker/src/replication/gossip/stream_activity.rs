@@ -8,6 +8,8 @@ use broker_core::metadata::QueueId;
 use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::engine::Engine;
+use crate::queue::context::QueueContext;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::stream::activity::{NodeActivity, StreamSummary};
@@ -41,6 +43,30 @@ impl StreamReport {
 #[derive(Default)]
 pub(in crate::replication) struct StreamReportRounds(AtomicU32);
 
+pub(in crate::replication) fn on_stream_reports(
+    context: &QueueContext,
+    from: NodeId,
+    reports: Vec<StreamReport>,
+) {
+    for report in reports {
+        if let Some(queue) = context.queue(QueueId(report.queue))
+            && let Some(stream) = queue.as_stream()
+        {
+            if let Some(summary) = &report.summary {
+                stream.follow_retention(&context.storage, summary);
+            }
+            stream.on_report(from.0, report.activity, report.summary);
+        }
+    }
+}
+
+/// Stops counting the stream consumers of a node whose link is down.
+pub(in crate::replication) fn forget_stream_consumers(engine: &Engine, node: NodeId) {
+    for (_, stream) in engine.all_streams() {
+        stream.on_node_down(node.0);
+    }
+}
+
 impl Replication {
     /// Sends the reports that are due. Called once a second.
     pub(crate) fn send_stream_reports(&self) {
@@ -66,30 +92,6 @@ impl Replication {
             for some in reports.chunks(REPORTS_PER_MESSAGE) {
                 self.send_to(node, &Wire::StreamReports(some.to_vec()));
             }
-        }
-    }
-
-    pub(in crate::replication) fn on_stream_reports(
-        &self,
-        from: NodeId,
-        reports: Vec<StreamReport>,
-    ) {
-        for report in reports {
-            if let Some(queue) = self.context().queue(QueueId(report.queue))
-                && let Some(stream) = queue.as_stream()
-            {
-                if let Some(summary) = &report.summary {
-                    stream.follow_retention(&self.context().storage, summary);
-                }
-                stream.on_report(from.0, report.activity, report.summary);
-            }
-        }
-    }
-
-    /// Stops counting the stream consumers of a node whose link is down.
-    pub(in crate::replication) fn forget_stream_consumers(&self, node: NodeId) {
-        for (_, stream) in self.engine.all_streams() {
-            stream.on_node_down(node.0);
         }
     }
 }

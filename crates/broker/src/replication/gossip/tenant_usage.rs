@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::client::connection_state::ConnectionState;
+use crate::engine::Engine;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
@@ -45,6 +46,8 @@ pub(crate) struct RemoteUsage {
     nodes: RwLock<BTreeMap<NodeId, UsageByTenant>>,
     /// This node's usage as it was last sent to the other nodes.
     last_sent: Mutex<UsageByTenant>,
+    /// When this node last checked whether to send its usage.
+    checked_at: Mutex<Option<Instant>>,
 }
 
 impl RemoteUsage {
@@ -99,56 +102,56 @@ impl RemoteUsage {
     pub(crate) fn resend_all(&self) {
         self.last_sent.lock().clear();
     }
-}
 
-impl Replication {
     /// Returns this node's tenant usage if it has changed since it was last sent.
-    fn changed_tenant_usage(&self) -> Option<UsageByTenant> {
-        let counted = self.engine.metadata.read().tenants_with_count_limits();
+    fn changed_local_usage(&self, engine: &Engine) -> Option<UsageByTenant> {
+        let counted = engine.metadata.read().tenants_with_count_limits();
         let mut open: UsageByTenant = counted
             .into_iter()
             .map(|tenant| (tenant, TenantUsage::default()))
             .collect();
         if !open.is_empty() {
-            for session in &self.context().connections {
-                self.count_session(session.value(), &mut open);
+            for session in &engine.context.connections {
+                count_session(engine, session.value(), &mut open);
             }
         }
-        self.remote_usage.take_changed(open)
+        self.take_changed(open)
     }
+}
 
-    fn count_session(&self, session: &ConnectionState, open: &mut UsageByTenant) {
-        let is_of = |tenant: &Tenant| match tenant {
-            Tenant::User(user) => *user == session.options.user,
-            Tenant::Vhost(vhost) => *vhost == session.options.vhost,
-        };
-        if !open.iter().any(|(tenant, _)| is_of(tenant)) {
-            return;
-        }
-        // A separate statement, because counting the consumers takes the same lock.
-        let channels = session.channels.lock().len() as u64;
-        let has = TenantUsage {
-            connections: 1,
-            channels,
-            consumers: self.engine.session_consumer_count(session) as u64,
-        };
-        for (_, open) in open.iter_mut().filter(|(tenant, _)| is_of(tenant)) {
-            open.add(has);
-        }
+fn count_session(engine: &Engine, session: &ConnectionState, open: &mut UsageByTenant) {
+    let is_of = |tenant: &Tenant| match tenant {
+        Tenant::User(user) => *user == session.options.user,
+        Tenant::Vhost(vhost) => *vhost == session.options.vhost,
+    };
+    if !open.iter().any(|(tenant, _)| is_of(tenant)) {
+        return;
     }
+    // A separate statement, because counting the consumers takes the same lock.
+    let channels = session.channels.lock().len() as u64;
+    let has = TenantUsage {
+        connections: 1,
+        channels,
+        consumers: engine.session_consumer_count(session) as u64,
+    };
+    for (_, open) in open.iter_mut().filter(|(tenant, _)| is_of(tenant)) {
+        open.add(has);
+    }
+}
 
+impl Replication {
     /// Sends this node's tenant usage to the other nodes if it has changed, at most once per
     /// [`SEND_INTERVAL`].
     pub(in crate::replication) fn tick_tenant_usage(&self) {
         let now = Instant::now();
         {
-            let mut told = self.usage_checked_at.lock();
+            let mut told = self.remote_usage.checked_at.lock();
             if told.is_some_and(|last| now < last + SEND_INTERVAL) {
                 return;
             }
             *told = Some(now);
         }
-        let Some(open) = self.changed_tenant_usage() else {
+        let Some(open) = self.remote_usage.changed_local_usage(&self.engine) else {
             return;
         };
         let message = Wire::TenantUsage(open);

@@ -26,6 +26,20 @@ pub(in crate::replication) struct ApplyBarrier {
     changed: Notify,
 }
 
+impl ApplyBarrier {
+    /// Records that these nodes have applied the change at `index`, or cannot get a lease before
+    /// they do.
+    pub(in crate::replication) fn pass(&self, nodes: impl IntoIterator<Item = NodeId>, index: u64) {
+        let mut known = self.passed.lock();
+        for node in nodes {
+            let last = known.entry(node).or_default();
+            *last = index.max(*last);
+        }
+        drop(known);
+        self.changed.notify_waiters();
+    }
+}
+
 impl Replication {
     /// Waits until no other node can hold a lease without having applied the change at `index`,
     /// which this node proposed.
@@ -61,7 +75,7 @@ impl Replication {
         };
         for asker in askers.into_iter().map(NodeId) {
             if asker == self.me() {
-                self.pass_apply_barrier(excused.iter().copied(), index);
+                self.apply_barrier.pass(excused.iter().copied(), index);
                 continue;
             }
             self.send_to(asker, &Wire::MetadataApplied { index });
@@ -70,21 +84,5 @@ impl Replication {
                 self.send_to(asker, &Wire::WithoutLease { index, nodes });
             }
         }
-    }
-
-    /// Records that these nodes have applied the change at `index`, or cannot get a lease before
-    /// they do.
-    pub(in crate::replication) fn pass_apply_barrier(
-        &self,
-        nodes: impl IntoIterator<Item = NodeId>,
-        index: u64,
-    ) {
-        let mut known = self.apply_barrier.passed.lock();
-        for node in nodes {
-            let last = known.entry(node).or_default();
-            *last = index.max(*last);
-        }
-        drop(known);
-        self.apply_barrier.changed.notify_waiters();
     }
 }

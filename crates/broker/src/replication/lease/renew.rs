@@ -32,7 +32,7 @@ const CATCHING_UP_MAX: Duration = Duration::from_secs(4);
 const PENDING_GRANT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// This node's metadata lease.
-pub(in crate::replication) struct MetadataLease {
+pub(crate) struct MetadataLease {
     /// The instant that the timestamps in lease requests are relative to.
     epoch: Instant,
     state: Mutex<LeaseState>,
@@ -125,9 +125,7 @@ impl MetadataLease {
             _ => {}
         }
     }
-}
 
-impl Replication {
     /// Returns whether this node holds a lease, and so has applied every change that any node has
     /// acknowledged.
     pub(crate) fn is_up_to_date(&self) -> bool {
@@ -135,22 +133,24 @@ impl Replication {
     }
 
     /// Returns whether the client requests received so far must wait for
-    /// [`Replication::wait_for_lease`].
+    /// [`Self::wait`].
     pub(crate) fn is_catching_up(&self) -> bool {
-        let knowledge = self.metadata_lease.state.lock();
+        let knowledge = self.state.lock();
         !knowledge.is_younger_than(LEASE_DURATION, Instant::now()) && !knowledge.is_cut_off()
     }
 
     /// Waits until the node is up to date or cut off, which takes at most [`CATCHING_UP_MAX`].
-    pub(crate) async fn wait_for_lease(&self) {
-        until(&self.metadata_lease.changed, || !self.is_catching_up()).await;
+    pub(crate) async fn wait(&self) {
+        until(&self.changed, || !self.is_catching_up()).await;
     }
 
     /// Returns whether the node serves although it may have missed changes.
     pub(crate) fn is_cut_off(&self) -> bool {
-        self.metadata_lease.is_cut_off.load(Ordering::Acquire)
+        self.is_cut_off.load(Ordering::Acquire)
     }
+}
 
+impl Replication {
     /// Updates the lease state, and sends a lease request if one is due. Called on each tick.
     pub(in crate::replication) fn tick_lease(&self) {
         let Some(status) = self.metadata_group().map(|metadata| metadata.status()) else {

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::base::error::{GROUPS_DIFFER, OpenError, too_few_groups};
+use crate::engine::Engine;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
@@ -37,7 +38,7 @@ pub(in crate::replication) struct GroupReport {
 }
 
 #[derive(Default)]
-pub(in crate::replication) struct GroupCounts {
+pub(crate) struct GroupCounts {
     /// The number of groups in use, copied from the metadata; 0 until it is recorded.
     in_use: AtomicU32,
     /// This node's report as it was last sent to all nodes. Locked while one is made and sent, so
@@ -47,7 +48,7 @@ pub(in crate::replication) struct GroupCounts {
     received: Mutex<BTreeMap<NodeId, GroupReport>>,
     has_logged_difference: AtomicBool,
     /// The highest group that has records in the replayed journal.
-    pub(in crate::replication) replayed: AtomicU32,
+    replayed: AtomicU32,
 }
 
 /// Returns the first number to record, if it is known. All nodes must be configured alike.
@@ -69,43 +70,78 @@ fn common_count(reports: &[GroupReport]) -> Option<u32> {
     is_final.then_some(running)
 }
 
-impl Replication {
-    /// Returns the number of groups in use, or `None` until the metadata has it.
-    pub(in crate::replication) fn recorded_group_count(&self) -> Option<u32> {
-        let count = self.group_counts.in_use.load(Ordering::Acquire);
-        (count > 0).then_some(count)
+impl GroupCounts {
+    pub(in crate::replication) fn record_replayed(&self, group: u32) {
+        self.replayed.fetch_max(group, Ordering::AcqRel);
     }
 
-    /// Returns the number of groups in use. Until it is recorded, that is all that this node runs.
-    pub(crate) fn used_group_count(&self) -> u32 {
-        self.recorded_group_count()
-            .unwrap_or(self.engine.group_count)
+    /// Returns the number of groups in use, or `None` until the metadata has it.
+    pub(in crate::replication) fn recorded(&self) -> Option<u32> {
+        let count = self.in_use.load(Ordering::Acquire);
+        (count > 0).then_some(count)
     }
 
     /// Takes the number of groups from the metadata, and stops this node if it runs too few. Returns
     /// whether the number in use has changed.
-    pub(in crate::replication) fn adopt_group_count(&self) -> bool {
+    pub(in crate::replication) fn adopt(&self, engine: &Engine) -> bool {
         let (in_use, required) = {
-            let metadata = self.engine.metadata.read();
+            let metadata = engine.metadata.read();
             let groups = metadata.replica_groups();
             (groups.in_use().unwrap_or(0), groups.required())
         };
-        self.engine.require_groups(required);
-        self.group_counts.in_use.swap(in_use, Ordering::AcqRel) != in_use
+        engine.require_groups(required);
+        self.in_use.swap(in_use, Ordering::AcqRel) != in_use
     }
 
     /// Checks that this node runs the groups that its metadata and its journal have.
-    pub(crate) fn check_group_count(&self) -> Result<(), OpenError> {
-        let configured = self.engine.group_count;
-        let required = self.engine.metadata.read().replica_groups().required();
+    pub(crate) fn check(&self, engine: &Engine) -> Result<(), OpenError> {
+        let configured = engine.group_count;
+        let required = engine.metadata.read().replica_groups().required();
         if required > configured {
             return Err(OpenError::Failed(too_few_groups(configured, required)));
         }
-        let needed = self.group_counts.replayed.load(Ordering::Acquire);
+        let needed = self.replayed.load(Ordering::Acquire);
         if needed > configured {
             return Err(OpenError::FewerGroups { configured, needed });
         }
         Ok(())
+    }
+
+    pub(in crate::replication) fn on_report(
+        &self,
+        engine: &Engine,
+        from: NodeId,
+        report: GroupReport,
+    ) {
+        self.received.lock().insert(from, report);
+        engine.require_groups(report.required);
+    }
+
+    pub(in crate::replication) fn forget_report(&self, node: NodeId) {
+        self.received.lock().remove(&node);
+    }
+
+    /// Returns the nodes whose other `quorum.groups` keeps the first number from being recorded,
+    /// each with its value.
+    pub(crate) fn conflicts(&self, engine: &Engine) -> Vec<(NodeId, u32)> {
+        if self.recorded().is_some() {
+            return Vec::new();
+        }
+        let received = self.received.lock();
+        received
+            .iter()
+            .filter(|(_, report)| report.running != engine.group_count)
+            .map(|(node, report)| (*node, report.running))
+            .collect()
+    }
+}
+
+impl Replication {
+    /// Returns the number of groups in use. Until it is recorded, that is all that this node runs.
+    pub(crate) fn used_group_count(&self) -> u32 {
+        self.group_counts
+            .recorded()
+            .unwrap_or(self.engine.group_count)
     }
 
     fn own_group_report(&self) -> GroupReport {
@@ -142,35 +178,12 @@ impl Replication {
         }
     }
 
-    pub(in crate::replication) fn on_group_report(&self, from: NodeId, report: GroupReport) {
-        self.group_counts.received.lock().insert(from, report);
-        self.engine.require_groups(report.required);
-    }
-
-    pub(in crate::replication) fn forget_group_report(&self, node: NodeId) {
-        self.group_counts.received.lock().remove(&node);
-    }
-
     /// Returns the reports of all nodes, or `None` if one is missing.
     fn all_group_reports(&self) -> Option<Vec<GroupReport>> {
         let (own, others) = (self.own_group_report(), self.other_nodes());
         let received = self.group_counts.received.lock();
         let reports = others.iter().map(|node| received.get(node).copied());
         reports.chain([Some(own)]).collect()
-    }
-
-    /// Returns the nodes whose other `quorum.groups` keeps the first number from being recorded,
-    /// each with its value.
-    pub(crate) fn group_count_conflicts(&self) -> Vec<(NodeId, u32)> {
-        if self.recorded_group_count().is_some() {
-            return Vec::new();
-        }
-        let received = self.group_counts.received.lock();
-        received
-            .iter()
-            .filter(|(_, report)| report.running != self.engine.group_count)
-            .map(|(node, report)| (*node, report.running))
-            .collect()
     }
 
     fn describe_conflict(&self, node: NodeId, groups: u32) -> String {
@@ -191,9 +204,9 @@ impl Replication {
     pub(crate) async fn agree_on_group_count(&self) -> Result<(), OpenError> {
         let end = Instant::now() + RECORD_TIMEOUT;
         loop {
-            self.check_group_count()?;
+            self.group_counts.check(&self.engine)?;
             self.send_changed_group_report();
-            let conflicts = self.group_count_conflicts();
+            let conflicts = self.group_counts.conflicts(&self.engine);
             if let Some((node, groups)) = conflicts.iter().copied().max_by_key(|other| other.1) {
                 if groups > self.engine.group_count {
                     return Err(OpenError::Failed(self.describe_conflict(node, groups)));
@@ -204,7 +217,7 @@ impl Replication {
                 self.links.has_linked(node)
                     && !self.links.supports(node, Capability::SharedSettings)
             };
-            if self.recorded_group_count().is_some()
+            if self.group_counts.recorded().is_some()
                 || self.other_nodes().into_iter().any(is_older)
                 || Instant::now() >= end
             {
@@ -223,7 +236,7 @@ impl Replication {
         if self.context().is_starting() {
             return;
         }
-        if let Some((node, groups)) = self.group_count_conflicts().pop()
+        if let Some((node, groups)) = self.group_counts.conflicts(&self.engine).pop()
             && !self
                 .group_counts
                 .has_logged_difference
@@ -237,7 +250,7 @@ impl Replication {
         let groups = self.engine.metadata.read().replica_groups().clone();
         let planned: Vec<(u32, CoreNodeId)> = groups.planned().collect();
         for (number, founder) in planned {
-            if founder != self.engine.node_id() || !self.is_up_to_date() {
+            if founder != self.engine.node_id() || !self.metadata_lease.is_up_to_date() {
                 continue;
             }
             let Some(group) = self.group(number) else {

@@ -37,12 +37,30 @@ use crate::replication::Replication;
 
 /// What this node has concluded from its last surveys.
 #[derive(Default)]
-pub(in crate::replication) struct SurveyFindings {
+pub(crate) struct SurveyFindings {
     /// The groups whose members this node does not know, and of which no reachable node names it as
     /// a member.
     foreign_groups: Mutex<BTreeSet<u32>>,
     /// The nodes that a recovery waits for, as they were last logged.
     awaited_nodes: Mutex<BTreeSet<NodeId>>,
+}
+
+impl SurveyFindings {
+    /// Returns whether this node is known not to be needed in a group that has told it no members.
+    pub(crate) fn is_foreign_group(&self, number: u32) -> bool {
+        self.foreign_groups.lock().contains(&number)
+    }
+
+    fn log_awaited_nodes(&self, awaited: BTreeSet<NodeId>) {
+        let mut logged = self.awaited_nodes.lock();
+        for node in awaited.difference(&logged) {
+            tracing::warn!(
+                node = node.0,
+                "the recovery of replica groups waits for a node; start it or forget it"
+            );
+        }
+        *logged = awaited;
+    }
 }
 
 impl Replication {
@@ -61,14 +79,9 @@ impl Replication {
         join_all(surveys).await
     }
 
-    /// Returns whether this node is known not to be needed in a group that has told it no members.
-    pub(crate) fn is_foreign_group(&self, number: u32) -> bool {
-        self.survey_findings.foreign_groups.lock().contains(&number)
-    }
-
     /// Runs the periodic work of every node.
     pub(super) async fn tick_group_recovery(&self) {
-        if self.context().is_starting() || !self.is_up_to_date() {
+        if self.context().is_starting() || !self.metadata_lease.is_up_to_date() {
             return;
         }
         self.find_foreign_groups().await;
@@ -87,7 +100,7 @@ impl Replication {
                 _ => {}
             }
         }
-        self.log_awaited_nodes(awaited);
+        self.survey_findings.log_awaited_nodes(awaited);
         if !own_groups.is_empty() || recovery.lock_holder() == Some(self.engine.node_id()) {
             self.recover_groups(own_groups).await;
         }
@@ -124,17 +137,6 @@ impl Replication {
             tracing::warn!(%refusal, "failed to log a step in the recovery of replica groups; retrying");
         }
         applied.is_ok()
-    }
-
-    fn log_awaited_nodes(&self, awaited: BTreeSet<NodeId>) {
-        let mut logged = self.survey_findings.awaited_nodes.lock();
-        for node in awaited.difference(&logged) {
-            tracing::warn!(
-                node = node.0,
-                "the recovery of replica groups waits for a node; start it or forget it"
-            );
-        }
-        *logged = awaited;
     }
 
     /// Asks the reachable nodes about the groups whose members this node does not know. Only a

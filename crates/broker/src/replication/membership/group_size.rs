@@ -116,7 +116,7 @@ impl Replication {
             .find_map(|key| wanted.arguments.get(key))
             .and_then(Value::as_i64);
         let size = self.effective_group_size(asked.and_then(|size| u32::try_from(size).ok()));
-        let count = self.recorded_group_count();
+        let count = self.group_counts.recorded();
         let mut spare = reserved_groups(count.unwrap_or(self.engine.group_count));
         if count.is_none() {
             // Another node may run fewer groups than this one, so no further group gets a queue.

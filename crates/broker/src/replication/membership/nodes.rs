@@ -321,7 +321,7 @@ impl Replication {
             .zip(self.queue_groups())
             .filter(|(_, group)| group.is_leading())
         {
-            if self.is_up_to_date()
+            if self.metadata_lease.is_up_to_date()
                 && let Some(change) = self.next_member_change(number)
             {
                 self.start_member_change(&format!("group {number}"), &**group, change);

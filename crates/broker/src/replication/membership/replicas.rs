@@ -5,6 +5,7 @@ use broker_core::metadata::QueueId;
 use cluster::NodeId;
 
 use crate::queue::Queue;
+use crate::queue::context::QueueContext;
 use crate::replication::Replication;
 use crate::replication::protocol::{Call, CallResponse, Wire};
 
@@ -27,33 +28,28 @@ pub struct ReplicaStatus {
     pub is_voter: bool,
 }
 
-impl Replication {
-    pub(in crate::replication) fn local_replica_status(
-        &self,
-        queue: &Queue,
-    ) -> Option<ReplicaStatus> {
-        let group = queue.driver.group()?;
-        let status = self.context().groups.status(group)?;
-        Some(ReplicaStatus {
-            term: status.term,
-            last_index: status.last_index,
-            commit_index: self
-                .context()
-                .groups
-                .commit_index(group)?
-                .min(status.last_index),
-            applied_index: status.applied_index,
-            checkpoint_index: self
-                .context()
-                .storage
-                .checkpoints()
-                .covered(queue.store())
-                .unwrap_or(0),
-            messages: queue.counts().messages(),
-            is_voter: status.votes,
-        })
-    }
+pub(in crate::replication) fn local_replica_status(
+    context: &QueueContext,
+    queue: &Queue,
+) -> Option<ReplicaStatus> {
+    let group = queue.driver.group()?;
+    let status = context.groups.status(group)?;
+    Some(ReplicaStatus {
+        term: status.term,
+        last_index: status.last_index,
+        commit_index: context.groups.commit_index(group)?.min(status.last_index),
+        applied_index: status.applied_index,
+        checkpoint_index: context
+            .storage
+            .checkpoints()
+            .covered(queue.store())
+            .unwrap_or(0),
+        messages: queue.counts().messages(),
+        is_voter: status.votes,
+    })
+}
 
+impl Replication {
     /// Returns the members of a group as its leader has committed them. Returns `None` while there
     /// is no leader or a change is uncommitted.
     pub(crate) async fn committed_members(&self, group: u32) -> Option<Vec<NodeId>> {
@@ -87,7 +83,7 @@ impl Replication {
         queue: &Queue,
     ) -> Option<ReplicaStatus> {
         if node == self.me() {
-            return self.local_replica_status(queue);
+            return local_replica_status(self.context(), queue);
         }
         match self.call(node, queue.id, Call::ReplicaStatus).await {
             Some(CallResponse::ExtendedReplicaStatus {

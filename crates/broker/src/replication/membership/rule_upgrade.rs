@@ -26,7 +26,7 @@ impl Replication {
         let supports = |node| self.links.supports(node, Capability::MessageAccounting);
         if self.engine.metadata.read().has_feature(feature)
             || !self.other_nodes().into_iter().all(supports)
-            || !self.group_count_conflicts().is_empty()
+            || !self.group_counts.conflicts(&self.engine).is_empty()
         {
             return;
         }

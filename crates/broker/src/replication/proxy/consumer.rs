@@ -29,6 +29,7 @@ use crate::queue::{AttachKind, Deferred, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{AttachRequest, Call, Wire, WireCause};
 use crate::replication::protocol_delivery::Delivery;
+use crate::replication::proxy::registry::Attachments;
 use crate::replication::rpc::{CallError, Leader};
 use crate::stats::traffic::QueueTraffic;
 
@@ -117,6 +118,49 @@ impl Attachment {
     }
 }
 
+impl Attachments {
+    /// Stores a consumer's arguments for listings.
+    pub(crate) fn set_consumer_arguments(
+        &self,
+        queue: &Queue,
+        consumer: ConsumerId,
+        arguments: Table,
+    ) {
+        match self.get_mut(&consumer) {
+            Some(mut attachment) => attachment.arguments = Some(Box::new(arguments)),
+            None => queue.set_consumer_arguments(consumer, arguments),
+        }
+    }
+
+    /// Returns this node's attached consumers by id.
+    pub(crate) fn list(&self) -> BTreeMap<u64, AttachedConsumer> {
+        self.iter().map(|own| (own.key().0, own.info())).collect()
+    }
+
+    /// Returns whether this node has an attachment for the consumer, whichever node leads its
+    /// queue.
+    pub(crate) fn contains(&self, consumer: ConsumerId) -> bool {
+        self.get(&consumer).is_some()
+    }
+
+    /// Removes a consumer that its queue has cancelled, and notifies the client.
+    pub(in crate::replication) fn on_consumer_cancelled(&self, consumer: ConsumerId) {
+        if let Some(own) = self.remove(consumer) {
+            own.channel.consumer_cancelled(&own.consumer.tag);
+        }
+    }
+
+    /// Cancels this node's consumers of a deleted queue. The leader also cancels them, but only if
+    /// it is alive and they are attached to it.
+    pub(crate) fn cancel_all(&self, queue: QueueId) {
+        for consumer in self.of_queue(queue, ChannelId(0)..=ChannelId(u64::MAX)) {
+            if self.get(&consumer).is_some_and(|own| own.was_attached) {
+                self.on_consumer_cancelled(consumer);
+            }
+        }
+    }
+}
+
 impl Replication {
     /// Adds a consumer to a queue, whichever node leads it.
     ///
@@ -197,25 +241,6 @@ impl Replication {
         }
     }
 
-    /// Stores a consumer's arguments for listings.
-    pub(crate) fn set_consumer_arguments(
-        &self,
-        queue: &Queue,
-        consumer: ConsumerId,
-        arguments: Table,
-    ) {
-        match self.attachments.get_mut(&consumer) {
-            Some(mut attachment) => attachment.arguments = Some(Box::new(arguments)),
-            None => queue.set_consumer_arguments(consumer, arguments),
-        }
-    }
-
-    /// Returns this node's attached consumers by id.
-    pub(crate) fn list_attached(&self) -> BTreeMap<u64, AttachedConsumer> {
-        let attachments = self.attachments.iter();
-        attachments.map(|own| (own.key().0, own.info())).collect()
-    }
-
     /// Attaches a consumer to the queue's leader and returns that node. Returns `None`, without
     /// attaching, if this node leads the queue.
     async fn attach_remote(
@@ -242,12 +267,6 @@ impl Replication {
             self.send_channel_client(leader, channel);
         }
         Ok(leader)
-    }
-
-    /// Returns whether this node has an attachment for the consumer, whichever node leads its
-    /// queue.
-    pub(crate) fn has_attachment(&self, consumer: ConsumerId) -> bool {
-        self.attachments.get(&consumer).is_some()
     }
 
     pub(crate) fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId) {
@@ -497,26 +516,5 @@ impl Replication {
         }
         // The outbox may have drained in the meantime.
         self.engine.resume_waiting(session);
-    }
-
-    /// Removes a consumer that its queue has cancelled, and notifies the client.
-    pub(in crate::replication) fn on_consumer_cancelled(&self, consumer: ConsumerId) {
-        if let Some(own) = self.attachments.remove(consumer) {
-            own.channel.consumer_cancelled(&own.consumer.tag);
-        }
-    }
-
-    /// Cancels this node's consumers of a deleted queue. The leader also cancels them, but only if
-    /// it is alive and they are attached to it.
-    pub(crate) fn cancel_attached(&self, queue: QueueId) {
-        let attachments = &self.attachments;
-        for consumer in attachments.of_queue(queue, ChannelId(0)..=ChannelId(u64::MAX)) {
-            if attachments
-                .get(&consumer)
-                .is_some_and(|own| own.was_attached)
-            {
-                self.on_consumer_cancelled(consumer);
-            }
-        }
     }
 }

@@ -26,6 +26,7 @@ use crate::format::batch::{
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::Queue;
 use crate::replication::Replication;
+use crate::replication::gossip::queue_depth::on_remote_batch_completed;
 use crate::replication::protocol::Wire;
 
 /// A message that is not rejected by a rule of its queue is listed a second time, with this bit set in
@@ -305,7 +306,7 @@ impl Replication {
         self.context()
             .write_backlog
             .remove(message_bytes(&sent.payload));
-        self.on_remote_batch_completed(&sent.payload);
+        on_remote_batch_completed(&self.engine, &sent.payload);
         let mut first = 0;
         for completion in &sent.completions {
             let places = first..first + completion.message_count() as u32;
@@ -344,7 +345,7 @@ impl Replication {
             self.context()
                 .write_backlog
                 .remove(message_bytes(&sent.payload));
-            self.on_remote_batch_completed(&sent.payload);
+            on_remote_batch_completed(&self.engine, &sent.payload);
             complete::report_lost(&self.engine, &sent.completions);
             sent.group.on_batch_completed();
         }

@@ -14,9 +14,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::client::channel_state::ChannelState;
+use crate::engine::Engine;
 use crate::format::message_ref::LoadedBlob;
 use crate::log::{COMMIT_POLL_INTERVAL, CommitStatus};
 use crate::queue::Queue;
+use crate::queue::context::QueueContext;
 use crate::replication::Replication;
 use crate::replication::protocol::{Call, CallResponse, Wire};
 use crate::replication::rpc::{CallError, Leader, no_leader_refusal};
@@ -32,6 +34,61 @@ pub(in crate::replication) fn local_counts(queue: &Queue, call: &Call) -> Option
         Call::Redeclare if !queue.touch() => None,
         _ => Some(queue.declare_ok_counts()),
     }
+}
+
+/// Closes a channel that did not acknowledge a delivery from a remote queue in time.
+pub(in crate::replication) fn close_timed_out_channel(
+    context: &QueueContext,
+    channel: ChannelId,
+    timeout_ms: u64,
+) {
+    if let Some(channel) = find_channel(context, channel) {
+        channel.request_close_for_timeout(timeout_ms);
+    }
+}
+
+/// Removes timed-out deliveries from a channel that stays open. The leader has requeued them.
+pub(in crate::replication) fn on_deliveries_withdrawn(
+    engine: &Engine,
+    queue: QueueId,
+    channel: ChannelId,
+    entries: &[EntryId],
+) {
+    if let Some(channel) = find_channel(&engine.context, channel) {
+        channel.withdraw(queue, entries);
+        engine
+            .context
+            .redeliveries
+            .forget(queue, channel.id, entries);
+        engine.wake_channel_quotas(&channel);
+    }
+}
+
+fn find_channel(context: &QueueContext, channel_state: ChannelId) -> Option<Arc<ChannelState>> {
+    context.connections.iter().find_map(|session| {
+        session
+            .channels
+            .lock()
+            .iter()
+            .find(|channel| channel.id == channel_state)
+            .cloned()
+    })
+}
+
+/// Waits until all removals from the queue so far are committed.
+async fn commit_removals(context: &QueueContext, queue: &Queue) -> Result<(), Refusal> {
+    let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
+    if let Some(group) = queue.driver.group()
+        && let Some(removal_batch) = context.groups.flush_removals(group)
+    {
+        while context.groups.commit_status(group, removal_batch) != CommitStatus::Committed {
+            if Instant::now() >= end {
+                return Err(no_leader_refusal(queue));
+            }
+            sleep(COMMIT_POLL_INTERVAL).await;
+        }
+    }
+    Ok(())
 }
 
 impl Replication {
@@ -125,44 +182,6 @@ impl Replication {
         matches!(self.queue_leader(queue), Leader::Remote(node) if self.send_to(node, operation))
     }
 
-    /// Closes a channel that did not acknowledge a delivery from a remote queue in time.
-    pub(in crate::replication) fn close_timed_out_channel(
-        &self,
-        channel: ChannelId,
-        timeout_ms: u64,
-    ) {
-        if let Some(channel) = self.find_channel(channel) {
-            channel.request_close_for_timeout(timeout_ms);
-        }
-    }
-
-    /// Removes timed-out deliveries from a channel that stays open. The leader has requeued them.
-    pub(in crate::replication) fn on_deliveries_withdrawn(
-        &self,
-        queue: QueueId,
-        channel: ChannelId,
-        entries: &[EntryId],
-    ) {
-        if let Some(channel) = self.find_channel(channel) {
-            channel.withdraw(queue, entries);
-            self.context()
-                .redeliveries
-                .forget(queue, channel.id, entries);
-            self.engine.wake_channel_quotas(&channel);
-        }
-    }
-
-    fn find_channel(&self, channel_state: ChannelId) -> Option<Arc<ChannelState>> {
-        self.context().connections.iter().find_map(|session| {
-            session
-                .channels
-                .lock()
-                .iter()
-                .find(|channel| channel.id == channel_state)
-                .cloned()
-        })
-    }
-
     /// Purges a queue, whichever node leads it.
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
         loop {
@@ -176,27 +195,11 @@ impl Replication {
             // If this node has stepped down, the purge may be incomplete, and the next leader
             // finishes it.
             if !self.context().is_remote(queue) {
-                return self.commit_removals(queue).await.map(|()| messages);
+                return commit_removals(self.context(), queue)
+                    .await
+                    .map(|()| messages);
             }
         }
-    }
-
-    /// Waits until all removals from the queue so far are committed.
-    async fn commit_removals(&self, queue: &Queue) -> Result<(), Refusal> {
-        let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
-        if let Some(group) = queue.driver.group()
-            && let Some(removal_batch) = self.context().groups.flush_removals(group)
-        {
-            while self.context().groups.commit_status(group, removal_batch)
-                != CommitStatus::Committed
-            {
-                if Instant::now() >= end {
-                    return Err(no_leader_refusal(queue));
-                }
-                sleep(COMMIT_POLL_INTERVAL).await;
-            }
-        }
-        Ok(())
     }
 
     /// Runs `basic.get` on the queue's leader. Returns `None` if this node leads the queue, and

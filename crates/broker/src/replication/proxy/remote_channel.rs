@@ -4,6 +4,7 @@
 //! channel's node. Its deliveries carry the message id in place of a delivery tag, which the
 //! channel's own node assigns.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 
@@ -21,6 +22,7 @@ use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::{ConnectionState, REMOTE_MECHANISM, SessionOptions};
 use crate::client::flow::FlowControl;
 use crate::client::outbox::{OUTBOX_HIGH_WATER, Outbox, Outgoing};
+use crate::engine::Engine;
 use crate::queue::{Deferred, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
@@ -29,7 +31,7 @@ use crate::replication::protocol_delivery::Delivery;
 /// The remote channels by channel id, each with its node.
 #[derive(Default)]
 pub(in crate::replication) struct RemoteChannels {
-    pub(in crate::replication) channels: DashMap<ChannelId, (NodeId, Arc<ChannelState>)>,
+    channels: DashMap<ChannelId, (NodeId, Arc<ChannelState>)>,
 }
 
 /// An outbox that sends a queue's deliveries and cancellations to a channel on another node.
@@ -149,6 +151,31 @@ impl RemoteChannels {
             .clone()
     }
 
+    /// Detaches and drops the channels of a node whose link is down.
+    pub(in crate::replication) fn detach_all(&self, engine: &Engine, node: NodeId) {
+        let gone: BTreeSet<ChannelId> = self
+            .channels
+            .iter()
+            .filter(|remote_channel| remote_channel.value().0 == node)
+            .map(|remote_channel| *remote_channel.key())
+            .collect();
+        if gone.is_empty() {
+            return;
+        }
+        for queue in engine.context.all_queues() {
+            let own: BTreeSet<ChannelId> = queue.with_state(|state| {
+                let holders = state.clients.channels.keys().copied();
+                holders.filter(|channel| gone.contains(channel)).collect()
+            });
+            for channel in own {
+                detach_remote_channel(engine, &queue, channel, ReturnCause::NodeDown);
+            }
+        }
+        for channel in gone {
+            self.channels.remove(&channel);
+        }
+    }
+
     /// Drops the channels that no queue refers to. Their nodes do not report every such case: not
     /// after an empty `basic.get`, a queue's deletion or a change of leader.
     pub(in crate::replication) fn drop_unused(&self) {
@@ -173,6 +200,58 @@ impl RemoteChannels {
             }
         }
     }
+
+    /// Handles `Wire::ChannelClient`. Does nothing if the channel has been detached since.
+    pub(in crate::replication) fn on_channel_client(
+        &self,
+        channel: ChannelId,
+        number: u16,
+        name: String,
+    ) {
+        if let Some(known) = self.channels.get(&channel) {
+            known
+                .1
+                .remote_client
+                .get_or_init(|| Box::new((name, number)));
+        }
+    }
+}
+
+/// Handles a resume from a consumer's node. Deliveries continue once the link has capacity.
+pub(in crate::replication) fn resume_remote_channel_consumer(
+    engine: &Engine,
+    queue: &Arc<Queue>,
+    consumer: ConsumerId,
+    why: Pause,
+) {
+    let remote_channel = queue.with_state(|state| {
+        let remote_channel = state
+            .clients
+            .channels
+            .get(&state.machine.channel_of(consumer)?)?;
+        state
+            .machine
+            .pause(consumer, remote_channel.connection.outbox_pause());
+        Some(remote_channel.clone())
+    });
+    engine.resume(queue, consumer, why);
+    if let Some(remote_channel) = remote_channel {
+        remote_channel
+            .connection
+            .wait_for_outbox(queue.id, consumer);
+        engine.resume_waiting(&remote_channel.connection);
+    }
+}
+
+pub(in crate::replication) fn detach_remote_channel(
+    engine: &Engine,
+    queue: &Arc<Queue>,
+    channel: ChannelId,
+    cause: ReturnCause,
+) {
+    let mut deferred = Deferred::default();
+    engine.detach_from(queue, channel, cause, &mut deferred);
+    engine.run_deferred(queue, deferred);
 }
 
 impl Replication {
@@ -195,59 +274,6 @@ impl Replication {
             client_name: channel.connection.client_name(),
         };
         self.send_to(to, &message);
-    }
-
-    /// Handles `Wire::ChannelClient`. Does nothing if the channel has been detached since.
-    pub(in crate::replication) fn on_channel_client(
-        &self,
-        channel: ChannelId,
-        number: u16,
-        name: String,
-    ) {
-        if let Some(known) = self.remote_channels.channels.get(&channel) {
-            known
-                .1
-                .remote_client
-                .get_or_init(|| Box::new((name, number)));
-        }
-    }
-
-    /// Handles a resume from a consumer's node. Deliveries continue once the link has capacity.
-    pub(in crate::replication) fn resume_remote_channel_consumer(
-        &self,
-        queue: &Arc<Queue>,
-        consumer: ConsumerId,
-        why: Pause,
-    ) {
-        let remote_channel = queue.with_state(|state| {
-            let remote_channel = state
-                .clients
-                .channels
-                .get(&state.machine.channel_of(consumer)?)?;
-            state
-                .machine
-                .pause(consumer, remote_channel.connection.outbox_pause());
-            Some(remote_channel.clone())
-        });
-        self.engine.resume(queue, consumer, why);
-        if let Some(remote_channel) = remote_channel {
-            remote_channel
-                .connection
-                .wait_for_outbox(queue.id, consumer);
-            self.engine.resume_waiting(&remote_channel.connection);
-        }
-    }
-
-    pub(in crate::replication) fn detach_remote_channel(
-        &self,
-        queue: &Arc<Queue>,
-        channel: ChannelId,
-        cause: ReturnCause,
-    ) {
-        let mut deferred = Deferred::default();
-        self.engine
-            .detach_from(queue, channel, cause, &mut deferred);
-        self.engine.run_deferred(queue, deferred);
     }
 
     /// Notifies a remote channel's node that deliveries have timed out, so that it withdraws them

@@ -15,6 +15,7 @@ use crate::queue::deliver::delivery_properties;
 use crate::queue::get::Fetched;
 use crate::queue::{AttachKind, Deferred, Queue};
 use crate::replication::Replication;
+use crate::replication::membership::replicas::local_replica_status;
 use crate::replication::protocol::{
     AttachRequest, Call, CallResponse, Wire, WireError, WireMessage,
 };
@@ -126,7 +127,7 @@ impl Replication {
 
     fn serve_replica_status(&self, queue: u64) -> CallResponse {
         let queue = self.context().queue(QueueId(queue));
-        match queue.and_then(|queue| self.local_replica_status(&queue)) {
+        match queue.and_then(|queue| local_replica_status(self.context(), &queue)) {
             Some(copy) => CallResponse::ExtendedReplicaStatus {
                 term: copy.term,
                 last_index: copy.last_index,

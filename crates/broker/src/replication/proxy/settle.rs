@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireSettlement};
+use crate::replication::proxy::registry::Attachments;
 use crate::replication::rpc::Leader;
 
 /// Settlements that could not be sent to a leader yet. Bounded by the channels' unacknowledged
@@ -48,6 +49,21 @@ impl UnsentSettlements {
             .filter(|settle| settle.queue == queue && settle.channel == channel);
         own.flat_map(|settle| settle.entries.iter().copied())
             .collect()
+    }
+
+    /// Returns whether there are unsent settlements for any queue that `which` selects.
+    pub(in crate::replication) fn has_any(&self, which: impl Fn(QueueId) -> bool) -> bool {
+        let unsent = self.0.lock();
+        unsent.iter().any(|settle| which(settle.queue))
+    }
+}
+
+impl Attachments {
+    /// Returns whether all consumers that the channel has on the queue are attached to `node`.
+    fn is_channel_attached_to(&self, node: NodeId, queue: &Queue, channel: ChannelId) -> bool {
+        let consumers = self.of_queue(queue.id, channel..=channel);
+        let mut own = consumers.iter().filter_map(|consumer| self.get(consumer));
+        own.all(|own| own.is_attached_to(node))
     }
 }
 
@@ -102,7 +118,10 @@ impl Replication {
         let Leader::Remote(node) = self.queue_leader(queue) else {
             return false;
         };
-        if !self.is_channel_attached_to(node, queue, settle.channel) {
+        if !self
+            .attachments
+            .is_channel_attached_to(node, queue, settle.channel)
+        {
             return false;
         }
         let is_sent = self.send_to(
@@ -143,7 +162,8 @@ impl Replication {
     ) {
         if !settle.acquired_counts.is_empty() {
             let deliveries = (&settle.entries[..], &settle.acquired_counts[..]);
-            self.buffer_requeue(queue, deliveries, settle.how, leader);
+            self.settlement_buffer
+                .push_requeue(queue, deliveries, settle.how, leader);
         }
     }
 
@@ -156,7 +176,9 @@ impl Replication {
             };
             let sent = match self.queue_leader(&queue) {
                 Leader::Local => {
-                    let is_here = self.is_channel_attached_to(self.me(), &queue, settle.channel);
+                    let is_here =
+                        self.attachments
+                            .is_channel_attached_to(self.me(), &queue, settle.channel);
                     if is_here {
                         self.settle_as_leader(&queue, &settle);
                     }
@@ -173,23 +195,5 @@ impl Replication {
             left.append(&mut unsent);
             *unsent = left;
         }
-    }
-
-    /// Returns whether all consumers that the channel has on the queue are attached to `node`.
-    fn is_channel_attached_to(&self, node: NodeId, queue: &Queue, channel: ChannelId) -> bool {
-        let consumers = self.attachments.of_queue(queue.id, channel..=channel);
-        let mut own = consumers
-            .iter()
-            .filter_map(|consumer| self.attachments.get(consumer));
-        own.all(|own| own.is_attached_to(node))
-    }
-
-    /// Returns whether there are unsent settlements for any queue that `which` selects.
-    pub(in crate::replication) fn has_unsent_settlements(
-        &self,
-        which: impl Fn(QueueId) -> bool,
-    ) -> bool {
-        let unsent = self.unsent_settlements.0.lock();
-        unsent.iter().any(|settle| which(settle.queue))
     }
 }

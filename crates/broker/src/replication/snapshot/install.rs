@@ -53,12 +53,12 @@ pub(super) fn install_metadata(
     context.stats.audit.update(&engine.metadata.read());
     replication.refresh_nodes();
     replication.require_enabled_features();
-    replication.adopt_group_count();
+    replication.group_counts.adopt(&replication.engine);
     replication.end_deliveries_of_recovering_groups();
     let left = declare_missing(replication);
     let next = engine.metadata.read().next_queue_id();
     engine.mark_queues_known_below(next.0);
-    replication.discard_early_batches_below(next);
+    replication.early_batches.discard_below(next);
     for queue in context.all_queues() {
         if !left.contains(&queue.id) {
             engine.remove_queue(queue.id);
@@ -179,7 +179,7 @@ pub(super) fn install_group(
     // Every queue that is not in the snapshot is empty, including those whose declarations have not
     // been replayed yet.
     newest_on_disk(replication).map_or(Ok(()), |id| wait_for_declaration(replication, id))?;
-    replication.discard_early_batches(stream, index);
+    replication.early_batches.discard(stream, index);
     let mut others = replication.engine.queues_of(stream);
     others.retain(|queue| !installed.contains(&queue.id));
     others

@@ -111,7 +111,7 @@ impl ReplicatedGroup {
 
         let knows_all = newest_on_disk(&replication)
             .is_none_or(|queue| replication.engine.is_known_queue(queue));
-        if !knows_all || replication.has_early_batches(self.stream()) {
+        if !knows_all || replication.early_batches.has_any(self.stream()) {
             return Err(SnapshotError::UndeclaredQueues);
         }
         let mut out = ChunkWriter::default();

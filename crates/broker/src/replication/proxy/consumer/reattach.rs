@@ -12,24 +12,28 @@ use crate::client::channel_state::ChannelState;
 use crate::format::ids::stream_of;
 use crate::queue::{AttachKind, Deferred, Queue, QueueDriver};
 use crate::replication::Replication;
+use crate::replication::failover::resync::detach_if_closed;
 use crate::replication::protocol::Wire;
+use crate::replication::proxy::registry::Attachments;
 use crate::replication::rpc::{CallError, Leader};
 
 /// How long a consumer of a classic queue waits for the queue's unreachable home node before it is
 /// cancelled. A broken link is relayed through another node within this time.
 const DETACHED_TIMEOUT: Duration = Duration::from_secs(8);
 
-impl Replication {
+impl Attachments {
     /// Invalidates the attachments to `node` of all consumers on this group's queues.
-    pub(crate) fn invalidate_group_attachments(&self, stream: StreamId, node: NodeId) {
-        for mut own in self.attachments.iter_mut() {
+    pub(crate) fn invalidate_group(&self, stream: StreamId, node: NodeId) {
+        for mut own in self.iter_mut() {
             let of_group = own.queue.driver.group().map(stream_of) == Some(stream);
             if of_group {
                 own.invalidate(node);
             }
         }
     }
+}
 
+impl Replication {
     /// Asks the other nodes to attach their consumers on this group's queues again. This node has
     /// stepped down, if only briefly, and has dropped all of them.
     pub(crate) fn request_reattach(&self, stream: StreamId) {
@@ -76,7 +80,7 @@ impl Replication {
         let attachments = self.attachments.iter();
         let lost = attachments.filter(|own| is_lost(own)).map(|own| *own.key());
         for consumer in Vec::from_iter(lost) {
-            self.on_consumer_cancelled(consumer);
+            self.attachments.on_consumer_cancelled(consumer);
         }
     }
 
@@ -129,14 +133,14 @@ impl Replication {
                 );
                 self.engine.run_deferred(&queue, deferred);
                 if taken.is_err() {
-                    self.on_consumer_cancelled(id);
+                    self.attachments.on_consumer_cancelled(id);
                 }
                 self.sync_local_prefetch(&queue, id, silent.prefetch);
                 self.sync_local_pause(&queue, id, paused);
                 Some(self.me())
             }
             Err(CallError::Queue(_)) => {
-                self.on_consumer_cancelled(id);
+                self.attachments.on_consumer_cancelled(id);
                 None
             }
             Err(CallError::Refused(_)) => None,
@@ -208,7 +212,7 @@ impl Replication {
             }
             None => {}
         }
-        self.detach_if_closed(queue, channel);
+        detach_if_closed(&self.engine, queue, channel);
     }
 
     /// Invalidates all attachments to `node` and fails the pending calls to it. Called when its
