@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn who_would_wait_for_too_long_takes_no_place() {
+    fn a_request_that_would_wait_too_long_reserves_nothing() {
         let mut gate = RateLimiter::default();
         let entered = (0..100).filter_map(|_| gate.reserve(NOW_US, FIVE, SECOND_US));
         assert_eq!(
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gate_comes_to_rest() {
+    fn a_rate_limiter_becomes_idle() {
         let mut gate = RateLimiter::default();
         assert!(gate.is_idle(NOW_US));
         gate.reserve(NOW_US, FIVE, SECOND_US);

@@ -709,7 +709,7 @@ mod tests {
     /// Ten thousand idle queues should take ten megabytes. State that most queues never need is
     /// boxed and allocated on demand.
     #[test]
-    fn a_queue_that_nobody_uses_takes_a_kibibyte_beside_its_definition() {
+    fn an_idle_queue_takes_a_kibibyte_beside_its_definition() {
         // The `Arc` counts, the allocator's header, and the queue's rows in the queue map and in
         // the statistics.
         const ELSEWHERE_BYTES: usize = 112;

@@ -36,7 +36,7 @@ fn publishes_are_numbered_from_one_and_unroutable_ones_are_done_at_once() {
 }
 
 #[test]
-fn neighbours_below_the_smallest_unconfirmed_number_are_acked_as_one() {
+fn consecutive_confirms_below_the_first_unconfirmed_are_one_multiple_ack() {
     let mut confirms = Confirms::new();
     for _ in 0..10 {
         confirms.publish(1);
@@ -105,7 +105,7 @@ fn a_publish_that_stays_unconfirmed_keeps_nothing_but_itself() {
 }
 
 #[test]
-fn settling_what_does_not_wait_changes_nothing() {
+fn settling_an_unknown_publish_changes_nothing() {
     let mut confirms = Confirms::new();
     confirms.publish(1);
     confirms.settled(1, PublishOutcome::Stored);
@@ -154,7 +154,7 @@ fn receive(unconfirmed: &mut BTreeMap<u64, ()>, run: ConfirmRun) -> Vec<(u64, Co
 
 proptest! {
     #[test]
-    fn every_publish_is_confirmed_once_with_the_right_verdict(
+    fn every_publish_is_confirmed_once_with_the_right_outcome(
         steps in prop::collection::vec(step(), 1..120)
     ) {
         let mut confirms = Confirms::new();

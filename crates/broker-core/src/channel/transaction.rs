@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_hands_out_publishes_and_settlements_in_order() {
+    fn a_commit_returns_publishes_and_settlements_in_order() {
         let mut unacked = three_out();
         let mut transaction = Transaction::<&str, u8>::new();
         let mut resolved = SettledTags::new();

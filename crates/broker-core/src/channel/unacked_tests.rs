@@ -65,7 +65,7 @@ fn multiple_settles_up_to_the_tag_and_skips_what_is_settled() {
 }
 
 #[test]
-fn what_is_settled_comes_by_queue_in_order_of_tags() {
+fn settled_deliveries_are_grouped_by_queue_in_tag_order() {
     let mut unacked = out(5);
     let mut resolved = SettledTags::new();
     unacked.take_all(&mut resolved);
@@ -91,7 +91,7 @@ fn a_withdrawn_delivery_may_be_settled_late_and_means_nothing_to_its_queue() {
 }
 
 #[test]
-fn a_delivery_that_stays_out_keeps_nothing_but_itself() {
+fn an_old_unacked_delivery_retains_no_other_memory() {
     let mut unacked = Unacked::new();
     let mut resolved = SettledTags::new();
     unacked.push('q', EntryId(0), None);
@@ -105,7 +105,7 @@ fn a_delivery_that_stays_out_keeps_nothing_but_itself() {
 }
 
 #[test]
-fn memory_is_given_back_after_a_burst() {
+fn memory_is_freed_after_a_burst() {
     let mut unacked = out(100_000);
     let mut resolved = SettledTags::new();
     unacked.settle(99_990, true, &mut resolved).expect("out");

@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_attempts_and_the_applications_word_are_told_and_stay_told() {
+    fn the_last_attempts_and_the_application_reason_are_added_and_kept() {
         let past = DeliveryHistory {
             attempts: [Attempt {
                 since: Timestamp(4_000),

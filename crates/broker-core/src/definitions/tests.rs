@@ -76,7 +76,7 @@ fn full_definitions() -> Json {
 }
 
 #[test]
-fn what_is_imported_comes_out_again() {
+fn imported_definitions_are_exported_again() {
     let mut metadata = Metadata::new(ClusterDefaults::default());
     import(&mut metadata, full_definitions()).unwrap();
     let out = export(&metadata);
@@ -212,7 +212,7 @@ fn one_vhost_names_no_vhost_and_no_user_and_goes_into_another() {
 }
 
 #[test]
-fn what_belongs_to_a_connection_is_left_out() {
+fn exclusive_queues_are_not_exported() {
     let mut metadata = Metadata::new(ClusterDefaults::default());
     import(&mut metadata, json!({"vhosts": [{"name": "/"}]})).unwrap();
     let declare = MetadataChange::DeclareQueue(crate::metadata::QueueDeclaration {
@@ -305,7 +305,7 @@ fn a_vhost_that_names_a_type_gives_it_to_queues_whose_arguments_do_not() {
 
 /// Every RabbitMQ export contains such objects.
 #[test]
-fn what_is_predeclared_or_has_a_brokers_name_is_passed_over_with_its_bindings() {
+fn predeclared_and_reserved_names_are_skipped_with_their_bindings() {
     let mut metadata = Metadata::new(ClusterDefaults::default());
     let binding = |source: &str, destination: &str| {
         json!({"source": source, "vhost": "/", "destination": destination, "destination_type": "queue",
@@ -422,7 +422,7 @@ fn retired_keys_are_dropped_and_a_policy_left_empty_is_skipped() {
 }
 
 #[test]
-fn the_report_tells_created_changed_unchanged_and_skipped_apart() {
+fn the_report_distinguishes_created_changed_unchanged_and_skipped() {
     let mut metadata = Metadata::new(ClusterDefaults::default());
     let definitions = |length: u32| {
         json!({

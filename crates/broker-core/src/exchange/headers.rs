@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn widths_do_not_count() {
+    fn numeric_widths_do_not_affect_equivalence() {
         check(1i8, 1i64, true);
         check(200u8, 200i16, true);
         check(1.5f32, 1.5f64, true);
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_do() {
+    fn value_kinds_affect_equivalence() {
         check(1i64, 1.0f64, false);
         check(1i64, "1", false);
         check(true, 1i64, false);

@@ -93,21 +93,21 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_comes_in_up_to_the_capacity() {
+    fn parked_messages_are_admitted_up_to_the_capacity() {
         let open = Fullness::new(limits());
         assert!(can_admit(limits(), &open, size(60, 40)));
         assert!(!can_admit(limits(), &open, size(61, 40)));
     }
 
     #[test]
-    fn a_message_above_the_capacity_comes_in_when_the_queue_is_down_to_its_resume_capacity() {
+    fn a_message_above_the_capacity_is_admitted_at_the_resume_capacity() {
         let open = Fullness::new(limits());
         assert!(!can_admit(limits(), &open, size(51, 500)));
         assert!(can_admit(limits(), &open, size(50, 500)));
     }
 
     #[test]
-    fn nothing_comes_in_while_the_queue_is_overfull_and_all_without_a_capacity() {
+    fn an_overfull_queue_admits_nothing_and_one_without_a_capacity_everything() {
         let mut full = Fullness::new(limits());
         full.update(crate::Timestamp(0), 101, 1);
         assert!(!can_admit(limits(), &full, size(60, 1)));

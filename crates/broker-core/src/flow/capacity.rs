@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_gap_admission_flips_at_once_and_the_word_waits_for_a_message_or_a_second() {
+    fn without_a_gap_admission_changes_at_once_and_is_reported_after_a_message_or_a_second() {
         let mut queue = of(&settings(1_000, None));
         assert_eq!(
             queue.update(Timestamp(0), 1_001, 10),
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn no_capacity_and_flow_to_disk_hold_nobody() {
+    fn no_capacity_and_flow_to_disk_block_no_publisher() {
         assert_eq!(CapacityLimits::of(&QueueSettings::default()), None);
         assert_eq!(CapacityLimits::of(&settings(0, None)), None);
         let to_disk = QueueSettings {

@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_is_open_again_only_when_the_last_cause_lets_go() {
+    fn a_channel_is_unblocked_only_when_the_last_cause_ends() {
         let mut channel = obedient();
         let effects = channel.hold(Timestamp(0), "a");
         assert_eq!(
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_goes_where_the_node_has_no_room() {
+    fn nothing_is_parked_where_the_node_has_no_capacity() {
         let mut channel = other();
         channel.hold(Timestamp(0), "a");
         assert_eq!(channel.park(1, false, true).0, ParkLocation::Disk);
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn after_the_time_out_an_obedient_client_is_woken_and_refused() {
+    fn after_the_timeout_a_client_that_obeys_flow_is_resumed_and_refused() {
         let mut channel = obedient();
         channel.hold(Timestamp(0), "a");
         assert_eq!(channel.time_out("a")[..], [HoldEffect::Flow(true)]);
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn publishes_within_the_grace_come_without_blame_and_later_ones_strike_the_client_off() {
+    fn only_publishes_after_the_grace_period_mark_a_client_as_ignoring_flow() {
         let mut channel = obedient();
         channel.hold(Timestamp(0), "a");
         assert!(channel.on_publish(Timestamp(5_000)).is_empty());
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_channel_is_spoken_about_every_five_seconds() {
+    fn a_blocked_channel_is_logged_every_five_seconds() {
         let mut channel = other();
         assert!(channel.tick(Timestamp(9_000)).is_empty());
         channel.hold(Timestamp(0), "a");

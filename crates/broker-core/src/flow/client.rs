@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_words_about_a_library_the_first_that_says_something_counts() {
+    fn the_first_client_override_that_sets_a_value_wins() {
         let flow_policy = knowing(vec![
             ClientOverride {
                 obeys_flow: Some(true),
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_users_word_wins_over_the_vhosts_and_the_vhosts_over_the_one_for_all() {
+    fn user_override_beats_vhost_override_and_default() {
         let java = client("RabbitMQ", "Java", &[]);
         let mut flow_policy = flow(SignalMode::Never);
         assert!(!judged(&java, &flow_policy).obeys_flow);
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_users_word_about_notices_wins_over_the_one_for_all() {
+    fn user_override_of_notices_beats_the_default() {
         let can: &[(&str, bool)] = &[("connection.blocked", true)];
         let lapin = client("lapin", "rust", can);
         let mut flow_policy = notice(SignalMode::Never);

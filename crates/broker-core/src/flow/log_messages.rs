@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_speaks_in_qpids_words() {
+    fn queue_flow_log_messages_match_qpid() {
         let (vhost, queue) = (VhostName::new("test"), QueueName::new("MyQueue"));
         let subject = QueueSubject {
             vhost: &vhost,
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_channel_speaks_in_qpids_words() {
+    fn channel_flow_log_messages_match_qpid() {
         let subject = ChannelSubject {
             connection: 2,
             user: "guest",

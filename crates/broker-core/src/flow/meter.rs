@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_looked_at_from_the_leaf_up() {
+    fn limits_are_checked_from_the_leaf_up() {
         let main = Meter::root(1_000);
         let vhost = main.child(0);
         let queue = vhost.child(100);

@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_handed_out_is_the_consumers_part() {
+    fn delivered_bytes_count_as_the_consumers_part() {
         assert_eq!(unacked_resident_bytes(1_000, 10, 10, 4), 400);
         assert_eq!(unacked_resident_bytes(1_000, 10, 10, 10), 1_000);
         // Six are on disk, and they are the first to be delivered.

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_join_come_to_those_that_are_configured() {
+    fn joined_nodes_are_added_to_the_configured_ones() {
         let mut metadata = Metadata::new(ClusterDefaults::default());
         metadata.apply(&join(4, "d:1", false)).unwrap();
         assert_eq!(
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_forgotten_comes_back_only_when_an_operator_says_so() {
+    fn a_forgotten_node_rejoins_only_when_an_operator_readmits_it() {
         let mut metadata = Metadata::new(ClusterDefaults::default());
         metadata.apply(&forget(2)).unwrap();
         assert_eq!(nodes(&metadata), [(1, "a:1".into())]);
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_decided_about_nodes_is_stored() {
+    fn membership_is_stored() {
         let mut metadata = Metadata::new(ClusterDefaults::default());
         metadata.apply(&join(4, "d:1", false)).unwrap();
         metadata.apply(&forget(2)).unwrap();

@@ -364,7 +364,7 @@ fn variables_of_keys_stand_for_text_and_not_for_an_expression() {
 }
 
 #[test]
-fn nobody_claims_another_name_but_an_impersonator() {
+fn only_an_impersonator_may_set_another_user_id() {
     let mut stage = PermissionFixture::with(".*", ".*", ".*");
     let claim = |stage: &PermissionFixture, name: &str| {
         stage
@@ -382,7 +382,7 @@ fn nobody_claims_another_name_but_an_impersonator() {
 }
 
 #[test]
-fn verdicts_may_be_kept_while_the_permission_version_stands() {
+fn permission_results_stay_valid_until_the_permission_version_changes() {
     let mut stage = PermissionFixture::with(".*", ".*", ".*");
     let before = stage.metadata.permission_version();
     stage.apply(MetadataChange::DeleteExchange {

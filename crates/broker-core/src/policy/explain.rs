@@ -147,7 +147,7 @@ mod tests {
     use crate::settings::QueueSettings;
 
     #[test]
-    fn what_somebody_set_names_its_origin_and_the_rest_is_default() {
+    fn explicit_settings_name_their_origin_and_the_rest_is_default() {
         let source = |value, origin| SettingSource {
             key: "max-length",
             value: PolicyValue::Integer(value),

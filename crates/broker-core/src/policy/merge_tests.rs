@@ -248,7 +248,7 @@ proptest! {
     }
 
     #[test]
-    fn what_has_no_order_is_the_operators_when_both_say_it(
+    fn the_operator_policy_wins_for_unordered_values(
         key in 0..CHOICES.len(),
         user in prop::option::of(0usize..6),
         operator in prop::option::of(0usize..6),
@@ -296,7 +296,7 @@ proptest! {
     }
 
     #[test]
-    fn the_policy_of_a_queue_is_the_highest_that_matches_and_holds_nothing_strange_to_its_type(
+    fn a_queue_gets_the_highest_matching_policy_whose_keys_apply_to_its_type(
         written in prop::collection::vec(policy_input(), 0..8),
         kind in kinds(),
         name in 0usize..QUEUES.len(),

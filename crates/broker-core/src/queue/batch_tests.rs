@@ -210,7 +210,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn messages_that_come_go_out_and_are_acked_together_fare_as_they_would_one_by_one(
+    fn batched_enqueue_delivery_and_ack_equal_single_ones(
         kind in prop::sample::select(vec![QueueKind::Classic, QueueKind::Quorum]),
         max_length in prop::option::weighted(0.2, 0u64..400),
         calls in prop::collection::vec(call(), 1..60),

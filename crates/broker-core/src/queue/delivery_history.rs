@@ -140,7 +140,7 @@ mod tests {
     const BY_ANOTHER: ReturnedBy = (ChannelId(1), Some(ConsumerId(2)));
 
     #[test]
-    fn a_loop_is_told_once_a_window_and_by_one_giver_only() {
+    fn a_requeue_loop_is_reported_once_a_window_and_for_one_consumer_only() {
         let mut returns = ReturnWindow::default();
         let told =
             |returns: &mut ReturnWindow, at_ms: u64, by| returns.record(Timestamp(at_ms), by, 2);

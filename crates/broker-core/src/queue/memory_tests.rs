@@ -86,7 +86,7 @@ fn a_burst_leaves_nothing_behind_and_one_stuck_delivery_only_itself() {
 }
 
 #[test]
-fn what_passes_a_stuck_delivery_leaves_nothing_behind() {
+fn messages_that_pass_a_stuck_delivery_leave_no_memory_behind() {
     let mut queue = queue(QueueKind::Classic);
     consume(&mut queue);
     fill(&mut queue, 0..1);
@@ -126,7 +126,7 @@ fn a_follower_forgets_as_its_leader_does_and_keeps_a_stuck_message_only() {
 }
 
 #[test]
-fn acks_in_any_order_give_the_memory_back() {
+fn acks_in_any_order_free_the_memory() {
     let mut queue = queue(QueueKind::Quorum);
     let mut consumer = Consumer::new(ConsumerId(1), ChannelId(1), ConsumerTag::new("c"));
     consumer.prefetch = u16::MAX;
@@ -166,7 +166,7 @@ impl ContentHandle for TestHandle {
 }
 
 #[test]
-fn messages_that_move_to_the_disk_are_put_down_and_come_back_as_they_were() {
+fn messages_that_move_to_disk_are_packed_and_unpacked_unchanged() {
     let mut queue = QueueMachine::new(QueueKind::Quorum, &QueueSettings::default(), NOW);
     let mut out = Vec::new();
     for id in 1..=MANY {

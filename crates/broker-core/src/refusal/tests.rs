@@ -33,7 +33,7 @@ fn on_connection(refusal: Refusal, code: u16, text: &str) {
 }
 
 #[test]
-fn a_missing_thing_is_404() {
+fn not_found_is_404() {
     on_channel(
         Refusal::ExchangeNotFound {
             exchange: exchange("nope"),
@@ -80,7 +80,7 @@ fn a_missing_thing_is_404() {
 }
 
 #[test]
-fn what_is_not_allowed_is_403() {
+fn access_refused_is_403() {
     on_channel(
         Refusal::AccessRefused {
             permission: Permission::Configure,
@@ -176,7 +176,7 @@ fn what_is_not_allowed_is_403() {
 }
 
 #[test]
-fn what_is_locked_is_405() {
+fn resource_locked_is_405() {
     on_channel(
         Refusal::ResourceLocked {
             queue: queue("ex1"),
@@ -360,7 +360,7 @@ fn invalid_publishes_and_channel_operations_are_406() {
 }
 
 #[test]
-fn a_difference_tells_what_was_received_and_what_is() {
+fn an_inequivalent_argument_shows_the_received_and_the_current_value() {
     let inequivalent = |key: &str, difference| Refusal::InequivalentArgument {
         key: key.into(),
         resource: Resource::queue("q", &vhost()),
@@ -405,7 +405,7 @@ fn a_difference_tells_what_was_received_and_what_is() {
 }
 
 #[test]
-fn a_bad_argument_tells_its_fault() {
+fn an_invalid_argument_states_the_error() {
     let errors = [
         (ArgumentError::Negative(-1), "{value_negative,-1}"),
         (ArgumentError::Zero, "{value_zero,0}"),
@@ -456,7 +456,7 @@ fn a_bad_argument_tells_its_fault() {
 }
 
 #[test]
-fn a_bad_binding_tells_its_fault() {
+fn an_invalid_binding_states_the_error() {
     let errors = [
         (
             BindingError::TooManyHashes {
@@ -509,7 +509,7 @@ fn a_bad_binding_tells_its_fault() {
 }
 
 #[test]
-fn what_the_connection_may_not_is_530() {
+fn not_allowed_is_530() {
     on_connection(
         Refusal::VhostAccessRefused {
             vhost: vhost(),
@@ -574,7 +574,7 @@ fn what_the_connection_may_not_is_530() {
 }
 
 #[test]
-fn what_the_broker_cannot_do_is_540() {
+fn not_implemented_is_540() {
     on_connection(Refusal::ImmediateNotSupported, 540, "immediate=true");
     on_connection(
         Refusal::PrefetchSizeNotSupported { prefetch_size: 1 },
@@ -600,7 +600,7 @@ fn what_the_broker_cannot_do_is_540() {
 }
 
 #[test]
-fn what_the_operator_ends_is_320_and_what_is_broken_541() {
+fn connection_forced_is_320_and_internal_error_541() {
     on_connection(
         Refusal::UserDeleted { user: user("u") },
         320,

@@ -3,7 +3,7 @@
 use super::check;
 
 #[test]
-fn a_binding_is_its_ends_key_and_arguments() {
+fn a_binding_is_identified_by_source_destination_key_and_arguments() {
     check(
         "
         exchange h headers
@@ -20,7 +20,7 @@ fn a_binding_is_its_ends_key_and_arguments() {
 }
 
 #[test]
-fn the_source_is_missed_first() {
+fn a_missing_source_is_reported_first() {
     check(
         "
         exchange x direct

@@ -142,7 +142,7 @@ fn an_auto_delete_exchange_goes_with_its_last_binding() {
 }
 
 #[test]
-fn auto_delete_exchanges_fall_like_dominoes() {
+fn auto_delete_of_exchanges_cascades() {
     check(
         "
         exchange a fanout auto-delete

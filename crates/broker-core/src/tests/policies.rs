@@ -90,7 +90,7 @@ fn one_key_that_the_type_does_not_know_skips_the_policy() {
 }
 
 #[test]
-fn an_operator_policy_bounds_what_users_say() {
+fn an_operator_policy_bounds_arguments_and_policies() {
     check(
         "
         queue q
@@ -156,7 +156,7 @@ fn the_smaller_delivery_limit_holds_unless_one_is_none() {
 }
 
 #[test]
-fn the_defaults_of_a_vhost_hold_when_nobody_says_more() {
+fn vhost_defaults_apply_when_nothing_overrides_them() {
     check(
         "
         queue q
@@ -274,7 +274,7 @@ fn new_objects_find_the_policies_that_are_there() {
 }
 
 #[test]
-fn what_a_file_holds_is_read_only_elsewhere() {
+fn a_policy_from_a_file_is_read_only_elsewhere() {
     check(
         "
         queue q

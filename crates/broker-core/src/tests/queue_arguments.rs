@@ -128,7 +128,7 @@ fn lengths_are_whole_and_not_negative() {
 }
 
 #[test]
-fn overflow_is_one_of_the_words() {
+fn x_overflow_accepts_only_known_values() {
     for kind in BOTH_KINDS {
         for word in [
             "drop-head",
@@ -309,7 +309,7 @@ fn the_older_name_of_the_locator_is_for_classic_queues() {
 }
 
 #[test]
-fn unknown_arguments_are_kept_without_a_word() {
+fn unknown_arguments_are_kept_silently() {
     for kind in BOTH_KINDS {
         accepts(kind, "x-foo", Value::Void);
         accepts(kind, "x-cancel-on-ha-failover", true);
@@ -323,7 +323,7 @@ fn unknown_arguments_are_kept_without_a_word() {
 }
 
 #[test]
-fn values_are_looked_at_before_foreign_arguments() {
+fn values_are_checked_before_arguments_of_other_types() {
     let entries: Vec<(&str, Value)> = vec![
         ("x-delivery-limit", Value::I32(1)),
         ("x-expires", Value::I32(0)),

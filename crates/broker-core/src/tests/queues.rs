@@ -133,7 +133,7 @@ fn names_are_reserved_and_bounded() {
 }
 
 #[test]
-fn a_quorum_queue_is_durable_and_everybodys() {
+fn a_quorum_queue_is_durable_and_not_exclusive() {
     check(
         "
         queue q2 transient x-queue-type=quorum => 406 invalid property 'non-durable' for queue 'q2' in vhost '/'

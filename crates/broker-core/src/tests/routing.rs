@@ -117,7 +117,7 @@ fn exchanges_pass_on_with_the_same_key_and_cycles_end() {
 }
 
 #[test]
-fn what_is_not_routed_goes_to_the_alternate_exchange() {
+fn unroutable_messages_go_to_the_alternate_exchange() {
     check(
         "
         exchange x direct alternate-exchange=ae
@@ -136,7 +136,7 @@ fn what_is_not_routed_goes_to_the_alternate_exchange() {
 }
 
 #[test]
-fn alternate_exchanges_may_lead_on_and_round() {
+fn alternate_exchanges_may_form_chains_and_cycles() {
     check(
         "
         exchange a direct alternate-exchange=b
@@ -265,7 +265,7 @@ fn recent_history_is_a_fanout_that_asks_to_be_remembered() {
 }
 
 #[test]
-fn a_delayed_exchange_holds_what_asks_for_it() {
+fn a_delayed_exchange_holds_messages_with_x_delay() {
     check(
         "
         exchange d x-delayed-message x-delayed-type=direct alternate-exchange=ae

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_elects_says_so() {
+    fn an_election_in_progress_is_reported() {
         let why = group(&[1, 2, 3], None).unavailable_reason();
         assert_eq!(why.as_deref(), Some("its members are electing a leader"));
     }

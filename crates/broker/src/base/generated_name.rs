@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_suffix_tells_its_node() {
+    fn a_generated_suffix_identifies_its_node() {
         for node in [0, 1, 63, 64, 1 << 15] {
             let suffix = suffix_of_node(node);
             assert_eq!(suffix.len(), 22);

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_come_back_as_they_went_and_an_empty_file_is_given_up() {
+    fn spilled_messages_round_trip_and_an_empty_file_is_released() {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = DataDir::local(dir.path());
         let mut file = SpillFile::default();

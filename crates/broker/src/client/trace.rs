@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn properties_are_told_as_a_table_without_blind_copies() {
+    fn properties_are_traced_as_a_table_without_bcc() {
         let mut headers = Table::new();
         headers.push("CC", vec![Value::from("c")]);
         headers.push("BCC", vec![Value::from("b")]);

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_delay_is_negated_in_every_form_that_is_one() {
+    fn x_delay_is_negated_in_every_accepted_type() {
         let cases = [
             (Value::I32(5000), Value::I32(-5000)),
             (Value::I64(4_294_967_295), Value::I64(-4_294_967_295)),

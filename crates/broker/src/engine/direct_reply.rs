@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reply_names_are_told_from_ordinary_ones() {
+    fn direct_reply_names_are_distinguished_from_queue_names() {
         assert_eq!(
             ReplyName::of("amq.rabbitmq.reply-to"),
             Some(ReplyName::Queue)

@@ -135,7 +135,7 @@ mod tests {
     const BODY_BYTES: u32 = 1 << 10;
 
     #[test]
-    fn few_survivors_of_a_batch_give_it_back_and_many_do_not() {
+    fn a_batch_is_unpinned_only_if_few_of_its_messages_remain() {
         let dir = tempfile::tempdir().expect("a folder");
         let engine = &testing::engine(dir.path());
         let queue = engine.add_declared_queue(engine.new_queue(&transient_queue()));

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_come_back_as_they_went() {
+    fn attributes_round_trip() {
         for attributes in [
             Attributes {
                 expires_at: None,

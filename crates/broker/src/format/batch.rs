@@ -752,7 +752,7 @@ mod tests {
     }
 
     #[test]
-    fn publishes_that_are_alike_are_written_as_any_other_and_read_in_a_row() {
+    fn similar_publishes_are_encoded_normally_and_decoded_as_a_run() {
         let put = |batch: &mut Vec<u8>, queue: u64, message: &NewMessage<'_>| {
             put_publish(batch, &meta(), [queue].into_iter(), message)
         };
@@ -846,7 +846,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_of_a_batch_is_a_fault_or_fewer_commands() {
+    fn a_truncated_batch_gives_an_error_or_fewer_commands() {
         let batch = batch();
         for len in 0..batch.len() {
             let Ok(commands) = BatchCommands::of(&batch[..len]) else {

@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_says_that_entries_live_whose_ends_are_not_committed() {
+    fn a_checkpoint_keeps_entries_live_until_their_removals_are_committed() {
         let mut checkpoint = CheckpointState::default();
         (1..=20)
             .filter(|id| *id != 10)
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_due_at_first_and_then_once_in_dozens_of_entries() {
+    fn a_watermark_is_due_at_first_and_then_once_in_dozens_of_entries() {
         let mut checkpoint = CheckpointState::default();
         let marks: Vec<u64> = (1..=10_000)
             .filter_map(|index| checkpoint.record_delivery(index))
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_checkpoint_is_none() {
+    fn a_truncated_checkpoint_is_rejected() {
         let mut bytes = Vec::new();
         let mut checkpoint = CheckpointState::default();
         checkpoint.record_return(EntryId(7), COUNTED);

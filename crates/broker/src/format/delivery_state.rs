@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_standing_comes_back_as_it_went() {
+    fn every_requeue_state_round_trips() {
         let dead = REASONS.map(RequeueState::DeadLetterPending);
         let others = [
             RequeueState::Ready,

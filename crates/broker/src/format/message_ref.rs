@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handle_to_a_segment_is_put_down_and_taken_up_as_it_was() {
+    fn a_segment_reference_survives_packing_and_unpacking() {
         let place = Location {
             segment: 7,
             offset: 1 << 31 | 5,

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_lots_are_waited_for_and_later_ones_are_not() {
+    fn commit_status_waits_for_earlier_removal_batches_only() {
         let (mut ends, now) = (PendingRemovals::default(), Instant::now());
         let [first, second, _] = [(); 3].map(|()| send(&mut ends));
         ends.on_committed(second);
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn lots_that_come_back_stay_open_until_their_next_batch_is_committed() {
+    fn requeued_removals_stay_pending_until_their_next_batch_is_committed() {
         let (mut ends, now) = (PendingRemovals::default(), Instant::now());
         let lots = [(); 2].map(|()| send(&mut ends));
         ends.add(QueueId(2), RemovedMessages::default());

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_counts_for_its_destination_until_the_message_leaves() {
+    fn republish_progress_is_kept_until_the_message_leaves() {
         let (entry, target) = (EntryId(1), QueueId(7));
         let mut table = ProgressTable::default();
         table.record(entry, taken_by(&[target]));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_attempt_takes_no_row_and_equal_neighbours_share_their_list() {
+    fn a_failed_attempt_records_nothing_and_adjacent_messages_share_a_target_list() {
         let mut table = ProgressTable::default();
         table.record(EntryId(1), taken_by(&[]));
         table.record(EntryId(2), taken_by(&[QueueId(7)]));

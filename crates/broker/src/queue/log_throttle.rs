@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_storm_is_told_once_a_minute_and_counted_in_full() {
+    fn a_repeated_incident_is_logged_once_a_minute_and_counted_in_full() {
         let mut storm = LogThrottle::default();
         assert_eq!(storm.add(Timestamp(5), 1), Some(1));
         for at in 0..1_000 {

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn two_batches_count_once_when_their_size_comes_before_their_answers() {
+    fn two_batches_count_once_when_the_queue_size_arrives_before_their_responses() {
         let mut size = SizeEstimate::default();
         size.add_in_flight(load(5));
         size.set_remote(5, 50);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_sent_before_takes_nothing_off_what_departs_later() {
+    fn earlier_publishes_of_other_nodes_do_not_reduce_later_submissions() {
         let mut size = SizeEstimate::default();
         size.set_remote(7, 70);
         size.add_in_flight(load(2));

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_is_not_let_go() {
+    fn a_waiting_channel_is_not_released() {
         let mut lines = three();
         let mut gone = Vec::new();
         lines.release_idle(|name| gone.push(*name));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_ended_channel_has_waiting_keeps_its_turns() {
+    fn parked_messages_of_a_closed_channel_keep_their_turns() {
         let mut lines = three();
         for id in [ANN, BEN, CAT] {
             lines.close_channel(id);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_gone_has_no_turn() {
+    fn a_removed_channel_has_no_turn() {
         let mut lines = three();
         let left = lines.remove(ANN).unwrap();
         assert_eq!(left.parked, [10, 11, 12]);

@@ -471,7 +471,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_comes_back_as_it_went_and_others_are_none() {
+    fn a_wire_message_round_trips_and_invalid_bytes_are_rejected() {
         let settle = Wire::Settle {
             queue: 7,
             channel_id: 1 << 50,

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_says_when_publishers_will_be_held() {
+    fn growth_predicts_when_publishers_will_be_blocked() {
         let found = forecast(sample(10, 1_000), sample(20, 6_000), 50_000);
         let expected = Forecast {
             growth_bytes_per_s: 500,
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_shrinks_or_stays_never_fills_the_disk() {
+    fn shrinking_or_constant_usage_never_fills_the_disk() {
         for used_bytes in [0, 1_000] {
             let found = forecast(sample(10, 1_000), sample(20, used_bytes), 50_000);
             assert_eq!(found.and_then(|found| found.full_in_s), None);

@@ -580,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_connection_announced_goes_with_it() {
+    fn announced_bytes_are_freed_with_their_connection() {
         let tree = MemoryTree::new(None, 60, 70);
         let connection = tree.connection();
         connection.ingest.add(70);

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn what_messages_explain_is_no_reason() {
+    fn memory_that_messages_account_for_causes_no_trim() {
         let mut freed = TrimSchedule::default();
         assert!(!freed.is_due(at(0), 1_000 * MIB, 950 * MIB, false));
         assert!(!freed.is_due(at(1), 60 * MIB, 0, false));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_grows_fast_is_looked_at_soon_and_once_for_each_growth() {
+    fn fast_growth_is_checked_soon_and_once_for_each_increase() {
         let mut freed = TrimSchedule::default();
         assert!(freed.is_due(at(0), 100 * MIB, 0, false));
         freed.record_trim(100 * MIB, 90 * MIB);

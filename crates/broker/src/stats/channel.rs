@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_confirmed_yet_was_sent_to_the_exchange_that_was_used_last() {
+    fn unconfirmed_publishes_count_for_the_last_used_exchange() {
         let exchanges = ["a", "b"].map(|name| Arc::new(ExchangeTraffic::named(name)));
         let mut sent = PublishTraffic::default();
         let counts = ExchangePublishCounts {
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_by_queue_begin_anew_when_there_are_too_many_and_sums_go_on() {
+    fn per_queue_stats_restart_at_their_limit_and_totals_continue() {
         let mut taken = ConsumeTraffic::default();
         let one = QueueTraffic {
             ack: 1,

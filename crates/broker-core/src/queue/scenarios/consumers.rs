@@ -133,7 +133,7 @@ fn exclusive_consumers_are_alone_in_classic_queues() {
 }
 
 #[test]
-fn get_takes_the_next_message_and_tells_how_many_are_left() {
+fn get_returns_the_next_message_and_the_remaining_count() {
     check(
         "
         queue classic
@@ -164,7 +164,7 @@ fn settling_what_the_channel_does_not_hold_is_counted_and_ignored() {
 }
 
 #[test]
-fn a_consumer_with_its_share_of_bytes_in_hand_gets_no_more_until_it_settles() {
+fn a_consumer_at_its_unacked_byte_limit_gets_no_more_until_it_settles() {
     check(
         "
         queue classic
@@ -183,7 +183,7 @@ fn a_consumer_with_its_share_of_bytes_in_hand_gets_no_more_until_it_settles() {
 }
 
 #[test]
-fn a_byte_credit_that_is_lifted_hands_out_what_waited() {
+fn lifting_a_byte_limit_delivers_waiting_messages() {
     check(
         "
         queue quorum
@@ -196,7 +196,7 @@ fn a_byte_credit_that_is_lifted_hands_out_what_waited() {
 }
 
 #[test]
-fn consumers_whose_tenant_has_no_room_wait_and_those_without_acks_do_not() {
+fn an_exhausted_unacked_quota_stops_all_but_no_ack_consumers() {
     check(
         "
         queue classic
@@ -216,7 +216,7 @@ fn consumers_whose_tenant_has_no_room_wait_and_those_without_acks_do_not() {
 
 // rabbitmq: a cancelled consumer's unacked deliveries count for a new consumer with the same tag
 #[test]
-fn a_consumer_that_comes_again_has_what_it_left() {
+fn a_reattached_consumer_keeps_its_unacked_deliveries() {
     check(
         "
         queue quorum

@@ -33,7 +33,7 @@ fn a_dead_letter_that_no_target_took_is_tried_again_after_three_minutes() {
 }
 
 #[test]
-fn at_most_thirty_two_dead_letters_are_on_their_way() {
+fn at_most_thirty_two_dead_letters_are_in_flight() {
     let names: Vec<String> = (0..40).map(|i| format!("m{i}")).collect();
     let died = names.iter().enumerate().map(|(at, name)| match at {
         ..32 => format!("{name}=expired {name}~~expired"),
@@ -54,7 +54,7 @@ fn at_most_thirty_two_dead_letters_are_on_their_way() {
 }
 
 #[test]
-fn giving_at_least_once_up_deletes_what_was_pending() {
+fn disabling_at_least_once_deletes_pending_dead_letters() {
     check(
         "
         queue quorum dlx=x at-least-once ttl=10
@@ -97,7 +97,7 @@ fn dropped_heads_are_kept_for_their_targets_only_up_to_the_limit() {
 }
 
 #[test]
-fn what_rests_is_tried_again_when_targets_may_have_changed() {
+fn failed_dead_letters_are_retried_when_targets_may_have_changed() {
     check(
         "
         queue quorum dlx=x at-least-once ttl=10
@@ -111,7 +111,7 @@ fn what_rests_is_tried_again_when_targets_may_have_changed() {
 }
 
 #[test]
-fn a_dead_letter_carries_what_the_application_said_of_a_delivery() {
+fn a_dead_letter_carries_the_application_reason() {
     check(
         "
         queue quorum dlx=x delivery-limit=1

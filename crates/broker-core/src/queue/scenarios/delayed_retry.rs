@@ -129,7 +129,7 @@ fn a_restored_delay_ends_when_it_would_have_ended() {
 }
 
 #[test]
-fn giving_delays_up_leaves_running_ones_and_makes_no_more() {
+fn disabling_delayed_retry_keeps_running_delays_and_starts_no_more() {
     check(
         "
         queue quorum retry=all,100,100

@@ -245,7 +245,7 @@ fn where_messages_expire_can_change_while_they_wait() {
 }
 
 #[test]
-fn a_quorum_queue_does_not_end_while_somebody_has_a_message_of_it() {
+fn a_quorum_queue_does_not_expire_while_it_has_unacked_messages() {
     check(
         "
         queue quorum expires=100

@@ -20,7 +20,7 @@ fn drop_head_drops_the_oldest_ready_message() {
 }
 
 #[test]
-fn a_full_classic_queue_drops_what_comes_back_before_it_hands_out() {
+fn a_full_classic_queue_drops_requeued_messages_before_it_delivers() {
     check(
         "
         queue classic max-length=2

@@ -96,7 +96,7 @@ fn channel_close_returns_what_it_held_in_order_of_delivery() {
 }
 
 #[test]
-fn redelivered_is_set_for_what_was_handed_out_and_for_nothing_else() {
+fn redelivered_is_set_only_for_messages_that_were_delivered() {
     check(
         "
         queue classic
@@ -149,7 +149,7 @@ fn a_full_consumer_keeps_its_turn_until_a_classic_queue_has_more_for_it() {
 }
 
 #[test]
-fn a_message_that_was_handed_out_before_it_came_here_is_redelivered() {
+fn a_message_that_was_delivered_before_it_was_enqueued_here_is_redelivered() {
     check(
         "
         queue quorum delivery-limit=5

@@ -3,7 +3,7 @@
 use crate::queue::script::check;
 
 #[test]
-fn a_message_that_one_consumer_returns_too_often_within_a_minute_is_told_of_once() {
+fn a_message_that_one_consumer_requeues_too_often_in_a_minute_is_reported_once() {
     check(
         "
         queue quorum poison=2

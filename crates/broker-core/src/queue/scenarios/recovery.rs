@@ -52,7 +52,7 @@ fn a_returned_message_that_is_held_again_and_comes_back_waits_once_at_its_new_pl
 }
 
 #[test]
-fn nor_does_its_old_place_stop_the_queue_when_it_has_ended() {
+fn the_old_position_of_a_removed_message_does_not_block_the_queue() {
     check(
         "
         queue quorum
@@ -68,7 +68,7 @@ fn nor_does_its_old_place_stop_the_queue_when_it_has_ended() {
 }
 
 #[test]
-fn what_was_settled_under_an_earlier_leader_ends_whoever_has_it_now() {
+fn a_settlement_under_an_earlier_leader_removes_the_message_whoever_holds_it() {
     check(
         "
         queue quorum
@@ -109,7 +109,7 @@ fn an_id_that_does_not_increase_is_not_taken() {
 }
 
 #[test]
-fn what_may_have_been_handed_out_is_redelivered_at_its_place() {
+fn a_possibly_delivered_message_is_redelivered_at_its_position() {
     check(
         "
         queue quorum
@@ -127,7 +127,7 @@ fn what_may_have_been_handed_out_is_redelivered_at_its_place() {
 }
 
 #[test]
-fn what_the_driver_cannot_read_takes_no_prefetch_and_comes_again_later_as_if_never_handed_out() {
+fn an_unreadable_message_takes_no_prefetch_and_is_retried_as_undelivered() {
     check(
         "
         queue quorum delivery-limit=0

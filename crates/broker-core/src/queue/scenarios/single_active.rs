@@ -35,7 +35,7 @@ fn the_next_single_active_consumer_is_the_one_of_highest_priority() {
 }
 
 #[test]
-fn quorum_hands_over_to_who_takes_most_at_once_and_classic_to_the_oldest() {
+fn quorum_activates_the_consumer_with_most_credit_and_classic_the_oldest() {
     check(
         "
         queue quorum sac
@@ -58,7 +58,7 @@ fn quorum_hands_over_to_who_takes_most_at_once_and_classic_to_the_oldest() {
 }
 
 #[test]
-fn quorum_hands_over_to_a_higher_priority_when_the_active_one_holds_nothing() {
+fn quorum_activates_a_higher_priority_once_the_active_consumer_has_no_unacked() {
     check(
         "
         queue quorum sac
@@ -82,7 +82,7 @@ fn quorum_hands_over_to_a_higher_priority_when_the_active_one_holds_nothing() {
 }
 
 #[test]
-fn quorum_gives_way_without_losing_its_place_in_the_line() {
+fn a_preempted_quorum_consumer_keeps_its_position() {
     check(
         "
         queue quorum sac

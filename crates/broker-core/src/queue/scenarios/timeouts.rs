@@ -60,7 +60,7 @@ fn with_cancel_the_late_consumer_is_gone_and_its_tag_gets_nothing_more() {
 }
 
 #[test]
-fn with_cancel_a_client_that_cannot_hear_it_loses_its_channel() {
+fn with_cancel_a_client_without_cancel_notify_loses_its_channel() {
     check(
         "
         queue quorum timeout=600 action=cancel
@@ -124,7 +124,7 @@ fn an_extension_starts_the_clock_of_one_delivery_again() {
 }
 
 #[test]
-fn a_late_single_active_consumer_makes_room_when_it_holds_nothing_more() {
+fn a_timed_out_single_active_consumer_is_replaced_once_it_has_no_unacked() {
     check(
         "
         queue quorum sac timeout=1000

@@ -81,7 +81,7 @@ fn one_survivor_in_each_hundred_costs_a_bounded_number_of_bytes() {
 }
 
 #[test]
-fn an_emptied_table_gives_its_memory_back_and_goes_on() {
+fn an_emptied_table_frees_its_memory_and_stays_usable() {
     let (mut table, places) = filled(10_000);
     for place in places.iter().rev() {
         assert!(table.remove(*place).is_some());

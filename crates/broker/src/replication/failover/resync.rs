@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_to_a_leader_that_has_fallen_ends_nothing() {
+    fn a_resync_response_after_a_step_down_does_not_unblock_deliveries() {
         let call = Resync::default();
         call.begin(BTreeSet::from([NodeId(1)]));
         call.step_down();

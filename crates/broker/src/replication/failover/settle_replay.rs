@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_log_has_is_forgotten_and_the_rest_is_told_to_the_next_leader() {
+    fn committed_settlements_are_dropped_and_the_rest_is_replayed_to_the_next_leader() {
         let settled = SettlementBuffer::default();
         let first = keep(&settled, &ENTRIES);
         let second = keep(&settled, &ENTRIES[..1]);
@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn no_leader_is_asked_about_what_only_another_one_heard() {
+    fn a_barrier_covers_only_settlements_sent_to_the_same_leader() {
         let settled = SettlementBuffer::default();
         let run = keep(&settled, &ENTRIES);
         settled.mark_sent(&settled.ticket(1, run, Some(NEXT)));
@@ -529,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn the_word_of_a_leader_before_the_last_roll_call_counts_no_more() {
+    fn a_barrier_from_before_the_last_resync_is_ignored() {
         let settled = SettlementBuffer::default();
         let run = keep(&settled, &ENTRIES);
         settled.mark_sent(&settled.ticket(1, run, Some(LEADER)));
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_remembered_than_the_bound_says() {
+    fn the_settlement_buffer_is_bounded() {
         let settled = SettlementBuffer::default();
         let many = vec![EntryId(1); 1 << 16];
         for _ in 0..20 {

@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_has_changed_is_told() {
+    fn only_changed_stats_are_sent() {
         let remote_stats = RemoteStats::default();
         let (first, second) = (QueueId(1), QueueId(2));
         let news = |figures: Vec<_>| remote_stats.take_changed(figures.into_iter(), true);
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_corrects_what_the_one_before_has_said() {
+    fn a_new_leader_replaces_the_stats_of_the_previous_one() {
         let remote_stats = RemoteStats::default();
         remote_stats.receive(NodeId(2), vec![(1, ready(9))]);
         let now = [(QueueId(1), WireQueueStats::default())];
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_arrive_as_they_were() {
+    fn queue_stats_round_trip() {
         let figures = ready(3);
         assert_eq!(
             WireQueueStats::of(&figures.counts(), &figures.traffic()),

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_other_nodes_have_is_summed_up_until_they_are_gone() {
+    fn remote_usage_is_summed_until_its_node_is_forgotten() {
         let elsewhere = RemoteUsage::default();
         let (user, vhost) = (UserName::new("u"), VhostName::new("v"));
         let has = |channels| TenantUsage {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_is_told_again_only_when_it_changes_or_somebody_is_new() {
+    fn usage_is_resent_only_after_a_change_or_a_new_link() {
         let elsewhere = RemoteUsage::default();
         let open = vec![(Tenant::User(UserName::new("u")), TenantUsage::default())];
         assert!(elsewhere.take_changed(open.clone()).is_some());

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_leader_takes_everybody_for_a_holder_and_then_only_those_who_ask() {
+    fn a_new_leader_assumes_that_all_nodes_hold_a_lease_until_those_expire() {
         let (leases, began) = (GrantedLeases::default(), Instant::now());
         let (asking, silent) = (NodeId(2), NodeId(3));
         assert!(leases.may_hold_lease(4, silent, began));

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_asked_counts_once_the_log_is_applied_so_far_and_not_for_long() {
+    fn a_lease_starts_once_the_log_is_applied_and_then_expires() {
         let asked = Instant::now();
         let mut knowledge = granted_at_index_seven(asked);
         knowledge.update(asked, 6, 1);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn who_lags_asks_no_more_for_long_or_before_there_is_another_leader() {
+    fn a_lagging_node_renews_only_after_a_timeout_or_in_a_new_term() {
         let now = Instant::now();
         let mut knowledge = granted_at_index_seven(now);
         knowledge.update(now, 6, 1);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_cut_off_by_trying_in_vain_and_not_by_standing_still() {
+    fn a_node_is_cut_off_by_failed_renewals_and_not_by_a_pause() {
         let began = Instant::now();
         let mut knowledge = granted_at_index_seven(began);
         knowledge.update(began, 7, 1);

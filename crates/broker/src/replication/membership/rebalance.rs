@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_leads_too_much_hands_over_to_the_one_that_leads_least() {
+    fn the_node_with_most_leaderships_transfers_one_to_the_node_with_fewest() {
         let groups: Vec<ObservedGroup> = [1, 1, 1, 2].map(led).into();
         assert_eq!(next_transfer(NodeId(1), &groups), Some((0, NodeId(3))));
         assert_eq!(next_transfer(NodeId(2), &groups), None);
@@ -184,13 +184,13 @@ mod tests {
     }
 
     #[test]
-    fn leaders_that_are_even_stay() {
+    fn balanced_leaders_are_not_transferred() {
         let groups: Vec<ObservedGroup> = [1, 1, 2, 3].map(led).into();
         assert_eq!(next_transfer(NodeId(1), &groups), None);
     }
 
     #[test]
-    fn nothing_moves_while_a_member_is_away_or_nobody_leads() {
+    fn no_transfer_while_a_member_is_unreachable_or_a_group_has_no_leader() {
         let mut groups: Vec<ObservedGroup> = [1, 1, 1].map(led).into();
         groups[0].online.pop();
         assert_eq!(next_transfer(NodeId(1), &groups), None);

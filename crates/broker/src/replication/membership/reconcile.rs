@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_of_one_grows_with_the_cluster_by_who_has_least_to_do() {
+    fn a_single_member_group_adds_the_least_loaded_nodes() {
         let added = |node| Some(MemberChange::Add(NodeId(node)));
         assert_eq!(change(&[1], &[1, 2, 3], 3), added(3));
         assert_eq!(change(&[1, 3], &[1, 2, 3], 3), added(2));
