@@ -270,12 +270,12 @@ pub(crate) fn queue_kind(
     queue: &QueueName,
     vhost: &VhostName,
 ) -> Result<QueueKind> {
-    let fault = |why| invalid_argument(QUEUE_TYPE, why, queue, vhost);
+    let invalid = |why| invalid_argument(QUEUE_TYPE, why, queue, vhost);
     let Some(value) = arguments.get(QUEUE_TYPE) else {
         return Ok(default);
     };
     let Some(word) = value.as_str() else {
-        return Err(fault(ArgumentError::UnacceptableType(
+        return Err(invalid(ArgumentError::UnacceptableType(
             value.type_name().into(),
         )));
     };
@@ -284,7 +284,7 @@ pub(crate) fn queue_kind(
         "classic" => Ok(QueueKind::Classic),
         "quorum" => Ok(QueueKind::Quorum),
         "stream" => Ok(QueueKind::Stream),
-        other => Err(fault(ArgumentError::UnsupportedQueueType(other.into()))),
+        other => Err(invalid(ArgumentError::UnsupportedQueueType(other.into()))),
     }
 }
 
@@ -546,12 +546,12 @@ impl ConsumerArguments {
         queue: &QueueName,
         vhost: &VhostName,
     ) -> Result<Self> {
-        let fault = |key, why| invalid_argument(key, why, queue, vhost);
+        let invalid = |key, why| invalid_argument(key, why, queue, vhost);
         if arguments.contains_key(STREAM_OFFSET) {
             return Err(unsupported_argument(STREAM_OFFSET, kind, queue, vhost));
         }
         let priority = match arguments.get(PRIORITY) {
-            Some(value) => integer(value).map_err(|why| fault(PRIORITY, why))?,
+            Some(value) => integer(value).map_err(|why| invalid(PRIORITY, why))?,
             None => 0,
         };
         let timeout_ms = match arguments.get(CONSUMER_TIMEOUT) {
@@ -559,7 +559,7 @@ impl ConsumerArguments {
                 return Err(unsupported_argument(CONSUMER_TIMEOUT, kind, queue, vhost));
             }
             Some(value) => {
-                let ms = at_least_zero(value).map_err(|why| fault(CONSUMER_TIMEOUT, why))?;
+                let ms = at_least_zero(value).map_err(|why| invalid(CONSUMER_TIMEOUT, why))?;
                 u64::try_from(ms).ok()
             }
             None => None,

@@ -68,9 +68,9 @@ mod tests {
 
     #[test]
     fn a_seconds_worth_enters_at_once_and_the_rest_is_spread() {
-        let mut gate = RateLimiter::default();
+        let mut limiter = RateLimiter::default();
         let waits: Vec<_> = (0..9)
-            .map(|_| gate.reserve(NOW_US, FIVE, SECOND_US))
+            .map(|_| limiter.reserve(NOW_US, FIVE, SECOND_US))
             .collect();
         let spread = [0, 0, 0, 0, 0, 0, 200_000, 400_000, 600_000];
         assert_eq!(waits, spread.map(Some));
@@ -78,35 +78,42 @@ mod tests {
 
     #[test]
     fn a_request_that_would_wait_too_long_reserves_nothing() {
-        let mut gate = RateLimiter::default();
-        let entered = (0..100).filter_map(|_| gate.reserve(NOW_US, FIVE, SECOND_US));
+        let mut limiter = RateLimiter::default();
+        let entered = (0..100).filter_map(|_| limiter.reserve(NOW_US, FIVE, SECOND_US));
         assert_eq!(
             entered.count(),
             11,
             "a second's worth, and another that waits, and one now"
         );
-        assert_eq!(gate.reserve(NOW_US, FIVE, SECOND_US), None);
-        assert!(gate.reserve(NOW_US + SECOND_US, FIVE, SECOND_US).is_some());
+        assert_eq!(limiter.reserve(NOW_US, FIVE, SECOND_US), None);
+        assert!(
+            limiter
+                .reserve(NOW_US + SECOND_US, FIVE, SECOND_US)
+                .is_some()
+        );
     }
 
     #[test]
     fn a_seconds_worth_is_free_and_what_goes_beyond_is_paid_with_time() {
-        let mut gate = RateLimiter::default();
-        assert_eq!(gate.charge(NOW_US, FIVE, 5, 60 * SECOND_US), 0);
-        assert_eq!(gate.charge(NOW_US, FIVE, 1, 60 * SECOND_US), 200_000);
-        assert_eq!(gate.charge(NOW_US, FIVE, 10, 60 * SECOND_US), 2_200_000);
+        let mut limiter = RateLimiter::default();
+        assert_eq!(limiter.charge(NOW_US, FIVE, 5, 60 * SECOND_US), 0);
+        assert_eq!(limiter.charge(NOW_US, FIVE, 1, 60 * SECOND_US), 200_000);
+        assert_eq!(limiter.charge(NOW_US, FIVE, 10, 60 * SECOND_US), 2_200_000);
         let later = NOW_US + 2_200_000;
-        assert_eq!(gate.charge(later, FIVE, 1, 60 * SECOND_US), 200_000);
-        assert_eq!(gate.charge(later, FIVE, u64::MAX, SECOND_US), SECOND_US);
-        assert_eq!(gate.charge(later + SECOND_US, FIVE, 1, SECOND_US), 200_000);
+        assert_eq!(limiter.charge(later, FIVE, 1, 60 * SECOND_US), 200_000);
+        assert_eq!(limiter.charge(later, FIVE, u64::MAX, SECOND_US), SECOND_US);
+        assert_eq!(
+            limiter.charge(later + SECOND_US, FIVE, 1, SECOND_US),
+            200_000
+        );
     }
 
     #[test]
     fn a_rate_limiter_becomes_idle() {
-        let mut gate = RateLimiter::default();
-        assert!(gate.is_idle(NOW_US));
-        gate.reserve(NOW_US, FIVE, SECOND_US);
-        assert!(!gate.is_idle(NOW_US));
-        assert!(gate.is_idle(NOW_US + SECOND_US));
+        let mut limiter = RateLimiter::default();
+        assert!(limiter.is_idle(NOW_US));
+        limiter.reserve(NOW_US, FIVE, SECOND_US);
+        assert!(!limiter.is_idle(NOW_US));
+        assert!(limiter.is_idle(NOW_US + SECOND_US));
     }
 }

@@ -228,8 +228,8 @@ impl GroupLogs {
         if let Some(group) = self.groups.get()?.get(group as usize) {
             return Some(then(group));
         }
-        let away = self.remote.get(&group)?;
-        Some(then(&away))
+        let remote = self.remote.get(&group)?;
+        Some(then(&remote))
     }
 
     /// Stages a publish to queues of one group. This is the only time the message's bytes are
@@ -316,13 +316,13 @@ impl GroupLogs {
     /// already been removed on this node, so every member must still learn of it.
     ///
     /// The commands are staged by the next tick and not here, because the caller may hold locks.
-    pub(crate) fn retry_abandoned(&self, group: u32, payload: &[u8], origins: &[Completion]) {
+    pub(crate) fn retry_abandoned(&self, group: u32, payload: &[u8], completions: &[Completion]) {
         self.with_group(group, |group| {
             let mut settles = group.buffer.lock();
             let Some(open_ends) = &mut settles.pending_removals else {
                 return;
             };
-            completion::removal_batches(origins)
+            completion::removal_batches(completions)
                 .for_each(|removal_batch| open_ends.reopen(removal_batch));
             for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
                 match command {
@@ -348,8 +348,8 @@ impl GroupLogs {
     }
 
     /// Marks the removals of a committed batch as committed.
-    pub(crate) fn on_committed(&self, group: u32, origins: &[Completion]) {
-        for removal_batch in completion::removal_batches(origins) {
+    pub(crate) fn on_committed(&self, group: u32, completions: &[Completion]) {
+        for removal_batch in completion::removal_batches(completions) {
             self.with_pending_removals(group, |ends| ends.on_committed(removal_batch));
         }
     }
@@ -370,14 +370,14 @@ impl GroupLogs {
         .unwrap_or(CommitStatus::Committed)
     }
 
-    /// Calls `look` with each uncommitted removal of a queue. Call under the queue's lock.
+    /// Calls `visit` with each uncommitted removal of a queue. Call under the queue's lock.
     pub(crate) fn for_each_pending_removal(
         &self,
         group: u32,
         queue: QueueId,
-        look: impl FnMut(&RemovedMessages),
+        visit: impl FnMut(&RemovedMessages),
     ) {
-        self.with_pending_removals(group, |ends| ends.of_queue(queue).for_each(look));
+        self.with_pending_removals(group, |ends| ends.of_queue(queue).for_each(visit));
     }
 
     /// Blocks until all removals so far are committed or overdue.

@@ -97,7 +97,7 @@ struct Snapshot {
 const SNAPSHOT_FORMAT: u32 = 1;
 
 impl MetadataStore {
-    pub(crate) fn new(metadata: Metadata, asker: Option<u64>) -> Self {
+    pub(crate) fn new(metadata: Metadata, proposer_id: Option<u64>) -> Self {
         pattern::on_step_limit(log_step_limit);
         let version = AtomicU64::new(metadata.version());
         Self {
@@ -109,7 +109,7 @@ impl MetadataStore {
             version,
             changes: watch::Sender::new(1),
             staging: OnceLock::new(),
-            proposer: asker.map(|node| Arc::new(MetadataProposer::new(node))),
+            proposer: proposer_id.map(|node| Arc::new(MetadataProposer::new(node))),
         }
     }
 
@@ -174,10 +174,10 @@ impl MetadataStore {
         origin: ChangeOrigin,
         is_up_to_date: impl FnOnce() -> bool,
     ) -> oneshot::Receiver<ProposalResult> {
-        let (answer, receiver) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         if let Err(refusal) = value_checks::check_change(change) {
             // The receiver is still alive, so this cannot fail.
-            let _ = answer.send((0, Err(refusal)));
+            let _ = sender.send((0, Err(refusal)));
             return receiver;
         }
         let Some(staging) = self.staging.get() else {
@@ -186,11 +186,11 @@ impl MetadataStore {
 
         let revision = revision::for_change(change);
         match json::write_change(change, author, revision) {
-            Ok(bytes) if let Some(asking) = &self.proposer => {
-                asking.propose(staging, (change, bytes), origin, is_up_to_date(), answer);
+            Ok(bytes) if let Some(proposer) = &self.proposer => {
+                proposer.propose(staging, (change, bytes), origin, is_up_to_date(), sender);
             }
             Ok(bytes) => {
-                staging.stage(true, Some(ProposalWaiter::Local(answer, origin)), |batch| {
+                staging.stage(true, Some(ProposalWaiter::Local(sender, origin)), |batch| {
                     batch.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
                     batch.extend_from_slice(&bytes);
                 })
@@ -205,7 +205,7 @@ impl MetadataStore {
     pub(crate) fn on_snapshot_installed(&self) {
         self.proposer
             .iter()
-            .for_each(|asking| asking.on_snapshot_installed());
+            .for_each(|proposer| proposer.on_snapshot_installed());
     }
 
     /// Returns the origin of an applied change, if this run of this node proposed it.
@@ -215,9 +215,13 @@ impl MetadataStore {
     }
 
     /// Sends the result of an applied change to its waiting proposal, if this node proposed it.
-    pub(crate) fn complete_proposal(&self, (node, ticket): ChangeTicket, answered: ProposalResult) {
-        if let Some(asking) = self.proposer.as_ref().filter(|asking| asking.node == node) {
-            asking.notify(ticket, AttemptEvent::Applied(answered));
+    pub(crate) fn complete_proposal(&self, (node, ticket): ChangeTicket, result: ProposalResult) {
+        if let Some(proposer) = self
+            .proposer
+            .as_ref()
+            .filter(|proposer| proposer.node == node)
+        {
+            proposer.notify(ticket, AttemptEvent::Applied(result));
         }
     }
 
@@ -230,13 +234,13 @@ impl MetadataStore {
     ) {
         let _whole = self.applying.lock();
         let mut rest = payload;
-        while let Some((asked, bytes, after)) = next_change(rest) {
+        while let Some((change_ticket, bytes, after)) = next_change(rest) {
             rest = after;
 
             match json::read_change(bytes) {
                 Ok(change) => {
                     let outcome = self.apply_change(index, &change, bytes);
-                    each(&change, outcome, asked);
+                    each(&change, outcome, change_ticket);
                 }
                 Err(error) => {
                     tracing::error!(index, %error, "failed to decode a metadata change");
@@ -246,7 +250,7 @@ impl MetadataStore {
                     each(
                         &MetadataChange::DropTransient { node: None },
                         Err(Refusal::Broken { what: what.into() }),
-                        asked,
+                        change_ticket,
                     );
                 }
             }
@@ -300,12 +304,12 @@ impl MetadataStore {
     /// Reports that the group did not confirm the commit of these changes. In a cluster, their
     /// proposals go on to find out whether they were applied, and retry them if not.
     pub(crate) fn on_abandoned(&self, waiting: &[ProposalWaiter]) {
-        let Some(asking) = &self.proposer else {
+        let Some(proposer) = &self.proposer else {
             return;
         };
         for waiting in waiting {
             if let ProposalWaiter::Ticket(ticket) = waiting {
-                asking.notify(*ticket, AttemptEvent::Abandoned);
+                proposer.notify(*ticket, AttemptEvent::Abandoned);
             }
         }
     }
@@ -329,26 +333,26 @@ type ChangeTicket = (u64, u64);
 fn next_change(entry: &[u8]) -> Option<(Option<ChangeTicket>, &[u8], &[u8])> {
     let (len, mut rest) = entry.split_first_chunk::<4>()?;
     let len = u32::from_le_bytes(*len);
-    let mut asker = None;
+    let mut proposer_id = None;
     if len & HAS_TICKET != 0 {
         let (node, after) = rest.split_first_chunk::<8>()?;
         let (ticket, after) = after.split_first_chunk::<8>()?;
-        asker = Some((u64::from_le_bytes(*node), u64::from_le_bytes(*ticket)));
+        proposer_id = Some((u64::from_le_bytes(*node), u64::from_le_bytes(*ticket)));
         rest = after;
     }
     let (bytes, rest) = rest.split_at_checked((len & !HAS_TICKET) as usize)?;
-    Some((asker, bytes, rest))
+    Some((proposer_id, bytes, rest))
 }
 
 /// Returns the nodes that proposed the changes of an entry.
 pub(crate) fn proposing_nodes(entry: &[u8]) -> BTreeSet<u64> {
-    let mut askers = BTreeSet::new();
+    let mut proposers = BTreeSet::new();
     let mut rest = entry;
     while let Some((written, _, after)) = next_change(rest) {
         rest = after;
-        askers.extend(written.map(|(node, _)| node));
+        proposers.extend(written.map(|(node, _)| node));
     }
-    askers
+    proposers
 }
 
 fn stage_with_ticket(staging: &Staging<ProposalWaiter>, node: u64, ticket: u64, change: &[u8]) {

@@ -248,8 +248,8 @@ impl Session {
     pub async fn close(&self) {
         self.state.is_closing.store(true, Ordering::Release);
         self.stop_deliveries();
-        let holders = std::mem::take(&mut *self.state.channels.lock());
-        for channel in holders {
+        let channels = std::mem::take(&mut *self.state.channels.lock());
+        for channel in channels {
             self.node
                 .engine
                 .detach(&channel, ReturnCause::ConnectionLost)

@@ -200,12 +200,12 @@ impl Confirms {
 
     /// Inserts a run, merging it with the preceding run if they are adjacent and in the same state.
     fn reinsert(&mut self, first: u64, run: PendingRun) {
-        let elder = self.waiting.range_mut(..first).next_back();
-        if let Some((_, elder)) = elder
-            && elder.last + 1 == first
-            && (elder.targets, elder.rejected) == (run.targets, run.rejected)
+        let previous = self.waiting.range_mut(..first).next_back();
+        if let Some((_, previous)) = previous
+            && previous.last + 1 == first
+            && (previous.targets, previous.rejected) == (run.targets, run.rejected)
         {
-            elder.last = run.last;
+            previous.last = run.last;
             return;
         }
         self.waiting.insert(first, run);

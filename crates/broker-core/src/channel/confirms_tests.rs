@@ -181,9 +181,9 @@ proptest! {
                 Step::Take => {
                     let mut runs = Vec::new();
                     confirms.take(&mut runs);
-                    let mut told = BTreeMap::new();
+                    let mut reported = BTreeMap::new();
                     for run in runs {
-                        told.extend(receive(&mut unconfirmed, run));
+                        reported.extend(receive(&mut unconfirmed, run));
                     }
                     let done: BTreeMap<u64, Confirm> = model
                         .iter()
@@ -192,7 +192,7 @@ proptest! {
                             (*number, if *rejected { Confirm::Nack } else { Confirm::Ack })
                         })
                         .collect();
-                    prop_assert_eq!(&told, &done);
+                    prop_assert_eq!(&reported, &done);
                     model.retain(|_, (targets, _)| *targets > 0);
                 }
             }

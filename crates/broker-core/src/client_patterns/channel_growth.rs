@@ -74,8 +74,8 @@ mod tests {
         assert_eq!(detect(1..900, 10), None, "filled at the start");
         let steady = (0..5_000).map(|open| 300 + open % 5);
         assert_eq!(detect(steady, 60_000), None, "of a steady size");
-        let breathing = (0..900).map(|open| if open % 5 == 0 { 20 } else { 100 + open });
-        assert_eq!(detect(breathing, 60_000), None, "that also shrinks");
+        let fluctuating = (0..900).map(|open| if open % 5 == 0 { 20 } else { 100 + open });
+        assert_eq!(detect(fluctuating, 60_000), None, "that also shrinks");
         assert_eq!(detect(100..200, 7_200_000), None, "that seldom grows");
     }
 }

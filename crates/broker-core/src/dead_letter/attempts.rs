@@ -79,16 +79,16 @@ mod tests {
 
     #[test]
     fn only_the_last_attempts_are_kept() {
-        let mut past = DeliveryHistory::default();
+        let mut history = DeliveryHistory::default();
         for at in 0..20 {
             let attempt = Attempt {
                 since: Timestamp(at),
                 until: Timestamp(at + 1),
                 outcome: AttemptOutcome::Returned(ReturnCause::Nack),
             };
-            past.add(attempt, None);
+            history.add(attempt, None);
         }
-        assert_eq!(past.attempts.len(), ATTEMPTS_KEPT_MAX);
-        assert_eq!(past.attempts[0].since, Timestamp(12));
+        assert_eq!(history.attempts.len(), ATTEMPTS_KEPT_MAX);
+        assert_eq!(history.attempts[0].since, Timestamp(12));
     }
 }

@@ -66,8 +66,8 @@ pub fn record_death(
         headers.insert(HISTORY, Value::Array(events));
         write_death_summary(headers, "x-first-death", death, false);
         write_death_summary(headers, "x-last-death", death, true);
-        if let Some(past) = death.history {
-            write_attempt_headers(headers, past);
+        if let Some(history) = death.history {
+            write_attempt_headers(headers, history);
         }
     })?;
     Ok(edited.without_expiration().build())
@@ -103,8 +103,8 @@ pub fn history_bytes(properties: Properties<'_>) -> usize {
 
 /// Writes this broker's own headers, which describe the deliveries by the last queue that delivered
 /// the message.
-fn write_attempt_headers(headers: &mut Table, past: &DeliveryHistory) {
-    let attempts = past.attempts.iter().map(|attempt| {
+fn write_attempt_headers(headers: &mut Table, history: &DeliveryHistory) {
+    let attempts = history.attempts.iter().map(|attempt| {
         let mut table = Table::default();
         table.insert("time", Value::Timestamp(attempt.until.seconds()));
         table.insert("end", attempt.outcome.name());
@@ -117,8 +117,8 @@ fn write_attempt_headers(headers: &mut Table, past: &DeliveryHistory) {
     });
     let attempts: Vec<Value> = attempts.collect();
     let texts = [
-        (CONSUMER, past.consumer.as_ref().map(|tag| tag.as_str())),
-        (APPLICATION_REASON, past.reason.as_deref()),
+        (CONSUMER, history.consumer.as_ref().map(|tag| tag.as_str())),
+        (APPLICATION_REASON, history.reason.as_deref()),
     ];
     headers.insert(ATTEMPTS, Value::Array(attempts));
     for (name, text) in texts {
@@ -368,7 +368,7 @@ mod tests {
 
     #[test]
     fn the_last_attempts_and_the_application_reason_are_added_and_kept() {
-        let past = DeliveryHistory {
+        let delivery_history = DeliveryHistory {
             attempts: [Attempt {
                 since: Timestamp(4_000),
                 until: Timestamp(5_500),
@@ -379,15 +379,15 @@ mod tests {
             consumer: Some("worker".into()),
             reason: Some("malformed".into()),
         };
-        let told = Death {
-            history: Some(&past),
+        let reported = Death {
+            history: Some(&delivery_history),
             ..death("a", DeathReason::Rejected, 5)
         };
         let forged = PropertiesBuilder::new()
             .header("x-death-attempts", "forged")
             .unwrap()
             .build();
-        let block = with_deaths(&[told, death("b", DeathReason::Expired, 9)], forged);
+        let block = with_deaths(&[reported, death("b", DeathReason::Expired, 9)], forged);
         let headers = Properties::trusted(&block).headers().unwrap().unwrap();
         let text = |name: &str| headers.get(name).and_then(Value::as_str).unwrap();
         assert_eq!(text("x-death-consumer"), "worker");

@@ -135,7 +135,7 @@ mod tests {
         table
     }
 
-    fn judged(properties: &Table, flow_policy: &FlowPolicy) -> ClientFlow {
+    fn flow_of(properties: &Table, flow_policy: &FlowPolicy) -> ClientFlow {
         ClientFlow::of(
             properties,
             flow_policy,
@@ -145,7 +145,7 @@ mod tests {
     }
 
     fn auto(properties: &Table) -> ClientFlow {
-        judged(properties, &FlowPolicy::default())
+        flow_of(properties, &FlowPolicy::default())
     }
 
     fn flow(channel_flow: SignalMode) -> FlowPolicy {
@@ -185,10 +185,10 @@ mod tests {
     fn a_capability_wins_over_the_product_and_the_operator_over_both() {
         let aware = client("my program", "", &[("channel_flow_aware", true)]);
         assert!(auto(&aware).obeys_flow);
-        assert!(!judged(&aware, &flow(SignalMode::Never)).obeys_flow);
+        assert!(!flow_of(&aware, &flow(SignalMode::Never)).obeys_flow);
         let unaware = client("RabbitMQ", "Java", &[("channel_flow_aware", false)]);
         assert!(!auto(&unaware).obeys_flow);
-        assert!(judged(&unaware, &flow(SignalMode::Always)).obeys_flow);
+        assert!(flow_of(&unaware, &flow(SignalMode::Always)).obeys_flow);
     }
 
     #[test]
@@ -199,7 +199,7 @@ mod tests {
         let lapin = auto(&client("lapin", "rust", can));
         assert!(lapin.may_send_blocked(false));
         assert!(!lapin.may_send_blocked(true));
-        let never = judged(&client("Bunny", "", can), &notice(SignalMode::Never));
+        let never = flow_of(&client("Bunny", "", can), &notice(SignalMode::Never));
         assert!(!never.may_send_blocked(false));
     }
 
@@ -234,12 +234,12 @@ mod tests {
             ("RabbitMQ", "Java 8u400", false),
             ("RabbitMQ", "Java 21", true),
         ] {
-            let client = judged(&client(product, platform, &[]), &flow_policy);
+            let client = flow_of(&client(product, platform, &[]), &flow_policy);
             assert_eq!(client.obeys_flow, expected, "{product} {platform}");
         }
         let unaware = client("my library", "", &[("channel_flow_aware", false)]);
         assert!(
-            !judged(&unaware, &flow_policy).obeys_flow,
+            !flow_of(&unaware, &flow_policy).obeys_flow,
             "it knows better"
         );
     }
@@ -258,11 +258,11 @@ mod tests {
             },
         ]);
         let can: &[(&str, bool)] = &[("connection.blocked", true)];
-        let found = judged(&client("lapin", "rust", can), &flow_policy);
+        let found = flow_of(&client("lapin", "rust", can), &flow_policy);
         assert!(found.obeys_flow);
         assert!(found.may_send_blocked(true), "the second one says it");
         let first_only = knowing(flow_policy.libraries[..1].to_vec());
-        let found = judged(&client("lapin", "rust", can), &first_only);
+        let found = flow_of(&client("lapin", "rust", can), &first_only);
         assert!(!found.may_send_blocked(true), "the built-in table says it");
     }
 
@@ -270,11 +270,11 @@ mod tests {
     fn user_override_beats_vhost_override_and_default() {
         let java = client("RabbitMQ", "Java", &[]);
         let mut flow_policy = flow(SignalMode::Never);
-        assert!(!judged(&java, &flow_policy).obeys_flow);
+        assert!(!flow_of(&java, &flow_policy).obeys_flow);
         flow_policy
             .vhosts
             .insert(VhostName::new("bulk"), SignalMode::Auto);
-        assert!(judged(&java, &flow_policy).obeys_flow, "the vhost's");
+        assert!(flow_of(&java, &flow_policy).obeys_flow, "the vhost's");
         let user = |channel_flow| UserOverride {
             channel_flow,
             ..UserOverride::default()
@@ -282,13 +282,13 @@ mod tests {
         let batch = UserName::new("batch");
         flow_policy.users.insert(batch.clone(), user(None));
         assert!(
-            judged(&java, &flow_policy).obeys_flow,
+            flow_of(&java, &flow_policy).obeys_flow,
             "the user's is silent"
         );
         flow_policy
             .users
             .insert(batch, user(Some(SignalMode::Never)));
-        assert!(!judged(&java, &flow_policy).obeys_flow, "the user's");
+        assert!(!flow_of(&java, &flow_policy).obeys_flow, "the user's");
         let other = ClientFlow::of(
             &java,
             &flow_policy,
@@ -303,14 +303,14 @@ mod tests {
         let can: &[(&str, bool)] = &[("connection.blocked", true)];
         let lapin = client("lapin", "rust", can);
         let mut flow_policy = notice(SignalMode::Never);
-        assert!(!judged(&lapin, &flow_policy).may_send_blocked(false));
+        assert!(!flow_of(&lapin, &flow_policy).may_send_blocked(false));
         let always = UserOverride {
             blocked_notice: Some(SignalMode::Always),
             ..UserOverride::default()
         };
         flow_policy.users.insert(UserName::new("batch"), always);
-        assert!(judged(&lapin, &flow_policy).may_send_blocked(true));
+        assert!(flow_of(&lapin, &flow_policy).may_send_blocked(true));
         let mute = client("lapin", "rust", &[]);
-        assert!(!judged(&mute, &flow_policy).may_send_blocked(true));
+        assert!(!flow_of(&mute, &flow_policy).may_send_blocked(true));
     }
 }

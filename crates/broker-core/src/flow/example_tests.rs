@@ -33,13 +33,13 @@ impl Fixture {
     }
 
     fn publish(&mut self, count: u64) -> Option<FullnessChange> {
-        let mut told = None;
+        let mut reported = None;
         for _ in 0..count {
             self.logical_bytes += MESSAGE;
             self.messages += 1;
-            told = told.or(self.update());
+            reported = reported.or(self.update());
         }
-        told
+        reported
     }
 
     fn update(&mut self) -> Option<FullnessChange> {
@@ -56,19 +56,19 @@ impl Fixture {
 
 #[test]
 fn the_worked_example_holds_number_by_number() {
-    let mut scene = Fixture::new();
+    let mut fixture = Fixture::new();
 
     // Steps 1 to 3: the 102nd message is below the capacity.
-    assert_eq!(scene.publish(102), None);
-    assert_eq!(scene.logical_bytes, 10_444_800);
+    assert_eq!(fixture.publish(102), None);
+    assert_eq!(fixture.logical_bytes, 10_444_800);
 
     // Step 4: the 103rd is accepted and makes the queue overfull.
-    assert_eq!(scene.publish(1), Some(FullnessChange::Overfull));
-    assert_eq!(scene.logical_bytes, 10_547_200);
-    let limits = scene.fullness.limits().unwrap();
+    assert_eq!(fixture.publish(1), Some(FullnessChange::Overfull));
+    assert_eq!(fixture.logical_bytes, 10_547_200);
+    let limits = fixture.fullness.limits().unwrap();
     let line = OverfullLine {
-        bytes: scene.logical_bytes,
-        messages: scene.messages,
+        bytes: fixture.logical_bytes,
+        messages: fixture.messages,
         limits,
     };
     assert_eq!(
@@ -78,17 +78,17 @@ fn the_worked_example_holds_number_by_number() {
 
     // Step 7: 21 acks do not yet reach the resume capacity.
     for _ in 0..21 {
-        assert_eq!(scene.ack(), None);
+        assert_eq!(fixture.ack(), None);
     }
-    assert_eq!(scene.logical_bytes, 8_396_800);
-    assert!(scene.fullness.is_overfull());
+    assert_eq!(fixture.logical_bytes, 8_396_800);
+    assert!(fixture.fullness.is_overfull());
 
     // Step 8: the 22nd does.
-    assert_eq!(scene.ack(), Some(FullnessChange::Underfull));
-    assert_eq!(scene.logical_bytes, 8_294_400);
+    assert_eq!(fixture.ack(), Some(FullnessChange::Underfull));
+    assert_eq!(fixture.logical_bytes, 8_294_400);
     let line = UnderfullLine {
-        bytes: scene.logical_bytes,
-        messages: scene.messages,
+        bytes: fixture.logical_bytes,
+        messages: fixture.messages,
         limits: Some(limits),
     };
     assert_eq!(
@@ -98,15 +98,15 @@ fn the_worked_example_holds_number_by_number() {
     let mut let_in = 0;
     while can_admit(
         Some(limits),
-        &scene.fullness,
+        &fixture.fullness,
         AdmissionRequest {
-            bytes: scene.logical_bytes,
-            messages: scene.messages,
+            bytes: fixture.logical_bytes,
+            messages: fixture.messages,
             next_bytes: MESSAGE,
         },
     ) {
         assert_eq!(
-            scene.publish(1),
+            fixture.publish(1),
             None,
             "what is let in does not tip the queue"
         );

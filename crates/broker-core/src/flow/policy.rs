@@ -76,12 +76,12 @@ impl FlowPolicy {
         &self,
         product: &str,
         platform: &str,
-        said: impl Fn(&ClientOverride) -> Option<bool>,
+        setting: impl Fn(&ClientOverride) -> Option<bool>,
     ) -> Option<bool> {
         let fitting = self
             .libraries
             .iter()
             .filter(|word| word.matches(product, platform));
-        fitting.filter_map(said).next()
+        fitting.filter_map(setting).next()
     }
 }

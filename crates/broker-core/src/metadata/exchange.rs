@@ -217,8 +217,8 @@ impl Metadata {
         auto: bool,
         events: &mut Vec<MetadataEvent>,
     ) {
-        let mut doomed = VecDeque::from([(exchange.clone(), auto)]);
-        while let Some((name, auto)) = doomed.pop_front() {
+        let mut to_delete = VecDeque::from([(exchange.clone(), auto)]);
+        while let Some((name, auto)) = to_delete.pop_front() {
             let Some(from) = self.vhosts.get_mut(vhost) else {
                 return;
             };
@@ -232,7 +232,7 @@ impl Metadata {
             let record = exchange.record().clone();
             events.push(MetadataEvent::ExchangeDeleted { record, auto });
             self.clear_topic_permissions_for(vhost, &name, events);
-            doomed.extend(emptied.into_iter().map(|name| (name, true)));
+            to_delete.extend(emptied.into_iter().map(|name| (name, true)));
         }
     }
 
@@ -323,7 +323,7 @@ pub(super) fn check_not_default(exchange: &ExchangeName) -> Result<()> {
 /// Formats a type name as an Erlang atom, as RabbitMQ's error texts do. A name with a dash, for
 /// example, gets its own single quotes.
 fn erlang_atom(word: &str) -> Cow<'_, str> {
-    let is_plain = |octet: u8| octet.is_ascii_alphanumeric() || matches!(octet, b'_' | b'@');
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'@');
     match word.starts_with(|first: char| first.is_ascii_lowercase()) && word.bytes().all(is_plain) {
         true => Cow::Borrowed(word),
         false => Cow::Owned(format!("'{word}'")),

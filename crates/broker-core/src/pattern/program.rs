@@ -205,8 +205,8 @@ mod tests {
     fn a_new_pattern_is_limited_as_a_whole() {
         let parts = (0..20).map(|nth| format!(r"(?=\p{{L}}{{20}}{nth})"));
         for text in [parts.collect(), r"(a\g<1>?\g<1>?\g<1>?)".to_owned()] {
-            let fault = Pattern::compile_bounded(&text).unwrap_err();
-            assert!(fault.problem.contains("exceeds the limit"), "{fault}");
+            let error = Pattern::compile_bounded(&text).unwrap_err();
+            assert!(error.problem.contains("exceeds the limit"), "{error}");
         }
         for text in [
             r"^(?!amq\.).*",

@@ -18,8 +18,8 @@ impl EffectiveSettings {
         };
         let every = values.into_iter().map(|(key, value)| {
             // If a key has several sources, the last one is effective.
-            let said = self.sources.iter().rev().find(|source| source.key == key);
-            said.cloned().unwrap_or(SettingSource {
+            let explicit = self.sources.iter().rev().find(|source| source.key == key);
+            explicit.cloned().unwrap_or(SettingSource {
                 key,
                 value,
                 origin: SettingOrigin::Default,

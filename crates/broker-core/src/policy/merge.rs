@@ -125,37 +125,37 @@ pub(crate) struct SettingsInputs<'a> {
 }
 
 /// Computes the settings of a queue.
-pub(crate) fn effective_settings(say: SettingsInputs<'_>) -> EffectiveSettings {
+pub(crate) fn effective_settings(inputs: SettingsInputs<'_>) -> EffectiveSettings {
     let mut definition = EffectiveDefinition::new();
     overlay(
         &mut definition,
-        &applicable_defaults(say.vhost_defaults, say.arguments, say.precedence),
+        &applicable_defaults(inputs.vhost_defaults, inputs.arguments, inputs.precedence),
         &SettingOrigin::VhostDefault,
     );
-    if let Some(policy) = say.policy {
+    if let Some(policy) = inputs.policy {
         overlay(
             &mut definition,
             &policy.definition,
             &SettingOrigin::Policy(policy.name.clone()),
         );
     }
-    apply_operator_policy(&mut definition, say.operator);
-    if say.kind == QueueKind::Stream {
-        return stream_settings(say.arguments, &definition);
+    apply_operator_policy(&mut definition, inputs.operator);
+    if inputs.kind == QueueKind::Stream {
+        return stream_settings(inputs.arguments, &definition);
     }
     // rabbitmq: classic queues never evaluate the consumer timeout
-    if say.kind == QueueKind::Classic && say.defaults.classic_queues_ignore_timeout {
+    if inputs.kind == QueueKind::Classic && inputs.defaults.classic_queues_ignore_timeout {
         definition.remove("consumer-timeout");
     }
     let mut merge = SettingsMerger {
-        kind: say.kind,
-        arguments: say.arguments,
+        kind: inputs.kind,
+        arguments: inputs.arguments,
         definition: &definition,
         sources: Vec::new(),
     };
-    let settings = merge.settings(QueueSettings::of_kind(say.kind, say.defaults));
+    let settings = merge.settings(QueueSettings::of_kind(inputs.kind, inputs.defaults));
     EffectiveSettings {
-        kind: say.kind,
+        kind: inputs.kind,
         settings,
         sources: merge.sources,
     }
@@ -425,8 +425,8 @@ impl SettingsMerger<'_> {
     /// Returns the delayed retry settings. Invalid argument values disable delayed retry.
     fn delayed_retry(&mut self, default: Option<DelayedRetry>) -> Option<DelayedRetry> {
         const TYPE: &str = "delayed-retry-type";
-        let is_said = self.policy(TYPE).is_some() || self.argument(TYPE).is_some();
-        let kind = match (is_said, default) {
+        let is_set = self.policy(TYPE).is_some() || self.argument(TYPE).is_some();
+        let kind = match (is_set, default) {
             (false, None) => return None,
             (false, Some(default)) => default.kind,
             (true, _) => self.keyword_policy_first(TYPE, DelayedRetryKind::parse)?,

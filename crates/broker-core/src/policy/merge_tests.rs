@@ -131,12 +131,12 @@ impl PolicyInput {
             ApplyTo::QuorumQueues => is_quorum,
             ApplyTo::Exchanges | ApplyTo::Streams => false,
         };
-        let is_strange = match self.key {
+        let is_inapplicable = match self.key {
             "delivery-limit" => !is_quorum,
             "queue-mode" => is_quorum,
             _ => false,
         };
-        is_covered && !is_strange && PATTERNS[self.pattern].1(name)
+        is_covered && !is_inapplicable && PATTERNS[self.pattern].1(name)
     }
 }
 

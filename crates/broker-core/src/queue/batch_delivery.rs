@@ -41,13 +41,13 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
     #[inline(always)]
     pub(super) fn deliver_range(
         &mut self,
-        (stretch, first): (&mut RangeCursor<'_, C>, TablePosition),
+        (cursor, first): (&mut RangeCursor<'_, C>, TablePosition),
         (end, most): (EntryId, Amount),
         may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> DispatchStep {
         let (mut given, mut again) = (Amount::default(), None);
-        let hindrance = loop {
-            let Some((entry, message)) = stretch.peek() else {
+        let obstacle = loop {
+            let Some((entry, message)) = cursor.peek() else {
                 break DispatchStep::Empty;
             };
             if message.expired(self.now) {
@@ -61,13 +61,13 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
             };
             let place = first.plus(given.messages);
             given.add(message.bytes);
-            again = self.deliver_one(at, stretch, place).then_some(at);
+            again = self.deliver_one(at, cursor, place).then_some(at);
             if given.messages == most.messages || given.bytes >= most.bytes {
                 return DispatchStep::Delivered(given);
             }
         };
         match given.messages {
-            0 => hindrance,
+            0 => obstacle,
             _ => DispatchStep::Delivered(given),
         }
     }
@@ -109,10 +109,10 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
     fn deliver_one(
         &mut self,
         at: u32,
-        stretch: &mut RangeCursor<'_, C>,
+        cursor: &mut RangeCursor<'_, C>,
         place: TablePosition,
     ) -> bool {
-        let Some((entry, message)) = stretch.peek() else {
+        let Some((entry, message)) = cursor.peek() else {
             return false;
         };
         let lease = self.slots.get_mut(at);
@@ -136,8 +136,8 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
                 );
             update_next_timeout(self.next_timeout, lease.timeout_ms, self.now);
             self.unacked.add(message.bytes);
-            stretch.advance();
-        } else if let Some((entry, message)) = stretch.take() {
+            cursor.advance();
+        } else if let Some((entry, message)) = cursor.take() {
             push_in_place::push(self.out, || {
                 Effect::Deliver(Delivery {
                     redelivered,

@@ -198,8 +198,8 @@ impl Driver {
     fn settle(&mut self, channel: ChannelId, ids: &[EntryId], how: Settlement) {
         // Requeues are not split: limits are enforced only after a call has requeued all its
         // messages.
-        let is_apart = !self.at_once && how == Settlement::Ack;
-        for ids in ids.chunks(if is_apart { 1 } else { usize::MAX }) {
+        let is_separate = !self.at_once && how == Settlement::Ack;
+        for ids in ids.chunks(if is_separate { 1 } else { usize::MAX }) {
             self.queue
                 .settle(self.now, channel, ids, how, &mut self.out);
         }

@@ -103,7 +103,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     fn new_slot(&mut self, consumer: Consumer) -> ConsumerSlot {
         let credit = self.credit_of(&consumer);
-        let benched = if self.rules.single_active {
+        let inactive = if self.rules.single_active {
             Pause::INACTIVE
         } else {
             Pause::NONE
@@ -118,7 +118,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             consumer_seq: joined,
             slot_seq: joined,
             priority: consumer.priority,
-            paused: consumer.paused.external() | benched | self.rules.pause(),
+            paused: consumer.paused.external() | inactive | self.rules.pause(),
             consumer: Some(consumer.id),
             identity: Some((consumer.id, consumer.tag.clone())),
             no_ack: consumer.no_ack,

@@ -179,7 +179,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             + self
                 .histories
                 .as_ref()
-                .map_or(0, |pasts| pasts.memory_bytes())
+                .map_or(0, |histories| histories.memory_bytes())
             + self
                 .expiry_heap
                 .as_ref()

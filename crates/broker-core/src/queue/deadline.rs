@@ -256,7 +256,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let Some(first) = lease.unacked.first() else {
             return;
         };
-        let told_before = lease.is_timed_out();
+        let was_timed_out = lease.is_timed_out();
         let oldest = *self.unacked_slab.get(first);
         let Some(entry) = self.table.id_at(oldest.position) else {
             return;
@@ -283,7 +283,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         for place in late {
             self.requeue(now, place, ReturnCause::Timeout, out);
         }
-        if action != TimeoutAction::CloseChannel || !told_before {
+        if action != TimeoutAction::CloseChannel || !was_timed_out {
             out.push(Effect::TimedOut(Box::new(report)));
         }
     }
@@ -422,10 +422,10 @@ impl<C: ContentHandle> QueueMachine<C> {
             let State::Dead(reason) = message.state else {
                 continue;
             };
-            let past = self
+            let history = self
                 .histories
                 .as_ref()
-                .and_then(|pasts| pasts.get(place))
+                .and_then(|histories| histories.get(place))
                 .cloned();
             out.push(Effect::DeadLetter {
                 id,
@@ -434,7 +434,9 @@ impl<C: ContentHandle> QueueMachine<C> {
                 delivery_count: message.delivery_count,
                 acquired_count: message.delivery_count,
                 kept: true,
-                history: past.filter(|_| self.rules.reports_history()).map(Box::new),
+                history: history
+                    .filter(|_| self.rules.reports_history())
+                    .map(Box::new),
             });
         }
         if dead.len() == 0 {

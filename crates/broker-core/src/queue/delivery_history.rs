@@ -51,9 +51,9 @@ impl ReturnWindow {
             };
         }
         self.count = self.count.saturating_add(1);
-        let tells = self.count > limit && !self.reported;
-        self.reported |= tells;
-        tells.then_some(self.count)
+        let must_report = self.count > limit && !self.reported;
+        self.reported |= must_report;
+        must_report.then_some(self.count)
     }
 }
 
@@ -142,20 +142,20 @@ mod tests {
     #[test]
     fn a_requeue_loop_is_reported_once_a_window_and_for_one_consumer_only() {
         let mut returns = ReturnWindow::default();
-        let told =
+        let reported =
             |returns: &mut ReturnWindow, at_ms: u64, by| returns.record(Timestamp(at_ms), by, 2);
-        assert_eq!(told(&mut returns, 1, BY), None);
-        assert_eq!(told(&mut returns, 2, BY), None);
-        assert_eq!(told(&mut returns, 3, BY), Some(3));
-        assert_eq!(told(&mut returns, 4, BY), None);
+        assert_eq!(reported(&mut returns, 1, BY), None);
+        assert_eq!(reported(&mut returns, 2, BY), None);
+        assert_eq!(reported(&mut returns, 3, BY), Some(3));
+        assert_eq!(reported(&mut returns, 4, BY), None);
         for at in 5..=6 {
-            assert_eq!(told(&mut returns, at, BY_ANOTHER), None);
+            assert_eq!(reported(&mut returns, at, BY_ANOTHER), None);
         }
-        assert_eq!(told(&mut returns, 7, BY_ANOTHER), Some(3));
+        assert_eq!(reported(&mut returns, 7, BY_ANOTHER), Some(3));
         for at in [60_100, 60_200] {
-            assert_eq!(told(&mut returns, at, BY_ANOTHER), None);
+            assert_eq!(reported(&mut returns, at, BY_ANOTHER), None);
         }
-        assert_eq!(told(&mut returns, 60_300, BY_ANOTHER), Some(3));
+        assert_eq!(reported(&mut returns, 60_300, BY_ANOTHER), Some(3));
     }
 
     #[test]
@@ -169,17 +169,17 @@ mod tests {
 
     #[test]
     fn no_more_than_the_bound_is_remembered() {
-        let mut pasts = DeliveryHistories::default();
+        let mut histories = DeliveryHistories::default();
         let places: Vec<TablePosition> =
             TablePosition::first(HISTORIES_KEPT_MAX as u64 + 10).collect();
         let remembered = places
             .iter()
-            .filter(|place| pasts.set_reason(**place, "x"))
+            .filter(|place| histories.set_reason(**place, "x"))
             .count();
         assert_eq!(remembered, HISTORIES_KEPT_MAX);
         for place in places {
-            pasts.take(place);
+            histories.take(place);
         }
-        assert!(pasts.memory_bytes() < 4096);
+        assert!(histories.memory_bytes() < 4096);
     }
 }

@@ -245,7 +245,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let Some(head) = self.ready.head() else {
             return DispatchStep::Empty;
         };
-        let Some(spot) = self.table.locate(head.position) else {
+        let Some(cell_index) = self.table.locate(head.position) else {
             return DispatchStep::Empty;
         };
         let most = Amount {
@@ -265,9 +265,9 @@ impl<C: ContentHandle> QueueMachine<C> {
             out,
         };
         let step = self.table.with_cursor(
-            spot,
+            cell_index,
             #[inline(always)]
-            |stretch| receivers.deliver_range((stretch, head.position), (end, most), may_take),
+            |cursor| receivers.deliver_range((cursor, head.position), (end, most), may_take),
         );
         match step {
             DispatchStep::Delivered(given) => {

@@ -352,9 +352,15 @@ impl<C: ContentHandle> QueueMachine<C> {
             self.remove_at(place, RemovalReason::of_death(reason), out);
         } else {
             self.unlink(place);
-            let past = take_history(&mut self.histories, place);
+            let history = take_history(&mut self.histories, place);
             if let Some((id, message)) = self.table.remove(place) {
-                out.push(dead_letter_effect(&self.rules, id, message, reason, past));
+                out.push(dead_letter_effect(
+                    &self.rules,
+                    id,
+                    message,
+                    reason,
+                    history,
+                ));
             }
         }
     }
@@ -386,7 +392,7 @@ pub(super) fn dead_letter_effect<C>(
     id: EntryId,
     message: Message<C>,
     reason: DeathReason,
-    past: Option<DeliveryHistory>,
+    history: Option<DeliveryHistory>,
 ) -> Effect<C> {
     Effect::DeadLetter {
         id,
@@ -396,20 +402,20 @@ pub(super) fn dead_letter_effect<C>(
         // rabbitmq: only the returns that count towards the delivery limit survive dead-lettering
         acquired_count: message.delivery_count,
         kept: false,
-        history: past.filter(|_| rules.reports_history()).map(Box::new),
+        history: history.filter(|_| rules.reports_history()).map(Box::new),
     }
 }
 
 /// Removes and returns the delivery history of a message that is leaving the queue.
 #[inline]
 pub(super) fn take_history(
-    pasts: &mut Option<Box<DeliveryHistories>>,
+    histories: &mut Option<Box<DeliveryHistories>>,
     place: TablePosition,
 ) -> Option<DeliveryHistory> {
-    let known = pasts.as_mut()?;
-    let past = known.take(place);
+    let known = histories.as_mut()?;
+    let history = known.take(place);
     if known.is_empty() {
-        *pasts = None;
+        *histories = None;
     }
-    past
+    history
 }

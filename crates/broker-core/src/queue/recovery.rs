@@ -229,8 +229,8 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Replaces the handle of a message that storage has moved, and returns the old handle. Returns
     /// `None` if the message is no longer in the queue.
     pub fn replace_content(&mut self, id: EntryId, content: C) -> Option<C> {
-        let spot = self.table.locate_id(id)?;
-        self.table.replace_content(spot, content)
+        let cell_index = self.table.locate_id(id)?;
+        self.table.replace_content(cell_index, content)
     }
 
     /// Returns the live messages with this id or a greater one, in id order. A checkpoint uses this

@@ -434,7 +434,7 @@ impl ScriptRunner {
                 self.seen.push(got);
             }
             Ok(None) => self.seen.push("empty".to_owned()),
-            Err(fault) => self.seen.push(format!("{fault:?}")),
+            Err(error) => self.seen.push(format!("{error:?}")),
         }
     }
 
@@ -527,7 +527,7 @@ impl ScriptRunner {
                 kept,
                 delivery_count,
                 acquired_count,
-                history: past,
+                history,
                 ..
             } => {
                 let how = if *kept { "~~" } else { "~" };
@@ -535,9 +535,17 @@ impl ScriptRunner {
                     (0, 0) => String::new(),
                     (delivered, acquired) => format!("({delivered},{acquired})"),
                 };
-                let said = past.as_ref().and_then(|past| past.reason.as_deref());
-                let said = said.map_or(String::new(), |said| format!("[{said}]"));
-                format!("{content}{how}{}{counts}{said}", reason.name())
+                let application_reason = history
+                    .as_ref()
+                    .and_then(|history| history.reason.as_deref());
+                let application_reason = application_reason
+                    .map_or(String::new(), |application_reason| {
+                        format!("[{application_reason}]")
+                    });
+                format!(
+                    "{content}{how}{}{counts}{application_reason}",
+                    reason.name()
+                )
             }
             Effect::DeadLetterPending { id, reason, .. } => {
                 format!("{}={}", self.entry_name(*id), reason.name())

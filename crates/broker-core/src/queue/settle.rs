@@ -132,11 +132,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         ids: &[EntryId],
         out: &mut Effects<C>,
     ) -> Option<usize> {
-        let spot = self.table.locate_id(*ids.first()?)?;
+        let cell_index = self.table.locate_id(*ids.first()?)?;
         let (mut acked, mut last) = (Amount::default(), None);
-        self.table.with_cursor(spot, |stretch| {
+        self.table.with_cursor(cell_index, |cursor| {
             for id in ids {
-                let (_, message) = stretch.peek().filter(|(next, _)| next == id)?;
+                let (_, message) = cursor.peek().filter(|(next, _)| next == id)?;
                 let State::Unacked(hold) = message.state else {
                     return None;
                 };
@@ -156,7 +156,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                     refresh_slot(&mut self.slots, &mut self.round_robin, at);
                 }
                 take_history(&mut self.histories, place);
-                let (id, message) = stretch.take()?;
+                let (id, message) = cursor.take()?;
                 acked.add(message.bytes);
                 last = Some(place);
                 push_in_place::push(out, || Effect::Removed {
@@ -281,8 +281,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             until: now,
             outcome: end,
         };
-        let pasts = self.histories.get_or_insert_default();
-        pasts.add(place, attempt, consumer);
+        let histories = self.histories.get_or_insert_default();
+        histories.add(place, attempt, consumer);
     }
 
     fn detect_poison_loop(&mut self, now: Timestamp, place: TablePosition, out: &mut Effects<C>) {
@@ -293,8 +293,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         };
         let lease = self.slots.get(at);
         let by = (lease.channel, lease.identity.as_ref().map(|(id, _)| *id));
-        let pasts = self.histories.get_or_insert_default();
-        if let Some(returns) = pasts.record_return(place, now, by, limit)
+        let histories = self.histories.get_or_insert_default();
+        if let Some(returns) = histories.record_return(place, now, by, limit)
             && let Some(id) = self.table.id_at(place)
         {
             out.push(Effect::PoisonLoop {

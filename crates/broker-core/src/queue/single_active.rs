@@ -69,17 +69,18 @@ impl<C: ContentHandle> QueueMachine<C> {
         };
         let lease = self.slots.get(at);
         let (late, idle) = (lease.is_timed_out(), lease.unacked.len() == 0);
-        let rival = self.best_candidate(Some(at));
+        let candidate = self.best_candidate(Some(at));
         let outranked = self.rules.kind == QueueKind::Quorum
-            && rival.is_some_and(|rival| self.slots.get(rival).priority > lease.priority);
+            && candidate
+                .is_some_and(|candidate| self.slots.get(candidate).priority > lease.priority);
         if !late && !outranked {
             self.set_inactive(at, false);
             return;
         }
         // A consumer that steps down first settles its unacked deliveries.
         self.set_inactive(at, true);
-        if idle && rival.is_some() {
-            self.activate(rival, out);
+        if idle && candidate.is_some() {
+            self.activate(candidate, out);
         }
     }
 
@@ -130,9 +131,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
-    fn set_inactive(&mut self, at: u32, benched: bool) {
+    fn set_inactive(&mut self, at: u32, inactive: bool) {
         let lease = self.slots.get_mut(at);
-        if benched {
+        if inactive {
             lease.paused |= Pause::INACTIVE;
         } else {
             lease.paused = lease.paused.without(Pause::INACTIVE);

@@ -181,21 +181,21 @@ impl<C: ContentHandle> MessageTable<C> {
         if place.slot() != 0 || (messages.len() as u64) < CHUNK_LEN {
             return None;
         }
-        let resting =
+        let packed =
             PackedCells::from_packed_handles(level, persistent, messages.take(CHUNK_LEN as usize));
-        let (first_id, amount) = (resting.id_at(0)?, resting.amount());
+        let (first_id, amount) = (packed.id_at(0)?, packed.amount());
         debug_assert!(self.accepts_id(first_id));
         if self.live == 0 {
             // An empty chunk may have been kept for the next burst.
             self.chunks.clear();
         }
         self.next = place.plus(CHUNK_LEN);
-        self.last_id = resting.last_id();
+        self.last_id = packed.last_id();
         self.live += CHUNK_LEN as usize;
         if persistent {
             self.persistent.add_all(amount);
         }
-        let chunk = Chunk::from_packed(place.chunk(), first_id, resting);
+        let chunk = Chunk::from_packed(place.chunk(), first_id, packed);
         self.chunks.push_back(chunk);
         self.front_changed();
         Some((place, amount))
@@ -213,10 +213,10 @@ impl<C: ContentHandle> MessageTable<C> {
 
     /// Replaces a message's handle and returns the old one. Handles are usually replaced in message
     /// order, so the last message of a chunk triggers an attempt to pack the chunk.
-    pub(super) fn replace_content(&mut self, spot: CellIndex, content: C) -> Option<C> {
-        let chunk = self.chunks.get_mut(spot.chunk)?;
-        let before = chunk.replace_content(spot.cell, content)?;
-        if spot.cell as u64 + 1 == CHUNK_LEN {
+    pub(super) fn replace_content(&mut self, cell_index: CellIndex, content: C) -> Option<C> {
+        let chunk = self.chunks.get_mut(cell_index.chunk)?;
+        let before = chunk.replace_content(cell_index.cell, content)?;
+        if cell_index.cell as u64 + 1 == CHUNK_LEN {
             chunk.try_pack();
         }
         Some(before)
@@ -317,14 +317,14 @@ impl<C: ContentHandle> MessageTable<C> {
 
     /// Returns the message in a cell, with its id.
     #[inline]
-    pub(super) fn at(&self, spot: CellIndex) -> Option<(EntryId, Cow<'_, Message<C>>)> {
-        self.chunks[spot.chunk].at(spot.cell)
+    pub(super) fn at(&self, cell_index: CellIndex) -> Option<(EntryId, Cow<'_, Message<C>>)> {
+        self.chunks[cell_index.chunk].at(cell_index.cell)
     }
 
     /// Returns the message in a cell, with its id, for modification.
     #[inline(always)]
-    pub(super) fn at_mut(&mut self, spot: CellIndex) -> Option<(EntryId, &mut Message<C>)> {
-        self.chunks[spot.chunk].at_mut(spot.cell)
+    pub(super) fn at_mut(&mut self, cell_index: CellIndex) -> Option<(EntryId, &mut Message<C>)> {
+        self.chunks[cell_index.chunk].at_mut(cell_index.cell)
     }
 
     /// Calls `visit` with a cursor that starts at this cell and may remove messages. Updates the
@@ -332,26 +332,26 @@ impl<C: ContentHandle> MessageTable<C> {
     #[inline(always)]
     pub(super) fn with_cursor<R>(
         &mut self,
-        spot: CellIndex,
+        cell_index: CellIndex,
         visit: impl FnOnce(&mut RangeCursor<'_, C>) -> R,
     ) -> R {
-        let chunk = &mut self.chunks[spot.chunk];
-        let mut stretch = RangeCursor::new(chunk.cells_from(spot.cell));
-        let answer = visit(&mut stretch);
-        let (end, taken) = (spot.cell + stretch.at, stretch.taken);
+        let chunk = &mut self.chunks[cell_index.chunk];
+        let mut cursor = RangeCursor::new(chunk.cells_from(cell_index.cell));
+        let result = visit(&mut cursor);
+        let (end, taken) = (cell_index.cell + cursor.at, cursor.taken);
         if taken == 0 {
-            return answer;
+            return result;
         }
-        self.persistent.sub_all(stretch.taken_persistent);
+        self.persistent.sub_all(cursor.taken_persistent);
         self.live -= usize::from(taken);
         chunk.live -= taken;
         // Do not compact the first chunk while it drains in order: it will soon be empty.
         let drains =
-            |live| spot.chunk == 0 && live > 0 && end as u64 + u64::from(live) == CHUNK_LEN;
+            |live| cell_index.chunk == 0 && live > 0 && end as u64 + u64::from(live) == CHUNK_LEN;
         if chunk.live < COMPACT_BELOW && !drains(chunk.live) {
-            self.reclaim(spot.chunk);
+            self.reclaim(cell_index.chunk);
         }
-        answer
+        result
     }
 
     pub(super) fn get(&self, place: TablePosition) -> Option<Cow<'_, Message<C>>> {
@@ -373,7 +373,7 @@ impl<C: ContentHandle> MessageTable<C> {
     }
 
     pub(super) fn remove(&mut self, place: TablePosition) -> Option<(EntryId, Message<C>)> {
-        self.with_cursor(self.locate(place)?, |stretch| stretch.take())
+        self.with_cursor(self.locate(place)?, |cursor| cursor.take())
     }
 
     // --- Access by id. ---
@@ -388,9 +388,9 @@ impl<C: ContentHandle> MessageTable<C> {
             self.last_found = beside;
             return is_live.then_some(CellIndex { chunk, cell });
         }
-        let (place, spot) = self.bisect(id)?;
+        let (place, cell_index) = self.bisect(id)?;
         self.last_found = place;
-        Some(spot)
+        Some(cell_index)
     }
 
     /// Hints that the next lookup by id is likely to be for the position after this one.

@@ -247,9 +247,9 @@ proptest! {
             if number == restored_at {
                 other = Metadata::restore(other.snapshot()).unwrap();
             }
-            let verdict = one.check(change);
+            let result = one.check(change);
             let outcome = one.apply(change);
-            prop_assert_eq!(outcome.clone().map(|_| ()), verdict);
+            prop_assert_eq!(outcome.clone().map(|_| ()), result);
             prop_assert_eq!(other.apply(change), outcome);
             check_counts(&one);
         }

@@ -24,9 +24,13 @@ use crate::router::{RouteRequest, RouteResult};
 use crate::settings::SettingOrigin;
 
 /// Runs a script.
-pub(super) fn check(story: &str) {
+pub(super) fn check(script: &str) {
     let mut stage = MetadataScriptRunner::new();
-    for line in story.lines().map(str::trim).filter(|line| !line.is_empty()) {
+    for line in script
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+    {
         let (command, expected) = match line.split_once(" =>") {
             Some((command, expected)) => (command, Some(expected.trim())),
             None => (line, None),
@@ -185,10 +189,10 @@ impl MetadataScriptRunner {
     }
 
     fn apply(&mut self, change: &MetadataChange) -> String {
-        let (version, verdict) = (self.metadata.version(), self.metadata.check(change));
+        let (version, result) = (self.metadata.version(), self.metadata.check(change));
         match self.metadata.apply(change) {
             Ok(outcome) => {
-                assert_eq!(verdict, Ok(()), "check of {change:?}");
+                assert_eq!(result, Ok(()), "check of {change:?}");
                 assert_eq!(self.metadata.version() > version, !outcome.is_empty());
                 if let MetadataChange::ReplaceFilePolicies { policies, defaults } = change {
                     assert!(self.metadata.has_file_policies(policies, defaults));
@@ -202,7 +206,7 @@ impl MetadataScriptRunner {
                 }
             }
             Err(refusal) => {
-                assert_eq!(verdict, Err(refusal.clone()), "check of {change:?}");
+                assert_eq!(result, Err(refusal.clone()), "check of {change:?}");
                 assert_eq!(self.metadata.version(), version);
                 show_refusal(&refusal)
             }
@@ -702,8 +706,8 @@ impl MetadataScriptRunner {
     }
 }
 
-fn show_result(verdict: crate::refusal::Result<()>) -> String {
-    match verdict {
+fn show_result(result: crate::refusal::Result<()>) -> String {
+    match result {
         Ok(()) => "ok".into(),
         Err(refusal) => show_refusal(&refusal),
     }

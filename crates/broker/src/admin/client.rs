@@ -289,14 +289,14 @@ impl Broker {
             .iter()
             .filter_map(|id| self.begin_close(*id, refusal))
             .collect();
-        let all_told = async {
+        let all_answered = async {
             for session in ended {
                 while !session.is_close_flushed() {
                     tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
                 }
             }
         };
-        let _ = tokio::time::timeout(CLOSE_WAIT_MAX, all_told).await;
+        let _ = tokio::time::timeout(CLOSE_WAIT_MAX, all_answered).await;
     }
 
     fn begin_close(&self, id: ConnectionId, refusal: &Refusal) -> Option<Arc<ConnectionState>> {

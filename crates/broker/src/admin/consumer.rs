@@ -138,9 +138,9 @@ impl Broker {
         let mut attached = replication
             .map(|replication| replication.attachments.list())
             .unwrap_or_default();
-        for sight in &mut seen {
-            if let Some(own) = attached.remove(&sight.id) {
-                sight.info = Some(ConsumerInfo::attached(&self.node().engine, own));
+        for consumer in &mut seen {
+            if let Some(own) = attached.remove(&consumer.id) {
+                consumer.info = Some(ConsumerInfo::attached(&self.node().engine, own));
             }
         }
         let by_id: FxHashMap<QueueId, &Arc<QueueRecord>> =

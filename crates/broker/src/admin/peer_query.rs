@@ -13,9 +13,9 @@ use crate::replication::peer_query::QueryHandler;
 
 impl Broker {
     /// Installs the handler for queries from other nodes. Only the first call has an effect.
-    pub fn set_query_handler(&self, informant: Arc<dyn QueryHandler>) {
+    pub fn set_query_handler(&self, handler: Arc<dyn QueryHandler>) {
         if let Some(replication) = &self.node().replication {
-            replication.set_query_handler(informant);
+            replication.set_query_handler(handler);
         }
     }
 
@@ -23,8 +23,8 @@ impl Broker {
     /// respond in time are left out.
     pub async fn query_peers(&self, question: Bytes) -> Vec<Bytes> {
         let others = self.node().other_nodes().into_iter();
-        let asking = others.map(|node| self.query_peer(node.0, question.clone()));
-        join_all(asking).await.into_iter().flatten().collect()
+        let queries = others.map(|node| self.query_peer(node.0, question.clone()));
+        join_all(queries).await.into_iter().flatten().collect()
     }
 
     /// Returns whether another node understands a query about its publishers.

@@ -165,8 +165,8 @@ impl Broker {
         };
         let now = clock::now();
         queue.with_state(|state| {
-            let storms = state.throttles.as_ref();
-            let waiting = storms.map_or(0, |storms| storms.retries.waiting(now));
+            let throttles = state.throttles.as_ref();
+            let waiting = throttles.map_or(0, |throttles| throttles.retries.waiting(now));
             waiting.min(state.machine.counts().delayed)
         })
     }
@@ -241,8 +241,8 @@ impl Broker {
         if let Some(stream) = queue.as_stream() {
             (view.counts, view.traffic) = stream.local_stats();
         }
-        if let Some(figures) = self.remote_stats(&queue) {
-            (view.counts, view.traffic, view.resident) = figures;
+        if let Some(stats) = self.remote_stats(&queue) {
+            (view.counts, view.traffic, view.resident) = stats;
         }
         if let Some(replication) = &self.node().replication
             && let Some(at_prefetch) = replication.time_at_prefetch_from_leader(&queue)
@@ -297,13 +297,13 @@ impl Broker {
             .recent_drops(clock::now())
     }
 
-    /// Calls `look` with the counts of every queue, locking each queue briefly. The stores of
+    /// Calls `visit` with the counts of every queue, locking each queue briefly. The stores of
     /// delayed exchanges are skipped.
-    pub fn for_each_queue(&self, mut look: impl FnMut(QueueId, &QueueCounts, &QueueTraffic)) {
+    pub fn for_each_queue(&self, mut visit: impl FnMut(QueueId, &QueueCounts, &QueueTraffic)) {
         let queues = self.node().context().all_queues().into_iter();
         for queue in queues.filter(|queue| !queue.is_delay_store()) {
             let (counts, traffic) = queue.local_stats();
-            look(queue.id, &counts, &traffic);
+            visit(queue.id, &counts, &traffic);
         }
     }
 

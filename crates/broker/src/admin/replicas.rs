@@ -146,7 +146,7 @@ impl Broker {
         let ask = || match group.change_members(change) {
             // The change is in the log, and may not be committed yet.
             Err(MemberError::AlreadyMember(_) | MemberError::NotAMember(_)) => Ok(()),
-            asked => asked,
+            requested => requested,
         };
         let is_done = |members: &[NodeId]| members.contains(&node) == wanted;
         loop {

@@ -40,10 +40,10 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn other_tasks_of_the_only_thread_go_on_during_long_work() {
         let worked = tokio::spawn(async {
-            let (served, heard) = mpsc::channel();
+            let (served, receiver) = mpsc::channel();
             tokio::spawn(async move { served.send(()) });
             in_place(MANY_MESSAGES, || {
-                heard.recv_timeout(Duration::from_secs(20))
+                receiver.recv_timeout(Duration::from_secs(20))
             })
         });
         assert_eq!(worked.await.unwrap(), Ok(()));

@@ -3,11 +3,11 @@
 use tokio::sync::Notify;
 
 /// Waits until `holds` returns true. Code that changes the condition must call `notify_waiters` on
-/// `news` afterwards.
-pub(crate) async fn until(news: &Notify, holds: impl Fn() -> bool) {
+/// `changed` afterwards.
+pub(crate) async fn until(changed: &Notify, holds: impl Fn() -> bool) {
     loop {
         // Register before checking, so that no notification is lost in between.
-        let woken = news.notified();
+        let woken = changed.notified();
         if holds() {
             return;
         }

@@ -164,8 +164,8 @@ impl ChannelState {
 
     /// Assigns the next sequence number to a publish that awaits this many outcomes. With zero, the
     /// publish is complete at once.
-    pub(crate) fn register_publish(&self, verdicts: u32) -> u64 {
-        self.confirms.lock().confirms.publish(verdicts)
+    pub(crate) fn register_publish(&self, outcome_count: u32) -> u64 {
+        self.confirms.lock().confirms.publish(outcome_count)
     }
 
     /// Assigns sequence numbers to `count` publishes that await one outcome each. Returns the first

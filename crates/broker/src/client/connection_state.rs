@@ -219,10 +219,10 @@ impl ConnectionState {
 
     #[cold]
     fn throttle_remaining_slow(&self) -> Option<(Duration, Refusal)> {
-        let mut paced = self.throttle.lock();
-        let left = paced.as_ref().and_then(Throttle::remaining);
+        let mut throttle = self.throttle.lock();
+        let left = throttle.as_ref().and_then(Throttle::remaining);
         if left.is_none() {
-            *paced = None;
+            *throttle = None;
             self.is_throttled.store(false, Ordering::Release);
         }
         left
@@ -234,9 +234,9 @@ impl ConnectionState {
     }
 
     /// Stops processing the client's input until the throttle expires.
-    pub(crate) fn set_throttle(&self, paced: Throttle) {
+    pub(crate) fn set_throttle(&self, throttle: Throttle) {
         let mut current = self.throttle.lock();
-        *current = Some(paced);
+        *current = Some(throttle);
         self.is_throttled.store(true, Ordering::Release);
     }
 

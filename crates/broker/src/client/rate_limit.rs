@@ -96,12 +96,12 @@ impl Throttle {
 }
 
 /// Charges a publish to all of its limits, and throttles the connection for the longest delay.
-pub(crate) fn charge(paces: &[PublishLimit], session: &ConnectionState, body_bytes: usize) {
+pub(crate) fn charge(limits: &[PublishLimit], session: &ConnectionState, body_bytes: usize) {
     let now_us = clock::now_us();
-    let waits = paces
+    let waits = limits
         .iter()
-        .filter_map(|pace| pace.charge(now_us, body_bytes));
-    if let Some(longest) = waits.max_by_key(|paced| paced.until_us) {
+        .filter_map(|limit| limit.charge(now_us, body_bytes));
+    if let Some(longest) = waits.max_by_key(|throttle| throttle.until_us) {
         session.set_throttle(longest);
     }
 }

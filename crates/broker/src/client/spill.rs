@@ -43,25 +43,25 @@ impl SpillFile {
             file.write_all_at(part, self.end + len)?;
             len += part.len() as u64;
         }
-        let spot = SpillSpan {
+        let span = SpillSpan {
             at: self.end,
             len: len as u32,
         };
         self.end += len;
         self.live += len;
-        Ok(spot)
+        Ok(span)
     }
 
-    pub(crate) fn read(&self, spot: SpillSpan) -> io::Result<Bytes> {
+    pub(crate) fn read(&self, span: SpillSpan) -> io::Result<Bytes> {
         let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
-        let mut bytes = vec![0; spot.len as usize];
-        file.read_exact_at(&mut bytes, spot.at)?;
+        let mut bytes = vec![0; span.len as usize];
+        file.read_exact_at(&mut bytes, span.at)?;
         Ok(bytes.into())
     }
 
     /// Releases a message that is no longer needed.
-    pub(crate) fn release(&mut self, spot: SpillSpan) {
-        self.live -= u64::from(spot.len);
+    pub(crate) fn release(&mut self, span: SpillSpan) {
+        self.live -= u64::from(span.len);
         if self.live == 0 {
             self.file = None;
             self.end = 0;

@@ -110,7 +110,7 @@ impl TraceCopy {
         channel: &ChannelState,
         message: &MessageView<'_>,
         mut key: String,
-        (about, told): (&str, Value),
+        (about, value): (&str, Value),
     ) -> Option<Self> {
         let properties = Properties::trusted(message.properties);
         if is_copy(message.exchange, properties) {
@@ -123,7 +123,7 @@ impl TraceCopy {
         headers.push("routing_keys", routing_keys(message));
         headers.push("properties", properties_table(properties));
         headers.push("node", firehose.node_name.as_str());
-        headers.push(about, told);
+        headers.push(about, value);
         headers.push("vhost", options.vhost.as_str());
         headers.push("connection", channel.connection.name());
         headers.push("channel", i32::from(channel.number));
@@ -220,13 +220,13 @@ mod tests {
             .delivery_mode(2)
             .headers(&headers)
             .build();
-        let told = properties_table(Properties::trusted(&block));
-        let names: Vec<&str> = told.iter().filter_map(|(name, _)| name.as_str()).collect();
+        let value = properties_table(Properties::trusted(&block));
+        let names: Vec<&str> = value.iter().filter_map(|(name, _)| name.as_str()).collect();
         assert_eq!(names, ["delivery_mode", "headers", "content_type"]);
-        assert_eq!(told.get("delivery_mode"), Some(&Value::I32(2)));
-        let shown = told.get("headers").and_then(Value::as_table);
-        let shown = shown.expect("headers");
-        assert!(shown.contains_key("CC") && !shown.contains_key("BCC"));
+        assert_eq!(value.get("delivery_mode"), Some(&Value::I32(2)));
+        let traced = value.get("headers").and_then(Value::as_table);
+        let traced = traced.expect("headers");
+        assert!(traced.contains_key("CC") && !traced.contains_key("BCC"));
     }
 
     #[test]

@@ -211,11 +211,11 @@ impl ChannelDeliveries {
 /// Reserves a slot for a delivery to the consumer and returns true, or makes the consumer wait and
 /// returns false.
 ///
-/// Runs under the queue's lock. After releasing it, the caller must wake the quotas in `looked_at`.
+/// Runs under the queue's lock. After releasing it, the caller must wake the quotas in `checked`.
 pub(crate) fn reserve_or_wait(
     queue: QueueId,
     (channel, consumer): (&Arc<ChannelState>, ConsumerId),
-    looked_at: &mut Quotas,
+    checked: &mut Quotas,
     exists: impl Fn(QueueId) -> bool,
 ) -> bool {
     let mut deliveries = channel.deliveries.lock();
@@ -231,8 +231,8 @@ pub(crate) fn reserve_or_wait(
     // Wake all of the quotas: another consumer may be waiting for a slot that the failed
     // reservation took and released again.
     for count in &deliveries.quota_share.quotas {
-        if !looked_at.iter().any(|known| Arc::ptr_eq(known, count)) {
-            looked_at.push(count.clone());
+        if !checked.iter().any(|known| Arc::ptr_eq(known, count)) {
+            checked.push(count.clone());
         }
     }
     false

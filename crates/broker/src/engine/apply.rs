@@ -125,17 +125,17 @@ impl StateMachine for QueueGroupMachine {
             .is_some_and(|engine| engine.context.preload.is_finished())
     }
 
-    fn apply(&self, entry: CommittedEntry, origins: Vec<Completion>) -> Bytes {
+    fn apply(&self, entry: CommittedEntry, completions: Vec<Completion>) -> Bytes {
         if let Some(engine) = self.engine.upgrade() {
-            engine.mark_removals_committed(self.stream, &origins);
-            engine.apply_batch(self.stream, &entry, &origins, |_| {});
+            engine.mark_removals_committed(self.stream, &completions);
+            engine.apply_batch(self.stream, &entry, &completions, |_| {});
         }
         Bytes::new()
     }
 
-    fn abandon(&self, payload: Bytes, origins: Vec<Completion>, why: Abandoned) {
+    fn abandon(&self, payload: Bytes, completions: Vec<Completion>, why: Abandoned) {
         if let Some(engine) = self.engine.upgrade() {
-            engine.abandon_batch(self.stream, &payload, &origins, why, || {});
+            engine.abandon_batch(self.stream, &payload, &completions, why, || {});
         }
     }
 
@@ -186,28 +186,28 @@ impl Engine {
     }
 
     /// Records that the removals in the batch with these completions are committed.
-    pub(crate) fn mark_removals_committed(&self, stream: StreamId, origins: &[Completion]) {
+    pub(crate) fn mark_removals_committed(&self, stream: StreamId, completions: &[Completion]) {
         if let Some(group) = group_of(stream) {
-            self.context.groups.on_committed(group, origins);
+            self.context.groups.on_committed(group, completions);
         }
     }
 
-    /// Enqueues the messages of a batch and reports their outcomes to `origins`. `enqueued` is
+    /// Enqueues the messages of a batch and reports their outcomes to `completions`. `enqueued` is
     /// called after each queue. Returns the sorted ordinals of the messages that a queue refused,
     /// or `None` if the node has failed and nothing was applied.
     pub(crate) fn apply_batch(
         &self,
         stream: StreamId,
         entry: &CommittedEntry,
-        origins: &[Completion],
+        completions: &[Completion],
         enqueued: impl Fn(&Queue),
     ) -> Option<Vec<usize>> {
-        let contents = self.read_batch(stream, entry, completion::message_count(origins));
-        if let Err(fault) = &contents {
-            self.fail_to_apply(entry.index, fault);
+        let contents = self.read_batch(stream, entry, completion::message_count(completions));
+        if let Err(error) = &contents {
+            self.fail_to_apply(entry.index, error);
         }
         let Some(contents) = contents.ok().filter(|_| !self.context.failure.has_failed()) else {
-            self.reject_unapplied(&entry.payload, origins);
+            self.reject_unapplied(&entry.payload, completions);
             return None;
         };
         let now = clock::now();
@@ -298,9 +298,9 @@ impl Engine {
             streams.apply(self, entry.index, &entry.payload, true);
         }
         rejected.sort_unstable();
-        if !origins.is_empty() {
+        if !completions.is_empty() {
             self.context.write_backlog.remove(bytes);
-            complete::report_outcomes(self, origins, |publish| {
+            complete::report_outcomes(self, completions, |publish| {
                 match rejected.binary_search(&publish) {
                     Ok(_) => PublishOutcome::Rejected,
                     Err(_) => PublishOutcome::Stored,
@@ -320,10 +320,10 @@ impl Engine {
     }
 
     /// Rejects the publishes of a committed batch that this node has not applied.
-    pub(crate) fn reject_unapplied(&self, payload: &[u8], origins: &[Completion]) {
-        if !origins.is_empty() {
+    pub(crate) fn reject_unapplied(&self, payload: &[u8], completions: &[Completion]) {
+        if !completions.is_empty() {
             self.context.write_backlog.remove(message_bytes(payload));
-            complete::report_lost(self, origins);
+            complete::report_lost(self, completions);
         }
     }
 
@@ -333,26 +333,28 @@ impl Engine {
         &self,
         stream: StreamId,
         payload: &[u8],
-        origins: &[Completion],
+        completions: &[Completion],
         why: Abandoned,
         before_rejecting: impl FnOnce(),
     ) {
         if why == Abandoned::LeadershipLost
             && let Some(group) = group_of(stream)
         {
-            self.context.groups.retry_abandoned(group, payload, origins);
+            self.context
+                .groups
+                .retry_abandoned(group, payload, completions);
         }
-        if completion::message_count(origins) == 0 {
+        if completion::message_count(completions) == 0 {
             return;
         }
         self.context.write_backlog.remove(message_bytes(payload));
         before_rejecting();
         tracing::warn!(
-            publishes = completion::message_count(origins),
+            publishes = completion::message_count(completions),
             ?why,
             "rejected pending publishes: the replica group did not confirm their commit"
         );
-        complete::report_lost(self, origins);
+        complete::report_lost(self, completions);
     }
 
     /// Keeps a batch for a queue that is not declared yet. In a cluster, a declaration comes
@@ -481,8 +483,8 @@ mod tests {
             forwarded: false,
         };
         let outcomes = Arc::new(Outcomes::default());
-        let origins = [Completion::Peer(outcomes.clone(), 0)];
-        engine.apply_batch(stream_of(1), &entry, &origins, |_| {});
+        let completions = [Completion::Peer(outcomes.clone(), 0)];
+        engine.apply_batch(stream_of(1), &entry, &completions, |_| {});
         let outcome = outcomes.0.lock().pop();
         outcome.expect("the publish has an outcome")
     }

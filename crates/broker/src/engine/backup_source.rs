@@ -219,8 +219,8 @@ impl TarStream {
                 0
             });
             let start = chunk.len();
-            let room = CHUNK_BYTES.saturating_sub(start) as u64;
-            let bytes = (file.bytes() - offset).min(room);
+            let capacity = CHUNK_BYTES.saturating_sub(start) as u64;
+            let bytes = (file.bytes() - offset).min(capacity);
             chunk.resize(start + bytes as usize, 0);
             file.read(chunk.split_at_mut(start).1, offset)?;
             self.offset = Some(offset + bytes).filter(|end| *end < file.bytes());

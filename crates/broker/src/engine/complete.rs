@@ -15,19 +15,19 @@ use crate::client::signals::Signal;
 use crate::log::completion::{CommitReceipt, Completion, message_count};
 
 /// Reports an outcome to each completion. Confirms for consecutive completions of one channel are
-/// sent together. `verdict_of` receives the position of a message among the messages of all
-/// `origins`.
+/// sent together. `outcome_of` receives the position of a message among the messages of all
+/// `completions`.
 pub(crate) fn report_outcomes(
     engine: &Engine,
-    origins: &[Completion],
-    verdict_of: impl Fn(usize) -> PublishOutcome,
+    completions: &[Completion],
+    outcome_of: impl Fn(usize) -> PublishOutcome,
 ) {
     let mut at = 0;
-    for run in origins.chunk_by(is_same_channel) {
+    for run in completions.chunk_by(is_same_channel) {
         match &run[0] {
-            Completion::Channel { channel, .. } => confirm_channel(channel, run, at, &verdict_of),
+            Completion::Channel { channel, .. } => confirm_channel(channel, run, at, &outcome_of),
             Completion::Commit { channel, receipt } => {
-                if verdict_of(at) == PublishOutcome::Rejected {
+                if outcome_of(at) == PublishOutcome::Rejected {
                     receipt.refused.store(true, Ordering::Release);
                 }
                 if receipt.complete_part() {
@@ -36,11 +36,11 @@ pub(crate) fn report_outcomes(
                 channel.connection.complete(1);
             }
             Completion::DeadLetter { receipt, targets } => {
-                if receipt.add_outcome(targets, verdict_of(at)) {
+                if receipt.add_outcome(targets, outcome_of(at)) {
                     engine.complete_dead_letter(receipt);
                 }
             }
-            Completion::Peer(receipt, position) => receipt.complete(*position, verdict_of(at)),
+            Completion::Peer(receipt, position) => receipt.complete(*position, outcome_of(at)),
             Completion::Removals(_) | Completion::Ignored => {}
         }
         at += message_count(run);
@@ -49,16 +49,16 @@ pub(crate) fn report_outcomes(
 
 /// Rejects messages whose queues could not be reached or did not confirm their commit. Unlike a
 /// rejection by a queue's rule, this makes the close of a channel without confirms fail.
-pub(crate) fn report_lost(engine: &Engine, origins: &[Completion]) {
-    origins.iter().for_each(record_loss);
-    report_outcomes(engine, origins, |_| PublishOutcome::Rejected);
+pub(crate) fn report_lost(engine: &Engine, completions: &[Completion]) {
+    completions.iter().for_each(record_loss);
+    report_outcomes(engine, completions, |_| PublishOutcome::Rejected);
 }
 
 /// Notes that the rejection which follows for these messages is not by a rule of their queue.
-pub(crate) fn record_loss(origin: &Completion) {
-    if let Completion::Peer(receipt, position) = origin {
+pub(crate) fn record_loss(completion: &Completion) {
+    if let Completion::Peer(receipt, position) = completion {
         receipt.record_loss(*position);
-    } else if let Some(channel) = origin.plain_publisher() {
+    } else if let Some(channel) = completion.plain_publisher() {
         let publishes = &channel.plain_publishes;
         publishes.record_loss(|| unconfirmed_by_queue(channel.number));
     }
@@ -98,14 +98,14 @@ fn is_same_channel(one: &Completion, other: &Completion) -> bool {
 /// outcome into ranges.
 fn confirm_channel(
     channel: &Arc<ChannelState>,
-    origins: &[Completion],
+    completions: &[Completion],
     first: usize,
-    verdict_of: &impl Fn(usize) -> PublishOutcome,
+    outcome_of: &impl Fn(usize) -> PublishOutcome,
 ) {
     let mut open: Option<(u64, u64, PublishOutcome)> = None;
     let mut end = first;
     let mut plain = 0;
-    for completion in origins {
+    for completion in completions {
         let places = end..end + completion.message_count();
         end = places.end;
         if completion.plain_publisher().is_some() {
@@ -118,7 +118,7 @@ fn confirm_channel(
         else {
             continue;
         };
-        for (outcome, number) in places.map(verdict_of).zip(*first_number..) {
+        for (outcome, number) in places.map(outcome_of).zip(*first_number..) {
             open = match open {
                 Some((from, to, same)) if same == outcome && number == to + 1 => {
                     Some((from, number, outcome))

@@ -25,14 +25,14 @@ impl Engine {
 
     /// Stops deliveries to all channels of a connection that is about to close.
     pub(crate) fn stop_deliveries(&self, session: &ConnectionState) {
-        let holders = session.channels.lock().clone();
-        for channel in &holders {
+        let channels = session.channels.lock().clone();
+        for channel in &channels {
             let queues = channel.deliveries.lock().queues.to_vec();
             for queue in queues.into_iter().filter_map(|id| self.context.queue(id)) {
                 queue.stop_deliveries(channel.id);
             }
         }
-        if holders.len() > 1
+        if channels.len() > 1
             && let Some(cluster) = self.cluster()
         {
             cluster.pause_remote_consumers(session.id);
@@ -89,8 +89,8 @@ impl Engine {
     }
 
     pub(crate) fn session_consumer_count(&self, session: &ConnectionState) -> usize {
-        let holders = session.channels.lock().clone();
-        holders
+        let channels = session.channels.lock().clone();
+        channels
             .iter()
             .map(|channel| self.channel_consumer_count(channel))
             .sum()

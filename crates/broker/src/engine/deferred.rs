@@ -38,8 +38,8 @@ impl Engine {
         if deferred.has_capacity {
             self.release_parked(queue);
         }
-        for (channel, timed_out, told) in deferred.timed_out {
-            self.context.report_incident(queue, told);
+        for (channel, timed_out, incident) in deferred.timed_out {
+            self.context.report_incident(queue, incident);
             self.on_ack_timeout(&channel, &timed_out);
             self.wake_channel_quotas(&channel);
         }

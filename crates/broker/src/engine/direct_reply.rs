@@ -93,12 +93,12 @@ impl DirectReplies {
 
     /// Delivers a reply to those of the named requesters that still exist, on any node.
     pub(crate) fn deliver(&self, engine: &Engine, names: &[QueueName], message: &NewMessage<'_>) {
-        let shown = match message.has_bcc {
+        let delivered = match message.has_bcc {
             true => without_bcc(Properties::trusted(message.properties)),
             false => None,
         };
         let reply = NewMessage {
-            properties: shown.as_deref().unwrap_or(message.properties),
+            properties: delivered.as_deref().unwrap_or(message.properties),
             ..*message
         };
         for name in names.iter().map(QueueName::as_str) {

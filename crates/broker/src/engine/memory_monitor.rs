@@ -207,9 +207,9 @@ impl Engine {
             })
         });
         let share = fair_share(bytes, consumers.sum());
-        let mut rationed = self.context.flow.byte_limited.lock();
-        rationed.extend(queues.iter().map(|(queue, _)| queue.id));
-        drop(rationed);
+        let mut byte_limited = self.context.flow.byte_limited.lock();
+        byte_limited.extend(queues.iter().map(|(queue, _)| queue.id));
+        drop(byte_limited);
         for (queue, _) in queues {
             self.with_queue(queue, |deferred| {
                 queue.set_byte_credit(&self.context, Some(share), deferred)
@@ -218,8 +218,11 @@ impl Engine {
     }
 
     fn clear_byte_limits(&self) {
-        let rationed = std::mem::take(&mut *self.context.flow.byte_limited.lock());
-        for queue in rationed.into_iter().filter_map(|id| self.context.queue(id)) {
+        let byte_limited = std::mem::take(&mut *self.context.flow.byte_limited.lock());
+        for queue in byte_limited
+            .into_iter()
+            .filter_map(|id| self.context.queue(id))
+        {
             self.with_queue(&queue, |deferred| {
                 queue.set_byte_credit(&self.context, None, deferred)
             });

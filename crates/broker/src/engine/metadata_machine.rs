@@ -68,10 +68,12 @@ impl Engine {
     ) -> bool {
         let mut waiting = waiting.into_iter();
         let mut reconfigures = false;
-        self.metadata
-            .apply_entry(entry.index, &entry.payload, |change, outcome, asked| {
+        self.metadata.apply_entry(
+            entry.index,
+            &entry.payload,
+            |change, outcome, change_ticket| {
                 let waiter = waiting.next();
-                let origin = match (asked, &waiter) {
+                let origin = match (change_ticket, &waiter) {
                     (Some(ticket), _) => self.metadata.take_origin(ticket),
                     (None, Some(ProposalWaiter::Local(_, origin))) => Some(origin.clone()),
                     (None, _) => None,
@@ -83,17 +85,18 @@ impl Engine {
                         .iter()
                         .any(|event| matches!(event, MetadataEvent::QueueReconfigured { .. }));
                 }
-                match (asked, waiter) {
-                    (Some(asker), _) => self
+                match (change_ticket, waiter) {
+                    (Some(proposer), _) => self
                         .metadata
-                        .complete_proposal(asker, (entry.index, outcome)),
+                        .complete_proposal(proposer, (entry.index, outcome)),
                     // The proposer may have stopped waiting.
-                    (None, Some(ProposalWaiter::Local(answer, _))) => {
-                        drop(answer.send((entry.index, outcome)))
+                    (None, Some(ProposalWaiter::Local(sender, _))) => {
+                        drop(sender.send((entry.index, outcome)))
                     }
                     (None, _) => {}
                 }
-            });
+            },
+        );
         reconfigures
     }
 }

@@ -42,8 +42,8 @@ impl Engine {
             AuditScope::mark_current_recorded();
         }
         let actor = AuditScope::current_actor();
-        let answered = self.propose_as(change, author, actor).await;
-        let (index, outcome) = answered.map_err(|_| self.context.failure.refusal())?;
+        let result = self.propose_as(change, author, actor).await;
+        let (index, outcome) = result.map_err(|_| self.context.failure.refusal())?;
         Ok((index, outcome?))
     }
 

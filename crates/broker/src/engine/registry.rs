@@ -47,8 +47,8 @@ impl Engine {
     }
 
     fn driver_of(&self, record: &QueueRecord) -> QueueDriver {
-        if let Some(away) = self.remote_driver(record) {
-            return away;
+        if let Some(remote) = self.remote_driver(record) {
+            return remote;
         }
         // A queue has the same group on every node, even on one that does not run that group.
         let group = record.group.saturating_add(1);

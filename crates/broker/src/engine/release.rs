@@ -153,17 +153,17 @@ fn complete_parked(
     parked: Vec<ParkedPublish>,
     (of_messages, of_commits): (PublishOutcome, TurnState),
 ) {
-    let mut origins: Vec<Completion> = Vec::new();
+    let mut completions: Vec<Completion> = Vec::new();
     for parked in parked {
         match parked.content {
             ParkedContent::Message { completion, .. } => {
                 completion.mark_submitted();
-                origins.push(completion);
+                completions.push(completion);
             }
             ParkedContent::Commit(commit) => {
                 commit.finish(of_commits);
             }
         }
     }
-    complete::report_outcomes(engine, &origins, |_| of_messages);
+    complete::report_outcomes(engine, &completions, |_| of_messages);
 }

@@ -76,11 +76,11 @@ pub(crate) fn restore_batch(
     // Most batches concern a single queue, so the last lookup is cached.
     let mut last: Option<(u64, Option<Arc<Queue>>)> = None;
     let mut live = |queue: u64| match &last {
-        Some((found, answer)) if *found == queue => answer.clone(),
+        Some((found, cached)) if *found == queue => cached.clone(),
         _ => {
-            let answer = live(queue);
-            last = Some((queue, answer.clone()));
-            answer
+            let cached = live(queue);
+            last = Some((queue, cached.clone()));
+            cached
         }
     };
     for command in commands {

@@ -170,7 +170,7 @@ impl Route {
     /// succeed or fail together, and share one copy.
     pub(crate) fn parts(&self, engine: &Engine, progress: &RepublishProgress) -> Vec<Arc<Route>> {
         let mut parts: Vec<Route> = Vec::new();
-        let mut lanes: Vec<(QueueDriver, Vec<Arc<Queue>>)> = Vec::new();
+        let mut by_driver: Vec<(QueueDriver, Vec<Arc<Queue>>)> = Vec::new();
         for queue in self
             .queues()
             .filter(|queue| !progress.is_accepted_by(queue.id))
@@ -179,12 +179,15 @@ impl Route {
                 parts.push(Route::of(std::iter::once(queue.clone())));
                 continue;
             }
-            match lanes.iter_mut().find(|(driver, _)| *driver == queue.driver) {
+            match by_driver
+                .iter_mut()
+                .find(|(driver, _)| *driver == queue.driver)
+            {
                 Some((_, queues)) => queues.push(queue.clone()),
-                None => lanes.push((queue.driver, vec![queue.clone()])),
+                None => by_driver.push((queue.driver, vec![queue.clone()])),
             }
         }
-        for (_, queues) in lanes {
+        for (_, queues) in by_driver {
             parts.push(Route::of(queues.into_iter()));
         }
         for (store, delay_ms) in &self.delays {
@@ -299,7 +302,7 @@ impl Route {
         meta: &EntryMeta,
         message: &NewMessage<'_>,
         turn: &mut TransientBatch,
-        origin: &mut impl FnMut() -> Completion,
+        completion: &mut impl FnMut() -> Completion,
     ) {
         for (group, queues) in &self.groups {
             let publication = PublishCommand {
@@ -312,11 +315,11 @@ impl Route {
                 *group,
                 &engine.context.write_backlog,
                 &publication,
-                origin(),
+                completion(),
             );
         }
         if !self.transient.is_empty() {
-            turn.add(self, meta, message, origin());
+            turn.add(self, meta, message, completion());
         }
     }
 }

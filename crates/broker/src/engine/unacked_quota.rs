@@ -140,8 +140,8 @@ impl Engine {
             if !is_meant || session.is_remote() {
                 continue;
             }
-            let holders = session.channels.lock().clone();
-            holders
+            let channels = session.channels.lock().clone();
+            channels
                 .iter()
                 .for_each(|channel| self.assign_quotas(channel));
         }

@@ -94,7 +94,7 @@ fn read_checkpoint(bytes: &[u8]) -> bool {
         .chain([floor])
         .flat_map(|id| [id.wrapping_sub(1), id, id.wrapping_add(1)]);
     let probes = Vec::from_iter(near.map(|id| (id, checkpoint.is_removed(id))));
-    let mut ledger = CheckpointState::from_checkpoint(checkpoint);
+    let mut checkpoint_state = CheckpointState::from_checkpoint(checkpoint);
     // Joining must keep every live entry alive.
     let live = Vec::from_iter(
         probes
@@ -102,9 +102,9 @@ fn read_checkpoint(bytes: &[u8]) -> bool {
             .filter(|(_, is_dead)| !is_dead)
             .map(|(id, _)| *id),
     );
-    ledger.merge_ranges(|from| live.iter().copied().filter(|id| *id >= from).min());
+    checkpoint_state.merge_ranges(|from| live.iter().copied().filter(|id| *id >= from).min());
     let mut written = Vec::new();
-    ledger.write(floor, &mut written);
+    checkpoint_state.write(floor, &mut written);
     let again = QueueCheckpoint::read(&written).expect("a written checkpoint can be read");
     for (id, is_dead) in probes {
         assert_eq!(again.is_removed(id), is_dead, "entry {id}");
@@ -158,15 +158,15 @@ pub(crate) fn valid_batch() -> Vec<u8> {
 
 /// Returns valid inputs: a batch and a checkpoint.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let mut ledger = CheckpointState::default();
+    let mut checkpoint_state = CheckpointState::default();
     for id in [3, 4, 9, 20] {
-        ledger.record_removal(EntryId(id), true);
+        checkpoint_state.record_removal(EntryId(id), true);
     }
-    ledger.record_return(
+    checkpoint_state.record_return(
         EntryId(7),
         sample_state(RequeueState::Delayed(Timestamp(5))),
     );
     let mut checkpoint = Vec::new();
-    ledger.write(2, &mut checkpoint);
+    checkpoint_state.write(2, &mut checkpoint);
     vec![valid_batch(), checkpoint]
 }

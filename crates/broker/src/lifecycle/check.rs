@@ -127,8 +127,8 @@ fn problems(known: &StoredState, checked: &DirectoryReport) -> Vec<String> {
         let what = format!("queue store {store}");
         problems.push(OpenError::Unreadable { what }.to_string());
     }
-    if let Some((index, fault)) = &known.unreadable_batch {
-        let what = format!("log entry {index} ({fault})");
+    if let Some((index, error)) = &known.unreadable_batch {
+        let what = format!("log entry {index} ({error})");
         problems.push(OpenError::Unreadable { what }.to_string());
     }
     if known.metadata_readable

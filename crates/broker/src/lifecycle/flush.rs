@@ -285,7 +285,7 @@ impl Owner for StoreOwner {
         let Some(node) = self.node.upgrade() else {
             return Vec::new();
         };
-        let (unwanted, room) = queue.with_state(|state| {
+        let (unwanted, capacity) = queue.with_state(|state| {
             let mut unwanted = Vec::new();
             for (id, location) in moved {
                 if state.relocate(tier, EntryId(*id), *location) {
@@ -296,10 +296,10 @@ impl Owner for StoreOwner {
                 }
                 unwanted.push(*location);
             }
-            let room = queue.report_size(node.context(), clock::now(), state);
-            (unwanted, room)
+            let capacity = queue.report_size(node.context(), clock::now(), state);
+            (unwanted, capacity)
         });
-        if room {
+        if capacity {
             node.engine.release_parked(&queue);
         }
         unwanted

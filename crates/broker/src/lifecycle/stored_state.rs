@@ -148,10 +148,10 @@ impl StoredState {
                 }
             }
             ScannedData::Record { index, payload, .. } => {
-                let fault = BatchCommands::of(payload)
+                let error = BatchCommands::of(payload)
                     .map_or_else(Some, |mut commands| commands.find_map(Result::err));
-                if let Some(fault) = fault {
-                    self.unreadable_batch.get_or_insert((*index, fault));
+                if let Some(error) = error {
+                    self.unreadable_batch.get_or_insert((*index, error));
                 }
                 for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
                     match command {

@@ -211,14 +211,14 @@ impl DeadLetterReceipt {
         queue: QueueId,
         attempt: DeadLetterAttempt,
         progress: RepublishProgress,
-        verdicts: u32,
+        outcome_count: u32,
     ) -> Self {
         Self {
             queue,
             attempt,
             progress,
             accepted: Mutex::default(),
-            pending: AtomicU32::new(verdicts),
+            pending: AtomicU32::new(outcome_count),
             rejected: AtomicBool::new(false),
         }
     }
@@ -240,14 +240,16 @@ impl DeadLetterReceipt {
 }
 
 /// Returns how many messages these completions stand for.
-pub(crate) fn message_count(origins: &[Completion]) -> usize {
-    origins.iter().map(Completion::message_count).sum()
+pub(crate) fn message_count(completions: &[Completion]) -> usize {
+    completions.iter().map(Completion::message_count).sum()
 }
 
 /// Returns the removal batches among these completions.
-pub(crate) fn removal_batches(origins: &[Completion]) -> impl Iterator<Item = RemovalBatchId> {
-    origins.iter().filter_map(|completion| match completion {
-        Completion::Removals(removal_batch) => Some(*removal_batch),
-        _ => None,
-    })
+pub(crate) fn removal_batches(completions: &[Completion]) -> impl Iterator<Item = RemovalBatchId> {
+    completions
+        .iter()
+        .filter_map(|completion| match completion {
+            Completion::Removals(removal_batch) => Some(*removal_batch),
+            _ => None,
+        })
 }

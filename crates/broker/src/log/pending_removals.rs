@@ -173,9 +173,9 @@ impl PendingRemovals {
 mod tests {
     use super::*;
 
-    fn send(ends: &mut PendingRemovals) -> RemovalBatchId {
-        ends.add(QueueId(1), RemovedMessages::default());
-        ends.submit().unwrap()
+    fn send(removals: &mut PendingRemovals) -> RemovalBatchId {
+        removals.add(QueueId(1), RemovedMessages::default());
+        removals.submit().unwrap()
     }
 
     #[test]
@@ -207,32 +207,33 @@ mod tests {
 
     #[test]
     fn commit_status_waits_for_earlier_removal_batches_only() {
-        let (mut ends, now) = (PendingRemovals::default(), Instant::now());
-        let [first, second, _] = [(); 3].map(|()| send(&mut ends));
-        ends.on_committed(second);
-        assert_eq!(ends.commit_status(second, now), CommitStatus::Pending);
+        let (mut removals, now) = (PendingRemovals::default(), Instant::now());
+        let [first, second, _] = [(); 3].map(|()| send(&mut removals));
+        removals.on_committed(second);
+        assert_eq!(removals.commit_status(second, now), CommitStatus::Pending);
         assert_eq!(
-            ends.commit_status(second, Instant::now() + OVERDUE_AFTER),
+            removals.commit_status(second, Instant::now() + OVERDUE_AFTER),
             CommitStatus::Overdue
         );
-        ends.on_committed(first);
-        assert_eq!(ends.commit_status(second, now), CommitStatus::Committed);
+        removals.on_committed(first);
+        assert_eq!(removals.commit_status(second, now), CommitStatus::Committed);
     }
 
     #[test]
     fn requeued_removals_stay_pending_until_their_next_batch_is_committed() {
-        let (mut ends, now) = (PendingRemovals::default(), Instant::now());
-        let lots = [(); 2].map(|()| send(&mut ends));
-        ends.add(QueueId(2), RemovedMessages::default());
-        lots.iter()
-            .for_each(|removal_batch| ends.reopen(*removal_batch));
-        let again = send(&mut ends);
+        let (mut removals, now) = (PendingRemovals::default(), Instant::now());
+        let batches = [(); 2].map(|()| send(&mut removals));
+        removals.add(QueueId(2), RemovedMessages::default());
+        batches
+            .iter()
+            .for_each(|removal_batch| removals.reopen(*removal_batch));
+        let again = send(&mut removals);
         assert_eq!(
-            lots.map(|removal_batch| ends.commit_status(removal_batch, now)),
+            batches.map(|removal_batch| removals.commit_status(removal_batch, now)),
             [CommitStatus::Pending; 2]
         );
-        assert_eq!(ends.of_queue(QueueId(1)).count(), 3);
-        ends.on_committed(again);
-        assert_eq!(ends.last_pending(), None);
+        assert_eq!(removals.of_queue(QueueId(1)).count(), 3);
+        removals.on_committed(again);
+        assert_eq!(removals.last_pending(), None);
     }
 }

@@ -92,7 +92,7 @@ impl MetadataProposer {
         }
     }
 
-    /// Proposes a change, given together with its encoded form. Sends the result to `answer` within
+    /// Proposes a change, given together with its encoded form. Sends the result to `sender` within
     /// [`METADATA_MS_MAX`].
     pub(super) fn propose(
         self: &Arc<Self>,
@@ -100,7 +100,7 @@ impl MetadataProposer {
         (change, written): (&MetadataChange, Vec<u8>),
         origin: ChangeOrigin,
         has_majority: bool,
-        answer: ResultSender,
+        sender: ResultSender,
     ) {
         let Some(runtime) = &self.runtime else { return };
         let mut request = Proposal {
@@ -117,18 +117,18 @@ impl MetadataProposer {
 
         runtime.spawn(async move {
             let time_limit = Duration::from_millis(METADATA_MS_MAX);
-            let answered = timeout(time_limit, request.run(has_majority))
+            let result = timeout(time_limit, request.run(has_majority))
                 .await
                 .ok()
                 .flatten();
             // The caller may have stopped waiting.
-            let _ = answer.send(answered.unwrap_or_else(|| (0, Err(request.refusal()))));
+            let _ = sender.send(result.unwrap_or_else(|| (0, Err(request.refusal()))));
         });
     }
 
-    pub(crate) fn notify(&self, ticket: u64, fate: AttemptEvent) {
+    pub(crate) fn notify(&self, ticket: u64, event: AttemptEvent) {
         if let Some(open) = self.attempts.lock().get(&ticket) {
-            let _ = open.send(fate);
+            let _ = open.send(event);
         }
     }
 
@@ -167,9 +167,9 @@ impl Proposal {
                 self.probe().await?;
             }
             let mut is_unknown = false;
-            for fate in std::iter::successors(Some(first), |_| attempt.events.try_recv().ok()) {
-                match fate {
-                    AttemptEvent::Applied(answered) => return Some(answered),
+            for event in std::iter::successors(Some(first), |_| attempt.events.try_recv().ok()) {
+                match event {
+                    AttemptEvent::Applied(result) => return Some(result),
                     AttemptEvent::SnapshotInstalled => is_unknown = true,
                     AttemptEvent::Abandoned => {}
                 }
@@ -194,17 +194,17 @@ impl Proposal {
     }
 
     fn stage(&self, change: &[u8], origin: Option<&ChangeOrigin>) -> ProposalAttempt {
-        let (asking, ticket) = (self.proposer.clone(), rand::random());
-        let (teller, fates) = unbounded_channel();
-        asking.attempts.lock().insert(ticket, teller);
+        let (proposer, ticket) = (self.proposer.clone(), rand::random());
+        let (event_sender, events) = unbounded_channel();
+        proposer.attempts.lock().insert(ticket, event_sender);
         if let Some(origin) = origin {
-            asking.keep_origin(ticket, origin);
+            proposer.keep_origin(ticket, origin);
         }
-        stage_with_ticket(&self.staging, asking.node, ticket, change);
+        stage_with_ticket(&self.staging, proposer.node, ticket, change);
         ProposalAttempt {
-            proposer: asking,
+            proposer,
             ticket,
-            events: fates,
+            events,
         }
     }
 

@@ -56,7 +56,7 @@ fn declares_stream(change: &MetadataChange) -> bool {
         return false;
     };
     let named = wanted.arguments.get(QUEUE_TYPE);
-    named.and_then(|word| word.as_str()) == Some(QueueKind::Stream.name())
+    named.and_then(|kind| kind.as_str()) == Some(QueueKind::Stream.name())
 }
 
 fn sets_policy_key(change: &MetadataChange, key: &str) -> bool {

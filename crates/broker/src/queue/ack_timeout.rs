@@ -50,7 +50,7 @@ impl Queue {
             Effect::TimedOut(late) => Some(&**late),
             _ => None,
         });
-        let told = late.filter_map(|late| {
+        let timed_out = late.filter_map(|late| {
             let channel = state.clients.channels.get(&late.channel)?;
             let tag = channel
                 .deliveries
@@ -68,7 +68,7 @@ impl Queue {
             };
             Some((channel.clone(), late.clone(), kind))
         });
-        told.collect()
+        timed_out.collect()
     }
 
     /// Records that the broker is blocking the client of this channel, so that the deliveries which

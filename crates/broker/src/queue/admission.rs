@@ -359,10 +359,10 @@ impl AdmissionControl {
     }
 
     /// Reads the state, for listings.
-    pub(crate) fn with_state<R>(&self, look: impl FnOnce(&AdmissionState) -> R) -> R {
+    pub(crate) fn with_state<R>(&self, visit: impl FnOnce(&AdmissionState) -> R) -> R {
         match &*self.state.lock() {
-            Some(state) => look(state),
-            None => look(&AdmissionState::new(&QueueSettings::default())),
+            Some(state) => visit(state),
+            None => visit(&AdmissionState::new(&QueueSettings::default())),
         }
     }
 

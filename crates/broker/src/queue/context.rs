@@ -222,8 +222,8 @@ impl QueueContext {
     pub(crate) fn has_memory_for(&self, queue: &Queue, resident_bytes: u64, bytes: u64) -> bool {
         let memory = &self.flow.memory;
         let coming_bytes = bytes + self.write_backlog.staged_bytes();
-        let must_look = memory.needs_check(bytes) || self.write_backlog.is_high();
-        !must_look || memory.admits(&queue.vhost, resident_bytes, coming_bytes)
+        let must_check = memory.needs_check(bytes) || self.write_backlog.is_high();
+        !must_check || memory.admits(&queue.vhost, resident_bytes, coming_bytes)
     }
 
     /// Requests that all but the first `keep_bytes` of a queue's messages are paged out. Returns at

@@ -316,12 +316,12 @@ impl DeadLettersInFlight {
     /// Waits until as many dead letters have completed as were submitted before the call. The wait
     /// has a short timeout, because a target queue may have lost its majority.
     pub(crate) async fn wait_all_completed(&self) {
-        let departed = self.submitted.load(Ordering::Acquire);
-        let have_landed = || self.completed.load(Ordering::Acquire) >= departed;
-        if have_landed() {
+        let submitted = self.submitted.load(Ordering::Acquire);
+        let have_completed = || self.completed.load(Ordering::Acquire) >= submitted;
+        if have_completed() {
             return;
         }
         // A timeout is not an error for the caller.
-        let _ = timeout(DEAD_LETTER_WAIT_MAX, until(&self.changed, have_landed)).await;
+        let _ = timeout(DEAD_LETTER_WAIT_MAX, until(&self.changed, have_completed)).await;
     }
 }

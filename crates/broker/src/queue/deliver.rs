@@ -267,7 +267,7 @@ fn push_to_channel(
         return 0;
     }
     deliveries.record_queue(queue.id, |id| context.has_queue(id));
-    let is_guest = channel.connection.is_remote();
+    let is_remote = channel.connection.is_remote();
     let mut had_places = 0;
     let mut traffic = QueueTraffic::default();
     for (delivery, out) in run.iter().zip(&mut *out) {
@@ -276,7 +276,7 @@ fn push_to_channel(
         };
         traffic.delivered(delivery.no_ack, delivery.redelivered);
         let unacked = &mut deliveries.unacked;
-        *delivery_tag = if is_guest {
+        *delivery_tag = if is_remote {
             // The channel's own node assigns and tracks the tag.
             delivery.entry.0
         } else if delivery.no_ack {
@@ -286,7 +286,7 @@ fn push_to_channel(
             unacked.push(queue.id, delivery.entry, delivery.consumer).0
         };
     }
-    if traffic.redeliver > 0 && !is_guest && queue.driver.is_replicated() {
+    if traffic.redeliver > 0 && !is_remote && queue.driver.is_replicated() {
         record_redeliveries(context, queue, run);
     }
     *of_queue += traffic;

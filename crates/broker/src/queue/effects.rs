@@ -70,8 +70,8 @@ impl Queue {
                         self.count_removal(context, state, RemovalReason::Refused);
                     }
                     self.record_removal(context, state, id, &content);
-                    let storm = &mut state.throttles.get_or_insert_default().refusals;
-                    if let Some(messages) = storm.add(clock::now(), 1) {
+                    let throttle = &mut state.throttles.get_or_insert_default().refusals;
+                    if let Some(messages) = throttle.add(clock::now(), 1) {
                         context.report_incident(self, IncidentKind::PublishesRefused { messages });
                     }
                 }
@@ -93,7 +93,7 @@ impl Queue {
                 delivery_count,
                 acquired_count,
                 kept,
-                history: past,
+                history,
             } => {
                 let letter = DeadLetterEffect {
                     id,
@@ -102,7 +102,7 @@ impl Queue {
                     delivery_count,
                     acquired_count,
                     kept,
-                    history: past,
+                    history,
                 };
                 self.enqueue_dead_letter(context, state, letter, deferred);
             }
@@ -139,9 +139,9 @@ impl Queue {
                 acquired_count,
                 until,
             } => {
-                let standing = until.map_or(RequeueState::Ready, RequeueState::Delayed);
+                let requeue_state = until.map_or(RequeueState::Ready, RequeueState::Delayed);
                 let counts = (delivery_count, acquired_count);
-                let record = self.record_requeue(context, state, id, counts, standing);
+                let record = self.record_requeue(context, state, id, counts, requeue_state);
                 if let Some(record) = record.filter(|_| self.driver.is_replicated()) {
                     state.await_record(id, record);
                 }

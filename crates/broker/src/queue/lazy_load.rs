@@ -56,14 +56,14 @@ fn load_all(state: &mut QueueState) {
     let failing = state
         .unloaded
         .as_ref()
-        .and_then(|cold| cold.context.upgrade());
+        .and_then(|unloaded| unloaded.context.upgrade());
     if let Err(error) = state.load_below(u64::MAX) {
         tracing::error!(%error, "failed to read the segment files of a queue");
         if let Some(context) = &failing {
             context.fail(&error.to_string());
         }
     }
-    let driver = state.unloaded.take().map(|cold| cold.lane);
+    let driver = state.unloaded.take().map(|unloaded| unloaded.driver);
     // Only the leader runs queue rules. A follower does this when it becomes the leader.
     let leads = failing
         .zip(driver)
@@ -81,7 +81,7 @@ fn load_all(state: &mut QueueState) {
 pub(crate) struct Unloaded {
     context: Weak<QueueContext>,
     store: StoreId,
-    lane: QueueDriver,
+    driver: QueueDriver,
     segments: Arc<SegmentStore>,
     /// The checkpoint's floor: all entries with a lower id are removed.
     floor: u64,
@@ -107,7 +107,7 @@ impl QueueState {
         self.unloaded = Some(Box::new(Unloaded {
             context: context.weak_context.clone(),
             store: queue.store(),
-            lane: queue.driver,
+            driver: queue.driver,
             segments: Arc::clone(context.storage.segments()),
             floor: checkpoint.floor,
             items: Vec::new(),
@@ -120,21 +120,21 @@ impl QueueState {
 
     /// Loads the stored messages whose ids are less than `below`.
     pub(crate) fn load_below(&mut self, below: u64) -> Result<(), StorageError> {
-        let Some(mut cold) = self.unloaded.take() else {
+        let Some(mut unloaded) = self.unloaded.take() else {
             return Ok(());
         };
-        let taken = self.load_groups(&mut cold, below, usize::MAX);
-        self.unloaded = Some(cold);
+        let taken = self.load_groups(&mut unloaded, below, usize::MAX);
+        self.unloaded = Some(unloaded);
         taken.map(|_| ())
     }
 
     /// Loads about one segment. Returns whether there may be more.
     pub(crate) fn load_some(&mut self) -> Result<bool, StorageError> {
-        let Some(mut cold) = self.unloaded.take() else {
+        let Some(mut unloaded) = self.unloaded.take() else {
             return Ok(false);
         };
-        let taken = self.load_groups(&mut cold, u64::MAX, 1);
-        self.unloaded = Some(cold);
+        let taken = self.load_groups(&mut unloaded, u64::MAX, 1);
+        self.unloaded = Some(unloaded);
         taken
     }
 
@@ -142,23 +142,23 @@ impl QueueState {
     /// segments. Returns whether there may be more.
     fn load_groups(
         &mut self,
-        cold: &mut Unloaded,
+        unloaded: &mut Unloaded,
         below: u64,
         groups_max: usize,
     ) -> Result<bool, StorageError> {
         let mut groups_taken = 0;
         loop {
-            while let Some(items) = cold.next_run(below, &self.checkpoint) {
+            while let Some(items) = unloaded.next_run(below, &self.checkpoint) {
                 match items {
-                    [item] => self.restore_stored(cold, item),
-                    items => self.restore_run(cold, items),
+                    [item] => self.restore_stored(unloaded, item),
+                    items => self.restore_run(unloaded, items),
                 }
-                cold.loaded += items.len();
+                unloaded.loaded += items.len();
             }
-            if cold.loaded < cold.items.len() || groups_taken >= groups_max {
+            if unloaded.loaded < unloaded.items.len() || groups_taken >= groups_max {
                 return Ok(true);
             }
-            if !cold.read_next_group(below, &self.checkpoint)? {
+            if !unloaded.read_next_group(below, &self.checkpoint)? {
                 return Ok(false);
             }
             groups_taken += 1;
@@ -167,7 +167,7 @@ impl QueueState {
 
     /// Restores a run of items that differ only in size and have neither an expiry nor a delivery
     /// state.
-    fn restore_run(&mut self, cold: &Unloaded, items: &[RecoveredItem]) {
+    fn restore_run(&mut self, unloaded: &Unloaded, items: &[RecoveredItem]) {
         let is_in_order = |first: &RecoveredItem| {
             let last = self.machine.last_id();
             last.is_none_or(|last| last.0 < first.id)
@@ -176,7 +176,7 @@ impl QueueState {
             // Restore them one by one, to find those that are out of order.
             return items
                 .iter()
-                .for_each(|item| self.restore_stored(cold, item));
+                .for_each(|item| self.restore_stored(unloaded, item));
         };
         let priority = Attributes::unpack(first.attributes).priority;
         let messages = items.iter().map(|item| {
@@ -186,7 +186,7 @@ impl QueueState {
         self.machine.restore_packed(priority, true, messages);
     }
 
-    fn restore_stored(&mut self, cold: &Unloaded, item: &RecoveredItem) {
+    fn restore_stored(&mut self, unloaded: &Unloaded, item: &RecoveredItem) {
         let attributes = Attributes::unpack(item.attributes);
         let entry = Entry {
             id: EntryId(item.id),
@@ -199,7 +199,7 @@ impl QueueState {
             acquired_count: 0,
         };
         if !self.machine.restore(entry) {
-            tracing::error!(store = %cold.store, entry = item.id, "skipped a stored message that is out of order in its segment file");
+            tracing::error!(store = %unloaded.store, entry = item.id, "skipped a stored message that is out of order in its segment file");
             return;
         }
         if let Some(counted) = self.checkpoint.delivery_state_of(item.id) {

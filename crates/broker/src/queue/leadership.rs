@@ -62,11 +62,11 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         self.with_state(|state| {
-            let is_news = state.machine.entry(id).is_some_and(|entry| {
+            let is_new = state.machine.entry(id).is_some_and(|entry| {
                 matches!(entry.state, EntryState::Ready | EntryState::Delayed { .. })
                     && entry.acquired_count <= counted.acquired_count
             });
-            if is_news && counted.restore(&mut state.machine, id) {
+            if is_new && counted.restore(&mut state.machine, id) {
                 state.checkpoint.record_return(id, counted);
             }
         });
@@ -102,9 +102,9 @@ impl Queue {
             Some(given) => {
                 let kept: BTreeSet<EntryId> = held.iter().copied().collect();
                 let given = given.into_iter();
-                let astray: Vec<EntryId> = given.filter(|entry| !kept.contains(entry)).collect();
+                let unclaimed: Vec<EntryId> = given.filter(|entry| !kept.contains(entry)).collect();
                 let back = Settlement::Requeue(ReturnCause::NodeDown);
-                machine.settle(now, channel.id, &astray, back, effects);
+                machine.settle(now, channel.id, &unclaimed, back, effects);
                 machine.resume(id, Pause::from_bits(u8::MAX));
                 machine.pause(id, consumer.paused);
                 machine.set_prefetch(id, consumer.prefetch);

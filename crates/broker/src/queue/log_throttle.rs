@@ -37,7 +37,7 @@ impl LogThrottle {
         self.last_at = Some(now);
         if self
             .reported_at
-            .is_some_and(|told| now.since(told) < REPORT_INTERVAL)
+            .is_some_and(|logged_at| now.since(logged_at) < REPORT_INTERVAL)
         {
             return None;
         }
@@ -57,13 +57,13 @@ mod tests {
 
     #[test]
     fn a_repeated_incident_is_logged_once_a_minute_and_counted_in_full() {
-        let mut storm = LogThrottle::default();
-        assert_eq!(storm.add(Timestamp(5), 1), Some(1));
+        let mut throttle = LogThrottle::default();
+        assert_eq!(throttle.add(Timestamp(5), 1), Some(1));
         for at in 0..1_000 {
-            assert_eq!(storm.add(Timestamp(6 + at), 1), None);
+            assert_eq!(throttle.add(Timestamp(6 + at), 1), None);
         }
-        assert_eq!(storm.add(Timestamp(60_005), 2), Some(1_002));
-        assert_eq!(storm.total, 1_003);
-        assert_eq!(storm.last_at, Some(Timestamp(60_005)));
+        assert_eq!(throttle.add(Timestamp(60_005), 2), Some(1_002));
+        assert_eq!(throttle.total, 1_003);
+        assert_eq!(throttle.last_at, Some(Timestamp(60_005)));
     }
 }

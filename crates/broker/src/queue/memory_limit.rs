@@ -81,8 +81,8 @@ impl MemoryLimit {
         }
         let step = self.limit_bytes.unwrap_or(0) / PAGE_OUT_STEP_DIVISOR;
         // Small growth during a page-out is left to `page_out_rest`.
-        let asked = self.last_page_out_bytes..self.last_page_out_bytes + step.max(1);
-        if asked.contains(&self.resident_bytes) {
+        let requested = self.last_page_out_bytes..self.last_page_out_bytes + step.max(1);
+        if requested.contains(&self.resident_bytes) {
             return None;
         }
         self.last_page_out_bytes = self.resident_bytes;

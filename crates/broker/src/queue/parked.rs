@@ -56,12 +56,12 @@ impl ParkedMessage {
             ParkLocation::Disk => {
                 batch::put_blob(&mut blob, message);
                 match channel.spill.lock().write(&context.data_dir, &[&blob]) {
-                    Ok(spot) => {
+                    Ok(span) => {
                         context
                             .flow
                             .parked_disk_bytes
                             .fetch_add(len, Ordering::Relaxed);
-                        ParkedBytes::Disk(spot)
+                        ParkedBytes::Disk(span)
                     }
                     Err(error) => {
                         tracing::error!(%error, "failed to write a blocked publisher's message to disk");
@@ -84,7 +84,7 @@ impl ParkedMessage {
     pub(crate) fn blob(&self) -> Option<Bytes> {
         match &self.bytes {
             ParkedBytes::Memory(bytes) => Some(bytes.clone()),
-            ParkedBytes::Disk(spot) => match self.channel.spill.lock().read(*spot) {
+            ParkedBytes::Disk(span) => match self.channel.spill.lock().read(*span) {
                 Ok(bytes) => Some(bytes),
                 Err(error) => {
                     tracing::error!(%error, "failed to read a blocked publisher's message from disk");
@@ -111,10 +111,10 @@ impl Drop for ParkedMessage {
                 self.channel.connection.memory.parked.sub(self.len);
                 ParkLocation::Memory
             }
-            ParkedBytes::Disk(spot) => {
+            ParkedBytes::Disk(span) => {
                 let parked = &context.flow.parked_disk_bytes;
                 parked.fetch_sub(self.len, Ordering::Relaxed);
-                self.channel.spill.lock().release(*spot);
+                self.channel.spill.lock().release(*span);
                 ParkLocation::Disk
             }
         };

@@ -215,7 +215,7 @@ impl Queue {
         state: &mut QueueState,
         id: EntryId,
         counts: (u32, u32),
-        standing: RequeueState,
+        requeue_state: RequeueState,
     ) -> Option<DeliveryState> {
         let entry = state.machine.entry(id);
         let logged = entry.is_some_and(|entry| entry.content.is_logged());
@@ -223,7 +223,7 @@ impl Queue {
         let counted = DeliveryState {
             delivery_count: counts.0,
             acquired_count: counts.1,
-            requeue_state: standing,
+            requeue_state,
         };
         state.checkpoint.record_return(id, counted);
         context.groups.log_requeue(group, self.id, id, counted);

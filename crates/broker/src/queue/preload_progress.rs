@@ -36,9 +36,9 @@ impl PreloadProgress {
     pub(crate) fn add_loaded(&self, count: u64) {
         let taken_in = self.loaded.fetch_add(count, Ordering::Relaxed) + count;
         let of = self.segments.load(Ordering::Relaxed).max(taken_in);
-        let mut told = self.logged_at.lock();
-        if told.is_some_and(|told| told.elapsed() >= PROGRESS_EVERY) {
-            *told = Some(Instant::now());
+        let mut logged_at = self.logged_at.lock();
+        if logged_at.is_some_and(|logged_at| logged_at.elapsed() >= PROGRESS_EVERY) {
+            *logged_at = Some(Instant::now());
             let percent = taken_in * 100 / of;
             tracing::info!(segments = taken_in, of, percent, "recovering queues");
         }

@@ -51,15 +51,15 @@ impl SizeEstimate {
     /// until they arrive.
     pub(super) fn set_remote(&mut self, messages: u64, bytes: u64) {
         let Self {
-            reported: said,
+            reported,
             in_flight: under_way,
             overlap: counted,
         } = self;
-        let grown = counted.messages + messages.saturating_sub(said.messages);
+        let grown = counted.messages + messages.saturating_sub(reported.messages);
         counted.messages = grown.min(under_way.messages);
-        let grown = counted.bytes + bytes.saturating_sub(said.bytes);
+        let grown = counted.bytes + bytes.saturating_sub(reported.bytes);
         counted.bytes = grown.min(under_way.bytes);
-        (said.messages, said.bytes) = (messages, bytes);
+        (reported.messages, reported.bytes) = (messages, bytes);
     }
 }
 

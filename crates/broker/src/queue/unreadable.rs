@@ -77,9 +77,9 @@ impl Queue {
             kept +=
                 u64::from(machine.delay_unreadable(*channel, *entry, now + RETRY_DELAY, effects));
         }
-        let storms = state.throttles.get_or_insert_default();
-        storms.retries.add(now, kept);
-        if let Some(messages) = storms.unreadable.add(now, unreadable.len() as u64) {
+        let throttles = state.throttles.get_or_insert_default();
+        throttles.retries.add(now, kept);
+        if let Some(messages) = throttles.unreadable.add(now, unreadable.len() as u64) {
             let why = context.why_unreadable(self.store(), &first.content);
             context.report_incident(self, IncidentKind::MessagesUnreadable { messages, why });
         }

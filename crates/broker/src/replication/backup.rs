@@ -33,14 +33,9 @@ impl Replication {
             return;
         };
         tokio::spawn(async move {
-            let answer = CallResponse::Backup(this.engine.backup.run(&this.engine, id, step).await);
-            this.send_to(
-                coordinator,
-                &Wire::Response {
-                    number,
-                    response: answer,
-                },
-            );
+            let response =
+                CallResponse::Backup(this.engine.backup.run(&this.engine, id, step).await);
+            this.send_to(coordinator, &Wire::Response { number, response });
         });
     }
 }

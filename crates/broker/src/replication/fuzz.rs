@@ -75,9 +75,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         queue: 2,
         call,
     };
-    let reply = |answer| Wire::Response {
+    let reply = |response| Wire::Response {
         number: 1,
-        response: answer,
+        response,
     };
     let messages = [
         ask(Call::AttachNew(attach.clone(), "tag".to_owned())),

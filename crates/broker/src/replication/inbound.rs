@@ -93,11 +93,8 @@ impl Replication {
                 queue,
                 call,
             } => self.on_call(from, number, queue, call),
-            Wire::Response {
-                number,
-                response: answer,
-            } => {
-                if let Some(requeue) = self.pending_calls.complete(number, answer) {
+            Wire::Response { number, response } => {
+                if let Some(requeue) = self.pending_calls.complete(number, response) {
                     self.send_to(from, &requeue);
                 }
             }
@@ -221,8 +218,8 @@ impl Replication {
                 messages,
                 bytes,
             } => self.on_queue_depth(QueueId(queue), messages, bytes),
-            Wire::QueueStats(figures) => self.remote_stats.receive(from, figures),
-            Wire::ExtendedQueueStats(figures) => self.remote_stats.receive_extended(from, figures),
+            Wire::QueueStats(stats) => self.remote_stats.receive(from, stats),
+            Wire::ExtendedQueueStats(stats) => self.remote_stats.receive_extended(from, stats),
             Wire::QueueBalances(rows) => self.remote_balances.receive(from, rows),
             Wire::ChannelBlocked { queue, channel_id } => {
                 if let Some(queue) = self.context().queue(QueueId(queue)) {
@@ -244,13 +241,11 @@ impl Replication {
             Wire::WithoutLease { index, nodes } => self
                 .apply_barrier
                 .pass(nodes.into_iter().map(NodeId), index),
-            Wire::LeaseRequest {
-                requested_ms: asked_ms,
-            } => self.on_lease_request(from, asked_ms),
+            Wire::LeaseRequest { requested_ms } => self.on_lease_request(from, requested_ms),
             Wire::LeaseGrant {
-                requested_ms: asked_ms,
+                requested_ms,
                 last_index,
-            } => self.on_lease_grant(from, asked_ms, last_index),
+            } => self.on_lease_grant(from, requested_ms, last_index),
             Wire::DirectReply { message } => self.on_direct_reply(&message),
             Wire::DirectReplyTo { name, message } => self.engine.direct_replies.deliver_local(
                 &self.engine,

@@ -24,35 +24,23 @@ pub trait QueryHandler: Send + Sync {
 impl Replication {
     /// Passes another node's query to the handler. It runs in its own task, because it may be slow.
     pub(super) fn on_query(&self, from: NodeId, number: u64, question: Bytes) {
-        let Some(informant) = self.query_handler.get().cloned() else {
-            let answer = CallResponse::Error(WireError::Unavailable);
-            self.send_to(
-                from,
-                &Wire::Response {
-                    number,
-                    response: answer,
-                },
-            );
+        let Some(handler) = self.query_handler.get().cloned() else {
+            let response = CallResponse::Error(WireError::Unavailable);
+            self.send_to(from, &Wire::Response { number, response });
             return;
         };
         let weak = self.weak_self.clone();
         tokio::spawn(async move {
-            let answer = CallResponse::Query(informant.respond(question).await);
+            let response = CallResponse::Query(handler.respond(question).await);
             if let Some(this) = weak.upgrade() {
-                this.send_to(
-                    from,
-                    &Wire::Response {
-                        number,
-                        response: answer,
-                    },
-                );
+                this.send_to(from, &Wire::Response { number, response });
             }
         });
     }
 
     /// Sets the handler for the queries of other nodes. Only the first call has an effect.
-    pub(crate) fn set_query_handler(&self, informant: Arc<dyn QueryHandler>) {
-        let _ = self.query_handler.set(informant);
+    pub(crate) fn set_query_handler(&self, handler: Arc<dyn QueryHandler>) {
+        let _ = self.query_handler.set(handler);
     }
 
     /// Queries another node. Returns `None` if it does not answer in time.
@@ -69,7 +57,7 @@ impl Replication {
             .call_with_timeout(node, QueueId(0), Call::Query(question), timeout)
             .await?
         {
-            CallResponse::Query(answer) => Some(answer),
+            CallResponse::Query(response) => Some(response),
             _ => None,
         }
     }

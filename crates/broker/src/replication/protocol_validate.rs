@@ -40,9 +40,9 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         } => *messages.max(bytes) <= QUEUE_COUNT_MAX,
         Wire::QueueStats(queues) => queues
             .iter()
-            .all(|(_, figures)| figures.largest() <= QUEUE_COUNT_MAX),
-        Wire::ExtendedQueueStats(queues) => queues.iter().all(|(_, figures, resident)| {
-            resident.iter().copied().fold(figures.largest(), u64::max) <= QUEUE_COUNT_MAX
+            .all(|(_, stats)| stats.largest() <= QUEUE_COUNT_MAX),
+        Wire::ExtendedQueueStats(queues) => queues.iter().all(|(_, stats, resident)| {
+            resident.iter().copied().fold(stats.largest(), u64::max) <= QUEUE_COUNT_MAX
         }),
         Wire::StreamReports(reports) => reports
             .iter()

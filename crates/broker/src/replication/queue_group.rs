@@ -108,25 +108,25 @@ impl StateMachine for ReplicatedGroup {
         self.local.can_apply_inline()
     }
 
-    fn apply(&self, entry: CommittedEntry, origins: Vec<Completion>) -> Bytes {
+    fn apply(&self, entry: CommittedEntry, completions: Vec<Completion>) -> Bytes {
         let Some(replication) = self.replication() else {
             return Bytes::new();
         };
         replication
             .engine
-            .mark_removals_committed(self.stream(), &origins);
+            .mark_removals_committed(self.stream(), &completions);
         if !entry.leading {
             self.apply_as_follower(&replication, &entry);
             if replication.context().failure.has_failed() {
                 replication
                     .engine
-                    .reject_unapplied(&entry.payload, &origins);
-            } else if !origins.is_empty() {
+                    .reject_unapplied(&entry.payload, &completions);
+            } else if !completions.is_empty() {
                 replication
                     .context()
                     .write_backlog
                     .remove(message_bytes(&entry.payload));
-                complete::report_outcomes(&replication.engine, &origins, |_| {
+                complete::report_outcomes(&replication.engine, &completions, |_| {
                     PublishOutcome::Stored
                 });
             }
@@ -135,37 +135,38 @@ impl StateMachine for ReplicatedGroup {
         if entry.forwarded {
             apply_previous_leader_commands(&replication, &entry.payload);
         }
-        let rejected = replication
-            .engine
-            .apply_batch(self.stream(), &entry, &origins, |queue| {
-                if entry.forwarded {
-                    replication.broadcast_depth(queue);
-                }
-            });
-        if !origins.is_empty() {
+        let rejected =
+            replication
+                .engine
+                .apply_batch(self.stream(), &entry, &completions, |queue| {
+                    if entry.forwarded {
+                        replication.broadcast_depth(queue);
+                    }
+                });
+        if !completions.is_empty() {
             return Bytes::new();
         }
         let all = || Vec::from_iter(0..publishes_max(&entry.payload));
         encode_rejected(&rejected.unwrap_or_else(all))
     }
 
-    fn abandon(&self, payload: Bytes, origins: Vec<Completion>, why: Abandoned) {
+    fn abandon(&self, payload: Bytes, completions: Vec<Completion>, why: Abandoned) {
         let Some(replication) = self.replication() else {
             return;
         };
         replication
             .engine
-            .abandon_batch(self.stream(), &payload, &origins, why, || {
+            .abandon_batch(self.stream(), &payload, &completions, why, || {
                 self.complete_as_non_member(&replication, &payload);
                 replication.failover_cleanup.restart_dead_letter_retries();
             });
     }
 
-    fn committed_remotely(&self, payload: Bytes, origins: Vec<Completion>, answer: Bytes) {
+    fn committed_remotely(&self, payload: Bytes, completions: Vec<Completion>, response: Bytes) {
         let Some(replication) = self.replication() else {
             return;
         };
-        if origins.is_empty() {
+        if completions.is_empty() {
             return;
         }
         replication
@@ -174,10 +175,10 @@ impl StateMachine for ReplicatedGroup {
             .remove(message_bytes(&payload));
         replication
             .engine
-            .mark_removals_committed(self.stream(), &origins);
+            .mark_removals_committed(self.stream(), &completions);
         self.complete_as_non_member(&replication, &payload);
-        let refused = decode_rejected(&answer);
-        complete::report_outcomes(&replication.engine, &origins, |publish| {
+        let refused = decode_rejected(&response);
+        complete::report_outcomes(&replication.engine, &completions, |publish| {
             match refused.contains(&publish) {
                 true => PublishOutcome::Rejected,
                 false => PublishOutcome::Stored,
@@ -298,8 +299,8 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
 }
 
 /// Decodes the leader's response to a forwarded batch: the positions of the rejected messages.
-pub(crate) fn decode_rejected(answer: &Bytes) -> Vec<usize> {
-    answer
+pub(crate) fn decode_rejected(response: &Bytes) -> Vec<usize> {
+    response
         .chunks_exact(4)
         .filter_map(|place| place.first_chunk::<4>())
         .map(|place| u32::from_le_bytes(*place) as usize)

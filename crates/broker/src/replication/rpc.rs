@@ -191,8 +191,8 @@ impl Replication {
     ) -> Option<CallResponse> {
         let calls = &self.pending_calls;
         let queue = queue.0;
-        let (number, answered) = calls.add(to, GetRequest::of(queue, &call));
-        let asked = self.send_to(
+        let (number, receiver) = calls.add(to, GetRequest::of(queue, &call));
+        let is_sent = self.send_to(
             to,
             &Wire::Call {
                 number,
@@ -200,13 +200,13 @@ impl Replication {
                 call,
             },
         );
-        if !asked {
+        if !is_sent {
             calls.state.lock().waiting.remove(&number);
             return None;
         }
-        let answer = timeout(time_limit, answered).await;
+        let response = timeout(time_limit, receiver).await;
         calls.state.lock().fail(number);
-        answer.ok()?.ok()
+        response.ok()?.ok()
     }
 
     /// Calls the queue's leader. The reattach of a consumer is given up as soon as another node
@@ -252,7 +252,7 @@ impl Replication {
                     Some(CallResponse::Error(error)) => {
                         return Err(CallError::Queue(error.queue_error()));
                     }
-                    Some(answer) => return Ok(Some((node, answer))),
+                    Some(response) => return Ok(Some((node, response))),
                 },
                 Leader::Unknown => {}
             }

@@ -140,27 +140,27 @@ impl DiskSpace {
         let samples = self.samples.lock();
         let (first, last) = (*samples.front()?, *samples.back()?);
         drop(samples);
-        let room_bytes = self
+        let available_bytes = self
             .free_bytes()
             .saturating_sub(limit_bytes.saturating_add(RESERVE_FOR_ACKS_BYTES));
-        forecast(first, last, room_bytes)
+        forecast(first, last, available_bytes)
     }
 }
 
-fn forecast(first: UsageSample, last: UsageSample, room_bytes: u64) -> Option<Forecast> {
+fn forecast(first: UsageSample, last: UsageSample, available_bytes: u64) -> Option<Forecast> {
     let watched_ms = i128::from(last.at.0.checked_sub(first.at.0).filter(|ms| *ms > 0)?);
     let rate = |from: u64, to: u64| (i128::from(to) - i128::from(from)) * 1_000 / watched_ms;
     let growth = rate(first.uncapped_bytes, last.uncapped_bytes);
     let journal_growth = rate(first.journal_bytes, last.journal_bytes).max(0);
     let total_growth = growth + journal_growth;
-    let (room, headroom) = (
-        i128::from(room_bytes),
+    let (available, headroom) = (
+        i128::from(available_bytes),
         i128::from(last.journal_headroom_bytes),
     );
     // The disk fills either while the journal still grows, or after it has reached its cap.
-    let full_in_s = match journal_growth * room <= headroom * total_growth {
-        true => (total_growth > 0).then(|| room / total_growth),
-        false => (growth > 0).then(|| (room - headroom) / growth),
+    let full_in_s = match journal_growth * available <= headroom * total_growth {
+        true => (total_growth > 0).then(|| available / total_growth),
+        false => (growth > 0).then(|| (available - headroom) / growth),
     };
     let full_in_s = full_in_s.filter(|seconds| *seconds <= HORIZON_S);
     Some(Forecast {
@@ -191,9 +191,9 @@ mod tests {
 
     #[test]
     fn the_journal_is_expected_to_grow_only_up_to_its_cap() {
-        let after_ten_seconds = |segment_bytes, journal_bytes, room_bytes| {
+        let after_ten_seconds = |segment_bytes, journal_bytes, available_bytes| {
             let last = with_journal(10, segment_bytes, journal_bytes);
-            let found = forecast(with_journal(0, 0, 0), last, room_bytes).unwrap();
+            let found = forecast(with_journal(0, 0, 0), last, available_bytes).unwrap();
             (found.growth_bytes_per_s, found.full_in_s)
         };
         assert_eq!(after_ten_seconds(0, 4_000, 50_000), (0, None));

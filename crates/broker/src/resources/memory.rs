@@ -97,9 +97,9 @@ impl MemoryPool {
         let limit = self.meter.limit();
         let is_used_up = limit.is_some_and(|limit| self.meter.used() >= limit);
         let is_full = self.refused.swap(false, Ordering::Relaxed) || is_used_up;
-        let mut standing = self.full_state.lock();
-        let (since, is_exhausted) = &mut *standing;
-        let is_news = is_full && since.is_none();
+        let mut full_state = self.full_state.lock();
+        let (since, is_exhausted) = &mut *full_state;
+        let is_new = is_full && since.is_none();
         match *since {
             None if is_full => *since = Some(now),
             Some(at) if is_used_up && now.since(at).0 >= help_within_ms => *is_exhausted = true,
@@ -107,7 +107,7 @@ impl MemoryPool {
         }
         PoolFullness {
             is_full: since.is_some(),
-            became_full: is_news,
+            became_full: is_new,
             is_exhausted: *is_exhausted,
         }
     }
@@ -313,20 +313,22 @@ impl MemoryTree {
     /// Over the node's limit, nothing is admitted. Over the limit of the producers or the vhost,
     /// only messages for queues within their share are admitted.
     pub(crate) fn admits(&self, vhost: &VhostName, resident_bytes: u64, coming_bytes: u64) -> bool {
-        let is_guilty = |pool: &MemoryPool| {
-            let is_guilty = pool.would_exceed(coming_bytes)
+        let is_over_share = |pool: &MemoryPool| {
+            let is_over_share = pool.would_exceed(coming_bytes)
                 && pool.is_over_share(resident_bytes + coming_bytes);
-            if is_guilty {
+            if is_over_share {
                 pool.refused.store(true, Ordering::Relaxed);
             }
-            is_guilty
+            is_over_share
         };
         let vhost = || {
             self.vhosts
                 .get(vhost)
-                .is_some_and(|vhost| is_guilty(&vhost.pool))
+                .is_some_and(|vhost| is_over_share(&vhost.pool))
         };
-        !(self.node_pool().would_exceed(coming_bytes) || is_guilty(self.producer_pool()) || vhost())
+        !(self.node_pool().would_exceed(coming_bytes)
+            || is_over_share(self.producer_pool())
+            || vhost())
     }
 
     /// Returns the node's limit if it is used up and the consumers have also used up their share.

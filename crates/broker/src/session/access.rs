@@ -272,17 +272,17 @@ impl ChannelAccess {
     }
 
     fn publishable(&mut self, node: &Node, exchange: &str) -> Result<PublishPermission, Refusal> {
-        if let Some((last, verdict)) = &self.last
+        if let Some((last, result)) = &self.last
             && is_same_name(&**last, exchange)
         {
-            return Ok(*verdict);
+            return Ok(*result);
         }
-        let verdict = match self.publishable.get(exchange) {
-            Some(verdict) => *verdict,
+        let result = match self.publishable.get(exchange) {
+            Some(result) => *result,
             None => self.look_up_permission(node, exchange)?,
         };
-        self.last = Some((exchange.into(), verdict));
-        Ok(verdict)
+        self.last = Some((exchange.into(), result));
+        Ok(result)
     }
 
     fn look_up_permission(
@@ -301,7 +301,7 @@ impl ChannelAccess {
                 .topic_permission(&self.user, &self.vhost, exchange)
                 .is_some(),
         };
-        let verdict = match has_topic_permission {
+        let result = match has_topic_permission {
             true => PublishPermission::KeysChecked,
             false => PublishPermission::AnyKey,
         };
@@ -309,8 +309,8 @@ impl ChannelAccess {
         if self.publishable.len() >= ROUTES_CACHED_MAX {
             self.publishable.clear();
         }
-        self.publishable.insert(exchange.into(), verdict);
-        Ok(verdict)
+        self.publishable.insert(exchange.into(), result);
+        Ok(result)
     }
 
     fn check_keys(

@@ -50,7 +50,7 @@ impl ControlExchange {
         channel_state: &Arc<ChannelState>,
         publish: &Publish<'_>,
     ) -> Result<bool, Refusal> {
-        let fault = |why: &str| Refusal::DoorMessage {
+        let invalid = |why: &str| Refusal::DoorMessage {
             exchange: publish.exchange.into(),
             why: why.into(),
         };
@@ -62,15 +62,15 @@ impl ControlExchange {
                 .as_i64()
                 .and_then(|number| u64::try_from(number).ok())
                 .map(Some)
-                .ok_or_else(|| fault(&format!("header '{name}' must be a non-negative integer"))),
+                .ok_or_else(|| invalid(&format!("header '{name}' must be a non-negative integer"))),
         };
         let tag = number(TAG_HEADER)?
-            .ok_or_else(|| fault(&format!("header '{TAG_HEADER}' is missing")))?;
+            .ok_or_else(|| invalid(&format!("header '{TAG_HEADER}' is missing")))?;
         let channel = number(CHANNEL_HEADER)?.unwrap_or(channel_state.number.into());
         let reason = match self {
             ControlExchange::Deadline => "",
             ControlExchange::Reason => std::str::from_utf8(publish.body)
-                .map_err(|_| fault("the body is not valid UTF-8"))?,
+                .map_err(|_| invalid("the body is not valid UTF-8"))?,
         };
         let channels = channel_state.connection.channels.lock();
         let named = channels.iter().find(|of| u64::from(of.number) == channel);

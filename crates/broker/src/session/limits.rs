@@ -107,7 +107,7 @@ impl Node {
             .read()
             .publish_rates(user, vhost)
             .collect();
-        let pace = |(what, holder, limit)| match NonZeroU64::new(limit) {
+        let rate_limit = |(what, holder, limit)| match NonZeroU64::new(limit) {
             Some(per_second) => Ok(PublishLimit {
                 what,
                 per_second,
@@ -120,6 +120,6 @@ impl Node {
                 limit,
             }),
         };
-        rates.into_iter().map(pace).collect()
+        rates.into_iter().map(rate_limit).collect()
     }
 }

@@ -77,8 +77,8 @@ impl DeathLog {
         reason: DeathReason,
         outcome: RemovalReason,
     ) {
-        let mut untold = self.unlogged.lock();
-        let deaths = untold.entry((id, reason, outcome));
+        let mut unlogged = self.unlogged.lock();
+        let deaths = unlogged.entry((id, reason, outcome));
         let deaths = deaths.or_insert_with(|| UnloggedDeaths {
             vhost: vhost.clone(),
             queue: name.clone(),
@@ -89,8 +89,8 @@ impl DeathLog {
 
     /// Logs the accumulated deaths and resets them.
     pub(crate) fn flush(&self) {
-        let untold = std::mem::take(&mut *self.unlogged.lock());
-        for ((_, reason, outcome), deaths) in untold {
+        let unlogged = std::mem::take(&mut *self.unlogged.lock());
+        for ((_, reason, outcome), deaths) in unlogged {
             let UnloggedDeaths {
                 vhost,
                 queue,

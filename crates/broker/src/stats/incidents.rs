@@ -266,7 +266,7 @@ fn log_incident(incident: &Incident) {
     let Incident {
         vhost, queue, kind, ..
     } = incident;
-    let shown = |consumer: &Option<ConsumerTag>| match consumer {
+    let describe = |consumer: &Option<ConsumerTag>| match consumer {
         Some(tag) => tag.to_string(),
         None => "none (basic.get)".to_owned(),
     };
@@ -277,7 +277,7 @@ fn log_incident(incident: &Incident) {
             entry,
             returns,
         } => tracing::warn!(
-            %vhost, %queue, consumer = shown(consumer), client, entry, returns,
+            %vhost, %queue, consumer = describe(consumer), client, entry, returns,
             "a consumer requeued the same message too often within a minute; check how it \
              handles this message, or delay redeliveries with the policy key delayed-retry-type"
         ),
@@ -289,7 +289,7 @@ fn log_incident(incident: &Incident) {
             timeout_ms,
             action,
         } => tracing::error!(
-            %vhost, %queue, consumer = shown(consumer), client, channel, delivery_tag, timeout_ms,
+            %vhost, %queue, consumer = describe(consumer), client, channel, delivery_tag, timeout_ms,
             ?action, "consumer timeout: a delivery was not acknowledged in time"
         ),
         IncidentKind::DeadLettersHeld { why } => tracing::warn!(

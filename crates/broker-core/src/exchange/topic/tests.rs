@@ -20,7 +20,7 @@ fn routed(trie: &TopicTrie, key: &str) -> BTreeSet<BindingTarget> {
 fn check(binding_key: &str, matching: &[&str], others: &[&str]) {
     let mut trie = TopicTrie::default();
     trie.bind(binding_key, queue(1));
-    let verdict = |key: &str| {
+    let result = |key: &str| {
         let by_rule = key_matches(binding_key.as_bytes(), key.as_bytes());
         assert_eq!(
             !routed(&trie, key).is_empty(),
@@ -30,10 +30,10 @@ fn check(binding_key: &str, matching: &[&str], others: &[&str]) {
         by_rule
     };
     for key in matching {
-        assert!(verdict(key), "{binding_key:?} must match {key:?}");
+        assert!(result(key), "{binding_key:?} must match {key:?}");
     }
     for key in others {
-        assert!(!verdict(key), "{binding_key:?} must not match {key:?}");
+        assert!(!result(key), "{binding_key:?} must not match {key:?}");
     }
 }
 
@@ -135,7 +135,7 @@ proptest! {
     fn the_trie_agrees_with_the_rule(
         keys in prop::collection::vec(binding_key(), 0..30),
         gone in prop::collection::vec(any::<prop::sample::Index>(), 0..15),
-        asked in prop::collection::vec(routing_key(), 1..15),
+        routing_keys in prop::collection::vec(routing_key(), 1..15),
     ) {
         let mut trie = TopicTrie::default();
         let mut bound: Vec<Option<&String>> = keys.iter().map(Some).collect();
@@ -148,7 +148,7 @@ proptest! {
                 trie.unbind(key, queue(number));
             }
         }
-        for key in &asked {
+        for key in &routing_keys {
             let expected: BTreeSet<BindingTarget> = bound
                 .iter()
                 .enumerate()

@@ -132,7 +132,7 @@ fn a_dead_letter_that_meets_a_waiting_consumer_of_a_classic_queue_is_not_redeliv
 
 #[test]
 fn a_full_consumer_keeps_its_turn_until_a_classic_queue_has_more_for_it() {
-    let story = |kind, next| {
+    let script = |kind, next| {
         format!(
             "
             queue {kind}
@@ -144,8 +144,8 @@ fn a_full_consumer_keeps_its_turn_until_a_classic_queue_has_more_for_it() {
             "
         )
     };
-    check(&story("classic", "c1"));
-    check(&story("quorum", "c2"));
+    check(&script("classic", "c1"));
+    check(&script("quorum", "c2"));
 }
 
 #[test]

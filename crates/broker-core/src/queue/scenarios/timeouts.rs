@@ -172,8 +172,8 @@ fn one_call_takes_back_a_bounded_number_of_late_deliveries() {
     }
     assert_eq!((calls, queue.counts().ready), (3, 10_000));
     // The timeout is reported once, however many calls it takes.
-    let told = out
+    let timed_out = out
         .iter()
         .filter(|effect| matches!(effect, Effect::TimedOut(_)));
-    assert_eq!(told.count(), 1);
+    assert_eq!(timed_out.count(), 1);
 }

@@ -46,12 +46,12 @@ impl<C: ContentHandle> Chunk<C> {
     }
 
     /// Creates a full chunk in packed form.
-    pub(super) fn from_packed(number: u64, first_id: EntryId, resting: PackedCells<C>) -> Self {
+    pub(super) fn from_packed(number: u64, first_id: EntryId, packed: PackedCells<C>) -> Self {
         Self {
             number,
             first_id,
-            live: resting.len() as u16,
-            cells: Cells::Packed(resting),
+            live: packed.len() as u16,
+            cells: Cells::Packed(packed),
         }
     }
 
@@ -156,9 +156,9 @@ impl<C: ContentHandle> Chunk<C> {
     /// Packs the chunk if all its messages are present and can be packed together.
     pub(super) fn try_pack(&mut self) {
         if let Cells::Dense(cells) = &self.cells
-            && let Some(resting) = PackedCells::pack(cells)
+            && let Some(packed) = PackedCells::pack(cells)
         {
-            self.cells = Cells::Packed(resting);
+            self.cells = Cells::Packed(packed);
         }
     }
 
@@ -173,7 +173,7 @@ impl<C: ContentHandle> Chunk<C> {
     #[cold]
     fn unpack(&mut self) {
         match std::mem::replace(&mut self.cells, Cells::Dense(Vec::new())) {
-            Cells::Packed(resting) => self.cells = Cells::Dense(resting.into_cells()),
+            Cells::Packed(packed) => self.cells = Cells::Dense(packed.into_cells()),
             awake => self.cells = awake,
         }
     }

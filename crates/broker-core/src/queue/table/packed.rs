@@ -33,7 +33,7 @@ impl<C: ContentHandle> PackedCells<C> {
     /// the first in level or persistence, or has a handle that cannot be packed.
     pub(super) fn pack(cells: &[Cell<C>]) -> Option<Self> {
         let first = cells.first()?.message.as_ref()?;
-        let mut resting = Vec::with_capacity(cells.len());
+        let mut packed = Vec::with_capacity(cells.len());
         let mut expires = false;
         for cell in cells {
             let message = cell.message.as_ref()?;
@@ -46,14 +46,14 @@ impl<C: ContentHandle> PackedCells<C> {
                 return None;
             }
             expires |= message.expires_at().is_some();
-            resting.push(PackedCell {
+            packed.push(PackedCell {
                 handle: message.content.pack()?,
                 bytes: message.bytes,
             });
         }
         let expiries = || cells.iter().map(|cell| cell.message.as_ref()?.expires_at());
         Some(Self {
-            cells: resting.into_boxed_slice(),
+            cells: packed.into_boxed_slice(),
             ids: ChunkIds::of(cells.iter().map(|cell| cell.id)),
             level: first.level,
             persistent: first.persistent,

@@ -36,12 +36,12 @@ impl FailoverCleanup {
 impl Replication {
     /// Retries dead letters, deletes orphaned queues and sends queue depths. Called once a second.
     pub(crate) fn tick_failover_cleanup(&self) {
-        let calm_s = self
+        let since_change_s = self
             .failover_cleanup
             .since_change_s
             .fetch_add(1, Ordering::Relaxed)
             + 1;
-        if DEAD_LETTER_RETRIES_S.contains(&calm_s) {
+        if DEAD_LETTER_RETRIES_S.contains(&since_change_s) {
             self.engine.retry_dead_letters_of(|_| true);
         }
         self.delete_orphaned_queues();

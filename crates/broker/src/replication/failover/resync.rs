@@ -84,21 +84,21 @@ impl Resync {
         self.step_downs.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Stops waiting for the nodes that `is_there` selects. If the resync ends, because no node is
+    /// Stops waiting for the nodes that `is_done` selects. If the resync ends, because no node is
     /// left or it has timed out, returns the nodes that did not respond.
-    fn stop_waiting_for(&self, is_there: impl Fn(NodeId) -> bool) -> Option<BTreeSet<NodeId>> {
+    fn stop_waiting_for(&self, is_done: impl Fn(NodeId) -> bool) -> Option<BTreeSet<NodeId>> {
         let mut missing = self.awaited.lock();
         let AwaitedNodes {
             nodes,
             deadline: until,
         } = missing.as_mut()?;
-        nodes.retain(|node| !is_there(*node));
+        nodes.retain(|node| !is_done(*node));
         if !nodes.is_empty() && Instant::now() < *until {
             return None;
         }
-        let silent = missing.take().map(|missing| missing.nodes);
+        let unresponsive = missing.take().map(|missing| missing.nodes);
         self.blocks_deliveries.store(false, Ordering::Release);
-        silent
+        unresponsive
     }
 
     /// Returns whether deliveries are blocked until a resync has ended.
@@ -203,12 +203,12 @@ impl Replication {
     }
 
     /// Starts the resync of a group that this node has just begun to lead.
-    pub(crate) fn start_resync(&self, group: u32, roll_call: &Resync) {
+    pub(crate) fn start_resync(&self, group: u32, resync: &Resync) {
         self.remote_stats.request_full_scan();
         let others = self.other_nodes().into_iter();
         let others: BTreeSet<NodeId> = others.filter(|node| self.links.is_up(*node)).collect();
         let me = self.me();
-        roll_call.begin(others.iter().copied().chain([me]).collect());
+        resync.begin(others.iter().copied().chain([me]).collect());
         for node in others {
             self.send_to(node, &Wire::ResyncRequest { group });
         }
@@ -253,8 +253,8 @@ impl Replication {
     /// Advances the pending resync responses. A response is completed once all consumers of the
     /// group's queues are attached to its leader.
     pub(in crate::replication) fn respond_to_resyncs(&self) {
-        let unanswered = self.pending_resyncs.0.lock().clone();
-        for (group, (leader, begun)) in unanswered {
+        let pending = self.pending_resyncs.0.lock().clone();
+        for (group, (leader, begun)) in pending {
             // The request may be from a leader that this node's Raft member does not know yet.
             if self.group_leader(group) != Some(leader) {
                 continue;
@@ -272,22 +272,22 @@ impl Replication {
                 self.replay_settlements(group, leader);
                 self.report_unacked(group, leader);
             }
-            let there = self.is_group_attached(group, leader);
-            if there {
+            let is_attached = self.is_group_attached(group, leader);
+            if is_attached {
                 // No consumer accepts deliveries from the previous leader any more. Replay the
                 // settlements that were added in the meantime.
                 self.replay_settlements(group, leader);
             }
-            let mut unanswered = self.pending_resyncs.0.lock();
-            match unanswered.get_mut(&group) {
-                Some(own) if own.0 == leader && there => drop(unanswered.remove(&group)),
+            let mut pending = self.pending_resyncs.0.lock();
+            match pending.get_mut(&group) {
+                Some(own) if own.0 == leader && is_attached => drop(pending.remove(&group)),
                 Some(own) if own.0 == leader => {
                     own.1 = true;
                     continue;
                 }
                 _ => continue,
             }
-            drop(unanswered);
+            drop(pending);
             match leader == self.me() {
                 true => self.on_resync_done(leader, group),
                 false => drop(self.send_to(leader, &Wire::ResyncDone { group })),
@@ -412,15 +412,16 @@ impl Replication {
         }
     }
 
-    fn advance_resync(&self, group: u32, is_there: impl Fn(NodeId) -> bool) {
+    fn advance_resync(&self, group: u32, is_done: impl Fn(NodeId) -> bool) {
         let own = self.group(group);
-        let Some(silent) = own.and_then(|own| own.machine().resync().stop_waiting_for(is_there))
+        let Some(unresponsive) =
+            own.and_then(|own| own.machine().resync().stop_waiting_for(is_done))
         else {
             return;
         };
         let queues = self.engine.queues_of(stream_of(group));
-        if !silent.is_empty() && !queues.is_empty() {
-            let nodes: Vec<u64> = silent.iter().map(|node| node.0).collect();
+        if !unresponsive.is_empty() && !queues.is_empty() {
+            let nodes: Vec<u64> = unresponsive.iter().map(|node| node.0).collect();
             tracing::warn!(
                 group,
                 ?nodes,

@@ -212,8 +212,9 @@ impl SettlementBuffer {
     ) -> Vec<(u32, NodeId, ReplayAction)> {
         let mut due = Vec::new();
         for mut own in self.groups.iter_mut() {
-            let is_asked = |asked: &PendingBarrier| now < asked.requested_at + BARRIER_RETRY_AFTER;
-            if own.barrier.as_ref().is_some_and(is_asked) {
+            let is_requested =
+                |requested: &PendingBarrier| now < requested.requested_at + BARRIER_RETRY_AFTER;
+            if own.barrier.as_ref().is_some_and(is_requested) {
                 continue;
             }
             if own.runs.is_empty() {
@@ -224,29 +225,29 @@ impl SettlementBuffer {
                 continue;
             };
             let runs = own.runs.iter();
-            let told = runs.take_while(|run| run.sent_to == Some(leader)).count();
-            if told == 0 {
+            let sent_count = runs.take_while(|run| run.sent_to == Some(leader)).count();
+            if sent_count == 0 {
                 due.push((group, leader, ReplayAction::Replay));
                 continue;
             }
-            let mark = self.barrier_ids.next_id();
+            let barrier_id = self.barrier_ids.next_id();
             own.barrier = Some(PendingBarrier {
-                id: mark,
-                up_to: own.first_seq + told as u64,
+                id: barrier_id,
+                up_to: own.first_seq + sent_count as u64,
                 requested_at: now,
             });
-            due.push((group, leader, ReplayAction::RequestBarrier(mark)));
+            due.push((group, leader, ReplayAction::RequestBarrier(barrier_id)));
         }
         due
     }
 
     /// Drops the runs that a committed barrier covers.
-    pub(in crate::replication) fn on_barrier_committed(&self, group: u32, mark: u64) {
+    pub(in crate::replication) fn on_barrier_committed(&self, group: u32, barrier_id: u64) {
         let Some(mut own) = self.groups.get_mut(&group) else {
             return;
         };
-        if let Some(asked) = own.barrier.take_if(|asked| asked.id == mark) {
-            while own.first_seq < asked.up_to && !own.runs.is_empty() {
+        if let Some(requested) = own.barrier.take_if(|requested| requested.id == barrier_id) {
+            while own.first_seq < requested.up_to && !own.runs.is_empty() {
                 own.drop_first();
             }
         }
@@ -276,22 +277,22 @@ impl SettlementBuffer {
         let Some(mut own) = self.groups.get_mut(&group) else {
             return Vec::new();
         };
-        let mut untold: Vec<ReplayRun> = Vec::new();
+        let mut unsent: Vec<ReplayRun> = Vec::new();
         let runs = own.runs.iter_mut();
         for run in runs.filter(|run| run.sent_to != Some(leader)) {
             run.sent_to = Some(leader);
-            match untold.last_mut() {
+            match unsent.last_mut() {
                 Some((queue, entries, counts, how)) if *queue == run.queue && *how == run.how => {
                     entries.extend_from_slice(&run.entries);
                     counts.extend_from_slice(&run.acquired_counts);
                 }
                 _ => {
                     let counts = run.acquired_counts.clone();
-                    untold.push((run.queue, run.entries.to_vec(), counts, run.how));
+                    unsent.push((run.queue, run.entries.to_vec(), counts, run.how));
                 }
             }
         }
-        untold
+        unsent
     }
 
     /// Buffers a requeue that has been sent to `leader`, if any, until it is committed. `deliveries`
@@ -390,14 +391,14 @@ impl Replication {
         {
             match due {
                 ReplayAction::Replay => self.replay_settlements(group, leader),
-                ReplayAction::RequestBarrier(mark) if leader == self.me() => {
-                    self.on_barrier_request(leader, group, mark)
+                ReplayAction::RequestBarrier(barrier_id) if leader == self.me() => {
+                    self.on_barrier_request(leader, group, barrier_id)
                 }
-                ReplayAction::RequestBarrier(mark) => drop(self.send_to(
+                ReplayAction::RequestBarrier(barrier_id) => drop(self.send_to(
                     leader,
                     &Wire::BarrierRequest {
                         group,
-                        barrier: mark,
+                        barrier: barrier_id,
                     },
                 )),
             }
@@ -406,7 +407,12 @@ impl Replication {
 
     /// Stages a barrier for a node. The node is notified once all settlements that it has sent to
     /// the group so far are committed.
-    pub(in crate::replication) fn on_barrier_request(&self, from: NodeId, group: u32, mark: u64) {
+    pub(in crate::replication) fn on_barrier_request(
+        &self,
+        from: NodeId,
+        group: u32,
+        barrier_id: u64,
+    ) {
         if self.group_leader(group) != Some(self.me()) {
             // The settlements before the barrier were not accepted either. The next leader collects
             // them in its resync.
@@ -416,7 +422,7 @@ impl Replication {
             replication: self.weak_self.clone(),
             from,
             group,
-            barrier: mark,
+            barrier: barrier_id,
             step_downs: self.step_downs(group),
         };
         let completion = Completion::Peer(Arc::new(receipt), 0);
@@ -428,17 +434,19 @@ impl Replication {
     /// Confirms a committed barrier to the node that requested it. Does nothing if this node has
     /// stepped down since the request, because settlements before the barrier may then have been
     /// lost.
-    fn confirm_barrier(&self, from: NodeId, group: u32, mark: u64, falls: u64) {
-        if self.step_downs(group) != falls {
+    fn confirm_barrier(&self, from: NodeId, group: u32, barrier_id: u64, step_downs: u64) {
+        if self.step_downs(group) != step_downs {
             return;
         }
         match from == self.me() {
-            true => self.settlement_buffer.on_barrier_committed(group, mark),
+            true => self
+                .settlement_buffer
+                .on_barrier_committed(group, barrier_id),
             false => drop(self.send_to(
                 from,
                 &Wire::BarrierCommitted {
                     group,
-                    barrier: mark,
+                    barrier: barrier_id,
                 },
             )),
         }
@@ -482,16 +490,16 @@ mod tests {
     }
 
     /// Returns the id of the barrier that is requested next.
-    fn mark(settled: &SettlementBuffer) -> u64 {
+    fn barrier_id(settled: &SettlementBuffer) -> u64 {
         match settled.next_actions(Instant::now(), leader)[..] {
-            [(1, LEADER, ReplayAction::RequestBarrier(mark))] => mark,
+            [(1, LEADER, ReplayAction::RequestBarrier(barrier_id))] => barrier_id,
             ref due => panic!("a mark is due, not {due:?}"),
         }
     }
 
-    fn told(settled: &SettlementBuffer, to: NodeId) -> usize {
-        let untold = settled.take_unsent(1, to);
-        untold.iter().map(|run| run.1.len()).sum()
+    fn sent_count(settled: &SettlementBuffer, to: NodeId) -> usize {
+        let unsent = settled.take_unsent(1, to);
+        unsent.iter().map(|run| run.1.len()).sum()
     }
 
     #[test]
@@ -500,13 +508,13 @@ mod tests {
         let first = keep(&settled, &ENTRIES);
         let second = keep(&settled, &ENTRIES[..1]);
         settled.mark_sent(&settled.ticket(1, first, Some(LEADER)));
-        let mark = mark(&settled);
+        let barrier_id = barrier_id(&settled);
         assert_eq!(
             settled.next_actions(Instant::now(), leader),
             [],
             "one question at a time"
         );
-        settled.on_barrier_committed(1, mark);
+        settled.on_barrier_committed(1, barrier_id);
         settled.mark_sent(&settled.ticket(1, second, Some(LEADER)));
         assert_eq!(
             settled.take_unsent(1, NEXT),
@@ -524,8 +532,8 @@ mod tests {
             settled.next_actions(Instant::now(), leader),
             [(1, LEADER, ReplayAction::Replay)]
         );
-        assert_eq!(told(&settled, LEADER), 2);
-        mark(&settled);
+        assert_eq!(sent_count(&settled, LEADER), 2);
+        barrier_id(&settled);
     }
 
     #[test]
@@ -533,10 +541,10 @@ mod tests {
         let settled = SettlementBuffer::default();
         let run = keep(&settled, &ENTRIES);
         settled.mark_sent(&settled.ticket(1, run, Some(LEADER)));
-        let mark = mark(&settled);
+        let barrier_id = barrier_id(&settled);
         settled.reset(1);
-        settled.on_barrier_committed(1, mark);
-        assert_eq!(told(&settled, LEADER), 2);
+        settled.on_barrier_committed(1, barrier_id);
+        assert_eq!(sent_count(&settled, LEADER), 2);
     }
 
     #[test]
@@ -546,7 +554,7 @@ mod tests {
         for _ in 0..20 {
             keep(&settled, &many);
         }
-        assert_eq!(told(&settled, LEADER), BUFFERED_SETTLEMENTS_MAX);
+        assert_eq!(sent_count(&settled, LEADER), BUFFERED_SETTLEMENTS_MAX);
     }
 
     #[test]
@@ -555,10 +563,10 @@ mod tests {
         let [sent, being_sent] =
             [(); 2].map(|()| settled.ticket(1, keep(&settled, &ENTRIES), Some(LEADER)));
         settled.mark_sent(&sent);
-        let barrier = mark(&settled);
+        let barrier = barrier_id(&settled);
         settled.on_link_change(LEADER);
         settled.mark_sent(&being_sent);
         settled.on_barrier_committed(1, barrier);
-        assert_eq!(told(&settled, LEADER), 4);
+        assert_eq!(sent_count(&settled, LEADER), 4);
     }
 }

@@ -129,9 +129,9 @@ impl Replication {
             return;
         }
         // Read and send under the lock, so that an older depth cannot overtake a newer one.
-        let mut told = self.sent_depths.depths.lock();
+        let mut last_sent = self.sent_depths.depths.lock();
         let size = queue_depth(queue);
-        if told.insert((queue.id, to), size) != Some(size) {
+        if last_sent.insert((queue.id, to), size) != Some(size) {
             self.send_depth(to, queue.id, size);
         }
     }
@@ -150,8 +150,8 @@ impl Replication {
 
     /// Sends the depths that have changed since they were last sent. Called on each tick.
     pub(in crate::replication) fn tick_depths(&self) {
-        let told = Vec::from_iter(self.sent_depths.depths.lock().keys().copied());
-        for (id, to) in told {
+        let last_sent = Vec::from_iter(self.sent_depths.depths.lock().keys().copied());
+        for (id, to) in last_sent {
             match self
                 .context()
                 .queue(id)

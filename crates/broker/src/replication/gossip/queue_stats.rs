@@ -174,9 +174,9 @@ struct LastSent {
 impl RemoteStats {
     /// Makes the next scan send all statistics, for a node that has just connected.
     pub(in crate::replication) fn resend_all(&self) {
-        let mut told = self.last_sent.lock();
-        told.stats.clear();
-        told.scans_until_full = 0;
+        let mut last_sent = self.last_sent.lock();
+        last_sent.stats.clear();
+        last_sent.scans_until_full = 0;
     }
 
     /// Makes the next scan a full one, because this node now leads different queues.
@@ -193,22 +193,18 @@ impl RemoteStats {
         self.received.retain(|_, (from, _)| *from != node);
     }
 
-    pub(in crate::replication) fn receive(
-        &self,
-        from: NodeId,
-        figures: Vec<(u64, WireQueueStats)>,
-    ) {
-        for (queue, figures) in figures {
-            self.received.insert(QueueId(queue), (from, figures));
+    pub(in crate::replication) fn receive(&self, from: NodeId, stats: Vec<(u64, WireQueueStats)>) {
+        for (queue, stats) in stats {
+            self.received.insert(QueueId(queue), (from, stats));
         }
     }
 
     pub(in crate::replication) fn receive_extended(
         &self,
         from: NodeId,
-        figures: Vec<(u64, WireQueueStats, [u64; 4])>,
+        stats: Vec<(u64, WireQueueStats, [u64; 4])>,
     ) {
-        for (queue, figures, [messages, ready, unacked, bytes]) in figures {
+        for (queue, stats, [messages, ready, unacked, bytes]) in stats {
             let resident = ResidentCounts {
                 messages,
                 ready,
@@ -217,12 +213,12 @@ impl RemoteStats {
             };
             // The time at prefetch follows in its own message. Until then the last one is kept.
             let at_prefetch = self.time_at_prefetch(QueueId(queue), from);
-            let figures = WireQueueStats {
+            let stats = WireQueueStats {
                 resident,
                 at_prefetch: at_prefetch.unwrap_or_default(),
-                ..figures
+                ..stats
             };
-            self.received.insert(QueueId(queue), (from, figures));
+            self.received.insert(QueueId(queue), (from, stats));
         }
     }
 
@@ -245,36 +241,38 @@ impl RemoteStats {
 
     fn time_at_prefetch(&self, queue: QueueId, leader: NodeId) -> Option<Stopwatch> {
         let received = self.received.get(&queue)?;
-        let (from, figures) = &*received;
-        (*from == leader).then_some(figures.at_prefetch)
+        let (from, stats) = &*received;
+        (*from == leader).then_some(stats.at_prefetch)
     }
 
     /// Returns those of the given statistics that have to be sent, and records them as sent.
-    /// `figures` covers queues that this node leads, and `are_all` says whether it covers all of
+    /// `stats` covers queues that this node leads, and `are_all` says whether it covers all of
     /// them.
     fn take_changed(
         &self,
-        figures: impl Iterator<Item = (QueueId, WireQueueStats)>,
+        stats: impl Iterator<Item = (QueueId, WireQueueStats)>,
         are_all: bool,
     ) -> Vec<(u64, WireQueueStats)> {
-        let mut told = self.last_sent.lock();
+        let mut last_sent = self.last_sent.lock();
         let mut gone = match are_all {
-            true => std::mem::take(&mut told.stats),
+            true => std::mem::take(&mut last_sent.stats),
             false => HashMap::new(),
         };
-        let mut news = Vec::new();
-        for (queue, now) in figures {
+        let mut to_send = Vec::new();
+        for (queue, now) in stats {
             let was_led_elsewhere = self.received.remove(&queue).is_some();
-            let last = gone.remove(&queue).or_else(|| told.stats.remove(&queue));
+            let last = gone
+                .remove(&queue)
+                .or_else(|| last_sent.stats.remove(&queue));
             let last = last.unwrap_or_default();
             if now != last || was_led_elsewhere {
-                news.push((queue.0, now));
+                to_send.push((queue.0, now));
             }
             if now != WireQueueStats::default() {
-                told.stats.insert(queue, now);
+                last_sent.stats.insert(queue, now);
             }
         }
-        news
+        to_send
     }
 
     /// Records that the statistics of a queue have changed.
@@ -290,21 +288,21 @@ impl RemoteStats {
 }
 
 /// Returns a row of `Wire::ExtendedQueueStats`.
-fn extended_row(&(queue, figures): &(u64, WireQueueStats)) -> (u64, WireQueueStats, [u64; 4]) {
+fn extended_row(&(queue, stats): &(u64, WireQueueStats)) -> (u64, WireQueueStats, [u64; 4]) {
     let ResidentCounts {
         messages,
         ready,
         unacked,
         bytes,
-    } = figures.resident;
-    (queue, figures, [messages, ready, unacked, bytes])
+    } = stats.resident;
+    (queue, stats, [messages, ready, unacked, bytes])
 }
 
 /// Returns the rows of `Wire::TimeAtPrefetch`. Queues that were never at prefetch are left out.
 fn prefetch_rows(now: Timestamp, stats: &[(u64, WireQueueStats)]) -> Vec<(u64, u64, bool)> {
     let watches = stats
         .iter()
-        .map(|(queue, figures)| (*queue, figures.at_prefetch));
+        .map(|(queue, queue_stats)| (*queue, queue_stats.at_prefetch));
     watches
         .filter(|(_, watch)| *watch != Stopwatch::default())
         .map(|(queue, watch)| (queue, watch.total(now).0, watch.is_running()))
@@ -326,9 +324,9 @@ impl Replication {
         let Leader::Remote(node) = self.queue_leader(queue) else {
             return None;
         };
-        let heard = self.remote_stats.received.get(&queue.id)?;
-        let (from, figures) = &*heard;
-        (*from == node).then(|| (figures.counts(), figures.traffic(), figures.resident))
+        let received = self.remote_stats.received.get(&queue.id)?;
+        let (from, stats) = &*received;
+        (*from == node).then(|| (stats.counts(), stats.traffic(), stats.resident))
     }
 
     /// Like `stats_from_leader`, for the time with every consumer at its prefetch.
@@ -346,13 +344,13 @@ impl Replication {
         }
         let now = Instant::now();
         let are_all = {
-            let mut told = self.remote_stats.last_sent.lock();
-            if told.at.is_some_and(|at| now < at + SEND_INTERVAL) {
+            let mut last_sent = self.remote_stats.last_sent.lock();
+            if last_sent.at.is_some_and(|at| now < at + SEND_INTERVAL) {
                 return;
             }
-            told.at = Some(now);
-            let are_all = told.scans_until_full == 0;
-            told.scans_until_full = told
+            last_sent.at = Some(now);
+            let are_all = last_sent.scans_until_full == 0;
+            last_sent.scans_until_full = last_sent
                 .scans_until_full
                 .checked_sub(1)
                 .unwrap_or(SCANS_BETWEEN_FULL_SCANS);
@@ -388,8 +386,8 @@ impl Replication {
         let led = queues
             .iter()
             .filter(|queue| self.queue_leader(queue) == Leader::Local);
-        let figures = led.filter_map(|queue| {
-            let figures = queue.with_state_unloaded(|state| {
+        let stats = led.filter_map(|queue| {
+            let stats = queue.with_state_unloaded(|state| {
                 // A queue that has not been loaded yet is scanned again next time.
                 state.stats_dirty = state.is_unloaded();
                 if state.stats_dirty {
@@ -402,12 +400,12 @@ impl Replication {
                     ..WireQueueStats::of(&counts, &state.clients.traffic)
                 })
             });
-            Some((queue.id, figures?))
+            Some((queue.id, stats?))
         });
-        let news = self.remote_stats.take_changed(figures, are_all);
+        let to_send = self.remote_stats.take_changed(stats, are_all);
         // After the queues are marked as unchanged, so that no later removal is missed.
         self.send_balances(&queues, are_all);
-        for some in news.chunks(QUEUES_PER_MESSAGE) {
+        for some in to_send.chunks(QUEUES_PER_MESSAGE) {
             let message = Wire::ExtendedQueueStats(some.iter().map(extended_row).collect());
             let times = prefetch_rows(clock::now(), some);
             for node in self.other_nodes() {
@@ -437,16 +435,16 @@ mod tests {
     fn only_changed_stats_are_sent() {
         let remote_stats = RemoteStats::default();
         let (first, second) = (QueueId(1), QueueId(2));
-        let news = |figures: Vec<_>| remote_stats.take_changed(figures.into_iter(), true);
+        let to_send = |stats: Vec<_>| remote_stats.take_changed(stats.into_iter(), true);
         assert_eq!(
-            news(vec![(first, ready(1)), (second, WireQueueStats::default())]),
+            to_send(vec![(first, ready(1)), (second, WireQueueStats::default())]),
             [(1, ready(1))]
         );
-        assert_eq!(news(vec![(first, ready(1))]), []);
-        assert_eq!(news(vec![(first, ready(2))]), [(1, ready(2))]);
+        assert_eq!(to_send(vec![(first, ready(1))]), []);
+        assert_eq!(to_send(vec![(first, ready(2))]), [(1, ready(2))]);
         remote_stats.resend_all();
-        assert_eq!(news(vec![(first, ready(2))]), [(1, ready(2))]);
-        let some = |figures: Vec<_>| remote_stats.take_changed(figures.into_iter(), false);
+        assert_eq!(to_send(vec![(first, ready(2))]), [(1, ready(2))]);
+        let some = |stats: Vec<_>| remote_stats.take_changed(stats.into_iter(), false);
         assert_eq!(some(vec![]), []);
         assert_eq!(some(vec![(first, ready(2))]), []);
         assert_eq!(some(vec![(first, ready(3))]), [(1, ready(3))]);
@@ -465,11 +463,11 @@ mod tests {
 
     #[test]
     fn messages_in_memory_do_not_alter_the_encoding_that_older_nodes_read() {
-        let mut figures = ready(3);
-        figures.resident.messages = 2;
-        figures.at_prefetch.set_running(Timestamp(5), true);
-        let released = postcard::to_stdvec(&(figures.counts, figures.traffic)).unwrap();
-        assert_eq!(postcard::to_stdvec(&figures).unwrap(), released);
+        let mut stats = ready(3);
+        stats.resident.messages = 2;
+        stats.at_prefetch.set_running(Timestamp(5), true);
+        let released = postcard::to_stdvec(&(stats.counts, stats.traffic)).unwrap();
+        assert_eq!(postcard::to_stdvec(&stats).unwrap(), released);
     }
 
     #[test]
@@ -491,10 +489,7 @@ mod tests {
 
     #[test]
     fn queue_stats_round_trip() {
-        let figures = ready(3);
-        assert_eq!(
-            WireQueueStats::of(&figures.counts(), &figures.traffic()),
-            figures
-        );
+        let stats = ready(3);
+        assert_eq!(WireQueueStats::of(&stats.counts(), &stats.traffic()), stats);
     }
 }

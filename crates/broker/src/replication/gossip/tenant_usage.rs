@@ -90,11 +90,11 @@ impl RemoteUsage {
 
     /// Records `now` as sent and returns it, or returns `None` if it is unchanged.
     fn take_changed(&self, now: UsageByTenant) -> Option<UsageByTenant> {
-        let mut told = self.last_sent.lock();
-        if *told == now {
+        let mut last_sent = self.last_sent.lock();
+        if *last_sent == now {
             return None;
         }
-        told.clone_from(&now);
+        last_sent.clone_from(&now);
         Some(now)
     }
 
@@ -145,11 +145,11 @@ impl Replication {
     pub(in crate::replication) fn tick_tenant_usage(&self) {
         let now = Instant::now();
         {
-            let mut told = self.remote_usage.checked_at.lock();
-            if told.is_some_and(|last| now < last + SEND_INTERVAL) {
+            let mut last_sent = self.remote_usage.checked_at.lock();
+            if last_sent.is_some_and(|last| now < last + SEND_INTERVAL) {
                 return;
             }
-            *told = Some(now);
+            *last_sent = Some(now);
         }
         let Some(open) = self.remote_usage.changed_local_usage(&self.engine) else {
             return;

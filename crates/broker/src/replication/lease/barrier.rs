@@ -44,10 +44,10 @@ impl Replication {
     /// Waits until no other node can hold a lease without having applied the change at `index`,
     /// which this node proposed.
     pub(crate) async fn wait_for_apply_barrier(&self, index: u64) {
-        let all_know = until(&self.apply_barrier.changed, || {
+        let all_applied = until(&self.apply_barrier.changed, || {
             self.awaited_nodes(index).is_empty()
         });
-        if timeout(LEASE_EXPIRED_AFTER, all_know).await.is_err() {
+        if timeout(LEASE_EXPIRED_AFTER, all_applied).await.is_err() {
             for node in self.awaited_nodes(index) {
                 tracing::info!(
                     node = node.0,
@@ -67,21 +67,22 @@ impl Replication {
 
     /// Notifies the nodes that proposed the changes of an entry that this node has applied it. The
     /// leader also tells them which nodes hold no lease and need not be waited for.
-    pub(crate) fn notify_applied(&self, askers: BTreeSet<u64>, entry: &CommittedEntry) {
+    pub(crate) fn notify_applied(&self, proposers: BTreeSet<u64>, entry: &CommittedEntry) {
         let index = entry.index;
-        let excused = match entry.leading {
+        let without_lease = match entry.leading {
             true => self.nodes_without_lease(),
             false => Vec::new(),
         };
-        for asker in askers.into_iter().map(NodeId) {
-            if asker == self.me() {
-                self.apply_barrier.pass(excused.iter().copied(), index);
+        for proposer in proposers.into_iter().map(NodeId) {
+            if proposer == self.me() {
+                self.apply_barrier
+                    .pass(without_lease.iter().copied(), index);
                 continue;
             }
-            self.send_to(asker, &Wire::MetadataApplied { index });
-            if !excused.is_empty() {
-                let nodes = excused.iter().map(|node| node.0).collect();
-                self.send_to(asker, &Wire::WithoutLease { index, nodes });
+            self.send_to(proposer, &Wire::MetadataApplied { index });
+            if !without_lease.is_empty() {
+                let nodes = without_lease.iter().map(|node| node.0).collect();
+                self.send_to(proposer, &Wire::WithoutLease { index, nodes });
             }
         }
     }

@@ -57,7 +57,7 @@ impl GrantedLeases {
 
 impl Replication {
     /// Handles a lease request, which may come from this node itself.
-    pub(in crate::replication) fn on_lease_request(&self, from: NodeId, asked_ms: u64) {
+    pub(in crate::replication) fn on_lease_request(&self, from: NodeId, requested_ms: u64) {
         let Some(metadata) = self
             .metadata_group()
             .filter(|group| group.has_quorum_lease())
@@ -70,12 +70,12 @@ impl Replication {
         // node was reported to hold no lease.
         let last_index = metadata.status().last_index;
         if from == self.me() {
-            return self.on_lease_grant(from, asked_ms, last_index);
+            return self.on_lease_grant(from, requested_ms, last_index);
         }
         self.send_to(
             from,
             &Wire::LeaseGrant {
-                requested_ms: asked_ms,
+                requested_ms,
                 last_index,
             },
         );
@@ -101,12 +101,12 @@ mod tests {
     #[test]
     fn a_new_leader_assumes_that_all_nodes_hold_a_lease_until_those_expire() {
         let (leases, began) = (GrantedLeases::default(), Instant::now());
-        let (asking, silent) = (NodeId(2), NodeId(3));
+        let (requesting, silent) = (NodeId(2), NodeId(3));
         assert!(leases.may_hold_lease(4, silent, began));
-        leases.grant(4, asking, began + LEASE_DURATION);
-        assert!(leases.may_hold_lease(4, asking, began + LEASE_EXPIRED_AFTER));
+        leases.grant(4, requesting, began + LEASE_DURATION);
+        assert!(leases.may_hold_lease(4, requesting, began + LEASE_EXPIRED_AFTER));
         assert!(!leases.may_hold_lease(4, silent, began + LEASE_EXPIRED_AFTER));
-        assert!(!leases.may_hold_lease(4, asking, began + 2 * LEASE_EXPIRED_AFTER));
+        assert!(!leases.may_hold_lease(4, requesting, began + 2 * LEASE_EXPIRED_AFTER));
         assert!(leases.may_hold_lease(6, silent, began + 2 * LEASE_EXPIRED_AFTER));
     }
 }

@@ -73,11 +73,11 @@ impl Default for MetadataLease {
 impl LeaseState {
     /// Updates the state with the current time, applied index and term.
     fn update(&mut self, now: Instant, applied_index: u64, term: u64) {
-        if let Some(answer) = self
+        if let Some(grant) = self
             .pending_grant
             .take_if(|own| own.last_index <= applied_index)
         {
-            self.lease_start = self.lease_start.max(Some(answer.requested_at));
+            self.lease_start = self.lease_start.max(Some(grant.requested_at));
         }
         // Drop a grant that is too old or from another term, because the next leader's log may be
         // shorter.
@@ -108,11 +108,11 @@ impl LeaseState {
 
 impl MetadataLease {
     fn update(&self, applied_index: u64, term: u64) {
-        let mut knowledge = self.state.lock();
-        knowledge.update(Instant::now(), applied_index, term);
-        let is_cut_off = knowledge.is_cut_off();
+        let mut state = self.state.lock();
+        state.update(Instant::now(), applied_index, term);
+        let is_cut_off = state.is_cut_off();
         let was_cut_off = self.is_cut_off.swap(is_cut_off, Ordering::AcqRel);
-        drop(knowledge);
+        drop(state);
         self.changed.notify_waiters();
         match (was_cut_off, is_cut_off) {
             (false, true) => tracing::warn!(
@@ -135,8 +135,8 @@ impl MetadataLease {
     /// Returns whether the client requests received so far must wait for
     /// [`Self::wait`].
     pub(crate) fn is_catching_up(&self) -> bool {
-        let knowledge = self.state.lock();
-        !knowledge.is_younger_than(LEASE_DURATION, Instant::now()) && !knowledge.is_cut_off()
+        let state = self.state.lock();
+        !state.is_younger_than(LEASE_DURATION, Instant::now()) && !state.is_cut_off()
     }
 
     /// Waits until the node is up to date or cut off, which takes at most [`CATCHING_UP_MAX`].
@@ -158,20 +158,15 @@ impl Replication {
         };
         let (own, now) = (&self.metadata_lease, Instant::now());
         own.update(status.applied_index, status.term);
-        let wants_to_ask = own.state.lock().is_renewal_due(now);
-        let Some(leader) = status.leader.filter(|_| wants_to_ask) else {
+        let is_due = own.state.lock().is_renewal_due(now);
+        let Some(leader) = status.leader.filter(|_| is_due) else {
             return;
         };
-        let asked_ms = (now - own.epoch).as_millis() as u64;
+        let requested_ms = (now - own.epoch).as_millis() as u64;
         if leader == self.me() {
-            self.on_lease_request(leader, asked_ms);
+            self.on_lease_request(leader, requested_ms);
         } else {
-            self.send_to(
-                leader,
-                &Wire::LeaseRequest {
-                    requested_ms: asked_ms,
-                },
-            );
+            self.send_to(leader, &Wire::LeaseRequest { requested_ms });
         }
     }
 
@@ -179,25 +174,25 @@ impl Replication {
     pub(in crate::replication) fn on_lease_grant(
         &self,
         from: NodeId,
-        asked_ms: u64,
+        requested_ms: u64,
         last_index: u64,
     ) {
         let Some(status) = self.metadata_group().map(|metadata| metadata.status()) else {
             return;
         };
         let own = &self.metadata_lease;
-        let asked_at = own.epoch + Duration::from_millis(asked_ms);
-        if asked_at > Instant::now() || status.leader != Some(from) {
+        let requested_at = own.epoch + Duration::from_millis(requested_ms);
+        if requested_at > Instant::now() || status.leader != Some(from) {
             // Either the request was sent before this node restarted, or the sender is not the
             // current leader and its log may never be committed.
             return;
         }
-        let answer = PendingGrant {
-            requested_at: asked_at,
+        let grant = PendingGrant {
+            requested_at,
             last_index,
             term: status.term,
         };
-        own.state.lock().pending_grant.get_or_insert(answer);
+        own.state.lock().pending_grant.get_or_insert(grant);
         own.update(status.applied_index, status.term);
     }
 }
@@ -206,10 +201,10 @@ impl Replication {
 mod tests {
     use super::*;
 
-    fn granted_at_index_seven(asked_at: Instant) -> LeaseState {
+    fn granted_at_index_seven(requested_at: Instant) -> LeaseState {
         LeaseState {
             pending_grant: Some(PendingGrant {
-                requested_at: asked_at,
+                requested_at,
                 last_index: 7,
                 term: 1,
             }),
@@ -219,40 +214,40 @@ mod tests {
 
     #[test]
     fn a_lease_starts_once_the_log_is_applied_and_then_expires() {
-        let asked = Instant::now();
-        let mut knowledge = granted_at_index_seven(asked);
-        knowledge.update(asked, 6, 1);
-        assert!(!knowledge.is_younger_than(LEASE_DURATION, asked));
-        knowledge.update(asked, 7, 1);
-        assert!(knowledge.is_younger_than(LEASE_DURATION, asked));
-        assert!(!knowledge.is_younger_than(LEASE_DURATION, asked + LEASE_DURATION));
+        let requested = Instant::now();
+        let mut state = granted_at_index_seven(requested);
+        state.update(requested, 6, 1);
+        assert!(!state.is_younger_than(LEASE_DURATION, requested));
+        state.update(requested, 7, 1);
+        assert!(state.is_younger_than(LEASE_DURATION, requested));
+        assert!(!state.is_younger_than(LEASE_DURATION, requested + LEASE_DURATION));
     }
 
     #[test]
     fn a_lagging_node_renews_only_after_a_timeout_or_in_a_new_term() {
         let now = Instant::now();
-        let mut knowledge = granted_at_index_seven(now);
-        knowledge.update(now, 6, 1);
-        assert!(!knowledge.is_renewal_due(now));
-        knowledge.update(now, 6, 2);
-        assert!(knowledge.is_renewal_due(now));
-        let mut knowledge = granted_at_index_seven(now);
-        knowledge.update(now + PENDING_GRANT_TIMEOUT, 6, 1);
-        assert!(knowledge.is_renewal_due(now + PENDING_GRANT_TIMEOUT));
+        let mut state = granted_at_index_seven(now);
+        state.update(now, 6, 1);
+        assert!(!state.is_renewal_due(now));
+        state.update(now, 6, 2);
+        assert!(state.is_renewal_due(now));
+        let mut state = granted_at_index_seven(now);
+        state.update(now + PENDING_GRANT_TIMEOUT, 6, 1);
+        assert!(state.is_renewal_due(now + PENDING_GRANT_TIMEOUT));
     }
 
     #[test]
     fn a_node_is_cut_off_by_failed_renewals_and_not_by_a_pause() {
         let began = Instant::now();
-        let mut knowledge = granted_at_index_seven(began);
-        knowledge.update(began, 7, 1);
+        let mut state = granted_at_index_seven(began);
+        state.update(began, 7, 1);
         let woken = began + 10 * CATCHING_UP_MAX;
-        knowledge.update(woken, 7, 1);
-        assert!(!knowledge.is_cut_off());
-        let looks = (1..).map(|look| look * RENEW_INTERVAL);
-        for after in looks.take_while(|after| *after <= CATCHING_UP_MAX) {
-            knowledge.update(woken + after, 7, 1);
+        state.update(woken, 7, 1);
+        assert!(!state.is_cut_off());
+        let rounds = (1..).map(|round| round * RENEW_INTERVAL);
+        for after in rounds.take_while(|after| *after <= CATCHING_UP_MAX) {
+            state.update(woken + after, 7, 1);
         }
-        assert!(knowledge.is_cut_off());
+        assert!(state.is_cut_off());
     }
 }

@@ -96,7 +96,7 @@ impl Replication {
                 SurveyResult::Working if is_metadata_leader => {
                     self.log_recovery_step(RecoveryStep::Finish { group }).await;
                 }
-                SurveyResult::Incomplete(silent) => awaited.extend(silent),
+                SurveyResult::Incomplete(unresponsive) => awaited.extend(unresponsive),
                 _ => {}
             }
         }

@@ -65,8 +65,8 @@ fn choose_reserved_group(
 impl Replication {
     /// Returns the number of members for a queue that asks for this size, or for the default size
     /// if `None`.
-    pub(super) fn effective_group_size(&self, asked: Option<u32>) -> usize {
-        asked
+    pub(super) fn effective_group_size(&self, requested: Option<u32>) -> usize {
+        requested
             .map_or(self.options.group_size, |size| size as usize)
             .min(self.nodes.ids().len())
     }
@@ -82,13 +82,13 @@ impl Replication {
                 .queues()
                 .filter(|record| record.kind.is_replicated())
             {
-                let asked = record
+                let requested = record
                     .settings
                     .initial_group_size
                     .unwrap_or(self.options.group_size as u32);
                 let own = (record.id, record.home);
-                let (size, oldest) = most.entry(record.group).or_insert((asked, own));
-                (*size, *oldest) = (asked.max(*size), own.min(*oldest));
+                let (size, oldest) = most.entry(record.group).or_insert((requested, own));
+                (*size, *oldest) = (requested.max(*size), own.min(*oldest));
             }
             let demands = most.into_iter().map(|(group, (size, (_, home)))| {
                 (
@@ -111,11 +111,11 @@ impl Replication {
     /// Returns the number of groups that ordinary queues are spread over, and the group for this
     /// queue if it gets a reserved one or must avoid one without a majority.
     pub(crate) fn groups_for(&self, wanted: &QueueDeclaration) -> (u32, Option<u32>) {
-        let asked = ARGUMENTS
+        let requested = ARGUMENTS
             .iter()
             .find_map(|key| wanted.arguments.get(key))
             .and_then(Value::as_i64);
-        let size = self.effective_group_size(asked.and_then(|size| u32::try_from(size).ok()));
+        let size = self.effective_group_size(requested.and_then(|size| u32::try_from(size).ok()));
         let count = self.group_counts.recorded();
         let mut spare = reserved_groups(count.unwrap_or(self.engine.group_count));
         if count.is_none() {
@@ -192,8 +192,8 @@ impl Replication {
         let metadata = self.engine.metadata.read();
         let mut queues = metadata.queues();
         queues.any(|other| {
-            let asked = other.settings.initial_group_size;
-            other.group == record.group && asked.is_some_and(|size| (size as usize) < usual)
+            let requested = other.settings.initial_group_size;
+            other.group == record.group && requested.is_some_and(|size| (size as usize) < usual)
         })
     }
 

@@ -244,8 +244,8 @@ impl Replication {
         let Some(transport) = self.nodes.transport.get() else {
             return;
         };
-        let look = self.nodes.dial_rounds.fetch_add(1, Ordering::Relaxed);
-        let as_configured = (look / DIALS_PER_ADDRESS).is_multiple_of(2);
+        let round = self.nodes.dial_rounds.fetch_add(1, Ordering::Relaxed);
+        let as_configured = (round / DIALS_PER_ADDRESS).is_multiple_of(2);
         for member in self.nodes.all() {
             let node = NodeId(member.node);
             if self.links.is_up(node) {

@@ -82,7 +82,7 @@ impl Replication {
         let mut seen = self.leader_balancer.0.lock();
         if seen
             .checked_at
-            .is_some_and(|looked| now < looked + CHECK_INTERVAL)
+            .is_some_and(|checked_at| now < checked_at + CHECK_INTERVAL)
         {
             return;
         }

@@ -261,8 +261,8 @@ impl Replication {
             AttachKind::New => Call::AttachNew(attach, consumer.tag.to_string()),
             AttachKind::Existing => Call::AttachWithTag(attach, consumer.tag.to_string()),
         };
-        let answered = self.call_leader(queue, call).await?;
-        let leader = answered.map(|(node, _)| node);
+        let reply = self.call_leader(queue, call).await?;
+        let leader = reply.map(|(node, _)| node);
         if let Some(leader) = leader {
             self.send_channel_client(leader, channel);
         }
@@ -282,7 +282,7 @@ impl Replication {
     /// cancel.
     pub(crate) async fn drain_deliveries(&self, queue: &Queue, consumer: ConsumerId) {
         let mut sender = None;
-        self.update_attachment(consumer, |_, away| sender = away);
+        self.update_attachment(consumer, |_, remote_node| sender = remote_node);
         if let Some(at) = sender {
             self.pause_remote(queue, consumer, Pause::CHANNEL_FLOW);
             self.call(at, queue.id, Call::Counts).await;
@@ -295,9 +295,9 @@ impl Replication {
     }
 
     pub(crate) fn pause_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        self.update_attachment(consumer, |attachment, away| {
+        self.update_attachment(consumer, |attachment, remote_node| {
             attachment.paused |= why;
-            if let Some(at) = away {
+            if let Some(at) = remote_node {
                 self.send_pause(at, (queue.id, consumer), why);
             }
         });
@@ -311,22 +311,22 @@ impl Replication {
     ) -> Vec<(Arc<Queue>, ConsumerId)> {
         let attachments = &self.attachments;
         let consumers = attachments.of_connection(connection).into_iter();
-        let mut silenced: Vec<(Arc<Queue>, ConsumerId)> = consumers
+        let mut paused: Vec<(Arc<Queue>, ConsumerId)> = consumers
             .filter_map(|consumer| attachments.get(&consumer))
             .filter(|own| !own.paused.contains(Pause::WINDOW))
             .map(|own| (own.queue.clone(), *own.key()))
             .collect();
-        silenced.retain(|(queue, _)| self.context().is_remote(queue));
-        for (queue, consumer) in &silenced {
+        paused.retain(|(queue, _)| self.context().is_remote(queue));
+        for (queue, consumer) in &paused {
             self.pause_remote(queue, *consumer, Pause::WINDOW);
         }
-        silenced
+        paused
     }
 
     pub(crate) fn resume_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        self.update_attachment(consumer, |attachment, away| {
+        self.update_attachment(consumer, |attachment, remote_node| {
             attachment.paused = attachment.paused.without(why);
-            if let Some(at) = away {
+            if let Some(at) = remote_node {
                 self.send_resume(at, (queue.id, consumer), why);
             }
         });
@@ -365,8 +365,8 @@ impl Replication {
         change: impl FnOnce(&mut Attachment, Option<NodeId>),
     ) {
         if let Some(mut attachment) = self.attachments.get_mut(&consumer) {
-            let away = attachment.attached_to.filter(|at| *at != self.me());
-            change(&mut attachment, away);
+            let remote_node = attachment.attached_to.filter(|at| *at != self.me());
+            change(&mut attachment, remote_node);
         }
     }
 

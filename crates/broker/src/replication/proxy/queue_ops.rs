@@ -210,7 +210,7 @@ impl Replication {
         channel: &Arc<ChannelState>,
         no_ack: bool,
     ) -> Result<Option<Option<RemoteFetched>>, CallError> {
-        let answer = self
+        let response = self
             .call_leader(
                 queue,
                 Call::Get {
@@ -228,7 +228,7 @@ impl Replication {
                     message,
                     ..
                 },
-            )) = &answer
+            )) = &response
         {
             self.send_channel_client(*leader, channel);
             if *redelivered {
@@ -240,7 +240,7 @@ impl Replication {
                 );
             }
         }
-        Ok(match answer.map(|(_, answer)| answer) {
+        Ok(match response.map(|(_, response)| response) {
             None => None,
             Some(CallResponse::Fetched {
                 entry,

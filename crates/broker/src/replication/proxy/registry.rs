@@ -97,8 +97,12 @@ impl Attachments {
     }
 
     /// Returns the consumers that the channels in this id range have on a queue.
-    pub(super) fn of_queue(&self, queue: QueueId, holders: RangeInclusive<ChannelId>) -> Consumers {
-        let keys = (queue, *holders.start(), FIRST)..=(queue, *holders.end(), LAST);
+    pub(super) fn of_queue(
+        &self,
+        queue: QueueId,
+        channels: RangeInclusive<ChannelId>,
+    ) -> Consumers {
+        let keys = (queue, *channels.start(), FIRST)..=(queue, *channels.end(), LAST);
         let index = self.by_queue.read();
         index.range(keys).map(|(.., consumer)| *consumer).collect()
     }

@@ -164,8 +164,10 @@ impl RemoteChannels {
         }
         for queue in engine.context.all_queues() {
             let own: BTreeSet<ChannelId> = queue.with_state(|state| {
-                let holders = state.clients.channels.keys().copied();
-                holders.filter(|channel| gone.contains(channel)).collect()
+                let channel_ids = state.clients.channels.keys().copied();
+                channel_ids
+                    .filter(|channel| gone.contains(channel))
+                    .collect()
             });
             for channel in own {
                 detach_remote_channel(engine, &queue, channel, ReturnCause::NodeDown);
@@ -185,14 +187,14 @@ impl RemoteChannels {
 
     /// Resumes the consumers that were paused for a full link, if that link has drained.
     pub(in crate::replication) fn resume(&self, replication: &Replication) {
-        let mut guests: Vec<_> = self
+        let mut channels: Vec<_> = self
             .channels
             .iter()
             .map(|remote_channel| remote_channel.value().clone())
             .collect();
         // Shuffle for fairness, because the first channel may fill the link again.
-        guests.shuffle(&mut rand::rng());
-        for (at, remote_channel) in guests {
+        channels.shuffle(&mut rand::rng());
+        for (at, remote_channel) in channels {
             if replication.links.waiting_bytes(at) <= OUTBOX_HIGH_WATER / 2 {
                 replication
                     .engine
@@ -289,7 +291,7 @@ impl Replication {
             return;
         };
         let (channel, timeout_ms) = (late.channel.0, late.timeout_ms);
-        let word = if late.action == TimeoutAction::CloseChannel {
+        let message = if late.action == TimeoutAction::CloseChannel {
             Wire::TimedOut {
                 channel_id: channel,
                 timeout_ms,
@@ -301,7 +303,7 @@ impl Replication {
                 entries: late.entries.iter().map(|entry| entry.0).collect(),
             }
         };
-        self.send_to(at, &word);
+        self.send_to(at, &message);
     }
 }
 

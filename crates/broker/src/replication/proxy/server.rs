@@ -64,17 +64,11 @@ impl Replication {
             return;
         };
         tokio::spawn(async move {
-            let answer = match this.purge(&queue).await {
+            let response = match this.purge(&queue).await {
                 Ok(messages) => CallResponse::Purged { messages },
                 Err(_) => CallResponse::Error(WireError::Unavailable),
             };
-            this.send_to(
-                from,
-                &Wire::Response {
-                    number,
-                    response: answer,
-                },
-            );
+            this.send_to(from, &Wire::Response { number, response });
         });
     }
 
@@ -171,9 +165,9 @@ impl Replication {
                 let Some(blob): Option<Blob<'_>> = loaded.blob() else {
                     return CallResponse::Empty;
                 };
-                let shown = delivery_properties(queue.kind, &got.delivery, &blob);
+                let delivered = delivery_properties(queue.kind, &got.delivery, &blob);
                 let mut view = blob.view(loaded.owner());
-                if let Some(properties) = &shown {
+                if let Some(properties) = &delivered {
                     view.properties = properties;
                 }
                 CallResponse::Fetched {

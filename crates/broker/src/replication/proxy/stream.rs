@@ -94,7 +94,7 @@ impl Replication {
         call: StreamCall,
     ) -> Result<Option<CallResponse>, Refusal> {
         match self.call_leader(queue, Call::Stream(call)).await {
-            Ok(answered) => Ok(answered.map(|(_, response)| response)),
+            Ok(reply) => Ok(reply.map(|(_, response)| response)),
             Err(CallError::Refused(refusal)) => Err(refusal),
             Err(CallError::Queue(_)) => Err(Refusal::QueueNotFound {
                 queue: queue.name.clone(),

@@ -311,14 +311,14 @@ impl QueueBuilder<'_> {
     /// checkpoint of the new state.
     fn finish(self, state: &mut QueueState, index: u64) -> Vec<u8> {
         // Keep the record of removed messages, because their bytes are still in the segments.
-        let mut ledger = state.checkpoint.removed_only();
+        let mut checkpoint_state = state.checkpoint.removed_only();
         for old in state.machine.live_from(EntryId(0)) {
             state.memory.remove(&old.content);
             let new = self.machine.entry(old.id);
             if let Some((tier, place)) = old.content.segment_location()
                 && new.is_none_or(|new| new.content.segment_location() != Some((tier, place)))
             {
-                ledger.record_removal(old.id, tier == Tier::Durable);
+                checkpoint_state.record_removal(old.id, tier == Tier::Durable);
                 self.engine
                     .context
                     .storage
@@ -328,15 +328,15 @@ impl QueueBuilder<'_> {
         }
         let mut floor = first_id_after(index);
         for new in self.machine.live_from(EntryId(0)) {
-            ledger.mark_live(new.id);
+            checkpoint_state.mark_live(new.id);
             floor = floor.min(new.id.0);
         }
         for (id, counted) in self.delivery_states {
-            ledger.record_return(id, counted);
+            checkpoint_state.record_return(id, counted);
         }
         let mut checkpoint = Vec::new();
-        ledger.write(floor, &mut checkpoint);
-        state.checkpoint = ledger;
+        checkpoint_state.write(floor, &mut checkpoint);
+        state.checkpoint = checkpoint_state;
         state.replace_machine(self.machine);
         checkpoint
     }

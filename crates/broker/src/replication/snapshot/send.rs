@@ -336,7 +336,7 @@ fn load_message(
 /// Encodes the delivery state of a message. Which consumer holds it is left out, because only the
 /// leader tracks that.
 fn encode_delivery_state(entry: &EntryView<'_, MessageRef>) -> Vec<u8> {
-    let standing = match entry.state {
+    let requeue_state = match entry.state {
         EntryState::Delayed { until } => RequeueState::Delayed(until),
         EntryState::DeadLettering { reason } => RequeueState::DeadLetterPending(reason),
         _ => RequeueState::Ready,
@@ -344,7 +344,7 @@ fn encode_delivery_state(entry: &EntryView<'_, MessageRef>) -> Vec<u8> {
     let counted = DeliveryState {
         delivery_count: entry.delivery_count,
         acquired_count: entry.acquired_count,
-        requeue_state: standing,
+        requeue_state,
     };
     let mut bytes = Vec::new();
     counted.put(&mut bytes);

@@ -33,12 +33,12 @@ fn piece(stream: &Stream, entry: u64, blob: Bytes) -> SnapshotMessage {
 fn wait_for<T: Send + 'static>(
     call: impl Future<Output = Option<T>> + Send + 'static,
 ) -> Option<T> {
-    let (answer, answered) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     Handle::try_current().ok()?.spawn(async move {
         // The receiver waits until this is sent or dropped.
-        let _ = answer.send(call.await);
+        let _ = sender.send(call.await);
     });
-    answered.blocking_recv().ok()?
+    receiver.blocking_recv().ok()?
 }
 
 fn ask_replica_end(replication: &Replication, node: NodeId, stream: QueueId) -> Option<u64> {

@@ -278,7 +278,7 @@ impl Channel {
 
 pub(super) fn call_refusal(error: CallError, queue: &Arc<Queue>) -> Refusal {
     match error {
-        CallError::Queue(fault) => queue_refusal(fault, queue),
+        CallError::Queue(queue_error) => queue_refusal(queue_error, queue),
         CallError::Refused(refusal) => refusal,
     }
 }

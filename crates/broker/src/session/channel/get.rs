@@ -126,7 +126,7 @@ impl Channel {
             waits += 1;
             self.await_log(&queue, 1).await;
         };
-        let got = got.map_err(|fault| queue_refusal(fault, &queue))?;
+        let got = got.map_err(|queue_error| queue_refusal(queue_error, &queue))?;
         self.watch_get(&record, got.is_none());
         let Some(Fetched { got, loaded }) = got else {
             let empty = QueueTraffic {
@@ -213,7 +213,7 @@ impl Channel {
             return;
         }
         let name = queue.name.as_str();
-        let told = |view: MessageView<'_>| {
+        let trace_copy = |view: MessageView<'_>| {
             TraceCopy::delivered(
                 &node.context().firehose,
                 channel,
@@ -222,6 +222,10 @@ impl Channel {
                 got.redelivered,
             )
         };
-        firehose::publish(&node.engine, &queue.vhost, got.with_view(told).flatten());
+        firehose::publish(
+            &node.engine,
+            &queue.vhost,
+            got.with_view(trace_copy).flatten(),
+        );
     }
 }

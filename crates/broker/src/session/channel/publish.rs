@@ -292,10 +292,10 @@ impl Channel {
                 .flow
                 .block_if_alarmed(&self.state.connection);
         }
-        let verdicts = route.outcome_count();
+        let outcome_count = route.outcome_count();
         let number =
-            (self.mode == ChannelMode::Confirm).then(|| self.state.register_publish(verdicts));
-        if verdicts == 0 {
+            (self.mode == ChannelMode::Confirm).then(|| self.state.register_publish(outcome_count));
+        if outcome_count == 0 {
             self.confirms_due |= number.is_some();
             // Clients that match returns with confirms assume that the ack after a return belongs
             // to that message, so it must not be merged with other acks.
@@ -305,7 +305,7 @@ impl Channel {
             return;
         }
         let meta = prepared.meta(self.turn_time());
-        self.state.connection.submit(u64::from(verdicts));
+        self.state.connection.submit(u64::from(outcome_count));
         let channel = &self.state;
         let completion = || Completion::publish(channel, number, receipt);
         route.send(

@@ -59,13 +59,19 @@ impl Channel {
             .with_delays_of(&prepared.route)
             .without_delay_stores(|store| closed.iter().any(|(queue, ..)| queue.id == store));
         let route = Arc::new(open);
-        let verdicts = route.outcome_count() + closed.len() as u32;
+        let outcome_count = route.outcome_count() + closed.len() as u32;
         let number =
-            (self.mode == ChannelMode::Confirm).then(|| channel.register_publish(verdicts));
-        let origin = || Completion::publish(channel, number, receipt);
+            (self.mode == ChannelMode::Confirm).then(|| channel.register_publish(outcome_count));
+        let completion = || Completion::publish(channel, number, receipt);
         if !route.is_empty() {
             channel.connection.submit(u64::from(route.outcome_count()));
-            route.send(&node.engine, &meta, message, &mut self.transient, origin);
+            route.send(
+                &node.engine,
+                &meta,
+                message,
+                &mut self.transient,
+                completion,
+            );
         }
         if closed.is_empty() {
             return self.flush_transient_if_full();
@@ -82,13 +88,13 @@ impl Channel {
             // it.
             let message = waiting.clone().filter(|_| may_wait(&queue));
             let Some(message) = message else {
-                self.confirms_due |= self.refuse(publish, &queue, origin());
+                self.confirms_due |= self.refuse(publish, &queue, completion());
                 continue;
             };
             let parked = ParkedPublish {
                 content: ParkedContent::Message {
                     message,
-                    completion: origin(),
+                    completion: completion(),
                     delay_ms,
                 },
                 bytes,

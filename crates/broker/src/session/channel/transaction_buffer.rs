@@ -83,7 +83,7 @@ impl TransactionBuffer {
                     .sub(bytes.len() as u64);
                 Ok(bytes)
             }
-            UncommittedBytes::Disk(spot) => self.file.read(spot).map_err(buffering_failed),
+            UncommittedBytes::Disk(span) => self.file.read(span).map_err(buffering_failed),
         }
     }
 
@@ -102,10 +102,10 @@ impl TransactionBuffer {
             let what = "disk space for the open transactions of this node (bytes)";
             return Err(limit_reached(what, limit));
         }
-        let spot = self.file.write(&self.node.context().data_dir, &parts);
-        let spot = spot.map_err(buffering_failed)?;
+        let span = self.file.write(&self.node.context().data_dir, &parts);
+        let span = span.map_err(buffering_failed)?;
         on_disk.fetch_add(bytes, Ordering::Relaxed);
-        Ok(spot)
+        Ok(span)
     }
 }
 

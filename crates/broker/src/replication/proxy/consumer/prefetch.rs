@@ -19,9 +19,9 @@ impl Replication {
     /// Returns that node if a change was sent.
     pub(crate) fn set_prefetch(&self, consumer: ConsumerId, prefetch: u16) -> Option<NodeId> {
         let mut sent_to = None;
-        self.update_attachment(consumer, |own, away| {
+        self.update_attachment(consumer, |own, remote_node| {
             if std::mem::replace(&mut own.consumer.prefetch, prefetch) != prefetch {
-                sent_to = away.filter(|at| self.send_prefetch(*at, own));
+                sent_to = remote_node.filter(|at| self.send_prefetch(*at, own));
             }
         });
         sent_to

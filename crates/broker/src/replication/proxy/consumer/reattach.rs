@@ -45,7 +45,7 @@ impl Replication {
     /// Reattaches the consumers that are not attached to their queue's leader, and sends unsent
     /// settlements.
     pub(crate) fn tick_attachments(self: &Arc<Self>) {
-        let astray: Vec<ConsumerId> = self
+        let detached: Vec<ConsumerId> = self
             .attachments
             .iter()
             .filter(|own| !own.is_attaching)
@@ -56,7 +56,7 @@ impl Replication {
             })
             .map(|own| *own.key())
             .collect();
-        for consumer in astray {
+        for consumer in detached {
             if let Some(mut own) = self.attachments.get_mut(&consumer) {
                 own.is_attaching = true;
             }
@@ -103,7 +103,7 @@ impl Replication {
         held.extend(self.unsent_settlements.entries_of(queue.id, channel.id));
         // Attach the consumer paused, because deliveries that arrive before the response would be
         // ignored.
-        let silent = Consumer {
+        let paused_consumer = Consumer {
             paused: consumer.paused | Pause::WINDOW,
             ..consumer.clone()
         };
@@ -111,7 +111,7 @@ impl Replication {
             .attach_remote(
                 &queue,
                 &channel,
-                &silent,
+                &paused_consumer,
                 held.clone(),
                 AttachKind::Existing,
             )
@@ -135,7 +135,7 @@ impl Replication {
                 if taken.is_err() {
                     self.attachments.on_consumer_cancelled(id);
                 }
-                self.sync_local_prefetch(&queue, id, silent.prefetch);
+                self.sync_local_prefetch(&queue, id, paused_consumer.prefetch);
                 self.sync_local_pause(&queue, id, paused);
                 Some(self.me())
             }
@@ -152,10 +152,10 @@ impl Replication {
             Some(mut own) => {
                 own.finish_attach(at);
                 if let Some(at) = own.attached_to.filter(|at| *at != self.me()) {
-                    if own.consumer.prefetch != silent.prefetch {
+                    if own.consumer.prefetch != paused_consumer.prefetch {
                         self.send_prefetch(at, &own);
                     }
-                    self.sync_remote_pause(at, &own, silent.paused);
+                    self.sync_remote_pause(at, &own, paused_consumer.paused);
                 }
                 true
             }
@@ -169,11 +169,14 @@ impl Replication {
         self.respond_to_resyncs();
     }
 
-    /// Sends the leader the pause reasons that differ from `told`, with which the consumer was
+    /// Sends the leader the pause reasons that differ from `attached_with`, with which the consumer was
     /// attached.
-    fn sync_remote_pause(&self, at: NodeId, own: &Attachment, told: Pause) {
+    fn sync_remote_pause(&self, at: NodeId, own: &Attachment, attached_with: Pause) {
         let whose = (own.queue.id, own.consumer.id);
-        let (lifted, further) = (told.without(own.paused), own.paused.without(told));
+        let (lifted, further) = (
+            attached_with.without(own.paused),
+            own.paused.without(attached_with),
+        );
         if !further.is_none() {
             self.send_pause(at, whose, further);
         }
@@ -184,10 +187,10 @@ impl Replication {
 
     /// Like `sync_remote_pause`, for a queue that this node leads. The outbox may have drained
     /// while the consumer was not attached.
-    fn sync_local_pause(&self, queue: &Arc<Queue>, consumer: ConsumerId, told: Pause) {
-        let mut paused = told;
+    fn sync_local_pause(&self, queue: &Arc<Queue>, consumer: ConsumerId, attached_with: Pause) {
+        let mut paused = attached_with;
         self.update_attachment(consumer, |own, _| paused = own.paused);
-        let (lifted, further) = (told.without(paused), paused.without(told));
+        let (lifted, further) = (attached_with.without(paused), paused.without(attached_with));
         // A full outbox pauses the consumer again by itself.
         queue.pause(consumer, further.without(Pause::WINDOW));
         if !lifted.is_none() {
