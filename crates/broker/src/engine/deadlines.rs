@@ -28,7 +28,7 @@ pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
                 .context
                 .all_queues()
                 .iter()
-                .for_each(|queue| queue.on_clock_jump(&alive));
+                .for_each(|queue| queue.on_clock_jump(&alive.context));
         }
         for id in timers.take_due(now) {
             if let Some(queue) = alive.context.queue(id) {

@@ -222,7 +222,11 @@ fn replay_target(
     match found {
         _ if record.index <= stores.covered_index(StoreId(queue)) => None,
         // In a cluster, the queue's declaration may be in an entry that is not applied yet.
-        None => node.replication.as_ref()?.keep_early_batch(id, record),
+        None => node
+            .replication
+            .as_ref()?
+            .early_batches
+            .keep(&node.engine, id, record),
         found => found,
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause};
+use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause};
 use bytes::Bytes;
 use cluster::{NodeId, PeerStatus, Service};
 

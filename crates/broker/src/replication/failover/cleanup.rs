@@ -64,7 +64,7 @@ impl Replication {
             .filter(|node| decides && self.is_unreachable(*node));
         let mut missed_s = self.failover_cleanup.unreachable_s.lock();
         *missed_s = gone
-            .map(|node| (node, missed_s.get(node).map_or(0, |before| before + 1)))
+            .map(|node| (node, missed_s.get(&node).map_or(0, |before| before + 1)))
             .collect();
         // Repeated at the same interval, in case a proposal was refused.
         for (node, _) in missed_s

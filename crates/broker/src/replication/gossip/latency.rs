@@ -214,7 +214,7 @@ impl Replication {
             return self.latency_monitor.slowness().is_some();
         }
         let state = self.latency_monitor.state.lock();
-        let received = state.received.get(node);
+        let received = state.received.get(&node);
         received.is_some_and(|received| received.report.is_slow)
     }
 }

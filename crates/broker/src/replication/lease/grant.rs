@@ -50,7 +50,7 @@ impl GrantedLeases {
 
     fn may_hold_lease(&self, term: u64, node: NodeId, now: Instant) -> bool {
         self.with_term(term, now, |given| {
-            now < *given.granted_at.get(node).unwrap_or(&given.created_at) + LEASE_EXPIRED_AFTER
+            now < *given.granted_at.get(&node).unwrap_or(&given.created_at) + LEASE_EXPIRED_AFTER
         })
     }
 }

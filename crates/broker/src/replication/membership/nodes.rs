@@ -71,7 +71,7 @@ impl ClusterNodes {
     }
 
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
-        self.addresses.read().get(node).cloned()
+        self.addresses.read().get(&node).cloned()
     }
 
     pub(in crate::replication) fn all(&self) -> Vec<ClusterMember> {

@@ -234,7 +234,7 @@ fn install_queue(
     }
     let (store, segments) = (queue.store(), context.storage.segments());
     let mut successor = QueueBuilder {
-        engine: engine,
+        engine,
         queue,
         machine: QueueMachine::new(queue.kind, &engine.settings_of(queue), clock::now()),
         delivery_states: Vec::new(),
