@@ -259,7 +259,8 @@ impl Engine {
             match &queue.role {
                 QueueRole::Queue | QueueRole::DelayStore(_) => {}
                 QueueRole::Stream(own) => {
-                    // A stream is ahead of its log only after entries were lost, and then skips these.
+                    // A stream is ahead of its log only after entries were lost, and then
+                    // skips these.
                     if own.applied_index() >= entry.index {
                         rejected.extend(run.flat_map(|new| new.ordinals.clone()));
                     }

@@ -295,8 +295,8 @@ impl SettlementBuffer {
         unsent
     }
 
-    /// Buffers a requeue that has been sent to `leader`, if any, until it is committed. `deliveries`
-    /// are its entries and their acquired counts.
+    /// Buffers a requeue that has been sent to `leader`, if any, until it is committed.
+    /// `deliveries` are its entries and their acquired counts.
     pub(in crate::replication) fn push_requeue(
         &self,
         queue: &Queue,
@@ -321,7 +321,7 @@ impl Replication {
         how: Settlement,
     ) -> Option<SettlementTicket> {
         match (queue.driver, how) {
-            // A requeue is buffered once it has been sent; see `buffer_requeue`.
+            // A requeue is buffered once it has been sent; see `push_requeue`.
             (QueueDriver::Transient | QueueDriver::Remote(_) | QueueDriver::Logged(_), _)
             | (_, Settlement::Requeue(_)) => None,
             (QueueDriver::Replicated(group), _) => {

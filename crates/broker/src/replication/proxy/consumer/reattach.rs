@@ -169,8 +169,8 @@ impl Replication {
         self.respond_to_resyncs();
     }
 
-    /// Sends the leader the pause reasons that differ from `attached_with`, with which the consumer was
-    /// attached.
+    /// Sends the leader the pause reasons that differ from those that the consumer was
+    /// attached with.
     fn sync_remote_pause(&self, at: NodeId, own: &Attachment, attached_with: Pause) {
         let whose = (own.queue.id, own.consumer.id);
         let (lifted, further) = (
