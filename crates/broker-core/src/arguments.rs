@@ -273,12 +273,12 @@ pub(crate) fn queue_kind(
     queue: &QueueName,
     vhost: &VhostName,
 ) -> Result<QueueKind> {
-    let fault = |why| invalid_argument(QUEUE_TYPE, why, queue, vhost);
+    let invalid = |why| invalid_argument(QUEUE_TYPE, why, queue, vhost);
     let Some(value) = arguments.get(QUEUE_TYPE) else {
         return Ok(default);
     };
     let Some(word) = value.as_str() else {
-        return Err(fault(ArgumentError::UnacceptableType(
+        return Err(invalid(ArgumentError::UnacceptableType(
             value.type_name().into(),
         )));
     };
@@ -287,7 +287,7 @@ pub(crate) fn queue_kind(
         "classic" => Ok(QueueKind::Classic),
         "quorum" => Ok(QueueKind::Quorum),
         "stream" => Ok(QueueKind::Stream),
-        other => Err(fault(ArgumentError::UnsupportedQueueType(other.into()))),
+        other => Err(invalid(ArgumentError::UnsupportedQueueType(other.into()))),
     }
 }
 
@@ -549,12 +549,12 @@ impl ConsumerArguments {
         queue: &QueueName,
         vhost: &VhostName,
     ) -> Result<Self> {
-        let fault = |key, why| invalid_argument(key, why, queue, vhost);
+        let invalid = |key, why| invalid_argument(key, why, queue, vhost);
         if arguments.contains_key(STREAM_OFFSET) {
             return Err(unsupported_argument(STREAM_OFFSET, kind, queue, vhost));
         }
         let priority = match arguments.get(PRIORITY) {
-            Some(value) => integer(value).map_err(|why| fault(PRIORITY, why))?,
+            Some(value) => integer(value).map_err(|why| invalid(PRIORITY, why))?,
             None => 0,
         };
         if kind == QueueKind::Classic && arguments.contains_key(CONSUMER_TIMEOUT) {
@@ -563,7 +563,7 @@ impl ConsumerArguments {
         let mut keys = [CONSUMER_TIMEOUT, QUORUM_CONSUMER_TIMEOUT].into_iter();
         let timeout_ms = match keys.find_map(|key| Some((key, arguments.get(key)?))) {
             Some((key, value)) if kind != QueueKind::Classic => {
-                let ms = at_least_zero(value).map_err(|why| fault(key, why))?;
+                let ms = at_least_zero(value).map_err(|why| invalid(key, why))?;
                 u64::try_from(ms).ok()
             }
             _ => None,

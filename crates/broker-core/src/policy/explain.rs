@@ -18,8 +18,8 @@ impl EffectiveSettings {
         };
         let every = values.into_iter().map(|(key, value)| {
             // If a key has several sources, the last one is effective.
-            let said = self.sources.iter().rev().find(|source| source.key == key);
-            said.cloned().unwrap_or(SettingSource {
+            let explicit = self.sources.iter().rev().find(|source| source.key == key);
+            explicit.cloned().unwrap_or(SettingSource {
                 key,
                 value,
                 origin: SettingOrigin::Default,
@@ -147,7 +147,7 @@ mod tests {
     use crate::settings::QueueSettings;
 
     #[test]
-    fn what_somebody_set_names_its_origin_and_the_rest_is_default() {
+    fn explicit_settings_name_their_origin_and_the_rest_is_default() {
         let source = |value, origin| SettingSource {
             key: "max-length",
             value: PolicyValue::Integer(value),

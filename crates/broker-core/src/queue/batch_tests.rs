@@ -198,8 +198,8 @@ impl Driver {
     fn settle(&mut self, channel: ChannelId, ids: &[EntryId], how: Settlement) {
         // Requeues are not split: limits are enforced only after a call has requeued all its
         // messages.
-        let is_apart = !self.at_once && how == Settlement::Ack;
-        for ids in ids.chunks(if is_apart { 1 } else { usize::MAX }) {
+        let is_separate = !self.at_once && how == Settlement::Ack;
+        for ids in ids.chunks(if is_separate { 1 } else { usize::MAX }) {
             self.queue
                 .settle(self.now, channel, ids, how, &mut self.out);
         }
@@ -210,7 +210,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn messages_that_come_go_out_and_are_acked_together_fare_as_they_would_one_by_one(
+    fn batched_enqueue_delivery_and_ack_equal_single_ones(
         kind in prop::sample::select(vec![QueueKind::Classic, QueueKind::Quorum]),
         max_length in prop::option::weighted(0.2, 0u64..400),
         calls in prop::collection::vec(call(), 1..60),

@@ -16,8 +16,7 @@ use super::client::ChannelView;
 use crate::broker::Broker;
 use crate::client::channel_state::ChannelState;
 use crate::engine::Engine;
-use crate::queue::{Queue, QueueState};
-use crate::replication::Replication;
+use crate::queue::{Queue, QueueRole, QueueState};
 use crate::replication::proxy::consumer::AttachedConsumer;
 use crate::stream::reader::Reader;
 
@@ -129,19 +128,19 @@ impl Broker {
     pub fn consumers_of(&self, records: &[Arc<QueueRecord>]) -> Vec<ConsumerSnapshot> {
         let mut seen = Vec::new();
         for record in records {
-            if let Some(queue) = self.node().queue(record.id) {
-                seen.extend(local_consumers(self.node(), &queue, record));
+            if let Some(queue) = self.node().context().queue(record.id) {
+                seen.extend(local_consumers(&self.node().engine, &queue, record));
             }
         }
         // In a cluster, a queue loses its consumers' arguments when its leader changes, so take
         // them from the client's side.
         let replication = self.node().replication.as_deref();
         let mut attached = replication
-            .map(Replication::list_attached)
+            .map(|replication| replication.attachments.list())
             .unwrap_or_default();
-        for sight in &mut seen {
-            if let Some(own) = attached.remove(&sight.id) {
-                sight.info = Some(ConsumerInfo::attached(self.node(), own));
+        for consumer in &mut seen {
+            if let Some(own) = attached.remove(&consumer.id) {
+                consumer.info = Some(ConsumerInfo::attached(&self.node().engine, own));
             }
         }
         let by_id: FxHashMap<QueueId, &Arc<QueueRecord>> =
@@ -150,7 +149,7 @@ impl Broker {
             Some(ConsumerSnapshot {
                 id,
                 queue: (*by_id.get(&own.queue)?).clone(),
-                info: Some(ConsumerInfo::attached(self.node(), own)),
+                info: Some(ConsumerInfo::attached(&self.node().engine, own)),
                 status: None,
             })
         });
@@ -190,11 +189,14 @@ fn local_consumers(
     queue: &Queue,
     record: &Arc<QueueRecord>,
 ) -> Vec<ConsumerSnapshot> {
-    if let Some(stream) = &queue.stream {
-        let readers = stream.readers().into_iter();
-        return readers
-            .map(|reader| stream_consumer(engine, &reader, record))
-            .collect();
+    match &queue.role {
+        QueueRole::Queue | QueueRole::DelayStore(_) => {}
+        QueueRole::Stream(stream) => {
+            let readers = stream.readers().into_iter();
+            return readers
+                .map(|reader| stream_consumer(engine, &reader, record))
+                .collect();
+        }
     }
     queue.with_state(|state| {
         let views = state.machine.consumers();

@@ -35,7 +35,7 @@ use crate::format::ids::{entry_id, group_of, ordinal};
 use crate::format::message_ref::ResidentBatch;
 use crate::format::placements::MessagesByQueue;
 use crate::log::completion::{self, Completion};
-use crate::queue::{Deferred, IncomingRun, Queue};
+use crate::queue::{Deferred, IncomingRun, Queue, QueueRole};
 
 /// Consecutive messages of a batch that have the same target queues and the same `EntryMeta`.
 struct PublishedRun {
@@ -122,26 +122,26 @@ impl StateMachine for QueueGroupMachine {
     fn can_apply_inline(&self) -> bool {
         self.engine
             .upgrade()
-            .is_some_and(|engine| engine.preload.is_finished())
+            .is_some_and(|engine| engine.context.preload.is_finished())
     }
 
-    fn apply(&self, entry: CommittedEntry, origins: Vec<Completion>) -> Bytes {
+    fn apply(&self, entry: CommittedEntry, completions: Vec<Completion>) -> Bytes {
         if let Some(engine) = self.engine.upgrade() {
-            engine.mark_removals_committed(self.stream, &origins);
-            engine.apply_batch(self.stream, &entry, &origins, |_| {});
+            engine.mark_removals_committed(self.stream, &completions);
+            engine.apply_batch(self.stream, &entry, &completions, |_| {});
         }
         Bytes::new()
     }
 
-    fn abandon(&self, payload: Bytes, origins: Vec<Completion>, why: Abandoned) {
+    fn abandon(&self, payload: Bytes, completions: Vec<Completion>, why: Abandoned) {
         if let Some(engine) = self.engine.upgrade() {
-            engine.abandon_batch(self.stream, &payload, &origins, why, || {});
+            engine.abandon_batch(self.stream, &payload, &completions, why, || {});
         }
     }
 
     fn fail(&self, why: &str) {
         if let Some(engine) = self.engine.upgrade() {
-            engine.fail(why);
+            engine.context.fail(why);
         }
     }
 }
@@ -172,8 +172,12 @@ impl Engine {
                 );
             }
             if let Some(engine) = engine.upgrade() {
-                engine.write_backlog.remove(message_bytes(&batch.payload));
                 engine
+                    .context
+                    .write_backlog
+                    .remove(message_bytes(&batch.payload));
+                engine
+                    .context
                     .groups
                     .retry_abandoned(number, &batch.payload, &batch.contexts);
                 complete::report_lost(&engine, &batch.contexts);
@@ -182,28 +186,28 @@ impl Engine {
     }
 
     /// Records that the removals in the batch with these completions are committed.
-    pub(crate) fn mark_removals_committed(&self, stream: StreamId, origins: &[Completion]) {
+    pub(crate) fn mark_removals_committed(&self, stream: StreamId, completions: &[Completion]) {
         if let Some(group) = group_of(stream) {
-            self.groups.on_committed(group, origins);
+            self.context.groups.on_committed(group, completions);
         }
     }
 
-    /// Enqueues the messages of a batch and reports their outcomes to `origins`. `enqueued` is
+    /// Enqueues the messages of a batch and reports their outcomes to `completions`. `enqueued` is
     /// called after each queue. Returns the sorted ordinals of the messages that a queue refused,
     /// or `None` if the node has failed and nothing was applied.
     pub(crate) fn apply_batch(
         &self,
         stream: StreamId,
         entry: &CommittedEntry,
-        origins: &[Completion],
+        completions: &[Completion],
         enqueued: impl Fn(&Queue),
     ) -> Option<Vec<usize>> {
-        let contents = self.read_batch(stream, entry, completion::message_count(origins));
-        if let Err(fault) = &contents {
-            self.fail_to_apply(entry.index, fault);
+        let contents = self.read_batch(stream, entry, completion::message_count(completions));
+        if let Err(error) = &contents {
+            self.fail_to_apply(entry.index, error);
         }
-        let Some(contents) = contents.ok().filter(|_| !self.failure.has_failed()) else {
-            self.reject_unapplied(&entry.payload, origins);
+        let Some(contents) = contents.ok().filter(|_| !self.context.failure.has_failed()) else {
+            self.reject_unapplied(&entry.payload, completions);
             return None;
         };
         let now = clock::now();
@@ -218,17 +222,17 @@ impl Engine {
             commanded_streams,
         } = contents;
         for (queue, up_to_index) in marks {
-            if let Some(queue) = self.queue(queue) {
+            if let Some(queue) = self.context.queue(queue) {
                 self.with_queue(&queue, |deferred| {
-                    queue.on_watermark_committed(self, up_to_index, deferred)
+                    queue.on_watermark_committed(&self.context, up_to_index, deferred)
                 });
             }
         }
         for run in delivery_states.chunk_by(|one, other| one.0 == other.0) {
-            if let Some(queue) = self.queue(run[0].0) {
+            if let Some(queue) = self.context.queue(run[0].0) {
                 let records = run.iter().map(|(_, id, record)| (*id, *record));
                 self.with_queue(&queue, |deferred| {
-                    queue.on_records_committed(self, records, deferred)
+                    queue.on_records_committed(&self.context, records, deferred)
                 });
             }
         }
@@ -243,6 +247,7 @@ impl Engine {
             let id = QueueId(queue);
             self.journal_index.record(entry.at, stream, entry.index, id);
             let Some(queue) = self
+                .context
                 .queue(id)
                 .or_else(|| self.defer_batch(stream, entry, id))
             else {
@@ -251,13 +256,17 @@ impl Engine {
                 }
                 continue;
             };
-            if let Some(own) = &queue.stream {
-                // A stream is ahead of its log only after entries were lost, and then skips these.
-                if own.applied_index() >= entry.index {
-                    rejected.extend(run.flat_map(|new| new.ordinals.clone()));
+            match &queue.role {
+                QueueRole::Queue | QueueRole::DelayStore(_) => {}
+                QueueRole::Stream(own) => {
+                    // A stream is ahead of its log only after entries were lost, and then
+                    // skips these.
+                    if own.applied_index() >= entry.index {
+                        rejected.extend(run.flat_map(|new| new.ordinals.clone()));
+                    }
+                    streams.add(&queue);
+                    continue;
                 }
-                streams.add(&queue);
-                continue;
             }
             let mut deferred = Deferred::default();
             let rows = run.clone().map(|new| IncomingRun {
@@ -265,7 +274,7 @@ impl Engine {
                 meta: &new.meta,
                 blobs: &blobs[new.ordinals.clone()],
             });
-            queue.enqueue(self, now, &batch, rows, &mut deferred);
+            queue.enqueue(&self.context, now, &batch, rows, &mut deferred);
             let ordinals = run.clone().flat_map(|new| new.ordinals.clone());
             let mut ids = ordinals.map(|ordinal| entry_id(entry.index, ordinal));
             if run
@@ -281,7 +290,7 @@ impl Engine {
             enqueued(&queue);
         }
         for id in commanded_streams {
-            let queue = self.queue(id);
+            let queue = self.context.queue(id);
             if let Some(queue) = queue.or_else(|| self.defer_batch(stream, entry, id)) {
                 streams.add(&queue);
             }
@@ -290,9 +299,9 @@ impl Engine {
             streams.apply(self, entry.index, &entry.payload, true);
         }
         rejected.sort_unstable();
-        if !origins.is_empty() {
-            self.write_backlog.remove(bytes);
-            complete::report_outcomes(self, origins, |publish| {
+        if !completions.is_empty() {
+            self.context.write_backlog.remove(bytes);
+            complete::report_outcomes(self, completions, |publish| {
                 match rejected.binary_search(&publish) {
                     Ok(_) => PublishOutcome::Rejected,
                     Err(_) => PublishOutcome::Stored,
@@ -305,17 +314,17 @@ impl Engine {
     /// Fails the node, because its queues would lack the effects of a committed batch.
     #[cold]
     pub(crate) fn fail_to_apply(&self, index: u64, why: &dyn fmt::Display) {
-        self.fail(&format!(
+        self.context.fail(&format!(
             "the committed log entry {index} cannot be applied: {why}; check the data directory \
              with `sluicemq check-data`"
         ));
     }
 
     /// Rejects the publishes of a committed batch that this node has not applied.
-    pub(crate) fn reject_unapplied(&self, payload: &[u8], origins: &[Completion]) {
-        if !origins.is_empty() {
-            self.write_backlog.remove(message_bytes(payload));
-            complete::report_lost(self, origins);
+    pub(crate) fn reject_unapplied(&self, payload: &[u8], completions: &[Completion]) {
+        if !completions.is_empty() {
+            self.context.write_backlog.remove(message_bytes(payload));
+            complete::report_lost(self, completions);
         }
     }
 
@@ -325,26 +334,28 @@ impl Engine {
         &self,
         stream: StreamId,
         payload: &[u8],
-        origins: &[Completion],
+        completions: &[Completion],
         why: Abandoned,
         before_rejecting: impl FnOnce(),
     ) {
         if why == Abandoned::LeadershipLost
             && let Some(group) = group_of(stream)
         {
-            self.groups.retry_abandoned(group, payload, origins);
+            self.context
+                .groups
+                .retry_abandoned(group, payload, completions);
         }
-        if completion::message_count(origins) == 0 {
+        if completion::message_count(completions) == 0 {
             return;
         }
-        self.write_backlog.remove(message_bytes(payload));
+        self.context.write_backlog.remove(message_bytes(payload));
         before_rejecting();
         tracing::warn!(
-            publishes = completion::message_count(origins),
+            publishes = completion::message_count(completions),
             ?why,
             "rejected pending publishes: the replica group did not confirm their commit"
         );
-        complete::report_lost(self, origins);
+        complete::report_lost(self, completions);
     }
 
     /// Keeps a batch for a queue that is not declared yet. In a cluster, a declaration comes
@@ -464,7 +475,7 @@ mod tests {
 
     /// Applies a batch with one publish, and returns the outcome of that.
     fn apply(engine: &Engine, index: u64, batch: Vec<u8>) -> PublishOutcome {
-        engine.write_backlog.add(message_bytes(&batch));
+        engine.context.write_backlog.add(message_bytes(&batch));
         let entry = CommittedEntry {
             index,
             payload: batch.into(),
@@ -473,8 +484,8 @@ mod tests {
             forwarded: false,
         };
         let outcomes = Arc::new(Outcomes::default());
-        let origins = [Completion::Peer(outcomes.clone(), 0)];
-        engine.apply_batch(stream_of(1), &entry, &origins, |_| {});
+        let completions = [Completion::Peer(outcomes.clone(), 0)];
+        engine.apply_batch(stream_of(1), &entry, &completions, |_| {});
         let outcome = outcomes.0.lock().pop();
         outcome.expect("the publish has an outcome")
     }
@@ -497,7 +508,7 @@ mod tests {
             let mut batch = valid_batch();
             damage(&mut batch);
             assert_eq!(apply(&engine, 2, batch), PublishOutcome::Rejected);
-            assert!(engine.failure.has_failed());
+            assert!(engine.context.failure.has_failed());
             assert_eq!(apply(&engine, 3, valid_batch()), PublishOutcome::Rejected);
         }
     }

@@ -93,12 +93,12 @@ impl DirectReplies {
 
     /// Delivers a reply to those of the named requesters that still exist, on any node.
     pub(crate) fn deliver(&self, engine: &Engine, names: &[QueueName], message: &NewMessage<'_>) {
-        let shown = match message.has_bcc {
+        let delivered = match message.has_bcc {
             true => without_bcc(Properties::trusted(message.properties)),
             false => None,
         };
         let reply = NewMessage {
-            properties: shown.as_deref().unwrap_or(message.properties),
+            properties: delivered.as_deref().unwrap_or(message.properties),
             ..*message
         };
         for name in names.iter().map(QueueName::as_str) {
@@ -135,8 +135,9 @@ impl DirectReplies {
         let options = &channel.connection.options;
         options.outbox.push(channel.number, &[deliver]);
         drop(deliveries);
-        if engine.firehose.is_tracing(&options.vhost) {
-            let copy = TraceCopy::delivered(&engine.firehose, &channel, &message, name, false);
+        if engine.context.firehose.is_tracing(&options.vhost) {
+            let copy =
+                TraceCopy::delivered(&engine.context.firehose, &channel, &message, name, false);
             firehose::publish(engine, &options.vhost, copy);
         }
     }
@@ -162,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reply_names_are_told_from_ordinary_ones() {
+    fn direct_reply_names_are_distinguished_from_queue_names() {
         assert_eq!(
             ReplyName::of("amq.rabbitmq.reply-to"),
             Some(ReplyName::Queue)

@@ -16,7 +16,7 @@ use super::{Engine, delayed};
 use crate::base::error::too_few_groups;
 use crate::format::ids::stream_of;
 use crate::log::LOCAL_GROUP;
-use crate::queue::{Queue, QueueDriver};
+use crate::queue::{Queue, QueueDriver, QueueRole};
 use crate::resources::memory::QueueMemory;
 
 impl Engine {
@@ -33,25 +33,27 @@ impl Engine {
 
     /// Creates the store of a delayed exchange, without registering it.
     pub(super) fn new_delay_store(&self, record: &QueueRecord, exchange: ExchangeName) -> Queue {
-        let mut store = self.new_queue(record);
-        store.delayed_exchange = Some(Box::new(exchange));
-        store
+        self.new_queue_as(record, QueueRole::DelayStore(Box::new(exchange)))
     }
 
     /// Creates the live queue for a record, without registering it.
     pub(crate) fn new_queue(&self, record: &QueueRecord) -> Queue {
-        let memory = QueueMemory::new(&self.flow.memory, &record.vhost);
-        Queue::new(record, self.driver_of(record), memory)
+        self.new_queue_as(record, QueueRole::of(record))
+    }
+
+    fn new_queue_as(&self, record: &QueueRecord, role: QueueRole) -> Queue {
+        let memory = QueueMemory::new(&self.context.flow.memory, &record.vhost);
+        Queue::new(record, role, self.driver_of(record), memory)
     }
 
     fn driver_of(&self, record: &QueueRecord) -> QueueDriver {
-        if let Some(away) = self.remote_driver(record) {
-            return away;
+        if let Some(remote) = self.remote_driver(record) {
+            return remote;
         }
         // A queue has the same group on every node, even on one that does not run that group.
         let group = record.group.saturating_add(1);
         match (record.kind, record.durable) {
-            (QueueKind::Quorum | QueueKind::Stream, _) if self.is_clustered() => {
+            (QueueKind::Quorum | QueueKind::Stream, _) if self.context.is_clustered() => {
                 self.require_groups(group);
                 QueueDriver::Replicated(group)
             }
@@ -64,7 +66,7 @@ impl Engine {
     /// Stops this node if it runs fewer groups than its cluster needs.
     pub(crate) fn require_groups(&self, needed: u32) {
         if needed > self.group_count {
-            self.fail(&too_few_groups(self.group_count, needed));
+            self.context.fail(&too_few_groups(self.group_count, needed));
         }
     }
 
@@ -80,7 +82,7 @@ impl Engine {
         // Node ids start at 1 and are bounded by `NODES_MAX`, so these group numbers follow the
         // real ones and are bounded too.
         let driver = GROUPS_MAX + record.home.0 as u32;
-        self.groups.open_remote(driver, || {
+        self.context.groups.open_remote(driver, || {
             self.new_staging(driver, hooks.remote_group(cluster::NodeId(record.home.0)))
         });
         Some(QueueDriver::Remote(driver))
@@ -89,12 +91,12 @@ impl Engine {
     /// Inserts a queue into the node's queue map.
     pub(crate) fn register_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
-        self.queues.insert(id, queue.clone());
-        if let Some(stream) = &queue.stream {
+        self.context.queues.insert(id, queue.clone());
+        if let Some(stream) = queue.as_stream() {
             self.register_stream(stream);
         }
         self.add_to_disk_pools(&queue);
-        if let Some(peers) = self.peers() {
+        if let Some(peers) = self.context.peers() {
             peers.limits_changed(&queue);
         }
         // This must come last, because a known id without a registered queue counts as deleted.
@@ -106,32 +108,35 @@ impl Engine {
     }
 
     pub(crate) fn remove_queue(&self, id: QueueId) {
-        let Some((_, queue)) = self.queues.remove(&id) else {
+        let Some((_, queue)) = self.context.queues.remove(&id) else {
             return;
         };
         if queue.with_state(|state| state.is_deleting_if_empty()) {
             self.tombstones.add(id);
         }
-        self.set_dead_letters_held(id, false);
-        if queue.delayed_exchange.is_none() {
+        self.context.set_dead_letters_held(id, false);
+        if !queue.is_delay_store() {
             let (_, traffic) = queue.local_stats();
-            self.stats.traffic.queue_deleted(queue.kind, traffic);
+            self.context
+                .stats
+                .traffic
+                .queue_deleted(queue.kind, traffic);
         }
-        queue.close(self);
-        if let Some(stream) = &queue.stream {
+        queue.close(&self.context);
+        if let Some(stream) = queue.as_stream() {
             stream.close();
         }
         if let Some(cluster) = self.cluster() {
             cluster.cancel_attached(id);
-            self.redeliveries.forget_queue(id);
+            self.context.redeliveries.forget_queue(id);
         }
-        for parked in queue.admission.close(self, &queue) {
+        for parked in queue.admission.close(&self.context, &queue) {
             complete_for_deleted_queue(self, parked);
         }
         match queue.driver {
-            QueueDriver::Transient => self.storage.paged().drop_store(queue.store()),
+            QueueDriver::Transient => self.context.storage.paged().drop_store(queue.store()),
             QueueDriver::Logged(_) | QueueDriver::Replicated(_) => {
-                self.storage.drop_store(queue.store())
+                self.context.storage.drop_store(queue.store())
             }
             QueueDriver::Remote(_) => {}
         }
@@ -143,8 +148,8 @@ impl Engine {
         for store in stores {
             // The order of the checks matters: a queue is registered before its id becomes known.
             let id = QueueId(store.0);
-            if self.is_known_queue(id) && self.queue(id).is_none() {
-                self.storage.drop_store(store);
+            if self.is_known_queue(id) && self.context.queue(id).is_none() {
+                self.context.storage.drop_store(store);
             }
         }
     }
@@ -156,7 +161,7 @@ impl Engine {
 
     /// Returns the current settings of a queue, or the defaults if it has just been deleted.
     pub(crate) fn settings_of(&self, queue: &Queue) -> Arc<QueueSettings> {
-        if let Some(exchange) = &queue.delayed_exchange {
+        if let QueueRole::DelayStore(exchange) = &queue.role {
             return Arc::new(delayed::settings(exchange));
         }
         let metadata = self.metadata.read();
@@ -168,7 +173,7 @@ impl Engine {
 
     /// Returns the queues of a replica group.
     pub(crate) fn queues_of(&self, stream: StreamId) -> Vec<Arc<Queue>> {
-        let mut queues = self.all_queues();
+        let mut queues = self.context.all_queues();
         queues.retain(|queue| queue.driver.group().map(stream_of) == Some(stream));
         queues
     }

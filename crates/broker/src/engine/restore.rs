@@ -15,7 +15,7 @@ use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::entry_id;
 use crate::format::message_ref::{MessageRef, ResidentBatch};
 use crate::queue::admission::Load;
-use crate::queue::{Queue, QueueState, resident};
+use crate::queue::{Queue, QueueRole, QueueState, resident};
 
 /// Restores a queue from its checkpoint. Its segments are loaded only when they are needed. Must be
 /// called before the queue is registered.
@@ -23,15 +23,18 @@ pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: QueueChe
     if queue.driver.group().is_none() {
         return;
     }
-    if let Some(stream) = &queue.stream {
-        // A stream has a checkpoint of its own kind, and its index is small enough to load now.
-        if let Err(error) = stream.load(&engine.storage) {
-            tracing::error!(queue = %queue.name, %error, "failed to read the files of a stream");
-            engine.fail(&error.to_string());
+    match &queue.role {
+        QueueRole::Queue | QueueRole::DelayStore(_) => {}
+        QueueRole::Stream(stream) => {
+            // A stream has a checkpoint of its own kind, and its index is small enough to load now.
+            if let Err(error) = stream.load(&engine.context.storage) {
+                tracing::error!(queue = %queue.name, %error, "failed to read the files of a stream");
+                engine.context.fail(&error.to_string());
+            }
+            return;
         }
-        return;
     }
-    queue.with_state_unloaded(|state| state.set_unloaded(engine, queue, checkpoint));
+    queue.with_state_unloaded(|state| state.set_unloaded(&engine.context, queue, checkpoint));
 }
 
 fn restore_entry(queue: &Queue, state: &mut QueueState, entry: Entry<MessageRef>) {
@@ -73,11 +76,11 @@ pub(crate) fn restore_batch(
     // Most batches concern a single queue, so the last lookup is cached.
     let mut last: Option<(u64, Option<Arc<Queue>>)> = None;
     let mut live = |queue: u64| match &last {
-        Some((found, answer)) if *found == queue => answer.clone(),
+        Some((found, cached)) if *found == queue => cached.clone(),
         _ => {
-            let answer = live(queue);
-            last = Some((queue, answer.clone()));
-            answer
+            let cached = live(queue);
+            last = Some((queue, cached.clone()));
+            cached
         }
     };
     for command in commands {
@@ -99,9 +102,12 @@ pub(crate) fn restore_batch(
                     let Some(queue) = live(target) else {
                         continue;
                     };
-                    if queue.stream.is_some() {
-                        streams.add(&queue);
-                        continue;
+                    match queue.role {
+                        QueueRole::Queue | QueueRole::DelayStore(_) => {}
+                        QueueRole::Stream(_) => {
+                            streams.add(&queue);
+                            continue;
+                        }
                     }
                     if !is_persisted(queue.kind, meta.persistent) {
                         continue;
@@ -194,6 +200,7 @@ fn restore_removals(
             state.checkpoint.record_removal(id, stored);
             if let Some((tier, location)) = content.segment_location() {
                 engine
+                    .context
                     .storage
                     .tier(tier)
                     .release(queue.store(), &[*location]);

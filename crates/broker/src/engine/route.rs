@@ -60,7 +60,10 @@ impl Route {
 
     /// Resolves a routing decision to live queues and to the stores of delayed exchanges.
     pub(crate) fn resolve(engine: &Engine, vhost: &VhostName, routed: &RouteResult) -> Self {
-        let queues = routed.queues.iter().filter_map(|id| engine.queue(*id));
+        let queues = routed
+            .queues
+            .iter()
+            .filter_map(|id| engine.context.queue(*id));
         let mut route = Self::of(queues);
         if !routed.delays.is_empty() {
             route.delays = delay_stores(engine, vhost, routed);
@@ -167,7 +170,7 @@ impl Route {
     /// succeed or fail together, and share one copy.
     pub(crate) fn parts(&self, engine: &Engine, progress: &RepublishProgress) -> Vec<Arc<Route>> {
         let mut parts: Vec<Route> = Vec::new();
-        let mut lanes: Vec<(QueueDriver, Vec<Arc<Queue>>)> = Vec::new();
+        let mut by_driver: Vec<(QueueDriver, Vec<Arc<Queue>>)> = Vec::new();
         for queue in self
             .queues()
             .filter(|queue| !progress.is_accepted_by(queue.id))
@@ -176,12 +179,15 @@ impl Route {
                 parts.push(Route::of(std::iter::once(queue.clone())));
                 continue;
             }
-            match lanes.iter_mut().find(|(driver, _)| *driver == queue.driver) {
+            match by_driver
+                .iter_mut()
+                .find(|(driver, _)| *driver == queue.driver)
+            {
                 Some((_, queues)) => queues.push(queue.clone()),
-                None => lanes.push((queue.driver, vec![queue.clone()])),
+                None => by_driver.push((queue.driver, vec![queue.clone()])),
             }
         }
-        for (_, queues) in lanes {
+        for (_, queues) in by_driver {
             parts.push(Route::of(queues.into_iter()));
         }
         for (store, delay_ms) in &self.delays {
@@ -205,7 +211,7 @@ impl Route {
     /// addresses.
     pub(crate) fn queue_names(&self, engine: &Engine) -> Vec<String> {
         let grouped = self.groups.iter().flat_map(|(_, queues)| queues);
-        let grouped = grouped.filter_map(|id| engine.queue(QueueId(*id)));
+        let grouped = grouped.filter_map(|id| engine.context.queue(QueueId(*id)));
         let queues = self.transient.iter().cloned().chain(grouped);
         let names = queues.map(|queue| queue.name.as_str().to_owned());
         names
@@ -216,8 +222,8 @@ impl Route {
     /// Returns whether a publish of this size can skip the admission control of its queues and
     /// delay stores.
     pub(crate) fn skips_admission(&self, engine: &Engine, body_bytes: usize) -> bool {
-        !engine.flow.alarms.any()
-            && !engine.flow.memory.needs_check(body_bytes as u64)
+        !engine.context.flow.alarms.any()
+            && !engine.context.flow.memory.needs_check(body_bytes as u64)
             && self.queues().all(|queue| queue.admission.is_unrestricted())
             && (self.delays.is_empty() || self.are_delay_stores_unrestricted())
     }
@@ -235,8 +241,8 @@ impl Route {
         for queue in self.queues() {
             let bytes = queue.logical_bytes(message.lengths());
             let load = Load::of(bytes, message.blob_len() as u64);
-            engine.flow.memory.allow_excess(load.memory_bytes);
-            queue.admission.admit_internal(engine, queue, load);
+            engine.context.flow.memory.allow_excess(load.memory_bytes);
+            queue.admission.admit_internal(&engine.context, queue, load);
         }
     }
 
@@ -296,7 +302,7 @@ impl Route {
         meta: &EntryMeta,
         message: &NewMessage<'_>,
         turn: &mut TransientBatch,
-        origin: &mut impl FnMut() -> Completion,
+        completion: &mut impl FnMut() -> Completion,
     ) {
         for (group, queues) in &self.groups {
             let publication = PublishCommand {
@@ -305,12 +311,15 @@ impl Route {
                 message,
                 logged: log::is_logged(*group, meta),
             };
-            engine
-                .groups
-                .publish(*group, &engine.write_backlog, &publication, origin());
+            engine.context.groups.publish(
+                *group,
+                &engine.context.write_backlog,
+                &publication,
+                completion(),
+            );
         }
         if !self.transient.is_empty() {
-            turn.add(self, meta, message, origin());
+            turn.add(self, meta, message, completion());
         }
     }
 }
@@ -339,7 +348,7 @@ fn delay_stores(
     };
     let delays = routed.delays.iter().filter_map(|(exchange, delay_ms)| {
         let store = vhost.exchange(exchange.as_str())?.record().delay_store?;
-        let store = Route::of(std::iter::once(engine.queue(store)?));
+        let store = Route::of(std::iter::once(engine.context.queue(store)?));
         Some((Arc::new(store), *delay_ms))
     });
     delays.collect()

@@ -1,10 +1,9 @@
 //! Dispatches messages from other nodes, and link events, to their handlers.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause};
+use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause};
 use bytes::Bytes;
 use cluster::{NodeId, PeerStatus, Service};
 
@@ -13,6 +12,13 @@ use super::protocol::{self, Wire};
 use super::protocol_delivery::Delivery;
 use crate::client::outbox;
 use crate::queue::Queue;
+use crate::replication::failover::resync::{apply_replayed_requeues, apply_replayed_settlements};
+use crate::replication::gossip::alarms::on_peer_alarms;
+use crate::replication::gossip::stream_activity::{forget_stream_consumers, on_stream_reports};
+use crate::replication::proxy::queue_ops::{close_timed_out_channel, on_deliveries_withdrawn};
+use crate::replication::proxy::remote_channel::{
+    detach_remote_channel, resume_remote_channel_consumer,
+};
 use crate::resources::disk_limits::DiskHolds;
 
 impl Service for Replication {
@@ -62,38 +68,20 @@ impl Service for Replication {
         self.invalidate_attachments(node);
         self.settlement_buffer.on_link_change(node);
         self.remote_usage.forget(node);
-        self.forget_group_report(node);
-        self.forget_shared_settings(node);
-        self.set_peer_runs_links(node, false);
+        self.group_counts.forget_report(node);
+        self.shared_settings.forget(node);
+        self.link_runners.set_peer_runs_links(node, false);
         self.reject_remote_batches(node);
         self.sent_depths.forget(node);
-        self.flow.alarms.set_remote(node.0, false, false);
-        self.flow.disk.set_remote(node.0, DiskHolds::default());
+        self.context().flow.alarms.set_remote(node.0, false, false);
+        self.context()
+            .flow
+            .disk
+            .set_remote(node.0, DiskHolds::default());
         self.remote_stats.forget(node);
         self.remote_balances.forget(node);
-        self.forget_stream_consumers(node);
-        let gone: BTreeSet<ChannelId> = self
-            .remote_channels
-            .channels
-            .iter()
-            .filter(|remote_channel| remote_channel.value().0 == node)
-            .map(|remote_channel| *remote_channel.key())
-            .collect();
-        if gone.is_empty() {
-            return;
-        }
-        for queue in self.all_queues() {
-            let own: BTreeSet<ChannelId> = queue.with_state(|state| {
-                let holders = state.clients.channels.keys().copied();
-                holders.filter(|channel| gone.contains(channel)).collect()
-            });
-            for channel in own {
-                self.detach_remote_channel(&queue, channel, ReturnCause::NodeDown);
-            }
-        }
-        for channel in gone {
-            self.remote_channels.channels.remove(&channel);
-        }
+        forget_stream_consumers(&self.engine, node);
+        self.remote_channels.detach_all(&self.engine, node);
     }
 }
 
@@ -105,11 +93,8 @@ impl Replication {
                 queue,
                 call,
             } => self.on_call(from, number, queue, call),
-            Wire::Response {
-                number,
-                response: answer,
-            } => {
-                if let Some(requeue) = self.pending_calls.complete(number, answer) {
+            Wire::Response { number, response } => {
+                if let Some(requeue) = self.pending_calls.complete(number, response) {
                     self.send_to(from, &requeue);
                 }
             }
@@ -144,20 +129,23 @@ impl Replication {
                 };
                 self.on_remote_delivery(from, delivery);
             }
-            Wire::Cancelled { consumer } => self.on_consumer_cancelled(ConsumerId(consumer)),
+            Wire::Cancelled { consumer } => {
+                self.attachments.on_consumer_cancelled(ConsumerId(consumer))
+            }
             Wire::ActiveConsumer { queue, consumer } => {
                 self.on_active_consumer(from, QueueId(queue), ConsumerId(consumer))
             }
             Wire::TimedOut {
                 channel_id: channel,
                 timeout_ms,
-            } => self.close_timed_out_channel(ChannelId(channel), timeout_ms),
+            } => close_timed_out_channel(self.context(), ChannelId(channel), timeout_ms),
             Wire::Withdrawn {
                 queue,
                 channel_id: channel,
                 entries,
             } => {
-                self.on_deliveries_withdrawn(
+                on_deliveries_withdrawn(
+                    &self.engine,
                     QueueId(queue),
                     ChannelId(channel),
                     &entry_ids(entries),
@@ -168,7 +156,7 @@ impl Replication {
                 grants,
                 leader,
             } => {
-                if let Some(queue) = self.queue(QueueId(queue)) {
+                if let Some(queue) = self.context().queue(QueueId(queue)) {
                     self.on_grants(&queue, &grants, leader);
                 }
             }
@@ -179,9 +167,9 @@ impl Replication {
                 // were lost.
                 self.reject_remote_batches(from);
             }
-            Wire::ReattachGroup { stream } => {
-                self.invalidate_group_attachments(storage::StreamId(stream), from)
-            }
+            Wire::ReattachGroup { stream } => self
+                .attachments
+                .invalidate_group(storage::StreamId(stream), from),
             Wire::Publish { number, batch } => self.on_remote_publish(from, number, &batch),
             Wire::PublishResult {
                 number,
@@ -195,7 +183,8 @@ impl Replication {
                 entries,
                 how,
             } => {
-                self.apply_replayed_settlements(
+                apply_replayed_settlements(
+                    &self.engine,
                     QueueId(queue),
                     &entry_ids(entries),
                     how.settlement(),
@@ -208,7 +197,13 @@ impl Replication {
                 cause,
             } => {
                 let (queue, entries) = (QueueId(queue), entry_ids(entries));
-                self.apply_replayed_requeues(queue, &entries, &acquired_counts, cause.cause());
+                apply_replayed_requeues(
+                    &self.engine,
+                    queue,
+                    &entries,
+                    &acquired_counts,
+                    cause.cause(),
+                );
             }
             Wire::BarrierRequest {
                 group,
@@ -223,47 +218,50 @@ impl Replication {
                 messages,
                 bytes,
             } => self.on_queue_depth(QueueId(queue), messages, bytes),
-            Wire::QueueStats(figures) => self.remote_stats.receive(from, figures),
-            Wire::ExtendedQueueStats(figures) => self.remote_stats.receive_extended(from, figures),
+            Wire::QueueStats(stats) => self.remote_stats.receive(from, stats),
+            Wire::ExtendedQueueStats(stats) => self.remote_stats.receive_extended(from, stats),
             Wire::QueueBalances(rows) => self.remote_balances.receive(from, rows),
             Wire::ChannelBlocked { queue, channel_id } => {
-                if let Some(queue) = self.queue(QueueId(queue)) {
+                if let Some(queue) = self.context().queue(QueueId(queue)) {
                     queue.mark_blocked(ChannelId(channel_id));
                 }
             }
-            Wire::StreamReports(reports) => self.on_stream_reports(from, reports),
+            Wire::StreamReports(reports) => on_stream_reports(self.context(), from, reports),
             Wire::TimeAtPrefetch(rows) => self.remote_stats.receive_time_at_prefetch(from, rows),
             Wire::ChannelClient {
                 channel_id,
                 channel_number,
                 client_name,
-            } => self.on_channel_client(ChannelId(channel_id), channel_number, client_name),
-            Wire::MetadataApplied { index } => self.pass_apply_barrier([from], index),
-            Wire::WithoutLease { index, nodes } => {
-                self.pass_apply_barrier(nodes.into_iter().map(NodeId), index)
-            }
-            Wire::LeaseRequest {
-                requested_ms: asked_ms,
-            } => self.on_lease_request(from, asked_ms),
+            } => self.remote_channels.on_channel_client(
+                ChannelId(channel_id),
+                channel_number,
+                client_name,
+            ),
+            Wire::MetadataApplied { index } => self.apply_barrier.pass([from], index),
+            Wire::WithoutLease { index, nodes } => self
+                .apply_barrier
+                .pass(nodes.into_iter().map(NodeId), index),
+            Wire::LeaseRequest { requested_ms } => self.on_lease_request(from, requested_ms),
             Wire::LeaseGrant {
-                requested_ms: asked_ms,
+                requested_ms,
                 last_index,
-            } => self.on_lease_grant(from, asked_ms, last_index),
+            } => self.on_lease_grant(from, requested_ms, last_index),
             Wire::DirectReply { message } => self.on_direct_reply(&message),
-            Wire::DirectReplyTo { name, message } => {
-                self.direct_replies
-                    .deliver_local(self, &name, &message.as_new_message())
-            }
-            Wire::Alarms { memory, disk } => self.on_peer_alarms(from, memory, disk),
-            Wire::DiskHolds(holds) => self.flow.disk.set_remote(from.0, holds),
+            Wire::DirectReplyTo { name, message } => self.engine.direct_replies.deliver_local(
+                &self.engine,
+                &name,
+                &message.as_new_message(),
+            ),
+            Wire::Alarms { memory, disk } => on_peer_alarms(&self.engine, from, memory, disk),
+            Wire::DiskHolds(holds) => self.context().flow.disk.set_remote(from.0, holds),
             Wire::Maintenance { is_drained } => self.on_peer_maintenance(from, is_drained),
             Wire::LatencyProbe { sent_ms } => self.on_latency_probe(from, sent_ms),
             Wire::LatencyReport { sent_ms, report } => {
-                self.on_latency_report(from, sent_ms, report)
+                self.latency_monitor.on_report(from, sent_ms, report)
             }
-            Wire::Groups(report) => self.on_group_report(from, report),
-            Wire::SharedSettings(values) => self.on_shared_settings(from, values),
-            Wire::RunsLinks(runs_links) => self.set_peer_runs_links(from, runs_links),
+            Wire::Groups(report) => self.group_counts.on_report(&self.engine, from, report),
+            Wire::SharedSettings(values) => self.shared_settings.receive(from, values),
+            Wire::RunsLinks(runs_links) => self.link_runners.set_peer_runs_links(from, runs_links),
             Wire::Rebalance => self.rebalance_now(),
         }
     }
@@ -272,8 +270,9 @@ impl Replication {
     fn dispatch_to_led_queue(&self, from: NodeId, queue: &Arc<Queue>, message: Wire) {
         match message {
             Wire::Cancel { consumer, .. } => {
-                self.with_queue(queue, |deferred| {
-                    self.remove_consumer(queue, ConsumerId(consumer), deferred)
+                self.engine.with_queue(queue, |deferred| {
+                    self.engine
+                        .remove_consumer(queue, ConsumerId(consumer), deferred)
                 });
             }
             Wire::Settle {
@@ -283,19 +282,28 @@ impl Replication {
                 ..
             } => {
                 let (channel_state, entries) = (ChannelId(channel_state), entry_ids(entries));
-                self.with_queue(queue, |deferred| {
-                    queue.settle_local(self, channel_state, &entries, how.settlement(), deferred)
+                self.engine.with_queue(queue, |deferred| {
+                    queue.settle_local(
+                        self.context(),
+                        channel_state,
+                        &entries,
+                        how.settlement(),
+                        deferred,
+                    )
                 });
             }
             Wire::Detach {
                 channel_id: channel_state,
                 cause,
                 ..
-            } => self.detach_remote_channel(queue, ChannelId(channel_state), cause.cause()),
+            } => {
+                detach_remote_channel(&self.engine, queue, ChannelId(channel_state), cause.cause())
+            }
             Wire::Pause { consumer, why, .. } => {
                 queue.pause(ConsumerId(consumer), Pause::from_bits(why))
             }
-            Wire::Resume { consumer, why, .. } => self.resume_remote_channel_consumer(
+            Wire::Resume { consumer, why, .. } => resume_remote_channel_consumer(
+                &self.engine,
                 queue,
                 ConsumerId(consumer),
                 Pause::from_bits(why),
@@ -303,8 +311,8 @@ impl Replication {
             Wire::SetPrefetch {
                 consumer, prefetch, ..
             } => {
-                self.with_queue(queue, |deferred| {
-                    queue.set_prefetch(self, ConsumerId(consumer), prefetch, deferred)
+                self.engine.with_queue(queue, |deferred| {
+                    queue.set_prefetch(self.context(), ConsumerId(consumer), prefetch, deferred)
                 });
             }
             Wire::ExtendTimeout {
@@ -312,8 +320,13 @@ impl Replication {
                 entry,
                 ..
             } => {
-                self.with_queue(queue, |deferred| {
-                    queue.extend_timeout(self, ChannelId(channel_state), EntryId(entry), deferred)
+                self.engine.with_queue(queue, |deferred| {
+                    queue.extend_timeout(
+                        self.context(),
+                        ChannelId(channel_state),
+                        EntryId(entry),
+                        deferred,
+                    )
                 });
             }
             Wire::SetReason {
@@ -352,7 +365,7 @@ impl Replication {
         self.resend_runs_links(node);
         self.settlement_buffer.on_link_change(node);
         self.resync_after_reconnect(node);
-        self.restart_dead_letter_retries();
+        self.failover_cleanup.restart_dead_letter_retries();
     }
 }
 

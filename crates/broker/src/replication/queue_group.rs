@@ -20,6 +20,8 @@ use crate::format::ids::{ENTRY_ID_MAX, group_of};
 use crate::log::completion::Completion;
 use crate::log::leadership::Leadership;
 use crate::queue::{Queue, QueueDriver};
+use crate::replication::failover::resync::apply_replayed_settlements;
+use crate::replication::gossip::queue_depth::on_remote_batch_completed;
 
 /// One replicated group of queues on this node.
 pub(crate) struct ReplicatedGroup {
@@ -31,7 +33,7 @@ pub(crate) struct ReplicatedGroup {
 impl ReplicatedGroup {
     pub(super) fn new(replication: &Replication, stream: StreamId) -> Self {
         Self {
-            local: QueueGroupMachine::new(replication, stream),
+            local: QueueGroupMachine::new(&replication.engine, stream),
             replication: replication.weak_self.clone(),
             resync: Resync::default(),
         }
@@ -55,16 +57,17 @@ impl ReplicatedGroup {
         if let Some(group) = group_of(self.stream())
             && !replication.has_replica(replication.me(), QueueDriver::Replicated(group))
         {
-            replication.on_remote_batch_completed(payload);
+            on_remote_batch_completed(&replication.engine, payload);
         }
     }
 
     /// Applies a committed batch as a follower, which records the leader's decisions and runs no
     /// queue rules.
     fn apply_as_follower(&self, replication: &Replication, entry: &CommittedEntry) {
+        let engine = &replication.engine;
         let Some(at) = entry.at else {
             let why = "it has no position in the journal";
-            return replication.fail_to_apply(entry.index, &why);
+            return engine.fail_to_apply(entry.index, &why);
         };
         let record = ReplayedRecord {
             at,
@@ -73,25 +76,27 @@ impl ReplicatedGroup {
             payload: entry.payload.clone(),
         };
         let mut touched: Vec<Arc<Queue>> = Vec::new();
-        let kept = restore_batch(replication, &record, &mut |queue| {
+        let kept = restore_batch(engine, &record, &mut |queue| {
             let id = QueueId(queue);
             if let Some(last) = touched.last().filter(|last| last.id == id) {
                 return Some(last.clone());
             }
-            replication
+            engine
                 .journal_index
                 .record(entry.at, self.stream(), entry.index, id);
-            let queue = replication
-                .queue(id)
-                .or_else(|| replication.keep_early_batch(id, &record))?;
+            let queue = replication.context().queue(id).or_else(|| {
+                replication
+                    .early_batches
+                    .keep(&replication.engine, id, &record)
+            })?;
             touched.push(queue.clone());
             Some(queue)
         });
         for queue in touched {
-            replication.refresh_size(&queue);
+            engine.refresh_size(&queue);
         }
         if let Err(error) = kept {
-            replication.fail_to_apply(entry.index, &error);
+            engine.fail_to_apply(entry.index, &error);
         }
     }
 }
@@ -103,60 +108,77 @@ impl StateMachine for ReplicatedGroup {
         self.local.can_apply_inline()
     }
 
-    fn apply(&self, entry: CommittedEntry, origins: Vec<Completion>) -> Bytes {
+    fn apply(&self, entry: CommittedEntry, completions: Vec<Completion>) -> Bytes {
         let Some(replication) = self.replication() else {
             return Bytes::new();
         };
-        replication.mark_removals_committed(self.stream(), &origins);
+        replication
+            .engine
+            .mark_removals_committed(self.stream(), &completions);
         if !entry.leading {
             self.apply_as_follower(&replication, &entry);
-            if replication.failure.has_failed() {
-                replication.reject_unapplied(&entry.payload, &origins);
-            } else if !origins.is_empty() {
+            if replication.context().failure.has_failed() {
                 replication
+                    .engine
+                    .reject_unapplied(&entry.payload, &completions);
+            } else if !completions.is_empty() {
+                replication
+                    .context()
                     .write_backlog
                     .remove(message_bytes(&entry.payload));
-                complete::report_outcomes(&replication, &origins, |_| PublishOutcome::Stored);
+                complete::report_outcomes(&replication.engine, &completions, |_| {
+                    PublishOutcome::Stored
+                });
             }
             return Bytes::new();
         }
         if entry.forwarded {
             apply_previous_leader_commands(&replication, &entry.payload);
         }
-        let rejected = replication.apply_batch(self.stream(), &entry, &origins, |queue| {
-            if entry.forwarded {
-                replication.broadcast_depth(queue);
-            }
-        });
-        if !origins.is_empty() {
+        let rejected =
+            replication
+                .engine
+                .apply_batch(self.stream(), &entry, &completions, |queue| {
+                    if entry.forwarded {
+                        replication.broadcast_depth(queue);
+                    }
+                });
+        if !completions.is_empty() {
             return Bytes::new();
         }
         let all = || Vec::from_iter(0..publishes_max(&entry.payload));
         encode_rejected(&rejected.unwrap_or_else(all))
     }
 
-    fn abandon(&self, payload: Bytes, origins: Vec<Completion>, why: Abandoned) {
+    fn abandon(&self, payload: Bytes, completions: Vec<Completion>, why: Abandoned) {
         let Some(replication) = self.replication() else {
             return;
         };
-        replication.abandon_batch(self.stream(), &payload, &origins, why, || {
-            self.complete_as_non_member(&replication, &payload);
-            replication.restart_dead_letter_retries();
-        });
+        replication
+            .engine
+            .abandon_batch(self.stream(), &payload, &completions, why, || {
+                self.complete_as_non_member(&replication, &payload);
+                replication.failover_cleanup.restart_dead_letter_retries();
+            });
     }
 
-    fn committed_remotely(&self, payload: Bytes, origins: Vec<Completion>, answer: Bytes) {
+    fn committed_remotely(&self, payload: Bytes, completions: Vec<Completion>, response: Bytes) {
         let Some(replication) = self.replication() else {
             return;
         };
-        if origins.is_empty() {
+        if completions.is_empty() {
             return;
         }
-        replication.write_backlog.remove(message_bytes(&payload));
-        replication.mark_removals_committed(self.stream(), &origins);
+        replication
+            .context()
+            .write_backlog
+            .remove(message_bytes(&payload));
+        replication
+            .engine
+            .mark_removals_committed(self.stream(), &completions);
         self.complete_as_non_member(&replication, &payload);
-        let refused = decode_rejected(&answer);
-        complete::report_outcomes(&replication, &origins, |publish| {
+        let refused = decode_rejected(&response);
+        complete::report_outcomes(&replication.engine, &completions, |publish| {
             match refused.contains(&publish) {
                 true => PublishOutcome::Rejected,
                 false => PublishOutcome::Stored,
@@ -174,10 +196,11 @@ impl StateMachine for ReplicatedGroup {
             return false;
         };
         if !is_leader {
-            return !replication.is_up_to_date();
+            return !replication.metadata_lease.is_up_to_date();
         }
         let metadata = replication.metadata_group();
-        replication.is_starting() && metadata.is_some_and(|group| !group.has_applied(u64::MAX))
+        replication.context().is_starting()
+            && metadata.is_some_and(|group| !group.has_applied(u64::MAX))
     }
 
     fn fail(&self, why: &str) {
@@ -190,7 +213,7 @@ impl StateMachine for ReplicatedGroup {
     fn is_ready_to_lead(&self) -> bool {
         !self
             .replication()
-            .is_some_and(|replication| replication.has_early_batches(self.stream()))
+            .is_some_and(|replication| replication.early_batches.has_any(self.stream()))
     }
 
     fn become_leader(&self) {
@@ -206,10 +229,15 @@ impl StateMachine for ReplicatedGroup {
             return;
         };
         self.resync.step_down();
-        for queue in replication.queues_of(self.stream()) {
-            queue.step_down(&replication, &replication.settings_of(&queue));
+        for queue in replication.engine.queues_of(self.stream()) {
+            queue.step_down(
+                replication.context(),
+                &replication.engine.settings_of(&queue),
+            );
         }
-        replication.invalidate_group_attachments(self.stream(), replication.me());
+        replication
+            .attachments
+            .invalidate_group(self.stream(), replication.me());
         replication.request_reattach(self.stream());
     }
 }
@@ -240,16 +268,26 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
             BatchCommand::Remove { queue, entries } => {
                 let entries = entries.iter().filter(|entry| *entry <= ENTRY_ID_MAX);
                 let entries = Vec::from_iter(entries.map(EntryId));
-                replication.apply_replayed_settlements(QueueId(queue), &entries, Settlement::Ack);
+                apply_replayed_settlements(
+                    &replication.engine,
+                    QueueId(queue),
+                    &entries,
+                    Settlement::Ack,
+                );
             }
             BatchCommand::Returned {
                 queue,
                 entry,
                 delivery_state: counted,
             } => {
-                if let Some(queue) = replication.queue(QueueId(queue)) {
-                    replication.with_queue(&queue, |deferred| {
-                        queue.restore_returned(replication, EntryId(entry), counted, deferred)
+                if let Some(queue) = replication.context().queue(QueueId(queue)) {
+                    replication.engine.with_queue(&queue, |deferred| {
+                        queue.restore_returned(
+                            replication.context(),
+                            EntryId(entry),
+                            counted,
+                            deferred,
+                        )
                     });
                 }
             }
@@ -261,8 +299,8 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
 }
 
 /// Decodes the leader's response to a forwarded batch: the positions of the rejected messages.
-pub(crate) fn decode_rejected(answer: &Bytes) -> Vec<usize> {
-    answer
+pub(crate) fn decode_rejected(response: &Bytes) -> Vec<usize> {
+    response
         .chunks_exact(4)
         .filter_map(|place| place.first_chunk::<4>())
         .map(|place| u32::from_le_bytes(*place) as usize)

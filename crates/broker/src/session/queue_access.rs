@@ -14,7 +14,7 @@ use cluster::NodeId;
 use super::node::Node;
 use crate::base::offload;
 use crate::client::channel_state::ChannelState;
-use crate::queue::{Deferred, Queue};
+use crate::queue::{Deferred, Queue, QueueRole};
 use crate::replication::failover::settle_replay::LastSettlements;
 use crate::replication::proxy::queue_ops::RemoteFetched;
 use crate::replication::rpc::CallError;
@@ -32,7 +32,7 @@ impl Node {
         match &self.replication {
             Some(replication) => replication.attach(queue, channel, consumer, deferred).await,
             None => queue
-                .add_consumer(self, channel, consumer, deferred)
+                .add_consumer(self.context(), channel, consumer, deferred)
                 .map_err(CallError::Queue),
         }
     }
@@ -45,7 +45,9 @@ impl Node {
         arguments: Table,
     ) {
         match &self.replication {
-            Some(replication) => replication.set_consumer_arguments(queue, consumer, arguments),
+            Some(replication) => replication
+                .attachments
+                .set_consumer_arguments(queue, consumer, arguments),
             None => queue.set_consumer_arguments(consumer, arguments),
         }
     }
@@ -58,15 +60,18 @@ impl Node {
         consumer: ConsumerId,
         prefetch: u16,
     ) -> Option<NodeId> {
-        if let Some(stream) = &queue.stream {
-            stream.reader(consumer)?.set_prefetch(prefetch);
-            return None;
+        match &queue.role {
+            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Stream(stream) => {
+                stream.reader(consumer)?.set_prefetch(prefetch);
+                return None;
+            }
         }
         let replication = self.replication.as_deref();
         let sent_to =
             replication.and_then(|replication| replication.set_prefetch(consumer, prefetch));
-        self.with_queue(queue, |deferred| {
-            queue.set_prefetch(self, consumer, prefetch, deferred)
+        self.engine.with_queue(queue, |deferred| {
+            queue.set_prefetch(self.context(), consumer, prefetch, deferred)
         });
         sent_to
     }
@@ -77,7 +82,7 @@ impl Node {
             || self
                 .replication
                 .as_ref()
-                .is_some_and(|replication| replication.has_attachment(consumer))
+                .is_some_and(|replication| replication.attachments.contains(consumer))
     }
 
     /// Waits for the deliveries that another node has already sent to a consumer that is about to
@@ -119,9 +124,12 @@ impl Node {
         how: Settlement,
         last: &mut LastSettlements,
     ) {
-        if let Some(stream) = &queue.stream {
-            let acked = stream.settle(channel, entries, how);
-            return self.stats.counters.acked(acked);
+        match &queue.role {
+            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Stream(stream) => {
+                let acked = stream.settle(channel, entries, how);
+                return self.context().stats.counters.acked(acked);
+            }
         }
         let replication = self.replication.as_deref();
         let sending =
@@ -131,11 +139,13 @@ impl Node {
         }
         offload::in_place(entries.len() as u64, || {
             let mut deferred = Deferred::default();
-            let is_sent = self.settle(queue, channel, entries, how, &mut deferred);
+            let is_sent = self
+                .engine
+                .settle(queue, channel, entries, how, &mut deferred);
             if let Some(replication) = replication {
                 replication.mark_settlement_sent(sending.filter(|_| is_sent));
             }
-            self.run_deferred(queue, deferred);
+            self.engine.run_deferred(queue, deferred);
         });
     }
 
@@ -155,12 +165,12 @@ impl Node {
         entry: EntryId,
     ) -> bool {
         match &self.replication {
-            Some(replication) if self.is_remote(queue) => {
+            Some(replication) if self.context().is_remote(queue) => {
                 replication.extend_timeout_remote(queue, channel, entry);
                 true
             }
-            _ => self.with_queue(queue, |deferred| {
-                queue.extend_timeout(self, channel, entry, deferred)
+            _ => self.engine.with_queue(queue, |deferred| {
+                queue.extend_timeout(self.context(), channel, entry, deferred)
             }),
         }
     }
@@ -174,7 +184,7 @@ impl Node {
         reason: &str,
     ) -> bool {
         match &self.replication {
-            Some(replication) if self.is_remote(queue) => {
+            Some(replication) if self.context().is_remote(queue) => {
                 replication.set_reason_remote(queue, channel, entry, reason)
             }
             _ => queue.set_application_reason(channel, entry, reason),
@@ -196,7 +206,7 @@ impl Node {
 
     /// Removes the ready messages of a queue. Returns how many.
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
-        if queue.stream.is_some() {
+        if queue.is_stream() {
             return Err(Refusal::stream(
                 StreamError::Purge,
                 &queue.name,
@@ -205,11 +215,12 @@ impl Node {
         }
         let purged = match &self.replication {
             Some(replication) => replication.purge(queue).await?,
-            None => self.purge_local(queue),
+            None => self.engine.purge_local(queue),
         };
         let action = Action::named("queue.purged", Some(&queue.vhost), &queue.name);
         let action = action.number("messages", purged);
-        self.stats
+        self.context()
+            .stats
             .record_action(AuditScope::current_actor(), action);
         Ok(purged)
     }
@@ -223,9 +234,9 @@ impl Node {
         mut deletion: QueueDeletion,
     ) -> Result<u64, Refusal> {
         // rabbitmq: a stream reports no messages
-        if queue.stream.is_some() {
+        if queue.is_stream() {
             self.check_stream_deletion(queue, &deletion).await?;
-            if self.queue(queue.id).is_none() {
+            if self.context().queue(queue.id).is_none() {
                 // The stream is already deleted, and its name may now belong to another queue.
                 return Ok(0);
             }

@@ -96,7 +96,7 @@ fn channel_close_returns_what_it_held_in_order_of_delivery() {
 }
 
 #[test]
-fn redelivered_is_set_for_what_was_handed_out_and_for_nothing_else() {
+fn redelivered_is_set_only_for_messages_that_were_delivered() {
     check(
         "
         queue classic
@@ -132,7 +132,7 @@ fn a_dead_letter_that_meets_a_waiting_consumer_of_a_classic_queue_is_not_redeliv
 
 #[test]
 fn a_full_consumer_keeps_its_turn_until_a_classic_queue_has_more_for_it() {
-    let story = |kind, next| {
+    let script = |kind, next| {
         format!(
             "
             queue {kind}
@@ -144,12 +144,12 @@ fn a_full_consumer_keeps_its_turn_until_a_classic_queue_has_more_for_it() {
             "
         )
     };
-    check(&story("classic", "c1"));
-    check(&story("quorum", "c2"));
+    check(&script("classic", "c1"));
+    check(&script("quorum", "c2"));
 }
 
 #[test]
-fn a_message_that_was_handed_out_before_it_came_here_is_redelivered() {
+fn a_message_that_was_delivered_before_it_was_enqueued_here_is_redelivered() {
     check(
         "
         queue quorum delivery-limit=5

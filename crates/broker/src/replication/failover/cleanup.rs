@@ -25,24 +25,24 @@ pub(in crate::replication) struct FailoverCleanup {
     unreachable_s: Mutex<BTreeMap<NodeId, u32>>,
 }
 
-impl Replication {
+impl FailoverCleanup {
     /// Restarts the dead-letter retry schedule. Called after a reconnect, and when a leader was
     /// lost with batches of this node.
     pub(crate) fn restart_dead_letter_retries(&self) {
-        self.failover_cleanup
-            .since_change_s
-            .store(0, Ordering::Relaxed);
+        self.since_change_s.store(0, Ordering::Relaxed);
     }
+}
 
+impl Replication {
     /// Retries dead letters, deletes orphaned queues and sends queue depths. Called once a second.
     pub(crate) fn tick_failover_cleanup(&self) {
-        let calm_s = self
+        let since_change_s = self
             .failover_cleanup
             .since_change_s
             .fetch_add(1, Ordering::Relaxed)
             + 1;
-        if DEAD_LETTER_RETRIES_S.contains(&calm_s) {
-            self.retry_dead_letters_of(|_| true);
+        if DEAD_LETTER_RETRIES_S.contains(&since_change_s) {
+            self.engine.retry_dead_letters_of(|_| true);
         }
         self.delete_orphaned_queues();
         self.broadcast_depths();
@@ -71,14 +71,14 @@ impl Replication {
             .iter()
             .filter(|(_, for_s)| **for_s > 0 && for_s.is_multiple_of(ORPHANED_AFTER_S))
         {
-            let metadata = self.metadata.read();
+            let metadata = self.engine.metadata.read();
             let orphans = metadata
                 .queues()
                 .filter(|record| !record.durable && record.home.0 == node.0);
             let orphans = Vec::from_iter(orphans.map(|record| record.id));
             drop(metadata);
             for queue in orphans {
-                drop(self.propose(&MetadataChange::RemoveQueue {
+                drop(self.engine.propose(&MetadataChange::RemoveQueue {
                     queue,
                     why: QueueDeleteReason::OwnerGone,
                 }));

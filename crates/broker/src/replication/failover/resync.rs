@@ -23,7 +23,9 @@ use tokio::time::Instant;
 
 use crate::base::offload;
 use crate::client::channel_state::ChannelState;
+use crate::engine::Engine;
 use crate::format::ids::stream_of;
+use crate::queue::context::QueueContext;
 use crate::queue::{Deferred, Queue, QueueDriver};
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireCause, WireSettlement};
@@ -82,21 +84,21 @@ impl Resync {
         self.step_downs.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Stops waiting for the nodes that `is_there` selects. If the resync ends, because no node is
+    /// Stops waiting for the nodes that `is_done` selects. If the resync ends, because no node is
     /// left or it has timed out, returns the nodes that did not respond.
-    fn stop_waiting_for(&self, is_there: impl Fn(NodeId) -> bool) -> Option<BTreeSet<NodeId>> {
+    fn stop_waiting_for(&self, is_done: impl Fn(NodeId) -> bool) -> Option<BTreeSet<NodeId>> {
         let mut missing = self.awaited.lock();
         let AwaitedNodes {
             nodes,
             deadline: until,
         } = missing.as_mut()?;
-        nodes.retain(|node| !is_there(*node));
+        nodes.retain(|node| !is_done(*node));
         if !nodes.is_empty() && Instant::now() < *until {
             return None;
         }
-        let silent = missing.take().map(|missing| missing.nodes);
+        let unresponsive = missing.take().map(|missing| missing.nodes);
         self.blocks_deliveries.store(false, Ordering::Release);
-        silent
+        unresponsive
     }
 
     /// Returns whether deliveries are blocked until a resync has ended.
@@ -109,6 +111,79 @@ impl Resync {
 /// whether the first part of the response has been sent.
 #[derive(Default)]
 pub(in crate::replication) struct PendingResyncs(Mutex<BTreeMap<u32, (NodeId, bool)>>);
+
+/// Returns the channels of this node's clients.
+pub(super) fn local_channels(context: &QueueContext) -> Vec<Arc<ChannelState>> {
+    let mut channels = Vec::new();
+    for connection in &context.connections {
+        channels.extend(connection.channels.lock().iter().cloned());
+    }
+    channels
+}
+
+pub(super) fn is_in_group(context: &QueueContext, queue: QueueId, group: u32) -> bool {
+    let queue = context.queue(queue);
+    queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
+}
+
+/// Applies requeues that clients made under an earlier leader, unless they have been counted.
+pub(in crate::replication) fn apply_replayed_requeues(
+    engine: &Engine,
+    queue: QueueId,
+    entries: &[EntryId],
+    acquired_counts: &[u32],
+    cause: ReturnCause,
+) {
+    if let Some(queue) = engine.context.queue(queue) {
+        let deliveries = entries.iter().copied().zip(acquired_counts.iter().copied());
+        engine.with_queue(&queue, |deferred| {
+            queue.requeue_after_failover(&engine.context, deliveries, cause, deferred);
+        });
+    }
+}
+
+/// Applies settlements that clients made under an earlier leader.
+pub(crate) fn apply_replayed_settlements(
+    engine: &Engine,
+    queue: QueueId,
+    entries: &[EntryId],
+    how: Settlement,
+) {
+    if let Some(queue) = engine.context.queue(queue) {
+        let mut deferred = Deferred::default();
+        queue.settle_after_failover(&engine.context, entries, how, &mut deferred);
+        engine.run_deferred(&queue, deferred);
+    }
+}
+
+fn restore_local_unacked(
+    engine: &Engine,
+    channel: &Arc<ChannelState>,
+    loose: &BTreeMap<QueueId, Vec<EntryId>>,
+) {
+    for (queue, entries) in loose {
+        if let Some(queue) = engine.context.queue(*queue) {
+            queue.reserve_entries(&engine.context, channel, entries);
+            detach_if_closed(engine, &queue, channel);
+        }
+    }
+}
+
+/// Detaches a channel from a queue if the channel has closed. It may have closed while a
+/// consumer or deliveries were being restored for it, and must not keep any messages.
+pub(in crate::replication) fn detach_if_closed(
+    engine: &Engine,
+    queue: &Arc<Queue>,
+    channel: &ChannelState,
+) {
+    if channel.deliveries.lock().open {
+        return;
+    }
+    let mut deferred = Deferred::default();
+    let cause = ReturnCause::ChannelClosed;
+    engine.detach_from(queue, channel.id, cause, &mut deferred);
+    engine.run_deferred(queue, deferred);
+}
 
 impl Replication {
     /// Schedules a full response to this leader, which may have missed everything that was sent so
@@ -128,12 +203,12 @@ impl Replication {
     }
 
     /// Starts the resync of a group that this node has just begun to lead.
-    pub(crate) fn start_resync(&self, group: u32, roll_call: &Resync) {
+    pub(crate) fn start_resync(&self, group: u32, resync: &Resync) {
         self.remote_stats.request_full_scan();
         let others = self.other_nodes().into_iter();
         let others: BTreeSet<NodeId> = others.filter(|node| self.links.is_up(*node)).collect();
         let me = self.me();
-        roll_call.begin(others.iter().copied().chain([me]).collect());
+        resync.begin(others.iter().copied().chain([me]).collect());
         for node in others {
             self.send_to(node, &Wire::ResyncRequest { group });
         }
@@ -144,7 +219,7 @@ impl Replication {
     /// Sends a resync request for every group that this node leads to a node whose link has come
     /// up. That node may have missed the election, and so cannot tell that it has to respond.
     pub(in crate::replication) fn request_resyncs_from(&self, node: NodeId) {
-        for group in 1..=self.group_count {
+        for group in 1..=self.engine.group_count {
             // The request of a replaced leader would cancel the response to its successor.
             if let Some(own) = self.group(group).filter(|own| own.has_quorum_lease()) {
                 own.machine().resync().wait_also_for(node);
@@ -156,7 +231,7 @@ impl Replication {
     /// Handles a resync request from the leader of a group.
     pub(in crate::replication) fn on_resync_request(&self, leader: NodeId, group: u32) {
         // A response for a group that does not exist would stay pending forever.
-        if (1..=self.group_count).contains(&group) {
+        if (1..=self.engine.group_count).contains(&group) {
             self.schedule_resync_response(group, leader);
         }
         if let Some(this) = self.weak_self.upgrade() {
@@ -168,7 +243,8 @@ impl Replication {
     /// re-established. Messages on the old link may have been lost, and `node` has requeued the
     /// unacknowledged deliveries of this node's clients.
     pub(in crate::replication) fn resync_after_reconnect(&self, node: NodeId) {
-        for group in (1..=self.group_count).filter(|group| self.group_leader(*group) == Some(node))
+        for group in
+            (1..=self.engine.group_count).filter(|group| self.group_leader(*group) == Some(node))
         {
             self.schedule_resync_response(group, node);
         }
@@ -177,8 +253,8 @@ impl Replication {
     /// Advances the pending resync responses. A response is completed once all consumers of the
     /// group's queues are attached to its leader.
     pub(in crate::replication) fn respond_to_resyncs(&self) {
-        let unanswered = self.pending_resyncs.0.lock().clone();
-        for (group, (leader, begun)) in unanswered {
+        let pending = self.pending_resyncs.0.lock().clone();
+        for (group, (leader, begun)) in pending {
             // The request may be from a leader that this node's Raft member does not know yet.
             if self.group_leader(group) != Some(leader) {
                 continue;
@@ -191,27 +267,27 @@ impl Replication {
                 // below.
                 self.unsent_settlements.remove_where(|settle| {
                     !matches!(settle.how, Settlement::Requeue(_))
-                        && self.is_in_group(settle.queue, group)
+                        && is_in_group(self.context(), settle.queue, group)
                 });
                 self.replay_settlements(group, leader);
                 self.report_unacked(group, leader);
             }
-            let there = self.is_group_attached(group, leader);
-            if there {
+            let is_attached = self.is_group_attached(group, leader);
+            if is_attached {
                 // No consumer accepts deliveries from the previous leader any more. Replay the
                 // settlements that were added in the meantime.
                 self.replay_settlements(group, leader);
             }
-            let mut unanswered = self.pending_resyncs.0.lock();
-            match unanswered.get_mut(&group) {
-                Some(own) if own.0 == leader && there => drop(unanswered.remove(&group)),
+            let mut pending = self.pending_resyncs.0.lock();
+            match pending.get_mut(&group) {
+                Some(own) if own.0 == leader && is_attached => drop(pending.remove(&group)),
                 Some(own) if own.0 == leader => {
                     own.1 = true;
                     continue;
                 }
                 _ => continue,
             }
-            drop(unanswered);
+            drop(pending);
             match leader == self.me() {
                 true => self.on_resync_done(leader, group),
                 false => drop(self.send_to(leader, &Wire::ResyncDone { group })),
@@ -237,7 +313,7 @@ impl Replication {
                 continue;
             }
             if leader == self.me() {
-                self.apply_replayed_settlements(queue, &entries, how);
+                apply_replayed_settlements(&self.engine, queue, &entries, how);
                 continue;
             }
             let entries = entries.iter().map(|entry| entry.0).collect();
@@ -260,7 +336,7 @@ impl Replication {
         cause: ReturnCause,
     ) {
         if leader == self.me() {
-            self.apply_replayed_requeues(queue, entries, &acquired_counts, cause);
+            apply_replayed_requeues(&self.engine, queue, entries, &acquired_counts, cause);
         } else if self.links.supports(leader, Capability::MessageAccounting) {
             let requeues = Wire::ReplayRequeues {
                 queue: queue.0,
@@ -272,55 +348,28 @@ impl Replication {
         }
     }
 
-    /// Applies requeues that clients made under an earlier leader, unless they have been counted.
-    pub(in crate::replication) fn apply_replayed_requeues(
-        &self,
-        queue: QueueId,
-        entries: &[EntryId],
-        acquired_counts: &[u32],
-        cause: ReturnCause,
-    ) {
-        if let Some(queue) = self.queue(queue) {
-            let deliveries = entries.iter().copied().zip(acquired_counts.iter().copied());
-            self.with_queue(&queue, |deferred| {
-                queue.requeue_after_failover(self, deliveries, cause, deferred);
-            });
-        }
-    }
-
-    /// Applies settlements that clients made under an earlier leader.
-    pub(crate) fn apply_replayed_settlements(
-        &self,
-        queue: QueueId,
-        entries: &[EntryId],
-        how: Settlement,
-    ) {
-        if let Some(queue) = self.queue(queue) {
-            let mut deferred = Deferred::default();
-            queue.settle_after_failover(self, entries, how, &mut deferred);
-            self.run_deferred(&queue, deferred);
-        }
-    }
-
     /// Reports the unacknowledged deliveries that no reattached consumer covers: those from
     /// `basic.get` and those of cancelled consumers.
     fn report_unacked(&self, group: u32, leader: NodeId) {
-        for channel in self.local_channels() {
+        for channel in local_channels(self.context()) {
             let deliveries = channel.deliveries.lock();
             let mut loose: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
             for own in deliveries.outstanding() {
-                if own.consumer.is_none_or(|id| !self.has_attachment(id)) {
+                if own.consumer.is_none_or(|id| !self.attachments.contains(id)) {
                     loose.entry(own.queue).or_default().push(own.entry);
                 }
             }
             loose.retain(|queue, _| {
                 // The leader of a stream knows nothing of its deliveries.
-                let queue = self.queue(*queue).filter(|queue| queue.stream.is_none());
+                let queue = self
+                    .context()
+                    .queue(*queue)
+                    .filter(|queue| !queue.is_stream());
                 queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
             });
             if leader == self.me() {
                 drop(deliveries);
-                self.restore_local_unacked(&channel, &loose);
+                restore_local_unacked(&self.engine, &channel, &loose);
                 continue;
             }
             // Send under the lock, so that if the channel closes, its detach message follows this
@@ -338,40 +387,15 @@ impl Replication {
         }
     }
 
-    /// Returns the channels of this node's clients.
-    pub(super) fn local_channels(&self) -> Vec<Arc<ChannelState>> {
-        let mut channels = Vec::new();
-        for connection in &self.connections {
-            channels.extend(connection.channels.lock().iter().cloned());
-        }
-        channels
-    }
-
-    fn restore_local_unacked(
-        &self,
-        channel: &Arc<ChannelState>,
-        loose: &BTreeMap<QueueId, Vec<EntryId>>,
-    ) {
-        for (queue, entries) in loose {
-            if let Some(queue) = self.queue(*queue) {
-                queue.reserve_entries(self, channel, entries);
-                self.detach_if_closed(&queue, channel);
-            }
-        }
-    }
-
     /// Returns whether all consumers of the group's queues are attached to this leader, and no
     /// settlements for those queues are unsent.
     fn is_group_attached(&self, group: u32, leader: NodeId) -> bool {
         let mut own = self.attachments.iter();
         own.all(|own| {
             own.queue.driver != QueueDriver::Replicated(group) || own.is_attached_to(leader)
-        }) && !self.has_unsent_settlements(|queue| self.is_in_group(queue, group))
-    }
-
-    pub(super) fn is_in_group(&self, queue: QueueId, group: u32) -> bool {
-        let queue = self.queue(queue);
-        queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
+        }) && !self
+            .unsent_settlements
+            .has_any(|queue| is_in_group(self.context(), queue, group))
     }
 
     /// Handles a node's message that its resync response is complete.
@@ -383,20 +407,21 @@ impl Replication {
     /// tick.
     pub(in crate::replication) fn tick_resyncs(&self) {
         let me = self.me();
-        for group in 1..=self.group_count {
+        for group in 1..=self.engine.group_count {
             self.advance_resync(group, |node| node != me && !self.links.is_up(node));
         }
     }
 
-    fn advance_resync(&self, group: u32, is_there: impl Fn(NodeId) -> bool) {
+    fn advance_resync(&self, group: u32, is_done: impl Fn(NodeId) -> bool) {
         let own = self.group(group);
-        let Some(silent) = own.and_then(|own| own.machine().resync().stop_waiting_for(is_there))
+        let Some(unresponsive) =
+            own.and_then(|own| own.machine().resync().stop_waiting_for(is_done))
         else {
             return;
         };
-        let queues = self.queues_of(stream_of(group));
-        if !silent.is_empty() && !queues.is_empty() {
-            let nodes: Vec<u64> = silent.iter().map(|node| node.0).collect();
+        let queues = self.engine.queues_of(stream_of(group));
+        if !unresponsive.is_empty() && !queues.is_empty() {
+            let nodes: Vec<u64> = unresponsive.iter().map(|node| node.0).collect();
             tracing::warn!(
                 group,
                 ?nodes,
@@ -410,24 +435,10 @@ impl Replication {
         };
         let (runtime, count) = (Handle::try_current().ok(), queues.len() as u64);
         offload::in_background(runtime.as_ref(), count, move || {
-            queues.iter().for_each(|queue| this.activate_queue(queue));
+            queues
+                .iter()
+                .for_each(|queue| this.engine.activate_queue(queue));
         });
-    }
-
-    /// Detaches a channel from a queue if the channel has closed. It may have closed while a
-    /// consumer or deliveries were being restored for it, and must not keep any messages.
-    pub(in crate::replication) fn detach_if_closed(
-        &self,
-        queue: &Arc<Queue>,
-        channel: &ChannelState,
-    ) {
-        if channel.deliveries.lock().open {
-            return;
-        }
-        let mut deferred = Deferred::default();
-        let cause = ReturnCause::ChannelClosed;
-        self.detach_from(queue, channel.id, cause, &mut deferred);
-        self.run_deferred(queue, deferred);
     }
 
     /// Marks these messages as unacknowledged deliveries of a channel on another node.
@@ -439,11 +450,11 @@ impl Replication {
         entries: &[EntryId],
     ) {
         let (queue, remote_channel) = (
-            self.queue(queue),
+            self.context().queue(queue),
             self.remote_channel(from, channel_state.0, channel),
         );
         if let Some(queue) = queue {
-            queue.reserve_entries(self, &remote_channel, entries);
+            queue.reserve_entries(self.context(), &remote_channel, entries);
         }
     }
 }
@@ -482,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_to_a_leader_that_has_fallen_ends_nothing() {
+    fn a_resync_response_after_a_step_down_does_not_unblock_deliveries() {
         let call = Resync::default();
         call.begin(BTreeSet::from([NodeId(1)]));
         call.step_down();

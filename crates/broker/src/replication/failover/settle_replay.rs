@@ -33,6 +33,7 @@ use crate::log::COMMIT_POLL_INTERVAL;
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::{Queue, QueueDriver};
 use crate::replication::Replication;
+use crate::replication::failover::resync::is_in_group;
 use crate::replication::protocol::Wire;
 
 /// The maximum number of buffered settlements per group. That is a few megabytes, and more than a
@@ -211,8 +212,9 @@ impl SettlementBuffer {
     ) -> Vec<(u32, NodeId, ReplayAction)> {
         let mut due = Vec::new();
         for mut own in self.groups.iter_mut() {
-            let is_asked = |asked: &PendingBarrier| now < asked.requested_at + BARRIER_RETRY_AFTER;
-            if own.barrier.as_ref().is_some_and(is_asked) {
+            let is_requested =
+                |requested: &PendingBarrier| now < requested.requested_at + BARRIER_RETRY_AFTER;
+            if own.barrier.as_ref().is_some_and(is_requested) {
                 continue;
             }
             if own.runs.is_empty() {
@@ -223,29 +225,29 @@ impl SettlementBuffer {
                 continue;
             };
             let runs = own.runs.iter();
-            let told = runs.take_while(|run| run.sent_to == Some(leader)).count();
-            if told == 0 {
+            let sent_count = runs.take_while(|run| run.sent_to == Some(leader)).count();
+            if sent_count == 0 {
                 due.push((group, leader, ReplayAction::Replay));
                 continue;
             }
-            let mark = self.barrier_ids.next_id();
+            let barrier_id = self.barrier_ids.next_id();
             own.barrier = Some(PendingBarrier {
-                id: mark,
-                up_to: own.first_seq + told as u64,
+                id: barrier_id,
+                up_to: own.first_seq + sent_count as u64,
                 requested_at: now,
             });
-            due.push((group, leader, ReplayAction::RequestBarrier(mark)));
+            due.push((group, leader, ReplayAction::RequestBarrier(barrier_id)));
         }
         due
     }
 
     /// Drops the runs that a committed barrier covers.
-    pub(in crate::replication) fn on_barrier_committed(&self, group: u32, mark: u64) {
+    pub(in crate::replication) fn on_barrier_committed(&self, group: u32, barrier_id: u64) {
         let Some(mut own) = self.groups.get_mut(&group) else {
             return;
         };
-        if let Some(asked) = own.barrier.take_if(|asked| asked.id == mark) {
-            while own.first_seq < asked.up_to && !own.runs.is_empty() {
+        if let Some(requested) = own.barrier.take_if(|requested| requested.id == barrier_id) {
+            while own.first_seq < requested.up_to && !own.runs.is_empty() {
                 own.drop_first();
             }
         }
@@ -275,22 +277,37 @@ impl SettlementBuffer {
         let Some(mut own) = self.groups.get_mut(&group) else {
             return Vec::new();
         };
-        let mut untold: Vec<ReplayRun> = Vec::new();
+        let mut unsent: Vec<ReplayRun> = Vec::new();
         let runs = own.runs.iter_mut();
         for run in runs.filter(|run| run.sent_to != Some(leader)) {
             run.sent_to = Some(leader);
-            match untold.last_mut() {
+            match unsent.last_mut() {
                 Some((queue, entries, counts, how)) if *queue == run.queue && *how == run.how => {
                     entries.extend_from_slice(&run.entries);
                     counts.extend_from_slice(&run.acquired_counts);
                 }
                 _ => {
                     let counts = run.acquired_counts.clone();
-                    untold.push((run.queue, run.entries.to_vec(), counts, run.how));
+                    unsent.push((run.queue, run.entries.to_vec(), counts, run.how));
                 }
             }
         }
-        untold
+        unsent
+    }
+
+    /// Buffers a requeue that has been sent to `leader`, if any, until it is committed.
+    /// `deliveries` are its entries and their acquired counts.
+    pub(in crate::replication) fn push_requeue(
+        &self,
+        queue: &Queue,
+        deliveries: (&[EntryId], &[u32]),
+        how: Settlement,
+        leader: Option<NodeId>,
+    ) {
+        if let QueueDriver::Replicated(group) = queue.driver {
+            let seq = self.push(group, queue.id, deliveries, how);
+            self.mark_sent(&self.ticket(group, seq, leader));
+        }
     }
 }
 
@@ -304,7 +321,7 @@ impl Replication {
         how: Settlement,
     ) -> Option<SettlementTicket> {
         match (queue.driver, how) {
-            // A requeue is buffered once it has been sent; see `buffer_requeue`.
+            // A requeue is buffered once it has been sent; see `push_requeue`.
             (QueueDriver::Transient | QueueDriver::Remote(_) | QueueDriver::Logged(_), _)
             | (_, Settlement::Requeue(_)) => None,
             (QueueDriver::Replicated(group), _) => {
@@ -312,22 +329,6 @@ impl Replication {
                 let seq = buffer.push(group, queue.id, (entries, &[]), how);
                 Some(buffer.ticket(group, seq, self.group_leader(group)))
             }
-        }
-    }
-
-    /// Buffers a requeue that has been sent to `leader`, if any, until it is committed. `deliveries`
-    /// are its entries and their acquired counts.
-    pub(in crate::replication) fn buffer_requeue(
-        &self,
-        queue: &Queue,
-        deliveries: (&[EntryId], &[u32]),
-        how: Settlement,
-        leader: Option<NodeId>,
-    ) {
-        if let QueueDriver::Replicated(group) = queue.driver {
-            let buffer = &self.settlement_buffer;
-            let seq = buffer.push(group, queue.id, deliveries, how);
-            buffer.mark_sent(&buffer.ticket(group, seq, leader));
         }
     }
 
@@ -379,7 +380,9 @@ impl Replication {
         };
         let leader_of = |group| {
             let leader = self.group_leader(group)?;
-            let has_unsent = self.has_unsent_settlements(|queue| self.is_in_group(queue, group));
+            let has_unsent = self
+                .unsent_settlements
+                .has_any(|queue| is_in_group(self.context(), queue, group));
             (!has_unsent && !self.is_unreachable(leader)).then_some(leader)
         };
         for (group, leader, due) in self
@@ -388,14 +391,14 @@ impl Replication {
         {
             match due {
                 ReplayAction::Replay => self.replay_settlements(group, leader),
-                ReplayAction::RequestBarrier(mark) if leader == self.me() => {
-                    self.on_barrier_request(leader, group, mark)
+                ReplayAction::RequestBarrier(barrier_id) if leader == self.me() => {
+                    self.on_barrier_request(leader, group, barrier_id)
                 }
-                ReplayAction::RequestBarrier(mark) => drop(self.send_to(
+                ReplayAction::RequestBarrier(barrier_id) => drop(self.send_to(
                     leader,
                     &Wire::BarrierRequest {
                         group,
-                        barrier: mark,
+                        barrier: barrier_id,
                     },
                 )),
             }
@@ -404,7 +407,12 @@ impl Replication {
 
     /// Stages a barrier for a node. The node is notified once all settlements that it has sent to
     /// the group so far are committed.
-    pub(in crate::replication) fn on_barrier_request(&self, from: NodeId, group: u32, mark: u64) {
+    pub(in crate::replication) fn on_barrier_request(
+        &self,
+        from: NodeId,
+        group: u32,
+        barrier_id: u64,
+    ) {
         if self.group_leader(group) != Some(self.me()) {
             // The settlements before the barrier were not accepted either. The next leader collects
             // them in its resync.
@@ -414,28 +422,31 @@ impl Replication {
             replication: self.weak_self.clone(),
             from,
             group,
-            barrier: mark,
+            barrier: barrier_id,
             step_downs: self.step_downs(group),
         };
         let completion = Completion::Peer(Arc::new(receipt), 0);
-        self.groups
-            .stage_barrier(group, &self.write_backlog, completion);
+        self.context()
+            .groups
+            .stage_barrier(group, &self.context().write_backlog, completion);
     }
 
     /// Confirms a committed barrier to the node that requested it. Does nothing if this node has
     /// stepped down since the request, because settlements before the barrier may then have been
     /// lost.
-    fn confirm_barrier(&self, from: NodeId, group: u32, mark: u64, falls: u64) {
-        if self.step_downs(group) != falls {
+    fn confirm_barrier(&self, from: NodeId, group: u32, barrier_id: u64, step_downs: u64) {
+        if self.step_downs(group) != step_downs {
             return;
         }
         match from == self.me() {
-            true => self.settlement_buffer.on_barrier_committed(group, mark),
+            true => self
+                .settlement_buffer
+                .on_barrier_committed(group, barrier_id),
             false => drop(self.send_to(
                 from,
                 &Wire::BarrierCommitted {
                     group,
-                    barrier: mark,
+                    barrier: barrier_id,
                 },
             )),
         }
@@ -479,31 +490,31 @@ mod tests {
     }
 
     /// Returns the id of the barrier that is requested next.
-    fn mark(settled: &SettlementBuffer) -> u64 {
+    fn barrier_id(settled: &SettlementBuffer) -> u64 {
         match settled.next_actions(Instant::now(), leader)[..] {
-            [(1, LEADER, ReplayAction::RequestBarrier(mark))] => mark,
+            [(1, LEADER, ReplayAction::RequestBarrier(barrier_id))] => barrier_id,
             ref due => panic!("a mark is due, not {due:?}"),
         }
     }
 
-    fn told(settled: &SettlementBuffer, to: NodeId) -> usize {
-        let untold = settled.take_unsent(1, to);
-        untold.iter().map(|run| run.1.len()).sum()
+    fn sent_count(settled: &SettlementBuffer, to: NodeId) -> usize {
+        let unsent = settled.take_unsent(1, to);
+        unsent.iter().map(|run| run.1.len()).sum()
     }
 
     #[test]
-    fn what_the_log_has_is_forgotten_and_the_rest_is_told_to_the_next_leader() {
+    fn committed_settlements_are_dropped_and_the_rest_is_replayed_to_the_next_leader() {
         let settled = SettlementBuffer::default();
         let first = keep(&settled, &ENTRIES);
         let second = keep(&settled, &ENTRIES[..1]);
         settled.mark_sent(&settled.ticket(1, first, Some(LEADER)));
-        let mark = mark(&settled);
+        let barrier_id = barrier_id(&settled);
         assert_eq!(
             settled.next_actions(Instant::now(), leader),
             [],
             "one question at a time"
         );
-        settled.on_barrier_committed(1, mark);
+        settled.on_barrier_committed(1, barrier_id);
         settled.mark_sent(&settled.ticket(1, second, Some(LEADER)));
         assert_eq!(
             settled.take_unsent(1, NEXT),
@@ -513,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn no_leader_is_asked_about_what_only_another_one_heard() {
+    fn a_barrier_covers_only_settlements_sent_to_the_same_leader() {
         let settled = SettlementBuffer::default();
         let run = keep(&settled, &ENTRIES);
         settled.mark_sent(&settled.ticket(1, run, Some(NEXT)));
@@ -521,29 +532,29 @@ mod tests {
             settled.next_actions(Instant::now(), leader),
             [(1, LEADER, ReplayAction::Replay)]
         );
-        assert_eq!(told(&settled, LEADER), 2);
-        mark(&settled);
+        assert_eq!(sent_count(&settled, LEADER), 2);
+        barrier_id(&settled);
     }
 
     #[test]
-    fn the_word_of_a_leader_before_the_last_roll_call_counts_no_more() {
+    fn a_barrier_from_before_the_last_resync_is_ignored() {
         let settled = SettlementBuffer::default();
         let run = keep(&settled, &ENTRIES);
         settled.mark_sent(&settled.ticket(1, run, Some(LEADER)));
-        let mark = mark(&settled);
+        let barrier_id = barrier_id(&settled);
         settled.reset(1);
-        settled.on_barrier_committed(1, mark);
-        assert_eq!(told(&settled, LEADER), 2);
+        settled.on_barrier_committed(1, barrier_id);
+        assert_eq!(sent_count(&settled, LEADER), 2);
     }
 
     #[test]
-    fn no_more_is_remembered_than_the_bound_says() {
+    fn the_settlement_buffer_is_bounded() {
         let settled = SettlementBuffer::default();
         let many = vec![EntryId(1); 1 << 16];
         for _ in 0..20 {
             keep(&settled, &many);
         }
-        assert_eq!(told(&settled, LEADER), BUFFERED_SETTLEMENTS_MAX);
+        assert_eq!(sent_count(&settled, LEADER), BUFFERED_SETTLEMENTS_MAX);
     }
 
     #[test]
@@ -552,10 +563,10 @@ mod tests {
         let [sent, being_sent] =
             [(); 2].map(|()| settled.ticket(1, keep(&settled, &ENTRIES), Some(LEADER)));
         settled.mark_sent(&sent);
-        let barrier = mark(&settled);
+        let barrier = barrier_id(&settled);
         settled.on_link_change(LEADER);
         settled.mark_sent(&being_sent);
         settled.on_barrier_committed(1, barrier);
-        assert_eq!(told(&settled, LEADER), 4);
+        assert_eq!(sent_count(&settled, LEADER), 4);
     }
 }

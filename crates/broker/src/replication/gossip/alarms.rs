@@ -7,6 +7,7 @@
 use cluster::NodeId;
 use parking_lot::Mutex;
 
+use crate::engine::Engine;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
@@ -14,10 +15,27 @@ use crate::replication::protocol::Wire;
 #[derive(Default)]
 pub(in crate::replication) struct SentAlarms(Mutex<(bool, bool)>);
 
+pub(in crate::replication) fn on_peer_alarms(
+    engine: &Engine,
+    from: NodeId,
+    memory: bool,
+    disk: bool,
+) {
+    if engine.context.flow.alarms.set_remote(from.0, memory, disk) {
+        tracing::warn!(
+            node = from.0,
+            memory,
+            disk,
+            "resource alarms changed on another node"
+        );
+        engine.notify_alarms_cleared();
+    }
+}
+
 impl Replication {
     /// Sends this node's alarms to the other nodes if they have changed. Called on each tick.
     pub(in crate::replication) fn tick_alarms(&self) {
-        let now = self.flow.alarms.local();
+        let now = self.context().flow.alarms.local();
         let before = std::mem::replace(&mut *self.sent_alarms.0.lock(), now);
         if before != now {
             for node in self.other_nodes() {
@@ -27,19 +45,7 @@ impl Replication {
     }
 
     pub(in crate::replication) fn send_alarms(&self, to: NodeId) {
-        let (memory, disk) = self.flow.alarms.local();
+        let (memory, disk) = self.context().flow.alarms.local();
         self.send_to(to, &Wire::Alarms { memory, disk });
-    }
-
-    pub(in crate::replication) fn on_peer_alarms(&self, from: NodeId, memory: bool, disk: bool) {
-        if self.flow.alarms.set_remote(from.0, memory, disk) {
-            tracing::warn!(
-                node = from.0,
-                memory,
-                disk,
-                "resource alarms changed on another node"
-            );
-            self.notify_alarms_cleared();
-        }
     }
 }

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::client::connection_state::ConnectionState;
+use crate::engine::Engine;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
@@ -45,6 +46,8 @@ pub(crate) struct RemoteUsage {
     nodes: RwLock<BTreeMap<NodeId, UsageByTenant>>,
     /// This node's usage as it was last sent to the other nodes.
     last_sent: Mutex<UsageByTenant>,
+    /// When this node last checked whether to send its usage.
+    checked_at: Mutex<Option<Instant>>,
 }
 
 impl RemoteUsage {
@@ -87,11 +90,11 @@ impl RemoteUsage {
 
     /// Records `now` as sent and returns it, or returns `None` if it is unchanged.
     fn take_changed(&self, now: UsageByTenant) -> Option<UsageByTenant> {
-        let mut told = self.last_sent.lock();
-        if *told == now {
+        let mut last_sent = self.last_sent.lock();
+        if *last_sent == now {
             return None;
         }
-        told.clone_from(&now);
+        last_sent.clone_from(&now);
         Some(now)
     }
 
@@ -99,56 +102,56 @@ impl RemoteUsage {
     pub(crate) fn resend_all(&self) {
         self.last_sent.lock().clear();
     }
-}
 
-impl Replication {
     /// Returns this node's tenant usage if it has changed since it was last sent.
-    fn changed_tenant_usage(&self) -> Option<UsageByTenant> {
-        let counted = self.metadata.read().tenants_with_count_limits();
+    fn changed_local_usage(&self, engine: &Engine) -> Option<UsageByTenant> {
+        let counted = engine.metadata.read().tenants_with_count_limits();
         let mut open: UsageByTenant = counted
             .into_iter()
             .map(|tenant| (tenant, TenantUsage::default()))
             .collect();
         if !open.is_empty() {
-            for session in &self.connections {
-                self.count_session(session.value(), &mut open);
+            for session in &engine.context.connections {
+                count_session(engine, session.value(), &mut open);
             }
         }
-        self.remote_usage.take_changed(open)
+        self.take_changed(open)
     }
+}
 
-    fn count_session(&self, session: &ConnectionState, open: &mut UsageByTenant) {
-        let is_of = |tenant: &Tenant| match tenant {
-            Tenant::User(user) => *user == session.options.user,
-            Tenant::Vhost(vhost) => *vhost == session.options.vhost,
-        };
-        if !open.iter().any(|(tenant, _)| is_of(tenant)) {
-            return;
-        }
-        // A separate statement, because counting the consumers takes the same lock.
-        let channels = session.channels.lock().len() as u64;
-        let has = TenantUsage {
-            connections: 1,
-            channels,
-            consumers: self.session_consumer_count(session) as u64,
-        };
-        for (_, open) in open.iter_mut().filter(|(tenant, _)| is_of(tenant)) {
-            open.add(has);
-        }
+fn count_session(engine: &Engine, session: &ConnectionState, open: &mut UsageByTenant) {
+    let is_of = |tenant: &Tenant| match tenant {
+        Tenant::User(user) => *user == session.options.user,
+        Tenant::Vhost(vhost) => *vhost == session.options.vhost,
+    };
+    if !open.iter().any(|(tenant, _)| is_of(tenant)) {
+        return;
     }
+    // A separate statement, because counting the consumers takes the same lock.
+    let channels = session.channels.lock().len() as u64;
+    let has = TenantUsage {
+        connections: 1,
+        channels,
+        consumers: engine.session_consumer_count(session) as u64,
+    };
+    for (_, open) in open.iter_mut().filter(|(tenant, _)| is_of(tenant)) {
+        open.add(has);
+    }
+}
 
+impl Replication {
     /// Sends this node's tenant usage to the other nodes if it has changed, at most once per
     /// [`SEND_INTERVAL`].
     pub(in crate::replication) fn tick_tenant_usage(&self) {
         let now = Instant::now();
         {
-            let mut told = self.usage_checked_at.lock();
-            if told.is_some_and(|last| now < last + SEND_INTERVAL) {
+            let mut last_sent = self.remote_usage.checked_at.lock();
+            if last_sent.is_some_and(|last| now < last + SEND_INTERVAL) {
                 return;
             }
-            *told = Some(now);
+            *last_sent = Some(now);
         }
-        let Some(open) = self.changed_tenant_usage() else {
+        let Some(open) = self.remote_usage.changed_local_usage(&self.engine) else {
             return;
         };
         let message = Wire::TenantUsage(open);
@@ -167,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_other_nodes_have_is_summed_up_until_they_are_gone() {
+    fn remote_usage_is_summed_until_its_node_is_forgotten() {
         let elsewhere = RemoteUsage::default();
         let (user, vhost) = (UserName::new("u"), VhostName::new("v"));
         let has = |channels| TenantUsage {
@@ -187,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_is_told_again_only_when_it_changes_or_somebody_is_new() {
+    fn usage_is_resent_only_after_a_change_or_a_new_link() {
         let elsewhere = RemoteUsage::default();
         let open = vec![(Tenant::User(UserName::new("u")), TenantUsage::default())];
         assert!(elsewhere.take_changed(open.clone()).is_some());

@@ -37,12 +37,30 @@ use crate::replication::Replication;
 
 /// What this node has concluded from its last surveys.
 #[derive(Default)]
-pub(in crate::replication) struct SurveyFindings {
+pub(crate) struct SurveyFindings {
     /// The groups whose members this node does not know, and of which no reachable node names it as
     /// a member.
     foreign_groups: Mutex<BTreeSet<u32>>,
     /// The nodes that a recovery waits for, as they were last logged.
     awaited_nodes: Mutex<BTreeSet<NodeId>>,
+}
+
+impl SurveyFindings {
+    /// Returns whether this node is known not to be needed in a group that has told it no members.
+    pub(crate) fn is_foreign_group(&self, number: u32) -> bool {
+        self.foreign_groups.lock().contains(&number)
+    }
+
+    fn log_awaited_nodes(&self, awaited: BTreeSet<NodeId>) {
+        let mut logged = self.awaited_nodes.lock();
+        for node in awaited.difference(&logged) {
+            tracing::warn!(
+                node = node.0,
+                "the recovery of replica groups waits for a node; start it or forget it"
+            );
+        }
+        *logged = awaited;
+    }
 }
 
 impl Replication {
@@ -61,18 +79,13 @@ impl Replication {
         join_all(surveys).await
     }
 
-    /// Returns whether this node is known not to be needed in a group that has told it no members.
-    pub(crate) fn is_foreign_group(&self, number: u32) -> bool {
-        self.survey_findings.foreign_groups.lock().contains(&number)
-    }
-
     /// Runs the periodic work of every node.
     pub(super) async fn tick_group_recovery(&self) {
-        if self.is_starting() || !self.is_up_to_date() {
+        if self.context().is_starting() || !self.metadata_lease.is_up_to_date() {
             return;
         }
         self.find_foreign_groups().await;
-        let recovery = self.metadata.read().group_recovery().clone();
+        let recovery = self.engine.metadata.read().group_recovery().clone();
         let numbers = Vec::from_iter(recovery.groups().iter().copied());
         let surveys = self.survey_groups(numbers, &self.other_nodes()).await;
         let is_metadata_leader = self.metadata_group().is_some_and(|own| own.is_leading());
@@ -83,23 +96,23 @@ impl Replication {
                 SurveyResult::Working if is_metadata_leader => {
                     self.log_recovery_step(RecoveryStep::Finish { group }).await;
                 }
-                SurveyResult::Incomplete(silent) => awaited.extend(silent),
+                SurveyResult::Incomplete(unresponsive) => awaited.extend(unresponsive),
                 _ => {}
             }
         }
-        self.log_awaited_nodes(awaited);
-        if !own_groups.is_empty() || recovery.lock_holder() == Some(self.node_id()) {
+        self.survey_findings.log_awaited_nodes(awaited);
+        if !own_groups.is_empty() || recovery.lock_holder() == Some(self.engine.node_id()) {
             self.recover_groups(own_groups).await;
         }
     }
 
     /// Takes the lock, and continues those of these groups for which this node is still the one.
     async fn recover_groups(&self, mut numbers: Vec<u32>) {
-        let node = self.node_id();
+        let node = self.engine.node_id();
         if !self.log_recovery_step(RecoveryStep::Lock { node }).await {
             return;
         }
-        let recovery = self.metadata.read().group_recovery().clone();
+        let recovery = self.engine.metadata.read().group_recovery().clone();
         if recovery.lock_holder() != Some(node) {
             return;
         }
@@ -111,7 +124,7 @@ impl Replication {
             }
         }
         // After a failure, the new entry may be on the disk although no survey shows it.
-        if !self.failure.has_failed() {
+        if !self.context().failure.has_failed() {
             self.log_recovery_step(RecoveryStep::Unlock { node }).await;
         }
     }
@@ -124,17 +137,6 @@ impl Replication {
             tracing::warn!(%refusal, "failed to log a step in the recovery of replica groups; retrying");
         }
         applied.is_ok()
-    }
-
-    fn log_awaited_nodes(&self, awaited: BTreeSet<NodeId>) {
-        let mut logged = self.survey_findings.awaited_nodes.lock();
-        for node in awaited.difference(&logged) {
-            tracing::warn!(
-                node = node.0,
-                "the recovery of replica groups waits for a node; start it or forget it"
-            );
-        }
-        *logged = awaited;
     }
 
     /// Asks the reachable nodes about the groups whose members this node does not know. Only a

@@ -37,7 +37,7 @@ impl Replication {
         let status = self.group(number)?.status();
         let demand = self.group_targets().get(&(number - 1)).copied();
         let size = demand.map_or(self.effective_group_size(None), |demand| demand.size);
-        let roster = self.metadata.read().membership().clone();
+        let roster = self.engine.metadata.read().membership().clone();
         let may_join = |other: NodeId| {
             !self.is_unreachable(other) && roster.may_auto_add(number, CoreNodeId(other.0))
         };
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_of_one_grows_with_the_cluster_by_who_has_least_to_do() {
+    fn a_single_member_group_adds_the_least_loaded_nodes() {
         let added = |node| Some(MemberChange::Add(NodeId(node)));
         assert_eq!(change(&[1], &[1, 2, 3], 3), added(3));
         assert_eq!(change(&[1, 3], &[1, 2, 3], 3), added(2));

@@ -29,6 +29,7 @@ use crate::queue::{AttachKind, Deferred, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::{AttachRequest, Call, Wire, WireCause};
 use crate::replication::protocol_delivery::Delivery;
+use crate::replication::proxy::registry::Attachments;
 use crate::replication::rpc::{CallError, Leader};
 use crate::stats::traffic::QueueTraffic;
 
@@ -117,6 +118,49 @@ impl Attachment {
     }
 }
 
+impl Attachments {
+    /// Stores a consumer's arguments for listings.
+    pub(crate) fn set_consumer_arguments(
+        &self,
+        queue: &Queue,
+        consumer: ConsumerId,
+        arguments: Table,
+    ) {
+        match self.get_mut(&consumer) {
+            Some(mut attachment) => attachment.arguments = Some(Box::new(arguments)),
+            None => queue.set_consumer_arguments(consumer, arguments),
+        }
+    }
+
+    /// Returns this node's attached consumers by id.
+    pub(crate) fn list(&self) -> BTreeMap<u64, AttachedConsumer> {
+        self.iter().map(|own| (own.key().0, own.info())).collect()
+    }
+
+    /// Returns whether this node has an attachment for the consumer, whichever node leads its
+    /// queue.
+    pub(crate) fn contains(&self, consumer: ConsumerId) -> bool {
+        self.get(&consumer).is_some()
+    }
+
+    /// Removes a consumer that its queue has cancelled, and notifies the client.
+    pub(in crate::replication) fn on_consumer_cancelled(&self, consumer: ConsumerId) {
+        if let Some(own) = self.remove(consumer) {
+            own.channel.consumer_cancelled(&own.consumer.tag);
+        }
+    }
+
+    /// Cancels this node's consumers of a deleted queue. The leader also cancels them, but only if
+    /// it is alive and they are attached to it.
+    pub(crate) fn cancel_all(&self, queue: QueueId) {
+        for consumer in self.of_queue(queue, ChannelId(0)..=ChannelId(u64::MAX)) {
+            if self.get(&consumer).is_some_and(|own| own.was_attached) {
+                self.on_consumer_cancelled(consumer);
+            }
+        }
+    }
+}
+
 impl Replication {
     /// Adds a consumer to a queue, whichever node leads it.
     ///
@@ -168,7 +212,7 @@ impl Replication {
         };
         // Register the attachment before its first delivery can arrive.
         self.attachments.insert(id, attachment);
-        let attached = match self.is_remote(queue) {
+        let attached = match self.context().is_remote(queue) {
             true => {
                 self.attach_remote(queue, channel, &consumer, Vec::new(), AttachKind::New)
                     .await
@@ -177,7 +221,7 @@ impl Replication {
         };
         let attached = match attached {
             Ok(None) => queue
-                .add_consumer(self, channel, consumer, deferred)
+                .add_consumer(self.context(), channel, consumer, deferred)
                 .map(|()| self.me())
                 .map_err(CallError::Queue),
             Ok(Some(at)) => Ok(at),
@@ -195,25 +239,6 @@ impl Replication {
                 Err(error)
             }
         }
-    }
-
-    /// Stores a consumer's arguments for listings.
-    pub(crate) fn set_consumer_arguments(
-        &self,
-        queue: &Queue,
-        consumer: ConsumerId,
-        arguments: Table,
-    ) {
-        match self.attachments.get_mut(&consumer) {
-            Some(mut attachment) => attachment.arguments = Some(Box::new(arguments)),
-            None => queue.set_consumer_arguments(consumer, arguments),
-        }
-    }
-
-    /// Returns this node's attached consumers by id.
-    pub(crate) fn list_attached(&self) -> BTreeMap<u64, AttachedConsumer> {
-        let attachments = self.attachments.iter();
-        attachments.map(|own| (own.key().0, own.info())).collect()
     }
 
     /// Attaches a consumer to the queue's leader and returns that node. Returns `None`, without
@@ -236,18 +261,12 @@ impl Replication {
             AttachKind::New => Call::AttachNew(attach, consumer.tag.to_string()),
             AttachKind::Existing => Call::AttachWithTag(attach, consumer.tag.to_string()),
         };
-        let answered = self.call_leader(queue, call).await?;
-        let leader = answered.map(|(node, _)| node);
+        let reply = self.call_leader(queue, call).await?;
+        let leader = reply.map(|(node, _)| node);
         if let Some(leader) = leader {
             self.send_channel_client(leader, channel);
         }
         Ok(leader)
-    }
-
-    /// Returns whether this node has an attachment for the consumer, whichever node leads its
-    /// queue.
-    pub(crate) fn has_attachment(&self, consumer: ConsumerId) -> bool {
-        self.attachments.get(&consumer).is_some()
     }
 
     pub(crate) fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId) {
@@ -263,7 +282,7 @@ impl Replication {
     /// cancel.
     pub(crate) async fn drain_deliveries(&self, queue: &Queue, consumer: ConsumerId) {
         let mut sender = None;
-        self.update_attachment(consumer, |_, away| sender = away);
+        self.update_attachment(consumer, |_, remote_node| sender = remote_node);
         if let Some(at) = sender {
             self.pause_remote(queue, consumer, Pause::CHANNEL_FLOW);
             self.call(at, queue.id, Call::Counts).await;
@@ -276,9 +295,9 @@ impl Replication {
     }
 
     pub(crate) fn pause_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        self.update_attachment(consumer, |attachment, away| {
+        self.update_attachment(consumer, |attachment, remote_node| {
             attachment.paused |= why;
-            if let Some(at) = away {
+            if let Some(at) = remote_node {
                 self.send_pause(at, (queue.id, consumer), why);
             }
         });
@@ -292,22 +311,22 @@ impl Replication {
     ) -> Vec<(Arc<Queue>, ConsumerId)> {
         let attachments = &self.attachments;
         let consumers = attachments.of_connection(connection).into_iter();
-        let mut silenced: Vec<(Arc<Queue>, ConsumerId)> = consumers
+        let mut paused: Vec<(Arc<Queue>, ConsumerId)> = consumers
             .filter_map(|consumer| attachments.get(&consumer))
             .filter(|own| !own.paused.contains(Pause::WINDOW))
             .map(|own| (own.queue.clone(), *own.key()))
             .collect();
-        silenced.retain(|(queue, _)| self.is_remote(queue));
-        for (queue, consumer) in &silenced {
+        paused.retain(|(queue, _)| self.context().is_remote(queue));
+        for (queue, consumer) in &paused {
             self.pause_remote(queue, *consumer, Pause::WINDOW);
         }
-        silenced
+        paused
     }
 
     pub(crate) fn resume_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        self.update_attachment(consumer, |attachment, away| {
+        self.update_attachment(consumer, |attachment, remote_node| {
             attachment.paused = attachment.paused.without(why);
-            if let Some(at) = away {
+            if let Some(at) = remote_node {
                 self.send_resume(at, (queue.id, consumer), why);
             }
         });
@@ -346,8 +365,8 @@ impl Replication {
         change: impl FnOnce(&mut Attachment, Option<NodeId>),
     ) {
         if let Some(mut attachment) = self.attachments.get_mut(&consumer) {
-            let away = attachment.attached_to.filter(|at| *at != self.me());
-            change(&mut attachment, away);
+            let remote_node = attachment.attached_to.filter(|at| *at != self.me());
+            change(&mut attachment, remote_node);
         }
     }
 
@@ -381,7 +400,9 @@ impl Replication {
     /// Removes a closing channel's attachments to a queue. Its unsent settlements are replayed to
     /// the leader, so that those messages are not requeued with the channel's other deliveries.
     pub(crate) fn forget_channel(&self, queue: &Queue, channel: ChannelId) {
-        self.redeliveries.forget_channel(queue.id, channel);
+        self.context()
+            .redeliveries
+            .forget_channel(queue.id, channel);
         let mut is_attaching = false;
         for consumer in self.attachments.of_queue(queue.id, channel..=channel) {
             let attachment = self.attachments.remove(consumer);
@@ -429,7 +450,7 @@ impl Replication {
         if !counts || !deliveries.open {
             return;
         }
-        deliveries.record_queue(queue.id, |id| self.has_queue(id));
+        deliveries.record_queue(queue.id, |id| self.context().has_queue(id));
         let mut traffic = QueueTraffic::default();
         traffic.delivered(no_ack, redelivered);
         deliveries.stats.add(queue.id, traffic);
@@ -439,8 +460,12 @@ impl Replication {
         };
         deliveries.update_quotas();
         if redelivered && !no_ack {
-            self.redeliveries
-                .record_remote(&queue, channel.id, entry, message.properties);
+            self.context().redeliveries.record_remote(
+                &queue,
+                channel.id,
+                entry,
+                message.properties,
+            );
         }
         let deliver = Outgoing::Deliver {
             consumer_tag: tag.as_str(),
@@ -455,13 +480,20 @@ impl Replication {
         let waiting = outbox.push(channel.number, &[deliver]);
         drop(deliveries);
         channel.connection.after_push(waiting);
-        if self.firehose.is_tracing(&queue.vhost) {
+        if self.context().firehose.is_tracing(&queue.vhost) {
             let name = queue.name.as_str();
-            let copy = TraceCopy::delivered(&self.firehose, &channel, &message, name, redelivered);
-            firehose::publish(self, &queue.vhost, copy);
+            let copy = TraceCopy::delivered(
+                &self.context().firehose,
+                &channel,
+                &message,
+                name,
+                redelivered,
+            );
+            firehose::publish(&self.engine, &queue.vhost, copy);
         }
         if !no_ack {
-            self.check_quota_after_remote_delivery(&queue, &channel, consumer);
+            self.engine
+                .check_quota_after_remote_delivery(&queue, &channel, consumer);
         }
         if waiting > OUTBOX_HIGH_WATER && !is_paused {
             self.pause_for_full_outbox(&channel.connection, (queue, consumer), waiting);
@@ -483,27 +515,6 @@ impl Replication {
             }
         }
         // The outbox may have drained in the meantime.
-        self.resume_waiting(session);
-    }
-
-    /// Removes a consumer that its queue has cancelled, and notifies the client.
-    pub(in crate::replication) fn on_consumer_cancelled(&self, consumer: ConsumerId) {
-        if let Some(own) = self.attachments.remove(consumer) {
-            own.channel.consumer_cancelled(&own.consumer.tag);
-        }
-    }
-
-    /// Cancels this node's consumers of a deleted queue. The leader also cancels them, but only if
-    /// it is alive and they are attached to it.
-    pub(crate) fn cancel_attached(&self, queue: QueueId) {
-        let attachments = &self.attachments;
-        for consumer in attachments.of_queue(queue, ChannelId(0)..=ChannelId(u64::MAX)) {
-            if attachments
-                .get(&consumer)
-                .is_some_and(|own| own.was_attached)
-            {
-                self.on_consumer_cancelled(consumer);
-            }
-        }
+        self.engine.resume_waiting(session);
     }
 }

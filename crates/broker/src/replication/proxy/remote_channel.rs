@@ -4,6 +4,7 @@
 //! channel's node. Its deliveries carry the message id in place of a delivery tag, which the
 //! channel's own node assigns.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 
@@ -21,6 +22,7 @@ use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::{ConnectionState, REMOTE_MECHANISM, SessionOptions};
 use crate::client::flow::FlowControl;
 use crate::client::outbox::{OUTBOX_HIGH_WATER, Outbox, Outgoing};
+use crate::engine::Engine;
 use crate::queue::{Deferred, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
@@ -29,7 +31,7 @@ use crate::replication::protocol_delivery::Delivery;
 /// The remote channels by channel id, each with its node.
 #[derive(Default)]
 pub(in crate::replication) struct RemoteChannels {
-    pub(in crate::replication) channels: DashMap<ChannelId, (NodeId, Arc<ChannelState>)>,
+    channels: DashMap<ChannelId, (NodeId, Arc<ChannelState>)>,
 }
 
 /// An outbox that sends a queue's deliveries and cancellations to a channel on another node.
@@ -138,7 +140,8 @@ impl RemoteChannels {
                 replication: replication.weak_self.clone(),
                 to: from,
             };
-            let state = outbox.into_channel(&replication.flow, &name, channel_state, channel);
+            let state =
+                outbox.into_channel(&replication.context().flow, &name, channel_state, channel);
             (from, state)
         };
         self.channels
@@ -146,6 +149,33 @@ impl RemoteChannels {
             .or_insert_with(make)
             .1
             .clone()
+    }
+
+    /// Detaches and drops the channels of a node whose link is down.
+    pub(in crate::replication) fn detach_all(&self, engine: &Engine, node: NodeId) {
+        let gone: BTreeSet<ChannelId> = self
+            .channels
+            .iter()
+            .filter(|remote_channel| remote_channel.value().0 == node)
+            .map(|remote_channel| *remote_channel.key())
+            .collect();
+        if gone.is_empty() {
+            return;
+        }
+        for queue in engine.context.all_queues() {
+            let own: BTreeSet<ChannelId> = queue.with_state(|state| {
+                let channel_ids = state.clients.channels.keys().copied();
+                channel_ids
+                    .filter(|channel| gone.contains(channel))
+                    .collect()
+            });
+            for channel in own {
+                detach_remote_channel(engine, &queue, channel, ReturnCause::NodeDown);
+            }
+        }
+        for channel in gone {
+            self.channels.remove(&channel);
+        }
     }
 
     /// Drops the channels that no queue refers to. Their nodes do not report every such case: not
@@ -157,19 +187,73 @@ impl RemoteChannels {
 
     /// Resumes the consumers that were paused for a full link, if that link has drained.
     pub(in crate::replication) fn resume(&self, replication: &Replication) {
-        let mut guests: Vec<_> = self
+        let mut channels: Vec<_> = self
             .channels
             .iter()
             .map(|remote_channel| remote_channel.value().clone())
             .collect();
         // Shuffle for fairness, because the first channel may fill the link again.
-        guests.shuffle(&mut rand::rng());
-        for (at, remote_channel) in guests {
+        channels.shuffle(&mut rand::rng());
+        for (at, remote_channel) in channels {
             if replication.links.waiting_bytes(at) <= OUTBOX_HIGH_WATER / 2 {
-                replication.resume_waiting(&remote_channel.connection);
+                replication
+                    .engine
+                    .resume_waiting(&remote_channel.connection);
             }
         }
     }
+
+    /// Handles `Wire::ChannelClient`. Does nothing if the channel has been detached since.
+    pub(in crate::replication) fn on_channel_client(
+        &self,
+        channel: ChannelId,
+        number: u16,
+        name: String,
+    ) {
+        if let Some(known) = self.channels.get(&channel) {
+            known
+                .1
+                .remote_client
+                .get_or_init(|| Box::new((name, number)));
+        }
+    }
+}
+
+/// Handles a resume from a consumer's node. Deliveries continue once the link has capacity.
+pub(in crate::replication) fn resume_remote_channel_consumer(
+    engine: &Engine,
+    queue: &Arc<Queue>,
+    consumer: ConsumerId,
+    why: Pause,
+) {
+    let remote_channel = queue.with_state(|state| {
+        let remote_channel = state
+            .clients
+            .channels
+            .get(&state.machine.channel_of(consumer)?)?;
+        state
+            .machine
+            .pause(consumer, remote_channel.connection.outbox_pause());
+        Some(remote_channel.clone())
+    });
+    engine.resume(queue, consumer, why);
+    if let Some(remote_channel) = remote_channel {
+        remote_channel
+            .connection
+            .wait_for_outbox(queue.id, consumer);
+        engine.resume_waiting(&remote_channel.connection);
+    }
+}
+
+pub(in crate::replication) fn detach_remote_channel(
+    engine: &Engine,
+    queue: &Arc<Queue>,
+    channel: ChannelId,
+    cause: ReturnCause,
+) {
+    let mut deferred = Deferred::default();
+    engine.detach_from(queue, channel, cause, &mut deferred);
+    engine.run_deferred(queue, deferred);
 }
 
 impl Replication {
@@ -194,58 +278,6 @@ impl Replication {
         self.send_to(to, &message);
     }
 
-    /// Handles `Wire::ChannelClient`. Does nothing if the channel has been detached since.
-    pub(in crate::replication) fn on_channel_client(
-        &self,
-        channel: ChannelId,
-        number: u16,
-        name: String,
-    ) {
-        if let Some(known) = self.remote_channels.channels.get(&channel) {
-            known
-                .1
-                .remote_client
-                .get_or_init(|| Box::new((name, number)));
-        }
-    }
-
-    /// Handles a resume from a consumer's node. Deliveries continue once the link has capacity.
-    pub(in crate::replication) fn resume_remote_channel_consumer(
-        &self,
-        queue: &Arc<Queue>,
-        consumer: ConsumerId,
-        why: Pause,
-    ) {
-        let remote_channel = queue.with_state(|state| {
-            let remote_channel = state
-                .clients
-                .channels
-                .get(&state.machine.channel_of(consumer)?)?;
-            state
-                .machine
-                .pause(consumer, remote_channel.connection.outbox_pause());
-            Some(remote_channel.clone())
-        });
-        self.resume(queue, consumer, why);
-        if let Some(remote_channel) = remote_channel {
-            remote_channel
-                .connection
-                .wait_for_outbox(queue.id, consumer);
-            self.resume_waiting(&remote_channel.connection);
-        }
-    }
-
-    pub(in crate::replication) fn detach_remote_channel(
-        &self,
-        queue: &Arc<Queue>,
-        channel: ChannelId,
-        cause: ReturnCause,
-    ) {
-        let mut deferred = Deferred::default();
-        self.detach_from(queue, channel, cause, &mut deferred);
-        self.run_deferred(queue, deferred);
-    }
-
     /// Notifies a remote channel's node that deliveries have timed out, so that it withdraws them
     /// or closes the channel. Does nothing for a local channel. Call before the messages are
     /// delivered again.
@@ -259,7 +291,7 @@ impl Replication {
             return;
         };
         let (channel, timeout_ms) = (late.channel.0, late.timeout_ms);
-        let word = if late.action == TimeoutAction::CloseChannel {
+        let message = if late.action == TimeoutAction::CloseChannel {
             Wire::TimedOut {
                 channel_id: channel,
                 timeout_ms,
@@ -271,7 +303,7 @@ impl Replication {
                 entries: late.entries.iter().map(|entry| entry.0).collect(),
             }
         };
-        self.send_to(at, &word);
+        self.send_to(at, &message);
     }
 }
 
@@ -291,7 +323,8 @@ mod tests {
         let remote = RemoteChannels::default();
         let open = |id: ChannelId| {
             let (replication, to) = (Weak::new(), NodeId(2));
-            let channel = RemoteOutbox { replication, to }.into_channel(&engine.flow, "app", id, 1);
+            let channel =
+                RemoteOutbox { replication, to }.into_channel(&engine.context.flow, "app", id, 1);
             remote.channels.insert(id, (to, channel.clone()));
             channel
         };
@@ -302,14 +335,14 @@ mod tests {
         let (polling, consuming) = (ChannelId(1), ChannelId(2));
         let deferred = &mut Deferred::default();
 
-        let got = queue.get(engine, &open(polling), false, deferred);
+        let got = queue.get(&engine.context, &open(polling), false, deferred);
         assert!(matches!(got, Ok(None)));
         let consumer = Consumer::new(ConsumerId(3), consuming, ConsumerTag::new("tag"));
-        let added = queue.add_consumer(engine, &open(consuming), consumer, deferred);
+        let added = queue.add_consumer(&engine.context, &open(consuming), consumer, deferred);
         assert!(added.is_ok());
         assert_eq!(kept(), [consuming]);
 
-        queue.step_down(engine, &engine.settings_of(&queue));
+        queue.step_down(&engine.context, &engine.settings_of(&queue));
         assert!(kept().is_empty());
     }
 }

@@ -15,6 +15,7 @@ use crate::queue::deliver::delivery_properties;
 use crate::queue::get::Fetched;
 use crate::queue::{AttachKind, Deferred, Queue};
 use crate::replication::Replication;
+use crate::replication::membership::replicas::local_replica_status;
 use crate::replication::protocol::{
     AttachRequest, Call, CallResponse, Wire, WireError, WireMessage,
 };
@@ -23,7 +24,7 @@ use crate::replication::rpc::{GetRequest, Leader};
 impl Replication {
     /// Returns the queue if this node leads it and is not shutting down.
     pub(in crate::replication) fn led_queue(&self, queue: u64) -> Option<Arc<Queue>> {
-        let queue = self.queue(QueueId(queue))?;
+        let queue = self.context().queue(QueueId(queue))?;
         let is_ending = self.is_shutting_down.load(Ordering::Acquire);
         (self.queue_leader(&queue) == Leader::Local && !is_ending).then_some(queue)
     }
@@ -63,17 +64,11 @@ impl Replication {
             return;
         };
         tokio::spawn(async move {
-            let answer = match this.purge(&queue).await {
+            let response = match this.purge(&queue).await {
                 Ok(messages) => CallResponse::Purged { messages },
                 Err(_) => CallResponse::Error(WireError::Unavailable),
             };
-            this.send_to(
-                from,
-                &Wire::Response {
-                    number,
-                    response: answer,
-                },
-            );
+            this.send_to(from, &Wire::Response { number, response });
         });
     }
 
@@ -102,7 +97,9 @@ impl Replication {
             | Call::Stream(_)
             | Call::Backup { .. } => CallResponse::Error(WireError::Unavailable),
             // The caller retries shortly.
-            Call::Get { .. } if self.is_fenced(queue.driver) || self.is_starting() => {
+            Call::Get { .. }
+                if self.context().is_fenced(queue.driver) || self.context().is_starting() =>
+            {
                 CallResponse::Error(WireError::Unavailable)
             }
             Call::Get {
@@ -123,8 +120,8 @@ impl Replication {
     }
 
     fn serve_replica_status(&self, queue: u64) -> CallResponse {
-        let queue = self.queue(QueueId(queue));
-        match queue.and_then(|queue| self.local_replica_status(&queue)) {
+        let queue = self.context().queue(QueueId(queue));
+        match queue.and_then(|queue| local_replica_status(self.context(), &queue)) {
             Some(copy) => CallResponse::ExtendedReplicaStatus {
                 term: copy.term,
                 last_index: copy.last_index,
@@ -147,19 +144,19 @@ impl Replication {
     ) -> CallResponse {
         let remote_channel = self.remote_channel(from, channel, 0);
         if queue.counts().ready > 0
-            && let Some(group) = self.with_queue(queue, |deferred| {
-                queue.prepare_deliveries(self, 1, deferred)
+            && let Some(group) = self.engine.with_queue(queue, |deferred| {
+                queue.prepare_deliveries(self.context(), 1, deferred)
             })
         {
-            self.groups.flush_group(group);
+            self.context().groups.flush_group(group);
             // The caller retries shortly, by which time the commit should be done.
             return CallResponse::Error(WireError::Unavailable);
         }
         let mut deferred = Deferred::default();
         queue.touch();
-        let got = queue.get(self, &remote_channel, no_ack, &mut deferred);
+        let got = queue.get(self.context(), &remote_channel, no_ack, &mut deferred);
         let must_repeat = deferred.must_repeat_get;
-        self.run_deferred(queue, deferred);
+        self.engine.run_deferred(queue, deferred);
         match got {
             Ok(None) if must_repeat => CallResponse::Error(WireError::Unavailable),
             Err(error) => CallResponse::Error(WireError::of(error)),
@@ -168,9 +165,9 @@ impl Replication {
                 let Some(blob): Option<Blob<'_>> = loaded.blob() else {
                     return CallResponse::Empty;
                 };
-                let shown = delivery_properties(queue.kind, &got.delivery, &blob);
+                let delivered = delivery_properties(queue.kind, &got.delivery, &blob);
                 let mut view = blob.view(loaded.owner());
-                if let Some(properties) = &shown {
+                if let Some(properties) = &delivered {
                     view.properties = properties;
                 }
                 CallResponse::Fetched {
@@ -200,11 +197,11 @@ impl Replication {
         let remote_channel = self.remote_channel(from, *channel_state, *channel);
         // A consumer with unacknowledged deliveries has been attached before.
         if held.is_empty()
-            && let Some(group) = self.with_queue(queue, |deferred| {
-                queue.prepare_deliveries(self, consumer.prefetch, deferred)
+            && let Some(group) = self.engine.with_queue(queue, |deferred| {
+                queue.prepare_deliveries(self.context(), consumer.prefetch, deferred)
             })
         {
-            self.groups.flush_group(group);
+            self.context().groups.flush_group(group);
         }
         let held: Vec<EntryId> = held.iter().copied().map(EntryId).collect();
         let consumer = Consumer {
@@ -220,9 +217,15 @@ impl Replication {
             paused: Pause::from_bits(consumer.paused),
         };
         let mut deferred = Deferred::default();
-        let taken =
-            queue.reattach_consumer(self, &remote_channel, consumer, &held, kind, &mut deferred);
-        self.run_deferred(queue, deferred);
+        let taken = queue.reattach_consumer(
+            self.context(),
+            &remote_channel,
+            consumer,
+            &held,
+            kind,
+            &mut deferred,
+        );
+        self.engine.run_deferred(queue, deferred);
         match taken {
             Ok(()) => CallResponse::Attached,
             Err(error) => CallResponse::Error(WireError::of(error)),

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::{Wire, WireSettlement};
+use crate::replication::proxy::registry::Attachments;
 use crate::replication::rpc::Leader;
 
 /// Settlements that could not be sent to a leader yet. Bounded by the channels' unacknowledged
@@ -49,6 +50,21 @@ impl UnsentSettlements {
         own.flat_map(|settle| settle.entries.iter().copied())
             .collect()
     }
+
+    /// Returns whether there are unsent settlements for any queue that `which` selects.
+    pub(in crate::replication) fn has_any(&self, which: impl Fn(QueueId) -> bool) -> bool {
+        let unsent = self.0.lock();
+        unsent.iter().any(|settle| which(settle.queue))
+    }
+}
+
+impl Attachments {
+    /// Returns whether all consumers that the channel has on the queue are attached to `node`.
+    fn is_channel_attached_to(&self, node: NodeId, queue: &Queue, channel: ChannelId) -> bool {
+        let consumers = self.of_queue(queue.id, channel..=channel);
+        let mut own = consumers.iter().filter_map(|consumer| self.get(consumer));
+        own.all(|own| own.is_attached_to(node))
+    }
 }
 
 impl Replication {
@@ -64,7 +80,7 @@ impl Replication {
         let is_replayable_requeue =
             queue.driver.is_replicated() && matches!(how, Settlement::Requeue(_));
         let acquired_counts = if is_replayable_requeue {
-            self.redeliveries.take(queue.id, channel, entries)
+            self.context().redeliveries.take(queue.id, channel, entries)
         } else {
             Vec::new()
         };
@@ -75,8 +91,11 @@ impl Replication {
             acquired_counts,
             how,
         };
-        if is_replayable_requeue && !self.is_remote(queue) && !self.is_resyncing(queue.driver) {
-            if let Some(queue) = self.queue(queue.id) {
+        if is_replayable_requeue
+            && !self.context().is_remote(queue)
+            && !self.context().is_resyncing(queue.driver)
+        {
+            if let Some(queue) = self.context().queue(queue.id) {
                 self.settle_as_leader(&queue, &settle);
             }
             return true;
@@ -99,7 +118,10 @@ impl Replication {
         let Leader::Remote(node) = self.queue_leader(queue) else {
             return false;
         };
-        if !self.is_channel_attached_to(node, queue, settle.channel) {
+        if !self
+            .attachments
+            .is_channel_attached_to(node, queue, settle.channel)
+        {
             return false;
         }
         let is_sent = self.send_to(
@@ -118,8 +140,14 @@ impl Replication {
     }
 
     fn settle_as_leader(&self, queue: &Arc<Queue>, settle: &UnsentSettlement) {
-        self.with_queue(queue, |deferred| {
-            queue.settle_local(self, settle.channel, &settle.entries, settle.how, deferred);
+        self.engine.with_queue(queue, |deferred| {
+            queue.settle_local(
+                self.context(),
+                settle.channel,
+                &settle.entries,
+                settle.how,
+                deferred,
+            );
         });
         self.buffer_if_requeue(queue, settle, Some(self.me()));
     }
@@ -134,7 +162,8 @@ impl Replication {
     ) {
         if !settle.acquired_counts.is_empty() {
             let deliveries = (&settle.entries[..], &settle.acquired_counts[..]);
-            self.buffer_requeue(queue, deliveries, settle.how, leader);
+            self.settlement_buffer
+                .push_requeue(queue, deliveries, settle.how, leader);
         }
     }
 
@@ -142,12 +171,14 @@ impl Replication {
         let unsent = std::mem::take(&mut *self.unsent_settlements.0.lock());
         let mut left = Vec::new();
         for settle in unsent {
-            let Some(queue) = self.queue(settle.queue) else {
+            let Some(queue) = self.context().queue(settle.queue) else {
                 continue;
             };
             let sent = match self.queue_leader(&queue) {
                 Leader::Local => {
-                    let is_here = self.is_channel_attached_to(self.me(), &queue, settle.channel);
+                    let is_here =
+                        self.attachments
+                            .is_channel_attached_to(self.me(), &queue, settle.channel);
                     if is_here {
                         self.settle_as_leader(&queue, &settle);
                     }
@@ -164,23 +195,5 @@ impl Replication {
             left.append(&mut unsent);
             *unsent = left;
         }
-    }
-
-    /// Returns whether all consumers that the channel has on the queue are attached to `node`.
-    fn is_channel_attached_to(&self, node: NodeId, queue: &Queue, channel: ChannelId) -> bool {
-        let consumers = self.attachments.of_queue(queue.id, channel..=channel);
-        let mut own = consumers
-            .iter()
-            .filter_map(|consumer| self.attachments.get(consumer));
-        own.all(|own| own.is_attached_to(node))
-    }
-
-    /// Returns whether there are unsent settlements for any queue that `which` selects.
-    pub(in crate::replication) fn has_unsent_settlements(
-        &self,
-        which: impl Fn(QueueId) -> bool,
-    ) -> bool {
-        let unsent = self.unsent_settlements.0.lock();
-        unsent.iter().any(|settle| which(settle.queue))
     }
 }

@@ -12,24 +12,28 @@ use crate::client::channel_state::ChannelState;
 use crate::format::ids::stream_of;
 use crate::queue::{AttachKind, Deferred, Queue, QueueDriver};
 use crate::replication::Replication;
+use crate::replication::failover::resync::detach_if_closed;
 use crate::replication::protocol::Wire;
+use crate::replication::proxy::registry::Attachments;
 use crate::replication::rpc::{CallError, Leader};
 
 /// How long a consumer of a classic queue waits for the queue's unreachable home node before it is
 /// cancelled. A broken link is relayed through another node within this time.
 const DETACHED_TIMEOUT: Duration = Duration::from_secs(8);
 
-impl Replication {
+impl Attachments {
     /// Invalidates the attachments to `node` of all consumers on this group's queues.
-    pub(crate) fn invalidate_group_attachments(&self, stream: StreamId, node: NodeId) {
-        for mut own in self.attachments.iter_mut() {
+    pub(crate) fn invalidate_group(&self, stream: StreamId, node: NodeId) {
+        for mut own in self.iter_mut() {
             let of_group = own.queue.driver.group().map(stream_of) == Some(stream);
             if of_group {
                 own.invalidate(node);
             }
         }
     }
+}
 
+impl Replication {
     /// Asks the other nodes to attach their consumers on this group's queues again. This node has
     /// stepped down, if only briefly, and has dropped all of them.
     pub(crate) fn request_reattach(&self, stream: StreamId) {
@@ -41,7 +45,7 @@ impl Replication {
     /// Reattaches the consumers that are not attached to their queue's leader, and sends unsent
     /// settlements.
     pub(crate) fn tick_attachments(self: &Arc<Self>) {
-        let astray: Vec<ConsumerId> = self
+        let detached: Vec<ConsumerId> = self
             .attachments
             .iter()
             .filter(|own| !own.is_attaching)
@@ -52,7 +56,7 @@ impl Replication {
             })
             .map(|own| *own.key())
             .collect();
-        for consumer in astray {
+        for consumer in detached {
             if let Some(mut own) = self.attachments.get_mut(&consumer) {
                 own.is_attaching = true;
             }
@@ -76,7 +80,7 @@ impl Replication {
         let attachments = self.attachments.iter();
         let lost = attachments.filter(|own| is_lost(own)).map(|own| *own.key());
         for consumer in Vec::from_iter(lost) {
-            self.on_consumer_cancelled(consumer);
+            self.attachments.on_consumer_cancelled(consumer);
         }
     }
 
@@ -99,7 +103,7 @@ impl Replication {
         held.extend(self.unsent_settlements.entries_of(queue.id, channel.id));
         // Attach the consumer paused, because deliveries that arrive before the response would be
         // ignored.
-        let silent = Consumer {
+        let paused_consumer = Consumer {
             paused: consumer.paused | Pause::WINDOW,
             ..consumer.clone()
         };
@@ -107,7 +111,7 @@ impl Replication {
             .attach_remote(
                 &queue,
                 &channel,
-                &silent,
+                &paused_consumer,
                 held.clone(),
                 AttachKind::Existing,
             )
@@ -120,23 +124,23 @@ impl Replication {
                 let mut deferred = Deferred::default();
                 let paused = consumer.paused;
                 let taken = queue.reattach_consumer(
-                    self,
+                    self.context(),
                     &channel,
                     consumer,
                     &held,
                     AttachKind::Existing,
                     &mut deferred,
                 );
-                self.run_deferred(&queue, deferred);
+                self.engine.run_deferred(&queue, deferred);
                 if taken.is_err() {
-                    self.on_consumer_cancelled(id);
+                    self.attachments.on_consumer_cancelled(id);
                 }
-                self.sync_local_prefetch(&queue, id, silent.prefetch);
+                self.sync_local_prefetch(&queue, id, paused_consumer.prefetch);
                 self.sync_local_pause(&queue, id, paused);
                 Some(self.me())
             }
             Err(CallError::Queue(_)) => {
-                self.on_consumer_cancelled(id);
+                self.attachments.on_consumer_cancelled(id);
                 None
             }
             Err(CallError::Refused(_)) => None,
@@ -148,10 +152,10 @@ impl Replication {
             Some(mut own) => {
                 own.finish_attach(at);
                 if let Some(at) = own.attached_to.filter(|at| *at != self.me()) {
-                    if own.consumer.prefetch != silent.prefetch {
+                    if own.consumer.prefetch != paused_consumer.prefetch {
                         self.send_prefetch(at, &own);
                     }
-                    self.sync_remote_pause(at, &own, silent.paused);
+                    self.sync_remote_pause(at, &own, paused_consumer.paused);
                 }
                 true
             }
@@ -165,11 +169,14 @@ impl Replication {
         self.respond_to_resyncs();
     }
 
-    /// Sends the leader the pause reasons that differ from `told`, with which the consumer was
-    /// attached.
-    fn sync_remote_pause(&self, at: NodeId, own: &Attachment, told: Pause) {
+    /// Sends the leader the pause reasons that differ from those that the consumer was
+    /// attached with.
+    fn sync_remote_pause(&self, at: NodeId, own: &Attachment, attached_with: Pause) {
         let whose = (own.queue.id, own.consumer.id);
-        let (lifted, further) = (told.without(own.paused), own.paused.without(told));
+        let (lifted, further) = (
+            attached_with.without(own.paused),
+            own.paused.without(attached_with),
+        );
         if !further.is_none() {
             self.send_pause(at, whose, further);
         }
@@ -180,14 +187,14 @@ impl Replication {
 
     /// Like `sync_remote_pause`, for a queue that this node leads. The outbox may have drained
     /// while the consumer was not attached.
-    fn sync_local_pause(&self, queue: &Arc<Queue>, consumer: ConsumerId, told: Pause) {
-        let mut paused = told;
+    fn sync_local_pause(&self, queue: &Arc<Queue>, consumer: ConsumerId, attached_with: Pause) {
+        let mut paused = attached_with;
         self.update_attachment(consumer, |own, _| paused = own.paused);
-        let (lifted, further) = (told.without(paused), paused.without(told));
+        let (lifted, further) = (attached_with.without(paused), paused.without(attached_with));
         // A full outbox pauses the consumer again by itself.
         queue.pause(consumer, further.without(Pause::WINDOW));
         if !lifted.is_none() {
-            self.resume(queue, consumer, lifted);
+            self.engine.resume(queue, consumer, lifted);
         }
     }
 
@@ -203,12 +210,12 @@ impl Replication {
             Some(at) if at != self.me() => self.send_cancel(at, queue, consumer),
             Some(_) => {
                 let mut deferred = Deferred::default();
-                self.remove_consumer(queue, consumer, &mut deferred);
-                self.run_deferred(queue, deferred);
+                self.engine.remove_consumer(queue, consumer, &mut deferred);
+                self.engine.run_deferred(queue, deferred);
             }
             None => {}
         }
-        self.detach_if_closed(queue, channel);
+        detach_if_closed(&self.engine, queue, channel);
     }
 
     /// Invalidates all attachments to `node` and fails the pending calls to it. Called when its
