@@ -1,8 +1,8 @@
 //! Emulates `rabbitmqctl`, `rabbitmq-diagnostics` and `rabbitmq-queues` over the HTTP API, with the
 //! same messages, columns and exit codes, so that existing scripts keep working.
 //!
-//! A *verb* is a command name such as `list_queues`. Modules list their verbs and handlers in a
-//! `VERBS` table, and [`run`] dispatches to them.
+//! A *verb* is a command name such as `list_queues`. [`table`] has a row for each, and [`run`]
+//! dispatches to its handler.
 // rabbitmq: cli tools 4.3
 
 mod alarm_limits;
@@ -23,6 +23,7 @@ mod policies;
 mod replicas;
 mod rows;
 mod status;
+mod table;
 mod users;
 mod vhosts;
 mod wait;
@@ -33,38 +34,16 @@ use crate::failure::{EX_UNAVAILABLE, EX_USAGE, Failure, Result};
 
 use command_line::CommandLine;
 
-/// The function that implements a verb.
-type Handler = fn(&CommandContext, &CommandLine) -> Result<()>;
-/// Verbs with their handlers.
-type HandlerTable = &'static [(&'static str, Handler)];
-
-const GROUPS: [HandlerTable; 9] = [
-    lists::VERBS,
-    replicas::VERBS,
-    users::VERBS,
-    vhosts::VERBS,
-    policies::VERBS,
-    links::VERBS,
-    objects::VERBS,
-    checks::VERBS,
-    node::VERBS,
-];
-
 /// The RabbitMQ version whose tools are emulated.
 const VERSION: &str = "4.3.6";
 
 /// Verbs that have a different meaning in the native grammar.
 const NATIVE_VERBS: [&str; 2] = ["status", "wait"];
 
-fn find(verb: &str) -> Option<Handler> {
-    let wanted = verb.replace('-', "_");
-    let mut all = GROUPS.iter().copied().flatten();
-    all.find(|(name, _)| *name == wanted).map(|(_, run)| *run)
-}
-
 /// Returns whether a word is a verb of RabbitMQ's tools and not a native one.
 pub(crate) fn is_rabbitmqctl_verb(verb: &str) -> bool {
-    !NATIVE_VERBS.contains(&verb) && find(verb).is_some()
+    !NATIVE_VERBS.contains(&verb)
+        && table::find(verb).is_some_and(|command| command.handler.is_some())
 }
 
 /// Runs a command. The first word is the program's name.
@@ -81,15 +60,14 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
             crate::terminal::print(&format!("{VERSION}\n"));
             Ok(())
         }
-        verb => match find(verb) {
-            None => Err(unknown_command(verb)),
-            Some(run) => {
-                options::check(&command_line)?;
-                let context = CommandContext::new(command_line.global_options()?)?;
-                options::check_node(&context, &command_line)?;
-                run(&context, &command_line).map_err(with_rabbitmq_exit_code)
-            }
-        },
+        verb => {
+            let command = table::find(verb).ok_or_else(|| unknown_command(verb))?;
+            let handler = command.handler.ok_or_else(|| unknown_command(verb))?;
+            options::check(&command_line, command.options, command.usage)?;
+            let context = CommandContext::new(command_line.global_options()?)?;
+            options::check_node(&context, &command_line, command.scope)?;
+            handler(&context, &command_line).map_err(with_rabbitmq_exit_code)
+        }
     }
 }
 
@@ -109,20 +87,6 @@ fn with_rabbitmq_exit_code(mut failure: Failure) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_verb_is_known_once() {
-        let mut verbs: Vec<&str> = GROUPS
-            .iter()
-            .copied()
-            .flatten()
-            .map(|(verb, _)| *verb)
-            .collect();
-        let all = verbs.len();
-        verbs.sort_unstable();
-        verbs.dedup();
-        assert_eq!(verbs.len(), all);
-    }
 
     #[test]
     fn our_own_verbs_stay_ours() {

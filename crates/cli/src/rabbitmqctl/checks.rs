@@ -14,49 +14,6 @@ use crate::terminal::{print, print_line};
 
 use super::command_line::CommandLine;
 use super::listeners::{listener_line, listeners};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("ping", ping as Handler),
-    ("check_running", check_running),
-    ("is_running", check_running),
-    ("is_booting", is_booting),
-    ("check_alarms", check_alarms),
-    ("alarms", alarms),
-    ("check_local_alarms", check_local_alarms),
-    ("node_health_check", node_health_check),
-    ("check_port_listener", check_port_listener),
-    ("check_protocol_listener", check_protocol_listener),
-    ("check_port_connectivity", check_port_connectivity),
-    ("check_virtual_hosts", check_virtual_hosts),
-    ("check_certificate_expiration", check_certificate_expiration),
-    (
-        "check_if_node_is_quorum_critical",
-        check_if_node_is_quorum_critical,
-    ),
-    ("await_online_quorum_plus_one", await_online_quorum_plus_one),
-    (
-        "check_for_quorum_queues_without_an_elected_leader",
-        check_for_quorum_queues_without_an_elected_leader,
-    ),
-    (
-        "check_if_metadata_store_is_initialized",
-        check_metadata_store,
-    ),
-    (
-        "check_if_metadata_store_is_initialized_with_data",
-        check_metadata_store,
-    ),
-    (
-        "check_if_any_deprecated_features_are_used",
-        check_deprecated,
-    ),
-    (
-        "has_reached_target_cluster_size",
-        has_reached_target_cluster_size,
-    ),
-    ("listeners", list_listeners),
-];
 
 /// Runs a health check of the API. Returns the reason if it fails.
 pub(super) fn check(context: &CommandContext, name: &str) -> Result<Option<String>> {
@@ -103,7 +60,7 @@ fn probe_node(context: &CommandContext, health_check: &str) -> Result<Responding
     }
 }
 
-fn ping(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn ping(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let RespondingNode { node, .. } = probe_node(context, "live")?;
     let ms = context.timeout().as_millis();
     command_line.banner(&format!("Will ping {node}. Timeout: {ms} ms."));
@@ -111,7 +68,7 @@ fn ping(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn check_running(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_running(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let RespondingNode {
         node,
         is_logged_in: may_ask,
@@ -129,7 +86,7 @@ fn check_running(context: &CommandContext, command_line: &CommandLine) -> Result
 }
 
 /// A node that responds has finished booting.
-fn is_booting(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn is_booting(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let RespondingNode { node, .. } = probe_node(context, "live")?;
     command_line.banner(&format!("Asking node {node} for its boot status ..."));
     print_line(&format!(
@@ -138,7 +95,7 @@ fn is_booting(context: &CommandContext, command_line: &CommandLine) -> Result<()
     Ok(())
 }
 
-fn check_alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Asking node {node} to report any local resource alarms ..."
@@ -153,7 +110,7 @@ fn check_alarms(context: &CommandContext, command_line: &CommandLine) -> Result<
 }
 
 /// Lists the alarms. Succeeds even if there are some.
-fn alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Asking node {node} to report any known resource alarms ..."
@@ -210,7 +167,10 @@ pub(super) fn node_alarms(context: &CommandContext) -> Result<Vec<(String, &'sta
 }
 
 // rabbitmq: as documented up to 4.2; in 4.3 the command does nothing
-fn check_local_alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_local_alarms(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Asking node {node} to report any local resource alarms ..."
@@ -230,14 +190,17 @@ fn check_local_alarms(context: &CommandContext, command_line: &CommandLine) -> R
 }
 
 // rabbitmq: kept for scripts that still call it
-fn node_health_check(_: &CommandContext, _: &CommandLine) -> Result<()> {
+pub(super) fn node_health_check(_: &CommandContext, _: &CommandLine) -> Result<()> {
     print(
         "This check is deprecated and does nothing. Use check_running and check_alarms instead.\n",
     );
     Ok(())
 }
 
-fn check_port_listener(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_port_listener(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [port] = command_line.exact_arguments(["port"])?;
     let node = node_name(context)?;
     command_line.banner(&format!(
@@ -258,7 +221,10 @@ fn check_port_listener(context: &CommandContext, command_line: &CommandLine) -> 
     )))
 }
 
-fn check_protocol_listener(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_protocol_listener(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [protocol] = command_line.exact_arguments(["protocol"])?;
     let node = node_name(context)?;
     command_line.banner(&format!(
@@ -291,7 +257,10 @@ fn check_protocol_listener(context: &CommandContext, command_line: &CommandLine)
 /// The timeout for one TCP connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn check_port_connectivity(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_port_connectivity(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Testing TCP connections to all active listeners on node {node} using hostname resolution ..."
@@ -345,7 +314,10 @@ fn host_of(url: &str) -> &str {
     }
 }
 
-fn check_virtual_hosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_virtual_hosts(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Checking if all vhosts are running on node {node} ..."
@@ -359,7 +331,7 @@ fn check_virtual_hosts(context: &CommandContext, command_line: &CommandLine) -> 
     }
 }
 
-fn check_certificate_expiration(
+pub(super) fn check_certificate_expiration(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
@@ -380,7 +352,7 @@ fn check_certificate_expiration(
     }
 }
 
-fn check_if_node_is_quorum_critical(
+pub(super) fn check_if_node_is_quorum_critical(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
@@ -407,7 +379,7 @@ const QUORUM_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 // rabbitmq: rabbitmq-upgrade, before a node is stopped
-fn await_online_quorum_plus_one(
+pub(super) fn await_online_quorum_plus_one(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
@@ -424,7 +396,7 @@ fn await_online_quorum_plus_one(
     Ok(())
 }
 
-fn check_for_quorum_queues_without_an_elected_leader(
+pub(super) fn check_for_quorum_queues_without_an_elected_leader(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
@@ -451,7 +423,10 @@ fn check_for_quorum_queues_without_an_elected_leader(
     }
 }
 
-fn check_metadata_store(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_metadata_store(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Checking if the metadata store on node {node} is initialized ..."
@@ -471,7 +446,7 @@ fn check_metadata_store(context: &CommandContext, command_line: &CommandLine) ->
     }
 }
 
-fn check_deprecated(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_deprecated(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     command_line.banner("Checking if any deprecated features are used ...");
     let used = context.client()?.get("/api/deprecated-features/used")?;
     let names: Vec<_> = used
@@ -490,7 +465,7 @@ fn check_deprecated(context: &CommandContext, command_line: &CommandLine) -> Res
     )))
 }
 
-fn has_reached_target_cluster_size(
+pub(super) fn has_reached_target_cluster_size(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
@@ -504,7 +479,7 @@ fn has_reached_target_cluster_size(
     }
 }
 
-fn list_listeners(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_listeners(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Asking node {node} to report its protocol listeners ..."

@@ -1,11 +1,10 @@
 //! Help texts for the commands that are compatible with RabbitMQ's tools.
 
-mod topics;
-
-use super::{is_rabbitmqctl_verb, unknown_command};
 use crate::failure::Result;
 use crate::terminal::print;
-use topics::{HelpEntry, TOPICS};
+
+use super::table::{self, Command, TOPICS};
+use super::{is_rabbitmqctl_verb, unknown_command};
 
 /// The column at which the lists of names in the main help wrap.
 const WIDTH: usize = 100;
@@ -24,33 +23,21 @@ Common options:
       --erlang-cookie TEXT No effect: commands log in over HTTP
 ";
 
-fn entries() -> impl Iterator<Item = HelpEntry> {
-    TOPICS.iter().flat_map(|topic| topic.1.iter().copied())
-}
-
-/// Returns a command's arguments, which include every option of its own.
-pub(super) fn arguments(command: &str) -> &'static str {
-    let wanted = command.replace('-', "_");
-    let found = entries().find(|entry| entry.0 == wanted);
-    found.map_or("", |entry| entry.1)
-}
-
 /// Prints the help of one command, or lists all commands if none is given.
 pub(super) fn show(command: Option<&str>) -> Result<()> {
     let Some(command) = command else {
         print(&overview());
         return Ok(());
     };
-    let wanted = command.replace('-', "_");
-    let Some((name, arguments, about)) = entries().find(|entry| entry.0 == wanted) else {
-        return Err(unknown_command(command));
-    };
+    let Command {
+        name, usage, about, ..
+    } = table::find(command).ok_or_else(|| unknown_command(command))?;
     // Under the name `sluicectl`, the remaining verbs mean something else or do not exist.
     let program = match is_rabbitmqctl_verb(name) {
         true => "sluicectl",
         false => "rabbitmqctl",
     };
-    let usage = format!("{program} {name} {arguments}");
+    let usage = format!("{program} {name} {usage}");
     let usage = usage.trim_end();
     print(&format!("{about}\n\nUsage: {usage}\n\n{OPTIONS}"));
     Ok(())
@@ -61,7 +48,7 @@ fn overview() -> String {
     let mut text = String::from("Commands compatible with RabbitMQ's command line tools.\n");
     for &(topic, commands) in TOPICS {
         text.push_str(&format!("\n{topic}:\n"));
-        for &(name, _, about) in commands {
+        for Command { name, about, .. } in commands {
             text.push_str(&format!("  {name:<33}  {about}\n"));
         }
     }
@@ -75,7 +62,8 @@ pub(crate) fn summary() -> String {
     for &(topic, commands) in TOPICS {
         text.push_str(&format!("\n  {topic}:"));
         let mut column = WIDTH;
-        for &(name, _, _) in commands.iter().filter(|entry| is_rabbitmqctl_verb(entry.0)) {
+        let names = commands.iter().map(|command| command.name);
+        for name in names.filter(|name| is_rabbitmqctl_verb(name)) {
             if column + 1 + name.len() > WIDTH {
                 text.push_str("\n   ");
                 column = 3;
@@ -86,20 +74,4 @@ pub(crate) fn summary() -> String {
         }
     }
     text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::entries;
-    use crate::rabbitmqctl::GROUPS;
-
-    #[test]
-    fn every_command_has_exactly_one_help_entry() {
-        let verbs = GROUPS.iter().copied().flatten().map(|(verb, _)| *verb);
-        let mut verbs: Vec<&str> = verbs.chain(["help", "version"]).collect();
-        let mut described: Vec<&str> = entries().map(|entry| entry.0).collect();
-        verbs.sort_unstable();
-        described.sort_unstable();
-        assert_eq!(described, verbs);
-    }
 }

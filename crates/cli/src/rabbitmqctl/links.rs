@@ -11,15 +11,6 @@ use crate::failure::Result;
 
 use super::command_line::CommandLine;
 use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("shovel_status", shovel_status as Handler),
-    ("restart_shovel", restart_shovel),
-    ("delete_shovel", delete_shovel),
-    ("federation_status", federation_status),
-    ("restart_federation_link", restart_federation_link),
-];
 
 const SHOVEL_FIELDS: [Field; 16] = [
     ("name", "name"),
@@ -56,7 +47,7 @@ const LINK_FIELDS: [Field; 13] = [
     ("last_changed", "timestamp"),
 ];
 
-fn shovel_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn shovel_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     command_line.exact_arguments([])?;
     command_line.banner("Shovel status ...");
     let path = Shovel::list_path(command_line.option("vhost"));
@@ -64,7 +55,7 @@ fn shovel_status(context: &CommandContext, command_line: &CommandLine) -> Result
     rows::show(command_line, &shovels, &SHOVEL_FIELDS.each_ref())
 }
 
-fn restart_shovel(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn restart_shovel(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [name] = command_line.exact_arguments(["name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
@@ -73,7 +64,7 @@ fn restart_shovel(context: &CommandContext, command_line: &CommandLine) -> Resul
     Action::Restart.apply(context.client()?, vhost, name)
 }
 
-fn delete_shovel(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn delete_shovel(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [name] = command_line.exact_arguments(["name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!("Deleting shovel {name} in vhost {vhost}"));
@@ -84,7 +75,10 @@ fn delete_shovel(context: &CommandContext, command_line: &CommandLine) -> Result
     }
 }
 
-fn federation_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn federation_status(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     command_line.exact_arguments([])?;
     command_line.banner("Listing federation links ...");
     let (vhost, only_down) = (command_line.option("vhost"), command_line.has("only-down"));
@@ -92,7 +86,10 @@ fn federation_status(context: &CommandContext, command_line: &CommandLine) -> Re
     rows::show(command_line, &links, &LINK_FIELDS.each_ref())
 }
 
-fn restart_federation_link(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn restart_federation_link(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [id] = command_line.exact_arguments(["link_id"])?;
     command_line.banner(&format!("Restarting federation link {id}"));
     federation::restart(context.client()?, command_line.option("vhost"), id)

@@ -10,19 +10,6 @@ use crate::object_kinds::ObjectKind;
 use super::command_line::CommandLine;
 use super::options::named_node;
 use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("list_queues", list_queues as Handler),
-    ("list_unresponsive_queues", list_unresponsive_queues),
-    ("list_exchanges", list_exchanges),
-    ("list_bindings", list_bindings),
-    ("list_connections", list_connections),
-    ("list_channels", list_channels),
-    ("list_consumers", list_consumers),
-    ("list_feature_flags", list_feature_flags),
-    ("list_deprecated_features", list_deprecated_features),
-];
 
 pub(super) fn fetch(context: &CommandContext, path: &str) -> Result<Vec<Value>> {
     Ok(match context.client()?.get(path)? {
@@ -100,7 +87,7 @@ fn fetch_queues(context: &CommandContext, command_line: &CommandLine) -> Result<
     Ok(queues)
 }
 
-fn list_queues(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_queues(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let fields = rows::select_fields(command_line, QUEUE, &["name", "messages"])?;
     let timeout = context.timeout().as_secs_f64();
     command_line.banner(&format!("Timeout: {timeout:.1} seconds ..."));
@@ -119,7 +106,10 @@ fn list_queues(context: &CommandContext, command_line: &CommandLine) -> Result<(
 }
 
 /// Lists queues that are down or have crashed. Any other queue responds whenever the broker does.
-fn list_unresponsive_queues(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_unresponsive_queues(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let fields = rows::select_fields(command_line, QUEUE, &["name"])?;
     command_line.banner(&format!(
         "Listing unresponsive queues for vhost {} ...",
@@ -130,7 +120,7 @@ fn list_unresponsive_queues(context: &CommandContext, command_line: &CommandLine
     rows::show(command_line, &queues, &fields)
 }
 
-fn list_exchanges(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_exchanges(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("type", "type"),
@@ -154,7 +144,7 @@ fn list_exchanges(context: &CommandContext, command_line: &CommandLine) -> Resul
     )
 }
 
-fn list_bindings(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_bindings(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("source_name", "source"),
         ("source_kind", "source_kind"),
@@ -184,7 +174,7 @@ fn list_bindings(context: &CommandContext, command_line: &CommandLine) -> Result
     rows::show(command_line, &bindings, &fields)
 }
 
-fn list_connections(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_connections(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("pid", "pid"),
         ("name", "name"),
@@ -234,7 +224,7 @@ fn list_connections(context: &CommandContext, command_line: &CommandLine) -> Res
     rows::show(command_line, &connections, &fields)
 }
 
-fn list_channels(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_channels(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("pid", "name"),
         ("connection", "connection_details.name"),
@@ -258,7 +248,7 @@ fn list_channels(context: &CommandContext, command_line: &CommandLine) -> Result
     rows::show(command_line, &fetch(context, "/api/channels")?, &fields)
 }
 
-fn list_consumers(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_consumers(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("queue_name", "queue.name"),
         ("channel_pid", "channel_details.name"),
@@ -292,7 +282,10 @@ fn list_consumers(context: &CommandContext, command_line: &CommandLine) -> Resul
     )
 }
 
-fn list_feature_flags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_feature_flags(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("state", "state"),
@@ -310,7 +303,10 @@ fn list_feature_flags(context: &CommandContext, command_line: &CommandLine) -> R
     )
 }
 
-fn list_deprecated_features(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_deprecated_features(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("deprecation_phase", "deprecation_phase"),

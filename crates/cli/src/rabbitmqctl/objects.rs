@@ -14,23 +14,12 @@ use crate::terminal::print;
 
 use super::command_line::CommandLine;
 use super::options::named_node;
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("delete_queue", delete_queue as Handler),
-    ("purge_queue", purge_queue),
-    ("close_connection", close_connection),
-    ("close_all_connections", close_all_connections),
-    ("close_all_user_connections", close_all_user_connections),
-    ("export_definitions", export_definitions),
-    ("import_definitions", import_definitions),
-];
 
 fn messages(client: &Client, path: &str, field: &str) -> Result<Option<u64>, ClientError> {
     Ok(queue_counts::known(&client.get(path)?, field))
 }
 
-fn delete_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn delete_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue] = command_line.exact_arguments(["queue_name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!("Deleting queue '{queue}' on vhost '{vhost}' ..."));
@@ -60,7 +49,7 @@ fn delete_queue(context: &CommandContext, command_line: &CommandLine) -> Result<
     }
 }
 
-fn purge_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn purge_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue] = command_line.exact_arguments(["queue"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!("Purging queue '{queue}' in vhost '{vhost}' ..."));
@@ -75,7 +64,7 @@ fn purge_queue(context: &CommandContext, command_line: &CommandLine) -> Result<(
     }
 }
 
-fn close_connection(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn close_connection(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let (name, reason) = match command_line.arguments() {
         [name] => (name.as_str(), ""),
         _ => {
@@ -100,7 +89,10 @@ fn ignore_not_found(closed: Result<(), ClientError>) -> Result<()> {
     }
 }
 
-fn close_all_connections(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn close_all_connections(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     // rabbitmq: --global means every virtual host, on one node
     let only_node = command_line
         .has("global")
@@ -123,7 +115,10 @@ fn close_all_connections(context: &CommandContext, command_line: &CommandLine) -
     Ok(())
 }
 
-fn close_all_user_connections(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn close_all_user_connections(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let mut words = command_line.arguments().iter().map(String::as_str);
     let user = words.next().unwrap_or_default();
     command_line.banner(&format!("Closing connections of user {user} ..."));
@@ -141,7 +136,10 @@ fn require_json(command_line: &CommandLine) -> Result<()> {
     }
 }
 
-fn export_definitions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn export_definitions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     require_json(command_line)?;
     let file = command_line.arguments().first().map_or("-", String::as_str);
     if file != "-" {
@@ -152,7 +150,10 @@ fn export_definitions(context: &CommandContext, command_line: &CommandLine) -> R
     definitions::export(context, file)
 }
 
-fn import_definitions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn import_definitions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     require_json(command_line)?;
     let file = command_line.arguments().first().map_or("-", String::as_str);
     command_line.banner(&format!(

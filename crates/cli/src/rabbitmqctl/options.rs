@@ -7,7 +7,6 @@ use crate::commands::list::node_name;
 use crate::failure::{EX_USAGE, Failure, Result};
 
 use super::command_line::CommandLine;
-use super::help;
 
 /// Options that every command accepts. The last two configure Erlang distribution in RabbitMQ's
 /// tools and have no counterpart in HTTP.
@@ -35,48 +34,21 @@ const COMMON: [&str; 21] = [
     "erlang-cookie",
 ];
 
-/// Commands that change only the node that serves the request.
-const CHANGE_ONE_NODE: [&str; 7] = [
-    "drain",
-    "revive",
-    "suspend_listeners",
-    "resume_listeners",
-    "set_vm_memory_high_watermark",
-    "set_disk_free_limit",
-    "eval",
-];
+/// What a command acts on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// It does not matter which node serves the request.
+    Cluster,
+    /// The result depends on the node that serves the request.
+    ReadsNode,
+    /// The command changes only the node that serves the request.
+    ChangesNode,
+}
 
-/// Other commands whose result depends on the node that serves the request.
-const READ_ONE_NODE: [&str; 19] = [
-    "ping",
-    "check_running",
-    "is_running",
-    "is_booting",
-    "await_startup",
-    "wait",
-    "status",
-    "report",
-    "environment",
-    "memory_breakdown",
-    "server_version",
-    "listeners",
-    "check_local_alarms",
-    "check_port_listener",
-    "check_protocol_listener",
-    "check_port_connectivity",
-    "check_certificate_expiration",
-    "check_if_node_is_quorum_critical",
-    "await_online_quorum_plus_one",
-];
-
-/// Fails unless each option is a common one or appears in the command's help.
-pub(super) fn check(command_line: &CommandLine) -> Result<()> {
+/// Fails unless each option is a common one or one of the command's `own`.
+pub(super) fn check(command_line: &CommandLine, own: &[&str], usage: &str) -> Result<()> {
     let verb = command_line.verb();
-    let usage = help::arguments(verb);
-    let is_known = |option: &str| {
-        let mut words = usage.split([' ', '[', ']', '|']);
-        COMMON.contains(&option) || words.any(|word| word.strip_prefix("--") == Some(option))
-    };
+    let is_known = |option: &str| COMMON.contains(&option) || own.contains(&option);
     match command_line.option_names().find(|option| !is_known(option)) {
         None => Ok(()),
         Some(option) => Err(
@@ -88,13 +60,15 @@ pub(super) fn check(command_line: &CommandLine) -> Result<()> {
 
 /// Fails if the command is specific to one node and `--node` names a node other than the one that
 /// serves the API.
-pub(super) fn check_node(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_node(
+    context: &CommandContext,
+    command_line: &CommandLine,
+    scope: Scope,
+) -> Result<()> {
     let Some(wanted) = command_line.option("node") else {
         return Ok(());
     };
-    let verb = command_line.verb().replace('-', "_");
-    let changes = CHANGE_ONE_NODE.contains(&verb.as_str());
-    if !changes && !READ_ONE_NODE.contains(&verb.as_str()) {
+    if scope == Scope::Cluster {
         return Ok(());
     }
     // Health checks also run without a login, and before the node has started.
@@ -103,9 +77,10 @@ pub(super) fn check_node(context: &CommandContext, command_line: &CommandLine) -
     };
     let members = names(&nodes);
     let answering = node_name(context)?;
-    if is_acceptable(wanted, &answering, &members, changes) {
+    if is_acceptable(wanted, &answering, &members, scope == Scope::ChangesNode) {
         return Ok(());
     }
+    let verb = command_line.verb().replace('-', "_");
     Err(
         Failure::new(EX_USAGE, format!("cannot run {verb} on node {wanted}"))
             .why(format!("the HTTP API in use belongs to node {answering}"))

@@ -10,27 +10,6 @@ use crate::failure::{EX_DATAERR, EX_UNAVAILABLE, Failure, Result};
 use super::command_line::CommandLine;
 use super::lists::fetch;
 use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("set_policy", set_policy as Handler),
-    ("clear_policy", clear_policy),
-    ("list_policies", list_policies),
-    ("set_operator_policy", set_operator_policy),
-    ("clear_operator_policy", clear_operator_policy),
-    ("list_operator_policies", list_operator_policies),
-    ("list_policies_that_match", list_policies_that_match),
-    (
-        "list_operator_policies_that_match",
-        list_operator_policies_that_match,
-    ),
-    ("set_parameter", set_parameter),
-    ("clear_parameter", clear_parameter),
-    ("list_parameters", list_parameters),
-    ("set_global_parameter", set_global_parameter),
-    ("clear_global_parameter", clear_global_parameter),
-    ("list_global_parameters", list_global_parameters),
-];
 
 /// Policies or operator policies, with the API path segment and the nouns used in messages.
 #[derive(Clone, Copy)]
@@ -173,42 +152,54 @@ fn matching(context: &CommandContext, command_line: &CommandLine, sort: PolicyKi
     show(command_line, policies)
 }
 
-fn set_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     set(context, command_line, POLICY)
 }
 
-fn clear_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     clear(context, command_line, POLICY)
 }
 
-fn list_policies(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_policies(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     list(context, command_line, POLICY)
 }
 
-fn list_policies_that_match(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_policies_that_match(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     matching(context, command_line, POLICY)
 }
 
-fn set_operator_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_operator_policy(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     set(context, command_line, OPERATOR)
 }
 
-fn clear_operator_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_operator_policy(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     clear(context, command_line, OPERATOR)
 }
 
-fn list_operator_policies(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_operator_policies(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     list(context, command_line, OPERATOR)
 }
 
-fn list_operator_policies_that_match(
+pub(super) fn list_operator_policies_that_match(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
     matching(context, command_line, OPERATOR)
 }
 
-fn set_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [component, name, value] =
         command_line.exact_arguments(["component_name", "name", "value"])?;
     let vhost = command_line.vhost();
@@ -221,7 +212,7 @@ fn set_parameter(context: &CommandContext, command_line: &CommandLine) -> Result
     Ok(())
 }
 
-fn clear_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [component, name] = command_line.exact_arguments(["component_name", "name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
@@ -230,7 +221,7 @@ fn clear_parameter(context: &CommandContext, command_line: &CommandLine) -> Resu
     delete(context, &api_path(["parameters", component, vhost, name]))
 }
 
-fn list_parameters(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_parameters(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!(
         "Listing runtime parameters for vhost \"{vhost}\" ..."
@@ -245,7 +236,10 @@ fn list_parameters(context: &CommandContext, command_line: &CommandLine) -> Resu
     rows::show(command_line, &with_json_as_text("value", rows), &fields)
 }
 
-fn set_global_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_global_parameter(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [name, value] = command_line.exact_arguments(["name", "value"])?;
     command_line.banner(&format!(
         "Setting global runtime parameter \"{name}\" to \"{value}\" ..."
@@ -258,13 +252,19 @@ fn set_global_parameter(context: &CommandContext, command_line: &CommandLine) ->
     Ok(())
 }
 
-fn clear_global_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_global_parameter(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [name] = command_line.exact_arguments(["name"])?;
     command_line.banner(&format!("Clearing global runtime parameter \"{name}\" ..."));
     delete(context, &api_path(["global-parameters", name]))
 }
 
-fn list_global_parameters(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_global_parameters(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     command_line.banner("Listing global runtime parameters ...");
     let fields: [&Field; 2] = [&("name", "name"), &("value", "value")];
     let rows = fetch(context, "/api/global-parameters")?;

@@ -10,19 +10,8 @@ use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result};
 
 use super::command_line::CommandLine;
 use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
 
-pub(super) const VERBS: HandlerTable = &[
-    ("quorum_status", quorum_status as Handler),
-    ("add_member", add_member),
-    ("delete_member", delete_member),
-    ("transfer_leadership", transfer_leadership),
-    ("grow", grow),
-    ("shrink", shrink),
-    ("rebalance", rebalance),
-];
-
-fn quorum_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn quorum_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue] = command_line.exact_arguments(["queue"])?;
     let vhost = command_line.vhost();
     let node = list::node_name(context)?;
@@ -63,7 +52,7 @@ fn group_path(command_line: &CommandLine, queue: &str, deed: &[&str]) -> String 
     api_path(path.into_iter().chain(deed.iter().copied()))
 }
 
-fn add_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn add_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue, node] = command_line.exact_arguments(["queue", "node"])?;
     command_line.banner(&format!(
         "Adding a replica for queue {queue} on node {node}..."
@@ -73,7 +62,7 @@ fn add_member(context: &CommandContext, command_line: &CommandLine) -> Result<()
     Ok(())
 }
 
-fn delete_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn delete_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue, node] = command_line.exact_arguments(["queue", "node"])?;
     command_line.banner(&format!(
         "Removing a replica of queue {queue} on node {node}..."
@@ -85,7 +74,10 @@ fn delete_member(context: &CommandContext, command_line: &CommandLine) -> Result
     Ok(())
 }
 
-fn transfer_leadership(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn transfer_leadership(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [queue, node] = command_line.exact_arguments(["queue", "node"])?;
     command_line.banner(&format!(
         "Transferring leadership of queue {queue} to node {node}..."
@@ -95,7 +87,7 @@ fn transfer_leadership(context: &CommandContext, command_line: &CommandLine) -> 
     Ok(())
 }
 
-fn grow(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn grow(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [node, strategy] = command_line.exact_arguments(["node", "strategy"])?;
     if !matches!(strategy, "all" | "even") {
         let what = format!("unknown strategy '{strategy}'");
@@ -109,7 +101,7 @@ fn grow(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     show_results(command_line, &results)
 }
 
-fn shrink(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn shrink(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [node] = command_line.exact_arguments(["node"])?;
     command_line.banner(&format!("Shrinking quorum queues on {node}..."));
     let path = api_path(["queues", "quorum", "replicas", "on", node, "shrink"]);
@@ -131,7 +123,7 @@ fn show_results(command_line: &CommandLine, results: &Value) -> Result<()> {
     rows::show(command_line, &rows, &fields)
 }
 
-fn rebalance(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn rebalance(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     if !matches!(
         command_line.argument_strs().as_slice(),
         [] | ["all" | "quorum" | "stream"]

@@ -14,30 +14,6 @@ use super::command_line::CommandLine;
 use super::limits;
 use super::lists::fetch;
 use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("add_user", add_user as Handler),
-    ("delete_user", delete_user),
-    ("change_password", change_password),
-    ("clear_password", clear_password),
-    ("set_user_tags", set_user_tags),
-    ("authenticate_user", authenticate_user),
-    ("clear_auth_backend_cache", clear_auth_backend_cache),
-    ("hash_password", hash_password),
-    ("list_users", list_users),
-    ("set_permissions", set_permissions),
-    ("clear_permissions", clear_permissions),
-    ("list_permissions", list_permissions),
-    ("list_user_permissions", list_user_permissions),
-    ("set_topic_permissions", set_topic_permissions),
-    ("clear_topic_permissions", clear_topic_permissions),
-    ("list_topic_permissions", list_topic_permissions),
-    ("list_user_topic_permissions", list_user_topic_permissions),
-    ("set_user_limits", set_user_limits),
-    ("clear_user_limits", clear_user_limits),
-    ("list_user_limits", list_user_limits),
-];
 
 fn no_user(user: &str) -> Failure {
     Failure::new(EX_NOUSER, format!("User {user} does not exist")).next_step("list_users")
@@ -87,7 +63,7 @@ fn user_and_password(command_line: &CommandLine) -> Result<(&str, String)> {
     }
 }
 
-fn add_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn add_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let (user, password) = user_and_password(command_line)?;
     let body = match command_line.has("pre-hashed-password") {
         false => json!({"password": password, "tags": ""}),
@@ -116,7 +92,7 @@ fn add_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> 
 }
 
 // rabbitmq: deleting an unknown user is a success
-fn delete_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn delete_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [user] = command_line.exact_arguments(["username"])?;
     command_line.banner(&format!("Deleting user \"{user}\" ..."));
     let client = context.client()?;
@@ -133,7 +109,7 @@ fn delete_user(context: &CommandContext, command_line: &CommandLine) -> Result<(
     }
 }
 
-fn change_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn change_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let (user, password) = user_and_password(command_line)?;
     command_line.banner(&format!("Changing password for user \"{user}\" ..."));
     let client = context.client()?;
@@ -141,7 +117,7 @@ fn change_password(context: &CommandContext, command_line: &CommandLine) -> Resu
     change(client, found, json!({"password": password}))
 }
 
-fn clear_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [user] = command_line.exact_arguments(["username"])?;
     command_line.banner(&format!("Clearing password for user \"{user}\" ..."));
     let client = context.client()?;
@@ -149,7 +125,7 @@ fn clear_password(context: &CommandContext, command_line: &CommandLine) -> Resul
     change(client, found, json!({"password_hash": ""}))
 }
 
-fn set_user_tags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_user_tags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let Some((user, tags)) = command_line.arguments().split_first() else {
         return command_line.exact_arguments(["username"]).map(|_| ());
     };
@@ -162,7 +138,10 @@ fn set_user_tags(context: &CommandContext, command_line: &CommandLine) -> Result
     change(client, found, json!({"tags": tags}))
 }
 
-fn authenticate_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn authenticate_user(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let (user, password) = user_and_password(command_line)?;
     command_line.banner(&format!("Authenticating user \"{user}\" ..."));
     if !is_password_valid(context, user, &password)? {
@@ -191,14 +170,17 @@ pub(super) fn is_password_valid(
     }
 }
 
-fn clear_auth_backend_cache(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_auth_backend_cache(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     command_line.exact_arguments([])?;
     command_line.banner("Clearing the cache of the authentication back ends on all nodes ...");
     context.client()?.delete("/api/auth/cache")?;
     Ok(())
 }
 
-fn hash_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn hash_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [password] = command_line.exact_arguments(["password"])?;
     command_line.banner(&format!("Will hash password {password}"));
     let hash = context
@@ -208,13 +190,13 @@ fn hash_password(context: &CommandContext, command_line: &CommandLine) -> Result
     Ok(())
 }
 
-fn list_users(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_users(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     command_line.banner("Listing users ...");
     let fields: [&Field; 2] = [&("user", "name"), &("tags", "tags")];
     rows::show(command_line, &fetch(context, "/api/users")?, &fields)
 }
 
-fn set_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [user, configure, write, read] =
         command_line.exact_arguments(["username", "conf", "write", "read"])?;
     let vhost = command_line.vhost();
@@ -228,7 +210,10 @@ fn set_permissions(context: &CommandContext, command_line: &CommandLine) -> Resu
     Ok(())
 }
 
-fn clear_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [user] = command_line.exact_arguments(["username"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
@@ -248,7 +233,7 @@ const PERMISSION: [&Field; 3] = [
     &("read", "read"),
 ];
 
-fn list_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Listing permissions for vhost \"{vhost}\" ..."));
     let rows = fetch(context, &api_path(["vhosts", vhost, "permissions"]))?;
@@ -256,7 +241,10 @@ fn list_permissions(context: &CommandContext, command_line: &CommandLine) -> Res
     rows::show(command_line, &rows, &fields)
 }
 
-fn list_user_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_user_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [user] = command_line.exact_arguments(["username"])?;
     command_line.banner(&format!("Listing permissions for user \"{user}\" ..."));
     existing(context.client()?, user)?;
@@ -268,7 +256,10 @@ fn list_user_permissions(context: &CommandContext, command_line: &CommandLine) -
     rows::show(command_line, &rows, &fields)
 }
 
-fn set_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_topic_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [user, exchange, write, read] =
         command_line.exact_arguments(["username", "exchange", "write", "read"])?;
     let vhost = command_line.vhost();
@@ -282,7 +273,10 @@ fn set_topic_permissions(context: &CommandContext, command_line: &CommandLine) -
     Ok(())
 }
 
-fn clear_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_topic_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let vhost = command_line.vhost();
     let user = command_line.arguments().first().map_or("", String::as_str);
     let place = |user: &str| {
@@ -318,7 +312,10 @@ const TOPIC: [&Field; 3] = [
     &("read", "read"),
 ];
 
-fn list_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_topic_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!(
         "Listing topic permissions for vhost \"{vhost}\" ..."
@@ -328,7 +325,10 @@ fn list_topic_permissions(context: &CommandContext, command_line: &CommandLine) 
     rows::show(command_line, &rows, &fields)
 }
 
-fn list_user_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_user_topic_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [user] = command_line.exact_arguments(["username"])?;
     command_line.banner(&format!(
         "Listing topic permissions for user \"{user}\" ..."
@@ -339,7 +339,7 @@ fn list_user_topic_permissions(context: &CommandContext, command_line: &CommandL
     rows::show(command_line, &rows, &fields)
 }
 
-fn set_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [user, limits] = command_line.exact_arguments(["username", "definition"])?;
     command_line.banner(&format!(
         "Setting user limits to \"{limits}\" for user \"{user}\" ..."
@@ -354,7 +354,10 @@ fn set_user_limits(context: &CommandContext, command_line: &CommandLine) -> Resu
     Ok(())
 }
 
-fn clear_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_user_limits(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [user, which] = command_line.exact_arguments(["username", "limit|all"])?;
     command_line.banner(&format!("Clearing {which} limits for user \"{user}\" ..."));
     let client = context.client()?;
@@ -365,7 +368,7 @@ fn clear_user_limits(context: &CommandContext, command_line: &CommandLine) -> Re
     }
 }
 
-fn list_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let client = context.client()?;
     if command_line.has("global") {
         command_line.banner("Listing limits for all users ...");

@@ -12,23 +12,6 @@ use super::command_line::CommandLine;
 use super::limits;
 use super::lists::fetch;
 use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("add_vhost", add_vhost as Handler),
-    ("delete_vhost", delete_vhost),
-    ("list_vhosts", list_vhosts),
-    ("update_vhost_metadata", update_vhost_metadata),
-    ("set_vhost_tags", set_vhost_tags),
-    ("enable_vhost_deletion_protection", protect),
-    ("disable_vhost_deletion_protection", unprotect),
-    ("restart_vhost", restart_vhost),
-    ("trace_on", trace_on),
-    ("trace_off", trace_off),
-    ("set_vhost_limits", set_vhost_limits),
-    ("clear_vhost_limits", clear_vhost_limits),
-    ("list_vhost_limits", list_vhost_limits),
-];
 
 fn no_vhost(vhost: &str) -> Failure {
     Failure::new(EX_DATAERR, format!("Virtual host '{vhost}' does not exist"))
@@ -58,7 +41,7 @@ fn metadata_from_options(command_line: &CommandLine) -> Map<String, Value> {
 }
 
 // rabbitmq: adding an existing vhost succeeds and changes nothing
-fn add_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn add_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Adding vhost \"{vhost}\" ..."));
     let client = context.client()?;
@@ -81,7 +64,7 @@ fn add_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()>
     }
 }
 
-fn delete_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn delete_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Deleting vhost \"{vhost}\" ..."));
     match context.client()?.delete(&api_path(["vhosts", vhost])) {
@@ -91,7 +74,7 @@ fn delete_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<
     }
 }
 
-fn list_vhosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_vhosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     const FIELDS: &[Field] = &[
         ("name", "name"),
         ("tracing", "tracing"),
@@ -132,13 +115,16 @@ fn change(context: &CommandContext, vhost: &str, changes: Map<String, Value>) ->
     Ok(())
 }
 
-fn update_vhost_metadata(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn update_vhost_metadata(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Updating metadata of vhost \"{vhost}\" ..."));
     change(context, vhost, metadata_from_options(command_line))
 }
 
-fn set_vhost_tags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_vhost_tags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let Some((vhost, tags)) = command_line.arguments().split_first() else {
         return command_line.exact_arguments(["vhost"]).map(|_| ());
     };
@@ -153,7 +139,7 @@ fn set_vhost_tags(context: &CommandContext, command_line: &CommandLine) -> Resul
     )
 }
 
-fn protect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn protect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Protecting vhost \"{vhost}\" from deletion ..."));
     existing(context, vhost)?;
@@ -162,7 +148,7 @@ fn protect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn unprotect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn unprotect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!(
         "Removing deletion protection from vhost \"{vhost}\" ..."
@@ -174,7 +160,7 @@ fn unprotect(context: &CommandContext, command_line: &CommandLine) -> Result<()>
 }
 
 /// Only checks that the virtual host exists. Virtual hosts never stop on their own in this broker.
-fn restart_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn restart_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Trying to restart vhost '{vhost}' ..."));
     existing(context, vhost)?;
@@ -182,7 +168,7 @@ fn restart_vhost(context: &CommandContext, command_line: &CommandLine) -> Result
     Ok(())
 }
 
-fn trace_on(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn trace_on(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Starting tracing for vhost \"{vhost}\" ..."));
     change(
@@ -194,7 +180,7 @@ fn trace_on(context: &CommandContext, command_line: &CommandLine) -> Result<()> 
     Ok(())
 }
 
-fn trace_off(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn trace_off(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Stopping tracing for vhost \"{vhost}\" ..."));
     change(
@@ -206,7 +192,7 @@ fn trace_off(context: &CommandContext, command_line: &CommandLine) -> Result<()>
     Ok(())
 }
 
-fn set_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [limits] = command_line.exact_arguments(["definition"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
@@ -219,13 +205,19 @@ fn set_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Res
     Ok(())
 }
 
-fn clear_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_vhost_limits(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Clearing vhost \"{vhost}\" limits ..."));
     limits::clear_all(context.client()?, "vhost-limits", vhost)
 }
 
-fn list_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_vhost_limits(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     if command_line.has("global") {
         command_line.banner("Listing limits for all vhosts ...");
         let fields: [&Field; 2] = [&("vhost", "vhost"), &("limits", "value")];
