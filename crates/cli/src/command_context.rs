@@ -2,7 +2,6 @@
 //! format.
 
 use std::cell::OnceCell;
-use std::path::Path;
 use std::time::Duration;
 
 use management_api::{Client, ClientOptions};
@@ -10,7 +9,8 @@ use serde_json::Value;
 
 use crate::arguments::GlobalOptions;
 use crate::contexts::{SavedContext, SavedContexts, URL_DEFAULT, USER_DEFAULT};
-use crate::failure::{EX_USAGE, Failure, Result};
+use crate::failure::{Failure, Result};
+use crate::input::{environment, read};
 use crate::local_node;
 use crate::output::{self, Column, Format};
 use crate::terminal::{print, print_data, print_error};
@@ -30,11 +30,6 @@ pub(crate) struct CommandContext {
     global_options: GlobalOptions,
     context: SavedContext,
     client: OnceCell<Client>,
-}
-
-/// Returns an environment variable, unless it is empty.
-pub(crate) fn environment(key: &str) -> Option<String> {
-    std::env::var(key).ok().filter(|value| !value.is_empty())
 }
 
 impl CommandContext {
@@ -353,13 +348,6 @@ pub(crate) fn system_ca_certificates() -> Vec<u8> {
 
 fn first<const N: usize>(values: [Option<String>; N]) -> Option<String> {
     values.into_iter().flatten().next()
-}
-
-/// Reads a file that an option names.
-pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
-    std::fs::read(path).map_err(|error| {
-        Failure::new(EX_USAGE, format!("cannot read {}", path.display())).why(error.to_string())
-    })
 }
 
 /// Returns a host as a URL contains it: an IPv6 address is enclosed in brackets.

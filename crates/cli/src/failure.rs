@@ -6,7 +6,7 @@ use std::fmt;
 
 use management_api::ClientError;
 
-use crate::output::escape;
+use crate::escape;
 
 /// The command line is invalid.
 pub(crate) const EX_USAGE: u8 = 64;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use management_api::{KEY_FILE_NAME, read_api_urls};
 
-use crate::command_context::environment;
+use crate::input::environment;
 
 /// The data directory of the packages and of the image.
 const DATA_DIR_DEFAULT: &str = "/var/lib/sluicemq";

@@ -3,17 +3,22 @@
 //! It uses only the public HTTP API and must not depend on the broker's crates. The exception is
 //! `settings`, which validates policy files without a broker and provides the rules for secrets.
 //!
-//! `aliases` selects the grammar. `arguments` defines the native one and `commands` implements it,
-//! with one module per group of commands. `rabbitmqctl` and `rabbitmqadmin` emulate RabbitMQ's
+//! `invocation` selects the grammar. `native` defines that of `sluicectl` and `commands` implements
+//! it, with one module per group of commands. `rabbitmqctl` and `rabbitmqadmin` emulate RabbitMQ's
 //! tools.
 
 mod aliases;
 mod arguments;
 mod command_context;
 mod commands;
+mod compatibility;
 mod contexts;
+mod escape;
 mod failure;
+mod input;
+mod invocation;
 mod local_node;
+mod native;
 mod object_kinds;
 mod output;
 mod problems;
@@ -27,8 +32,8 @@ mod usage;
 
 use std::process::ExitCode;
 
-use crate::aliases::Invocation;
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 
 fn main() -> ExitCode {
     match run() {
@@ -41,8 +46,8 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), Failure> {
-    match aliases::parse_invocation(std::env::args_os()) {
-        Invocation::Native(arguments) => commands::execute(commands::parse(arguments)),
+    match invocation::parse_invocation(std::env::args_os()) {
+        Invocation::Native(arguments) => native::execute(native::parse(arguments)),
         Invocation::Rabbitmqadmin(arguments) => rabbitmqadmin::run(arguments),
         Invocation::Rabbitmqctl(arguments) => rabbitmqctl::run(arguments),
         Invocation::RabbitmqPlugins(arguments) => rabbitmqctl::plugins::run(&arguments),

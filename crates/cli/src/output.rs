@@ -4,13 +4,13 @@
 
 mod borders;
 pub(crate) mod csv;
-pub(crate) mod escape;
 mod table;
 
 use std::fmt::Write;
 
 use serde_json::{Map, Value};
 
+use crate::escape;
 use crate::failure::{EX_SOFTWARE, Failure, Result};
 
 pub(crate) use borders::TableStyle;

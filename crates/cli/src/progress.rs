@@ -2,7 +2,7 @@
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::output::escape;
+use crate::escape;
 
 /// Returns a progress bar for a known number of items.
 pub(crate) fn bar(total: u64, what: &str, quiet: bool) -> ProgressBar {

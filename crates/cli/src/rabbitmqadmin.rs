@@ -6,16 +6,16 @@
 mod address;
 mod config_file;
 mod settings;
-pub(crate) mod version_1;
+mod version_1;
 
 use std::path::PathBuf;
 
 use clap::ValueEnum;
 
-use crate::aliases::{admin_command, declares_user};
+use crate::aliases::{verb_first, verb_index};
 use crate::arguments::GlobalOptions;
-use crate::commands;
 use crate::failure::{Failure, Result};
+use crate::native;
 use crate::output::TableStyle;
 
 use self::settings::{Setting, Settings};
@@ -23,10 +23,10 @@ use self::settings::{Setting, Settings};
 /// Runs a command; the first word is the program's name.
 pub(crate) fn run(words: Vec<String>) -> Result<()> {
     let (flags, rest) = take_flags(words)?;
-    let mut arguments = commands::parse(admin_command(rest));
+    let mut arguments = native::parse(admin_command(rest));
     let settings = merge(flags, &arguments.shared)?;
     apply(&settings, &mut arguments.shared)?;
-    commands::execute(arguments)
+    native::execute(arguments)
 }
 
 /// Separates the global flags from the rest of the command line.
@@ -77,10 +77,36 @@ fn split_flag(word: &str) -> (&str, Option<&str>) {
 /// Returns true if the command that `before` names has a flag of its own with this name.
 fn belongs_to_command(flag: &str, before: &[String]) -> bool {
     match flag {
-        "-c" | "-k" => crate::aliases::verb_index(before).is_some(),
+        "-c" | "-k" => verb_index(before).is_some(),
         "-p" | "--password" => declares_user(before),
         _ => false,
     }
+}
+
+/// Translates a `rabbitmqadmin` command line without its global flags to sluicectl's grammar.
+fn admin_command(words: Vec<String>) -> Vec<String> {
+    let is_user = declares_user(&words);
+    let mut translated = version_1::translate(words);
+    for word in translated
+        .iter_mut()
+        .take_while(|word| word.as_str() != "--")
+    {
+        let option = word.split('=').next().unwrap_or_default();
+        let ours = match option {
+            "--destination-type" => "--to",
+            "-p" | "--password" if is_user => "--secret",
+            _ => continue,
+        };
+        *word = word.replacen(option, ours, 1);
+    }
+    verb_first(translated)
+}
+
+/// Returns true if the command declares a user, in which case `--password` is the new user's.
+fn declares_user(words: &[String]) -> bool {
+    let command = verb_index(words).and_then(|at| words.get(at..at + 2));
+    let has = |wanted: &str| command.is_some_and(|pair| pair.iter().any(|word| word == wanted));
+    has("declare") && (has("user") || has("users"))
 }
 
 /// Combines the flags with the environment and the configuration file.

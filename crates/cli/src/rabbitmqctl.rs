@@ -30,12 +30,10 @@ mod wait;
 
 use crate::aliases::verb_index;
 use crate::command_context::CommandContext;
+use crate::compatibility::RABBITMQ_VERSION;
 use crate::failure::{EX_UNAVAILABLE, EX_USAGE, Failure, Result};
 
 use command_line::CommandLine;
-
-/// The RabbitMQ version whose tools are emulated.
-const VERSION: &str = "4.3.6";
 
 /// Verbs that have a different meaning in the native grammar.
 const NATIVE_VERBS: [&str; 2] = ["status", "wait"];
@@ -57,7 +55,7 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
     match command_line.verb() {
         "help" | "" => help::show(command_line.arguments().first().map(String::as_str)),
         "version" => {
-            crate::terminal::print(&format!("{VERSION}\n"));
+            crate::terminal::print(&format!("{RABBITMQ_VERSION}\n"));
             Ok(())
         }
         verb => {

@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
+use crate::escape;
 use crate::failure::Result;
-use crate::output::escape;
 
 /// Writes lines to standard output, with control characters escaped. Line breaks and tabs are
 /// kept, so names in the text must come from [`crate::output::cell`] or [`escape::line`].

@@ -4,10 +4,10 @@ use clap::{Args, Subcommand};
 use management_api::{LOGIN_TEST_ROUTE, LoginReport, LoginTest};
 use serde_json::json;
 
-use super::declare::read_secret;
 use crate::command_context::CommandContext;
+use crate::escape;
 use crate::failure::{EX_DATAERR, EX_SOFTWARE, Failure, Result};
-use crate::output::escape;
+use crate::input::read_secret;
 
 /// Diagnose logins.
 #[derive(Debug, Subcommand)]

@@ -6,8 +6,7 @@ use serde_json::json;
 use crate::command_context::CommandContext;
 use crate::contexts::{SavedContext, SavedContexts, URL_DEFAULT};
 use crate::failure::{Failure, Result};
-
-use super::declare::read_secret;
+use crate::input::read_secret;
 
 /// Manage saved connection settings (contexts).
 #[derive(Debug, Subcommand)]

@@ -1,15 +1,14 @@
 //! `sluicectl declare`: creates an object, or updates it to match the arguments.
 
-use std::io::Read;
-
 use clap::{Args, Subcommand};
 use management_api::{SHOVEL_COMPONENT, UPSTREAM_COMPONENT, api_path};
 use serde_json::{Value, json};
 use settings::ByteSize;
 
 use crate::arguments::{DeclaredArguments, ObjectName, json_object};
-use crate::command_context::{CommandContext, read};
+use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
+use crate::input::read_secret;
 use crate::object_kinds::exchange_in_path;
 
 use super::bind::Bind;
@@ -497,24 +496,4 @@ fn put(context: &CommandContext, what: &str, path: &str, body: &Value) -> Result
     let word = if created { "created" } else { "up to date" };
     context.print_status(format!("{what}: {word}"));
     Ok(())
-}
-
-/// Returns the secret in a file, or on standard input if the file is `-`.
-pub(crate) fn read_secret_file(file: &str) -> Result<String> {
-    if file == "-" {
-        return read_secret(file);
-    }
-    let bytes = read(std::path::Path::new(file))?;
-    let text = String::from_utf8_lossy(&bytes);
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
-}
-
-/// Returns the password, reading it from standard input if it is `-`.
-pub(crate) fn read_secret(secret: &str) -> Result<String> {
-    if secret != "-" {
-        return Ok(secret.to_owned());
-    }
-    let mut text = String::new();
-    std::io::stdin().read_to_string(&mut text)?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }

@@ -8,8 +8,9 @@ use management_api::{Client, ClientError, Diagnosis, Risk};
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
+use crate::escape;
 use crate::failure::Result;
-use crate::output::{Format, escape};
+use crate::output::Format;
 use crate::terminal::print;
 
 /// Check the broker for problems and list them, most severe first.

@@ -10,9 +10,10 @@ use serde_json::{Map, Value, json};
 
 use crate::arguments::{json_object, key_value};
 use crate::command_context::CommandContext;
+use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::object_kinds::exchange_in_path;
-use crate::output::{Format, cell, count_of, escape, unescaped};
+use crate::output::{Format, cell, count_of, unescaped};
 use crate::terminal::print_data;
 
 /// Publish a message.

@@ -15,8 +15,9 @@ use serde_json::{Value, json};
 
 use super::queue::QueueArgument;
 use crate::command_context::CommandContext;
+use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
-use crate::output::{cell, count_of, escape, unescaped};
+use crate::output::{cell, count_of, unescaped};
 use crate::terminal::print;
 
 /// Check, compare and apply policy files.

@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 
 use crate::arguments::ObjectName;
 use crate::command_context::CommandContext;
+use crate::escape;
 use crate::failure::{Failure, Result};
-use crate::output::{Table, cell, count_of, duration_ms, escape};
+use crate::output::{Table, cell, count_of, duration_ms};
 
 /// Diagnose, pause or resume a queue, or manage a stream's named offsets.
 #[derive(Debug, Subcommand)]

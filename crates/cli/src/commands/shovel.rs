@@ -8,9 +8,9 @@ use serde_json::{Map, Value, json};
 use crate::arguments::{ObjectName, json_object, key_value};
 use crate::command_context::CommandContext;
 use crate::failure::{EX_DATAERR, Failure, Result};
+use crate::input::read_secret_file;
 use crate::object_kinds::ObjectKind;
 
-use super::declare::read_secret_file;
 use super::delete::is_not_found;
 
 /// Show, restart, pause or resume a shovel.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::escape;
+use crate::escape;
 
 /// When a cell is enclosed in quotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

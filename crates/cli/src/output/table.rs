@@ -5,8 +5,9 @@ use std::fmt;
 
 use unicode_width::UnicodeWidthStr;
 
+use crate::escape;
+
 use super::borders::{Line, TableStyle};
-use super::escape;
 
 /// A table that is built row by row.
 #[derive(Debug)]

@@ -87,7 +87,7 @@ impl Settings {
         let mut settings = Self::default();
         for &(setting, _, suffix, _) in NAMES.iter().filter(|names| !names.2.is_empty()) {
             let variable = format!("RABBITMQADMIN_{suffix}");
-            if let Some(value) = crate::command_context::environment(&variable) {
+            if let Some(value) = crate::input::environment(&variable) {
                 settings.set(setting, value, &variable)?;
             }
         }

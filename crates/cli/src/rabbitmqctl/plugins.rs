@@ -8,38 +8,11 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-
 use std::path::{Path, PathBuf};
 
-use super::VERSION;
+use crate::compatibility::{BUILT_IN_PLUGINS, RABBITMQ_VERSION};
 use crate::failure::{EX_UNAVAILABLE, EX_USAGE, Failure, Result};
 use crate::terminal::print;
-
-/// The plugins whose function is built in.
-pub(crate) const BUILT_IN: [&str; 22] = [
-    "rabbitmq_auth_backend_cache",
-    "rabbitmq_auth_backend_http",
-    "rabbitmq_auth_backend_ldap",
-    "rabbitmq_auth_backend_oauth2",
-    "rabbitmq_auth_mechanism_ssl",
-    "rabbitmq_consistent_hash_exchange",
-    "rabbitmq_delayed_message_exchange",
-    "rabbitmq_event_exchange",
-    "rabbitmq_exchange_federation",
-    "rabbitmq_federation",
-    "rabbitmq_federation_management",
-    "rabbitmq_federation_prometheus",
-    "rabbitmq_management",
-    "rabbitmq_management_agent",
-    "rabbitmq_prometheus",
-    "rabbitmq_queue_federation",
-    "rabbitmq_random_exchange",
-    "rabbitmq_recent_history_exchange",
-    "rabbitmq_shovel",
-    "rabbitmq_shovel_management",
-    "rabbitmq_shovel_prometheus",
-    "rabbitmq_web_dispatch",
-];
 
 /// The plugins that count as explicitly enabled if there is no file, as in RabbitMQ's management
 /// images.
@@ -89,7 +62,7 @@ fn execute(words: &[String], file: &Path) -> Result<String> {
     match verb {
         "list" => {
             let asked_for = read_enabled(file);
-            let known = BUILT_IN.into_iter();
+            let known = BUILT_IN_PLUGINS.into_iter();
             let known: Vec<&str> = match is_set(["-E", "--explicitly-enabled"]) {
                 true => known.filter(|name| asked_for.contains(*name)).collect(),
                 false => known.collect(),
@@ -135,7 +108,7 @@ fn list(known: &[&str], pattern: &str, quiet: bool, minimal: bool) -> String {
         // Writing to a string cannot fail.
         let _ = match minimal {
             true => writeln!(text, "{name}"),
-            false => writeln!(text, "[E*] {name:<33} {VERSION}"),
+            false => writeln!(text, "[E*] {name:<33} {RABBITMQ_VERSION}"),
         };
     }
     text
@@ -147,7 +120,7 @@ fn status_lines(named: &[&str], how: &str) -> String {
 }
 
 fn all_built_in(named: &[&str]) -> Result<()> {
-    match named.iter().find(|name| !BUILT_IN.contains(name)) {
+    match named.iter().find(|name| !BUILT_IN_PLUGINS.contains(name)) {
         None => Ok(()),
         Some(missing) => Err(Failure::new(
             EX_UNAVAILABLE,
@@ -163,7 +136,7 @@ fn all_built_in(named: &[&str]) -> Result<()> {
 /// Returns the message for `disable`. A built-in plugin stays active; only the configuration can
 /// turn off its listener.
 fn disable_message(name: &str) -> String {
-    match BUILT_IN.contains(&name) {
+    match BUILT_IN_PLUGINS.contains(&name) {
         true => format!(
             "Plugin {name} is built in and stays active, but is no longer listed as \
              explicitly enabled\n"

@@ -2,9 +2,10 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::escape;
 use crate::failure::{EX_USAGE, Failure, Result};
 use crate::output::csv::{self, Quoting};
-use crate::output::{Table, escape, field_at};
+use crate::output::{Table, field_at};
 use crate::terminal::{print, print_data};
 
 use super::command_line::CommandLine;

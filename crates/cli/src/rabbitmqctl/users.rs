@@ -48,7 +48,7 @@ fn change(client: &Client, mut found: Value, fields: Value) -> Result<()> {
 /// Returns the user and password arguments. A missing password is read from standard input.
 fn user_and_password(command_line: &CommandLine) -> Result<(&str, String)> {
     match command_line.arguments() {
-        [user] => match crate::commands::declare::read_secret("-")? {
+        [user] => match crate::input::read_secret("-")? {
             // rabbitmq: an empty password changes nothing
             none if none.is_empty() => Err(Failure::new(
                 EX_DATAERR,

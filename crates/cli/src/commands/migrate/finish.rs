@@ -8,8 +8,9 @@ use indicatif::ProgressBar;
 use management_api::{SHOVEL_COMPONENT, Shovel, api_path};
 use serde_json::json;
 
+use crate::escape;
 use crate::failure::{EX_TEMPFAIL, EX_UNAVAILABLE, Failure, Result};
-use crate::output::{count_of, escape};
+use crate::output::count_of;
 use crate::progress;
 
 use super::address::Address;

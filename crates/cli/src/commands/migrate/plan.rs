@@ -16,8 +16,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::commands::definitions::{describe, summarize_counts};
+use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
-use crate::output::{count_of, escape};
+use crate::output::count_of;
 
 use super::address::Address;
 use super::brokers::{Brokers, items, text};

@@ -7,10 +7,10 @@ use clap::Args;
 use management_api::{Client, ClientError, ClientOptions};
 use serde_json::Value;
 
-use crate::command_context::{CommandContext, environment, read, system_ca_certificates};
-use crate::commands::declare::read_secret_file;
+use crate::command_context::{CommandContext, system_ca_certificates};
 use crate::contexts::USER_DEFAULT;
 use crate::failure::{EX_DATAERR, Failure, Result};
+use crate::input::{environment, read, read_secret_file};
 use crate::output::unescaped;
 
 use super::address::{Address, UserInfo};

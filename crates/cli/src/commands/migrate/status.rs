@@ -10,8 +10,9 @@ use management_api::{Shovel, UPSTREAM_COMPONENT};
 use serde_json::{Value, json};
 
 use crate::commands::watch::WatchOption;
+use crate::escape;
 use crate::failure::Result;
-use crate::output::{Column, Format, count_of, duration_ms, escape, table_of};
+use crate::output::{Column, Format, count_of, duration_ms, table_of};
 use crate::terminal::print;
 
 use super::brokers::Brokers;

@@ -8,9 +8,9 @@ use fancy_regex::Regex;
 use management_api::SettingHints;
 use serde_json::Value;
 
+use crate::compatibility::BUILT_IN_PLUGINS;
 use crate::failure::Result;
 use crate::output::count_of;
-use crate::rabbitmqctl::plugins;
 
 use super::super::address::Address;
 use super::super::brokers::{Brokers, items, text};
@@ -127,7 +127,7 @@ pub(super) fn of_plugins_and_protocols(brokers: &Brokers, report: &mut Report) -
         let is_feature = plugin.starts_with("rabbitmq_")
             && !plugin.ends_with("_common")
             && !plugin.ends_with("_client");
-        if is_feature && !plugins::BUILT_IN.contains(&plugin) {
+        if is_feature && !BUILT_IN_PLUGINS.contains(&plugin) {
             let reason = "it is not built in, and plugins cannot be loaded";
             report.unsupported.push(item("plugin", "", plugin, reason));
         }

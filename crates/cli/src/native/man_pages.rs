@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, CommandFactory};
 
-use crate::arguments::Arguments;
+use super::Arguments;
+
 use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 
 /// Write the manual pages to a directory.

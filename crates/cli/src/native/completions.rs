@@ -3,7 +3,8 @@
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
-use crate::arguments::Arguments;
+use super::Arguments;
+
 use crate::failure::Result;
 use crate::terminal::print;
 

@@ -1,0 +1,242 @@
+//! The native grammar of `sluicectl`: parses a command line and runs its command.
+//!
+//! The commands that describe the grammar itself are submodules. The others are in `commands`.
+
+mod completions;
+mod man_pages;
+
+use clap::{Parser, Subcommand};
+
+use crate::arguments::GlobalOptions;
+use crate::command_context::CommandContext;
+use crate::commands::{
+    audit, auth, backup, bind, close, cluster, context, declare, definitions, delete, dev, disk,
+    doctor, events, federation, health, list, messages, migrate, policy, publisher, purge, queue,
+    redrive, route, shovel, show, status, top, wait,
+};
+use crate::failure::Result;
+use crate::output::Format;
+
+/// Manage a SluiceMQ broker through its HTTP API.
+///
+/// The common commands of rabbitmqctl, rabbitmq-diagnostics and rabbitmqadmin also work, with
+/// hyphens or underscores: `sluicectl list_queues name messages`.
+#[derive(Debug, Parser)]
+#[command(name = "sluicectl", version = env!("BUILD_VERSION"), propagate_version = true)]
+#[command(after_help = after_help())]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    pub(crate) shared: GlobalOptions,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// Returns the text that follows the options in `sluicectl --help`.
+fn after_help() -> String {
+    format!(
+        "The object can also come before the command: `sluicectl queues list`.\n\n{}",
+        crate::rabbitmqctl::help::summary()
+    )
+}
+
+/// The top-level commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Show an overview of the broker and its current problems.
+    Status(status::Status),
+    /// List queues, exchanges, connections or other objects.
+    #[command(visible_alias = "ls")]
+    List(list::List),
+    /// Show all fields of one object.
+    Show(show::Show),
+    /// Create or update a queue, exchange, user, policy or other object.
+    #[command(visible_aliases = ["create", "add", "set"])]
+    Declare(declare::Declare),
+    /// Delete a queue, exchange, user, policy or other object.
+    #[command(visible_aliases = ["remove", "rm", "clear"])]
+    Delete(delete::Delete),
+    /// Bind a queue or an exchange to an exchange.
+    Bind(bind::Bind),
+    /// Remove a binding.
+    Unbind(bind::Bind),
+    /// Remove all ready messages from a queue.
+    Purge(purge::Purge),
+    /// Publish a message.
+    Publish(messages::Publish),
+    /// Fetch messages from a queue and, by default, requeue them.
+    Get(messages::Get),
+    /// Consume messages, removing them from the queue.
+    Consume(messages::Consume),
+    /// Show messages without delivering them or changing their delivery count.
+    Peek(messages::Peek),
+    /// Move messages to another queue or exchange.
+    Move(redrive::Move),
+    /// Send dead-lettered messages back to where they came from.
+    Redrive(redrive::Redrive),
+    /// Show which queues a message would be routed to, and why.
+    Route(route::Route),
+    /// Diagnose, pause or resume a queue, or manage a stream's named offsets.
+    #[command(subcommand)]
+    Queue(queue::Queue),
+    /// Check, compare and apply policy files.
+    #[command(subcommand)]
+    Policy(policy::Policy),
+    /// Diagnose a publisher.
+    #[command(subcommand)]
+    Publisher(publisher::Publisher),
+    /// Show, restart, pause or resume a shovel.
+    #[command(subcommand, alias = "shovels")]
+    Shovel(shovel::ShovelCommand),
+    /// Show or restart federation links.
+    #[command(subcommand)]
+    Federation(federation::Federation),
+    /// Close client connections.
+    #[command(subcommand)]
+    Close(close::Close),
+    /// Export, import and compare definitions.
+    #[command(subcommand)]
+    Definitions(definitions::Definitions),
+    /// Move definitions and messages from a running RabbitMQ to this broker.
+    Migrate(Box<migrate::Migrate>),
+    /// Save a consistent copy of the running node or cluster, with its messages.
+    Backup(backup::Backup),
+    /// List, add and remove cluster nodes.
+    #[command(subcommand)]
+    Cluster(cluster::Cluster),
+    /// Show the busiest queues, refreshing continuously.
+    Top(top::Top),
+    /// Show disk usage and the messages that prevent space from being reclaimed.
+    Disk(disk::Disk),
+    /// Wait until a condition is met.
+    #[command(subcommand)]
+    Wait(wait::Wait),
+    /// Stream broker events as they happen.
+    Events(events::Events),
+    /// Show who changed, purged or closed what, and failed logins, newest first.
+    Audit(audit::Audit),
+    /// Check the broker for problems and list them, most severe first.
+    Doctor(doctor::Doctor),
+    /// Run a health check.
+    Health(health::HealthCheck),
+    /// Diagnose logins.
+    #[command(subcommand)]
+    Auth(auth::Auth),
+    /// Show the current user.
+    Whoami,
+    /// Manage saved connection settings (contexts).
+    #[command(subcommand)]
+    Context(context::ContextCommand),
+    /// Run local brokers for development and testing.
+    #[command(subcommand)]
+    Dev(dev::Dev),
+    /// Print a shell completion script.
+    Completions(completions::Completions),
+    /// Write the manual pages to a directory.
+    ManPages(man_pages::ManPages),
+}
+
+/// Runs a native command.
+pub(crate) fn execute(arguments: Arguments) -> Result<()> {
+    let Arguments {
+        mut shared,
+        command,
+    } = arguments;
+    match &command {
+        // These three commands need neither a broker nor the contexts file.
+        Command::Completions(completions) => return completions.run(),
+        Command::ManPages(pages) => return pages.run(),
+        Command::Dev(dev) => return dev.run(),
+        Command::Migrate(migrate) if migrate.json => shared.output = Some(Format::Json),
+        _ => {}
+    }
+    let shell = &CommandContext::new(shared)?;
+    match command {
+        Command::Status(status) => status.run(shell),
+        Command::List(list) => list.run(shell),
+        Command::Show(show) => show.run(shell),
+        Command::Declare(declare) => declare.run(shell),
+        Command::Delete(delete) => delete.run(shell),
+        Command::Bind(bind) => bind.bind(shell),
+        Command::Unbind(bind) => bind.unbind(shell),
+        Command::Purge(purge) => purge.run(shell),
+        Command::Publish(publish) => publish.run(shell),
+        Command::Get(get) => get.run(shell),
+        Command::Consume(consume) => consume.run(shell),
+        Command::Peek(peek) => peek.run(shell),
+        Command::Move(moved) => moved.run(shell),
+        Command::Redrive(redrive) => redrive.run(shell),
+        Command::Route(route) => route.run(shell),
+        Command::Queue(queue) => queue.run(shell),
+        Command::Policy(policy) => policy.run(shell),
+        Command::Publisher(publisher) => publisher.run(shell),
+        Command::Shovel(shovel) => shovel.run(shell),
+        Command::Federation(federation) => federation.run(shell),
+        Command::Close(close) => close.run(shell),
+        Command::Definitions(definitions) => definitions.run(shell),
+        Command::Migrate(migrate) => migrate.run(shell),
+        Command::Backup(backup) => backup.run(shell),
+        Command::Cluster(cluster) => cluster.run(shell),
+        Command::Top(top) => top.run(shell),
+        Command::Disk(disk) => disk.run(shell),
+        Command::Wait(wait) => wait.run(shell),
+        Command::Events(events) => events.run(shell),
+        Command::Audit(audit) => audit.run(shell),
+        Command::Doctor(doctor) => doctor.run(shell),
+        Command::Health(check) => check.run(shell),
+        Command::Auth(auth) => auth.run(shell),
+        Command::Whoami => status::whoami(shell),
+        Command::Context(context) => context.run(shell),
+        Command::Completions(completions) => completions.run(),
+        Command::ManPages(pages) => pages.run(),
+        Command::Dev(dev) => dev.run(),
+    }
+}
+
+/// Parses a command line. Exits after printing the help or a usage error.
+pub(crate) fn parse(words: Vec<String>) -> Arguments {
+    Arguments::try_parse_from(words).unwrap_or_else(|error| {
+        let code = match error.use_stderr() {
+            true => crate::failure::EX_USAGE,
+            false => 0,
+        };
+        // If printing fails, there is nowhere to report it.
+        let _ = error.print();
+        if error.to_string().contains("subcommand 'why'") {
+            eprintln!("\nDid you mean `queue why`, `publisher why` or `policy why`?");
+        }
+        std::process::exit(code.into())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use clap::{Command as Grammar, CommandFactory};
+
+    use super::*;
+
+    /// Asserts that no argument has the id of a global option, because one value would set both.
+    fn check(command: &Grammar, shared: &HashSet<String>) {
+        for argument in command.get_arguments() {
+            let id = argument.get_id().as_str();
+            assert!(!shared.contains(id), "{} {id}", command.get_name());
+        }
+        for inner in command.get_subcommands() {
+            check(inner, shared);
+        }
+    }
+
+    #[test]
+    fn no_command_takes_the_name_of_a_shared_option() {
+        let grammar = Arguments::command();
+        let shared = grammar
+            .get_arguments()
+            .map(|argument| argument.get_id().to_string());
+        let shared: HashSet<String> = shared.collect();
+        grammar.clone().debug_assert();
+        for command in grammar.get_subcommands() {
+            check(command, &shared);
+        }
+    }
+}
