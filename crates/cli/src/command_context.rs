@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use std::time::Duration;
 
 use management_api::{Client, ClientOptions};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::arguments::GlobalOptions;
@@ -297,6 +298,20 @@ impl CommandContext {
             }
             _ => self.print_object(object),
         }
+    }
+
+    /// Like [`Self::print_result`], for a response that `text` reads as a `T`. The other formats
+    /// keep every field, including those that `T` lacks.
+    pub(crate) fn print_response<T: DeserializeOwned>(
+        &self,
+        response: &Value,
+        text: impl FnOnce(&T) -> String,
+    ) -> Result<()> {
+        if self.format() != Format::Table {
+            return self.print_object(response);
+        }
+        print(&text(&T::deserialize(response)?));
+        Ok(())
     }
 
     /// Prints a status message to standard error, unless `--quiet` is set.

@@ -2,12 +2,11 @@
 //! deleted.
 
 use clap::Args;
-use management_api::encoded;
-use serde_json::{Value, json};
+use management_api::{DiskPin, QueueDisk, api_path};
 
 use crate::command_context::CommandContext;
 use crate::failure::Result;
-use crate::output::{Table, bytes, cell, count_of, duration_ms};
+use crate::output::{Table, bytes, count_of, duration_ms};
 
 use super::watch::WatchOption;
 
@@ -32,41 +31,37 @@ impl Disk {
         let client = context.client()?;
         let Some(queue) = &self.queue else {
             let disk = client.get("/api/disk")?;
-            return context.print_result(&disk, || self.format_node(&disk));
+            return context.print_response(&disk, |disk| self.format_node(disk));
         };
-        let vhost = encoded(context.vhost());
-        let disk = client.get(&format!("/api/queues/{vhost}/{}/disk", encoded(queue)))?;
-        let alone = std::slice::from_ref(&disk);
-        context.print_result(&disk, || self.format_queues(alone))
+        let disk = client.get(&api_path(["queues", context.vhost(), queue, "disk"]))?;
+        context.print_response(&disk, |disk| self.format_queues(std::slice::from_ref(disk)))
     }
 
-    fn format_node(&self, disk: &Value) -> String {
-        let queues = disk["queues"].as_array().map_or(&[][..], Vec::as_slice);
+    fn format_node(&self, disk: &management_api::Disk) -> String {
         let mut text = summary(disk);
-        if !queues.is_empty() {
+        if !disk.queues.is_empty() {
             text.push('\n');
-            text.push_str(&self.format_queues(queues));
+            text.push_str(&self.format_queues(&disk.queues));
         }
         text
     }
 
-    fn format_queues(&self, queues: &[Value]) -> String {
+    fn format_queues(&self, queues: &[QueueDisk]) -> String {
         let mut table = Table::new([
             "VHOST", "QUEUE", "LIVE", "DEAD", "JOURNAL", "PAGED", "SEGMENTS",
         ]);
         for queue in queues {
-            let size = |key: &str| bytes(number(queue, key));
-            let segments = match queue["recovered"] == json!(false) {
-                true => "not loaded yet".to_owned(),
-                false => cell(queue.get("segments")),
+            let segments = match queue.recovered {
+                true => queue.segments.to_string(),
+                false => "not loaded yet".to_owned(),
             };
             table.push([
-                cell(queue.get("vhost")),
-                cell(queue.get("queue")),
-                size("live_bytes"),
-                size("dead_bytes"),
-                size("journal_bytes"),
-                size("paged_bytes"),
+                queue.vhost.clone(),
+                queue.queue.clone(),
+                bytes(queue.live_bytes),
+                bytes(queue.dead_bytes),
+                bytes(queue.journal_bytes),
+                bytes(queue.paged_bytes),
                 segments,
             ]);
         }
@@ -81,16 +76,15 @@ impl Disk {
 
     /// Lists the message that pins each segment. Across all queues, segments with the most dead
     /// bytes come first.
-    fn format_pinned_segments(&self, queues: &[Value]) -> String {
-        let pins_of = |queue: &'_ Value| queue["pinned_by"].as_array().cloned().unwrap_or_default();
-        let mut pins: Vec<(&Value, Value)> = queues
+    fn format_pinned_segments(&self, queues: &[QueueDisk]) -> String {
+        let mut pins: Vec<(&QueueDisk, &DiskPin)> = queues
             .iter()
-            .flat_map(|queue| pins_of(queue).into_iter().map(move |pin| (queue, pin)))
+            .flat_map(|queue| queue.pinned_by.iter().map(move |pin| (queue, pin)))
             .collect();
         if pins.is_empty() {
             return String::new();
         }
-        pins.sort_by_key(|(_, pin)| std::cmp::Reverse(number(pin, "dead_bytes")));
+        pins.sort_by_key(|(_, pin)| std::cmp::Reverse(pin.dead_bytes));
         let more = pins.len().saturating_sub(self.count);
         pins.truncate(self.count);
         let mut table = Table::new([
@@ -104,17 +98,17 @@ impl Disk {
             "HELD BY",
             "SINCE",
         ]);
-        for (queue, pin) in &pins {
+        for (queue, pin) in pins {
             table.push([
-                cell(queue.get("queue")),
-                cell(pin.get("segment")),
-                bytes(number(pin, "live_bytes")),
-                bytes(number(pin, "dead_bytes")),
-                cell(pin.get("entry")),
-                cell(pin.get("published")),
-                cell(pin.get("state")),
-                holder(pin),
-                cell(pin.get("held_since")),
+                queue.queue.clone(),
+                pin.segment.to_string(),
+                bytes(pin.live_bytes),
+                bytes(pin.dead_bytes),
+                pin.entry.to_string(),
+                pin.published.clone().unwrap_or_default(),
+                pin.state.clone(),
+                held_by(pin),
+                pin.held_since.clone().unwrap_or_default(),
             ]);
         }
         let mut text = table.to_string();
@@ -126,9 +120,8 @@ impl Disk {
 }
 
 /// Lists the rates and the worst case of each queue that has a forecast.
-fn format_forecasts(queues: &[Value]) -> String {
-    let has_forecast = |queue: &Value| queue["forecast"].is_object();
-    if !queues.iter().any(has_forecast) {
+fn format_forecasts(queues: &[QueueDisk]) -> String {
+    if queues.iter().all(|queue| queue.forecast.is_none()) {
         return String::new();
     }
     let mut table = Table::new([
@@ -139,21 +132,18 @@ fn format_forecasts(queues: &[Value]) -> String {
         "LONGEST STALL",
         "WORST CASE",
     ]);
-    for queue in queues.iter().filter(|queue| has_forecast(queue)) {
-        let forecast = &queue["forecast"];
-        let rate = |key: &str| byte_rate(forecast[key].as_i64().unwrap_or_default());
-        let bound = |key: &str, format: fn(u64) -> String| {
-            forecast[key]
-                .as_u64()
-                .map_or_else(|| "unbounded".to_owned(), format)
+    let unbounded = || "unbounded".to_owned();
+    for queue in queues {
+        let Some(forecast) = &queue.forecast else {
+            continue;
         };
         table.push([
-            cell(queue.get("vhost")),
-            cell(queue.get("queue")),
-            rate("incoming_bytes_per_s"),
-            rate("growth_bytes_per_s"),
-            bound("worst_case_s", duration_s),
-            bound("worst_case_bytes", bytes),
+            queue.vhost.clone(),
+            queue.queue.clone(),
+            format!("{}/s", bytes(forecast.incoming_bytes_per_s)),
+            byte_rate(forecast.growth_bytes_per_s),
+            forecast.worst_case_s.map_or_else(unbounded, duration_s),
+            forecast.worst_case_bytes.map_or_else(unbounded, bytes),
         ]);
     }
     table.to_string()
@@ -168,44 +158,32 @@ fn duration_s(seconds: u64) -> String {
     duration_ms(seconds.saturating_mul(1000))
 }
 
-fn number(value: &Value, key: &str) -> u64 {
-    value[key].as_u64().unwrap_or_default()
-}
-
 /// Describes the consumer and channel that hold a message.
-fn holder(pin: &Value) -> String {
-    let (consumer, channel) = (pin["consumer_tag"].as_str(), pin["channel"].as_str());
-    match (consumer, channel) {
+fn held_by(pin: &DiskPin) -> String {
+    match (&pin.consumer_tag, &pin.channel) {
         (Some(consumer), Some(channel)) => format!("{consumer} on {channel}"),
         (None, Some(channel)) => format!("basic.get on {channel}"),
-        (Some(consumer), None) => consumer.to_owned(),
+        (Some(consumer), None) => consumer.clone(),
         (None, None) => String::new(),
     }
 }
 
-fn summary(disk: &Value) -> String {
+fn summary(disk: &management_api::Disk) -> String {
     let mut table = Table::without_header(2);
-    let mut line = |head: &str, value: String| table.push([head.to_owned(), value]);
-    for (head, key) in [
-        ("journal", "journal_bytes"),
-        ("segments", "segment_bytes"),
-        ("paged out", "paged_bytes"),
-        ("checkpoints", "checkpoint_bytes"),
-    ] {
-        line(head, bytes(number(disk, key)));
-    }
-    let held = match disk["publishers_held"] == json!(true) {
+    let mut line = |label: &str, value: String| table.push([label.to_owned(), value]);
+    line("journal", bytes(disk.journal_bytes));
+    line("segments", bytes(disk.segment_bytes));
+    line("paged out", bytes(disk.paged_bytes));
+    line("checkpoints", bytes(disk.checkpoint_bytes));
+    let blocked = match disk.publishers_held {
         true => ", PUBLISHERS ARE BLOCKED",
         false => "",
     };
-    let limit = bytes(number(disk, "free_limit_bytes"));
-    let free = bytes(number(disk, "free_bytes"));
-    line("free", format!("{free}, limit {limit}{held}"));
-    let forecast = &disk["forecast"];
-    if let Some(growth) = forecast["growth_bytes_per_s"].as_i64() {
-        let mut text = byte_rate(growth);
-        if let Some(full_in_s) = forecast["full_in_s"].as_u64() {
-            let left = duration_s(full_in_s);
+    let (free, limit) = (bytes(disk.free_bytes), bytes(disk.free_limit_bytes));
+    line("free", format!("{free}, limit {limit}{blocked}"));
+    if let Some(forecast) = &disk.forecast {
+        let mut text = byte_rate(forecast.growth_bytes_per_s);
+        if let Some(left) = forecast.full_in_s.map(duration_s) {
             text.push_str(&format!(", publishers will be blocked in {left}"));
         }
         line("growth", text);
@@ -215,6 +193,8 @@ fn summary(disk: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, from_value, json};
+
     use super::*;
 
     #[test]
@@ -242,7 +222,7 @@ mod tests {
             count: 1,
             watch: WatchOption::default(),
         };
-        insta::assert_snapshot!(shown.format_node(&disk), @r"
+        insta::assert_snapshot!(shown.format_node(&from_value(disk).unwrap()), @r"
         journal      128.0 MiB
         segments     18.0 MiB
         paged out    0 B
@@ -262,13 +242,19 @@ mod tests {
 
     #[test]
     fn a_queue_is_shown_with_its_worst_case() {
+        let queue = |name: &str, forecast: Value| {
+            let queue = json!({"vhost": "/", "queue": name, "forecast": forecast, "recovered": true,
+                "segments": 0, "live_bytes": 0, "dead_bytes": 0, "journal_bytes": 0,
+                "paged_bytes": 0, "pinned_by": []});
+            from_value(queue).unwrap()
+        };
+        let bounded = json!({"incoming_bytes_per_s": 1_024, "growth_bytes_per_s": -10,
+            "watched_s": 60, "worst_case_s": 37_800, "worst_case_bytes": 38_707_200});
+        let open = json!({"incoming_bytes_per_s": 5, "growth_bytes_per_s": 5, "watched_s": 60});
         let queues = [
-            json!({"vhost": "/", "queue": "orders", "forecast": {
-                "incoming_bytes_per_s": 1_024, "growth_bytes_per_s": -10, "watched_s": 60,
-                "worst_case_s": 37_800, "worst_case_bytes": 38_707_200}}),
-            json!({"vhost": "/", "queue": "logs", "forecast": {
-                "incoming_bytes_per_s": 5, "growth_bytes_per_s": 5, "watched_s": 60}}),
-            json!({"vhost": "/", "queue": "transient"}),
+            queue("orders", bounded),
+            queue("logs", open),
+            queue("transient", Value::Null),
         ];
         let shown = format_forecasts(&queues);
         let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use management_api::{SettingHints, api_path};
+use management_api::{QueueSettings, SettingHints, api_path};
 use serde_json::{Value, json};
 
 use super::queue::QueueArgument;
@@ -449,18 +449,16 @@ fn definitions(set: &[&PolicyDrift]) -> Value {
 
 fn why(context: &CommandContext, about: &QueueArgument) -> Result<()> {
     let settings = about.fetch(context, "settings")?;
-    context.print_result(&settings, || {
-        let mut text = String::new();
-        for (word, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
-            text.push_str(&format!("{word}: {}\n", format_value(&settings[key])));
-        }
+    context.print_response(&settings, |settings: &QueueSettings| {
+        let name = |policy: &Option<String>| escape::line(policy.as_deref().unwrap_or("none"));
+        let (policy, operator) = (name(&settings.policy), name(&settings.operator_policy));
         // A broker of 0.1.0 has no hints.
         let client = context.client().ok();
         let hints =
             client.and_then(|client| client.get_as::<SettingHints>("/api/setting-hints").ok());
         let hints = hints.map(|hints| hints.policy_keys).unwrap_or_default();
-        let rows = settings["settings"].as_array().cloned().unwrap_or_default();
-        text + &setting_table::format(&rows, &hints)
+        let table = setting_table::format(&settings.settings, &hints);
+        format!("policy: {policy}\noperator policy: {operator}\n{table}")
     })
 }
 

@@ -1,12 +1,11 @@
 //! `sluicectl publisher why`: shows whether a publisher is blocked, and why.
 
 use clap::Subcommand;
-use management_api::api_path;
-use serde_json::Value;
+use management_api::{PublisherWhy, api_path};
 
 use crate::command_context::CommandContext;
+use crate::escape;
 use crate::failure::{Failure, Result};
-use crate::output::cell;
 
 /// Diagnose a publisher.
 #[derive(Debug, Subcommand)]
@@ -28,14 +27,16 @@ impl Publisher {
                 .while_doing(&format!("inspect publisher '{id}'"))
                 .next_step("sluicectl list channels")
         })?;
-        context.print_result(&why, || text(&why))
+        context.print_response(&why, text)
     }
 }
 
-fn text(why: &Value) -> String {
-    let mut text = format!("{}: {}\n", cell(why.get("name")), cell(why.get("text")));
-    for reason in why["reasons"].as_array().into_iter().flatten() {
-        text.push_str(&format!("  {}\n", cell(reason.get("text"))));
-    }
-    text
+fn text(why: &PublisherWhy) -> String {
+    let mut lines = vec![format!("{}: {}", why.name, why.text)];
+    lines.extend(
+        why.reasons
+            .iter()
+            .map(|reason| format!("  {}", reason.text)),
+    );
+    lines.iter().map(|line| escape::line(line) + "\n").collect()
 }

@@ -2,7 +2,7 @@
 //! usage. Also pauses and resumes it, and lists and deletes a stream's named offsets.
 
 use clap::{Args, Subcommand};
-use management_api::api_path;
+use management_api::{ConsumerLoad, QueueWhyWithBalance, api_path};
 use serde_json::{Value, json};
 
 use crate::arguments::ObjectName;
@@ -47,7 +47,7 @@ impl Queue {
         match self {
             Self::Why(about) => {
                 let why = about.fetch(context, "why")?;
-                context.print_result(&why, || why_text(about.named.get(), &why))
+                context.print_response(&why, |why| why_text(about.named.get(), why))
             }
             Self::Settings(about) => {
                 let settings = about.fetch(context, "settings")?;
@@ -116,85 +116,78 @@ impl QueueArgument {
     }
 }
 
-fn why_text(name: &str, why: &Value) -> String {
-    let field = |key: &str| cell(why.get(key));
-    let mut text = format!("{}: {}\n", escape::line(name), field("text"));
-    if let Some(next) = why["next"].as_str() {
+fn why_text(name: &str, diagnosis: &QueueWhyWithBalance) -> String {
+    let why = &diagnosis.why;
+    let mut text = format!("{}: {}\n", escape::line(name), escape::line(&why.text));
+    if let Some(next) = &why.next {
         text.push_str(&format!("  next: {}\n", escape::line(next)));
     }
     let mut table = Table::without_header(2);
-    for (key, value) in why["figures"].as_object().into_iter().flatten() {
-        let shown = match (key.strip_suffix("_ms"), value.as_u64()) {
-            (Some(name), Some(ms)) => (name.replace('_', " "), duration_ms(ms)),
-            _ => match value.as_f64() {
-                Some(rate) if value.is_f64() => (key.replace('_', " "), format!("{rate:.1}")),
-                _ => (key.replace('_', " "), cell(Some(value))),
-            },
+    for (key, value) in &why.figures {
+        let (key, shown) = match (key.strip_suffix("_ms"), value.as_u64(), value.as_f64()) {
+            (Some(key), Some(ms), _) => (key, duration_ms(ms)),
+            (_, _, Some(rate)) if value.is_f64() => (key.as_str(), format!("{rate:.1}")),
+            _ => (key.as_str(), cell(Some(value))),
         };
-        table.push([format!("  {}", shown.0), shown.1]);
+        table.push([format!("  {}", key.replace('_', " ")), shown]);
     }
-    text.push_str(&table.to_string());
-    text.push_str(&balance_text(why));
-    let consumers = why["consumers"]
-        .as_array()
-        .map(Vec::as_slice)
-        .unwrap_or_default();
-    if !consumers.is_empty() {
-        let mut table = Table::new([
-            "CONSUMER",
-            "CLIENT",
-            "CHANNEL",
-            "PREFETCH",
-            "UNACKED",
-            "OLDEST UNACKED",
-            "ACK LATENCY",
-        ]);
-        for consumer in consumers {
-            let oldest = consumer["oldest_unacked_ms"].as_u64().map(duration_ms);
-            let latency = consumer["ack_latency_ms"].as_u64().map(duration_ms);
-            table.push([
-                cell(consumer.get("consumer_tag")),
-                cell(consumer.get("client_name")),
-                cell(consumer.get("channel")),
-                cell(consumer.get("prefetch")),
-                cell(consumer.get("unacked")),
-                oldest.unwrap_or_default(),
-                latency.unwrap_or_default(),
-            ]);
-        }
-        text.push_str(&table.to_string());
+    text + &table.to_string() + &balance_text(diagnosis) + &consumers_text(&why.consumers)
+}
+
+fn consumers_text(consumers: &[ConsumerLoad]) -> String {
+    if consumers.is_empty() {
+        return String::new();
     }
-    if why["verdict"] == json!(null) {
-        text.push_str("  the broker returned no diagnosis\n");
+    let mut table = Table::new([
+        "CONSUMER",
+        "CLIENT",
+        "CHANNEL",
+        "PREFETCH",
+        "UNACKED",
+        "OLDEST UNACKED",
+        "ACK LATENCY",
+    ]);
+    for consumer in consumers {
+        let cells = [
+            consumer.consumer_tag.clone(),
+            consumer.client_name.clone(),
+            consumer.channel.clone(),
+            Some(consumer.prefetch.to_string()),
+            Some(consumer.unacked.to_string()),
+            consumer.oldest_unacked_ms.map(duration_ms),
+            consumer.ack_latency_ms.map(duration_ms),
+        ];
+        table.push(cells.map(Option::unwrap_or_default));
     }
-    text
+    table.to_string()
 }
 
 /// Says what became of the queue's messages. It is empty if the broker does not know.
-fn balance_text(why: &Value) -> String {
-    let balance = &why["message_balance"];
-    let Some(removed) = balance["removed"].as_object() else {
+fn balance_text(diagnosis: &QueueWhyWithBalance) -> String {
+    let Some(balance) = &diagnosis.message_balance else {
         return String::new();
     };
     let mut table = Table::without_header(3);
-    for (reason, messages) in removed {
-        let meaning = &why["removal_reasons"][reason.as_str()];
-        let mut text = cell(meaning.get("text"));
-        if meaning["unrequested"] == true {
-            text.insert_str(0, "UNREQUESTED: ");
-        }
-        table.push([format!("  {reason}"), cell(Some(messages)), text]);
+    for (reason, messages) in &balance.removed {
+        let text = match diagnosis.removal_reasons.get(reason) {
+            Some(meaning) if meaning.unrequested => format!("UNREQUESTED: {}", meaning.text),
+            Some(meaning) => meaning.text.clone(),
+            None => String::new(),
+        };
+        table.push([format!("  {reason}"), messages.to_string(), text]);
     }
     format!(
         "{} entered: {} present, {} removed\n{table}",
-        count_of(cell(balance.get("entered")), "messages"),
-        cell(balance.get("present")),
-        removed.values().filter_map(Value::as_u64).sum::<u64>()
+        count_of(balance.entered, "messages"),
+        balance.present,
+        balance.removed.values().sum::<u64>()
     )
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::from_value;
+
     use super::*;
 
     #[test]
@@ -208,7 +201,7 @@ mod tests {
                            "oldest_unacked_ms": 120_000, "client_name": "billing",
                            "ack_latency_ms": 40}],
         });
-        insta::assert_snapshot!(why_text("orders", &why), @r"
+        insta::assert_snapshot!(why_text("orders", &from_value(why).unwrap()), @r"
         orders: a consumer is stuck: tag c1 has held a message for 2 min 0 s
           next: sluicectl close connection '1.2.3.4:5 -> 6.7.8.9:5672'
           oldest ready  2 min 5 s
@@ -221,6 +214,7 @@ mod tests {
     #[test]
     fn the_balance_marks_the_drops_that_nobody_asked_for() {
         let why = json!({
+            "verdict": "idle", "text": "", "figures": {}, "consumers": [],
             "message_balance": {"entered": 6, "present": 1,
                                 "removed": {"acked": 3, "delivery_limit": 2}},
             "removal_reasons": {
@@ -228,7 +222,7 @@ mod tests {
                 "delivery_limit": {"text": "dropped at the delivery limit", "unrequested": true},
             },
         });
-        insta::assert_snapshot!(balance_text(&why), @r"
+        insta::assert_snapshot!(balance_text(&from_value(why).unwrap()), @r"
         6 messages entered: 1 present, 5 removed
           acked           3  acknowledged
           delivery_limit  2  UNREQUESTED: dropped at the delivery limit
@@ -237,8 +231,9 @@ mod tests {
 
     #[test]
     fn rates_are_rounded_to_one_decimal() {
-        let why = json!({"verdict": "idle", "figures": {"published_per_s": 23.0 / 3.0}});
-        let text = why_text("orders", &why);
+        let why = json!({"verdict": "idle", "text": "", "consumers": [],
+                         "figures": {"published_per_s": 23.0 / 3.0}});
+        let text = why_text("orders", &from_value(why).unwrap());
         assert!(text.ends_with("  published per s  7.7\n"), "{text}");
     }
 }

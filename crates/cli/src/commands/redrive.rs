@@ -6,14 +6,13 @@
 
 use clap::Args;
 use management_api::{MessageFilter, MoveReport, MoveRequest, MoveTarget, api_path};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::arguments::key_value;
 use crate::command_context::CommandContext;
 use crate::failure::{EX_DATAERR, Failure, Result};
-use crate::output::{Format, Table, cell, count_of};
+use crate::output::{Table, count_of};
 use crate::progress;
-use crate::terminal::print;
 
 /// The options that select which messages are moved, and how.
 #[derive(Args, Debug)]
@@ -176,12 +175,7 @@ fn add(sum: &mut MoveReport, part: MoveReport) {
 }
 
 fn show(context: &CommandContext, report: &MoveReport) -> Result<()> {
-    let json = json!(report);
-    if context.format() == Format::Table {
-        print(&text(report));
-    } else {
-        context.print_object(&json)?;
-    }
+    context.print_result(&json!(report), || text(report))?;
     if report.refused > 0 {
         return Err(Failure::new(
             EX_DATAERR,
@@ -210,15 +204,13 @@ fn text(report: &MoveReport) -> String {
             "TO KEY",
         ]);
         for sample in &report.samples {
-            let value: Value = json!(sample);
-            let fields = [
-                "entry",
-                "reason",
-                "died_in",
-                "to_exchange",
-                "to_routing_key",
-            ];
-            table.push(fields.map(|field| cell(value.get(field))));
+            table.push([
+                sample.entry.to_string(),
+                sample.reason.clone().unwrap_or_default(),
+                sample.died_in.clone().unwrap_or_default(),
+                sample.to_exchange.clone(),
+                sample.to_routing_key.clone(),
+            ]);
         }
         text.push_str(&table.to_string());
     }

@@ -1,24 +1,23 @@
 //! The table of `sluicectl policy why`: the settings that have a value, with their units.
 
-use management_api::SettingHint;
+use management_api::{QueueSetting, SettingHint};
 use serde_json::Value;
 
 use crate::output::{Table, bytes, cell, duration_ms};
 
 /// Formats the rows of a queue's settings. A key without a hint is shown without a unit.
-pub(super) fn format(rows: &[Value], hints: &[SettingHint]) -> String {
+pub(super) fn format(settings: &[QueueSetting], hints: &[SettingHint]) -> String {
     let mut table = Table::new(["SETTING", "VALUE", "FROM"]);
-    for row in rows {
-        let key = cell(row.get("key"));
-        let hint = hints.iter().find(|hint| hint.name == key);
+    for QueueSetting { key, value, origin } in settings {
+        let hint = hints.iter().find(|hint| hint.name == *key);
         let has_effect = hint.is_none_or(|hint| hint.has_effect);
-        if row["origin"] == "default" && (row["value"].is_null() || !has_effect) {
+        if origin == "default" && (value.is_null() || !has_effect) {
             continue;
         }
         let unit = hint.and_then(|hint| hint.unit.as_deref());
-        let value = value_text(&key, &row["value"], unit);
+        let value = value_text(key, value, unit);
         let remark = if has_effect { "" } else { " (has no effect)" };
-        table.push([key, value, cell(row.get("origin")) + remark]);
+        table.push([key.clone(), value, format!("{origin}{remark}")]);
     }
     table.to_string()
 }
