@@ -102,16 +102,18 @@ pub(crate) struct DeclaredArguments {
 
 impl DeclaredArguments {
     pub(crate) fn object(&self) -> Result<Map<String, Value>> {
-        let mut object = match &self.arguments {
-            None => Map::new(),
-            Some(text) => json_object(text)?,
-        };
-        for pair in &self.args {
-            let (key, value) = key_value(pair)?;
-            object.insert(key, value);
-        }
-        Ok(object)
+        merged_object(self.arguments.as_deref(), &self.args)
     }
+}
+
+/// Parses a JSON object, if there is one, and then sets the `KEY=VALUE` pairs in it.
+pub(crate) fn merged_object(json: Option<&str>, pairs: &[String]) -> Result<Map<String, Value>> {
+    let mut object = json.map(json_object).transpose()?.unwrap_or_default();
+    for pair in pairs {
+        let (key, value) = key_value(pair)?;
+        object.insert(key, value);
+    }
+    Ok(object)
 }
 
 /// Parses a JSON object from the command line.

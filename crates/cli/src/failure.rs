@@ -79,7 +79,7 @@ impl Failure {
 
     /// Converts the error of a request for a list, and names the virtual host if it is missing.
     pub(crate) fn of_list(error: ClientError, vhost: Option<&str>) -> Self {
-        let is_missing = matches!(error, ClientError::Refused { status: 404, .. });
+        let is_missing = is_not_found(&error);
         let failure = Self::from(error);
         match vhost {
             Some(vhost) if is_missing => failure
@@ -178,6 +178,19 @@ fn refused(status: u16, reason: String) -> Failure {
             format!("the broker returned HTTP status {status}"),
         )
         .why(reason),
+    }
+}
+
+/// Returns whether the error is an HTTP 404.
+pub(crate) fn is_not_found(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { status: 404, .. })
+}
+
+/// Turns an HTTP 404 into `None`.
+pub(crate) fn if_found<T>(response: Result<T, ClientError>) -> Result<Option<T>> {
+    match response {
+        Err(error) if is_not_found(&error) => Ok(None),
+        other => Ok(Some(other?)),
     }
 }
 

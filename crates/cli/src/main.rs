@@ -28,6 +28,7 @@ mod rabbitmqadmin;
 mod rabbitmqctl;
 mod redact;
 mod terminal;
+mod untyped;
 mod usage;
 
 use std::process::ExitCode;

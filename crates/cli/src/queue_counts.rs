@@ -4,6 +4,7 @@ use management_api::Client;
 use serde_json::Value;
 
 use crate::output::count_of;
+use crate::untyped::string;
 
 /// The states in which a queue's counts mean nothing. RabbitMQ and earlier releases can still
 /// report some.
@@ -11,7 +12,7 @@ const STATES_WITHOUT_COUNTS: [&str; 4] = ["down", "crashed", "stopped", "minorit
 
 /// Returns one of a queue's counts, or `None` if it is unknown.
 pub(crate) fn known(queue: &Value, field: &str) -> Option<u64> {
-    let state = queue["state"].as_str().unwrap_or_default();
+    let state = string(queue, "state");
     let has_counts = !STATES_WITHOUT_COUNTS.contains(&state);
     queue[field].as_u64().filter(|_| has_counts)
 }

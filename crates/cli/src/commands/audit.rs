@@ -8,6 +8,7 @@ use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::object_kinds::Columns;
 use crate::output::cell;
+use crate::untyped::string;
 
 const COLUMNS: Columns = &[
     ("TIME", "time"),
@@ -54,7 +55,7 @@ impl Audit {
     fn matches(&self, record: &Value) -> bool {
         let is =
             |field: &str, wanted: Option<&str>| wanted.is_none_or(|text| record[field] == text);
-        let event = record["event"].as_str().unwrap_or_default();
+        let event = string(record, "event");
         event.starts_with(self.kind.as_deref().unwrap_or_default())
             && is("user", self.by.as_deref())
             && is("object", self.object.as_deref())

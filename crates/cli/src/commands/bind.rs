@@ -8,6 +8,7 @@ use crate::arguments::DeclaredArguments;
 use crate::command_context::CommandContext;
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::object_kinds::exchange_in_path;
+use crate::untyped::elements;
 
 /// The type of a binding's destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -91,7 +92,7 @@ impl Bind {
         let wanted = self.arguments.object()?;
         let client = context.client()?;
         let between = client.get(&self.path(context))?;
-        let rows = between.as_array().map(Vec::as_slice).unwrap_or_default();
+        let rows = elements(&between);
         let Some(found) = rows.iter().find(|row| self.matches_row(row, &wanted)) else {
             return Err(
                 Failure::new(EX_DATAERR, format!("{} not found", self.describe()))

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use management_api::{Client, api_path, encoded};
-use serde_json::Value;
+use management_api::{Client, api_path};
 
 use crate::command_context::CommandContext;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, if_found};
+use crate::object_kinds::ObjectKind;
 use crate::output::count_of;
 use crate::progress;
+use crate::untyped::elements;
 
 /// Close client connections.
 #[derive(Debug, Subcommand)]
@@ -103,13 +104,8 @@ pub(crate) fn close_selected(
     reason: Option<&str>,
 ) -> Result<u64> {
     let client = client(context, reason)?;
-    let list = match selection.vhost {
-        Some(vhost) => api_path(["vhosts", vhost, "connections"]),
-        None => "/api/connections".to_owned(),
-    };
-    let list = client.get(&list)?;
-    let rows: &[Value] = list.as_array().map(Vec::as_slice).unwrap_or_default();
-    let names: Vec<&str> = rows
+    let list = client.get(&ObjectKind::Connections.list_path(selection.vhost, ""))?;
+    let names: Vec<&str> = elements(&list)
         .iter()
         .filter(|row| selection.node.is_none_or(|node| row["node"] == node))
         .filter_map(|row| row["name"].as_str())
@@ -121,11 +117,9 @@ pub(crate) fn close_selected(
         if closed > 0 {
             std::thread::sleep(selection.delay);
         }
-        match client.delete(&format!("/api/connections/{}", encoded(name))) {
-            Ok(()) => closed += 1,
-            // The connection has already closed.
-            Err(error) if super::delete::is_not_found(&error) => {}
-            Err(error) => return Err(error.into()),
+        // The connection may have closed already.
+        if if_found(client.delete(&api_path(["connections", name])))?.is_some() {
+            closed += 1;
         }
         bar.inc(1);
     }

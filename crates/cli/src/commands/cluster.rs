@@ -7,6 +7,7 @@ use serde_json::json;
 use crate::command_context::CommandContext;
 use crate::failure::{EX_USAGE, Failure, Result};
 use crate::output::Format;
+use crate::untyped::into_elements;
 
 /// List, add and remove cluster nodes.
 #[derive(Debug, Subcommand)]
@@ -50,8 +51,7 @@ impl Cluster {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         match self {
             Self::Nodes => {
-                let nodes = context.client()?.get("/api/cluster/nodes")?;
-                let nodes = nodes.as_array().cloned().unwrap_or_default();
+                let nodes = into_elements(context.client()?.get("/api/cluster/nodes")?);
                 if nodes.is_empty() && context.format() == Format::Table {
                     context.print_status("this node is standalone; see `sluicectl list nodes`");
                     return Ok(());

@@ -5,7 +5,7 @@ use management_api::{SHOVEL_COMPONENT, UPSTREAM_COMPONENT, api_path};
 use serde_json::{Value, json};
 use settings::ByteSize;
 
-use crate::arguments::{DeclaredArguments, ObjectName, json_object};
+use crate::arguments::{DeclaredArguments, ObjectName, merged_object};
 use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::input::read_secret;
@@ -217,14 +217,7 @@ struct PolicyBody {
 
 impl PolicyBody {
     fn json(&self) -> Result<Value> {
-        let mut definition = match &self.definition {
-            None => Default::default(),
-            Some(text) => json_object(text)?,
-        };
-        for pair in &self.keys {
-            let (key, value) = crate::arguments::key_value(pair)?;
-            definition.insert(key, value);
-        }
+        let definition = merged_object(self.definition.as_deref(), &self.keys)?;
         if definition.is_empty() {
             return Err(Failure::usage("a policy needs a definition")
                 .next_step("--key delivery-limit=5, or --definition '{\"max-length\": 1000}'"));

@@ -5,7 +5,7 @@ use management_api::{SHOVEL_COMPONENT, UPSTREAM_COMPONENT, api_path};
 
 use crate::arguments::ObjectName;
 use crate::command_context::CommandContext;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, is_not_found};
 use crate::object_kinds::exchange_in_path;
 
 use super::bind::Bind;
@@ -230,12 +230,4 @@ fn remove(context: &CommandContext, what: &str, path: &str, if_there: bool) -> R
         Err(error) => return Err(Failure::from(error).while_doing(&format!("delete {what}"))),
     }
     Ok(())
-}
-
-/// Returns whether the error is an HTTP 404.
-pub(crate) fn is_not_found(error: &management_api::ClientError) -> bool {
-    matches!(
-        error,
-        management_api::ClientError::Refused { status: 404, .. }
-    )
 }

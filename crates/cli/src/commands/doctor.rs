@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
 use crate::escape;
-use crate::failure::Result;
+use crate::failure::{Result, is_not_found};
 use crate::output::Format;
 use crate::terminal::print;
 
@@ -40,12 +40,10 @@ impl Doctor {
 fn snapshot(client: &Client) -> Result<BrokerSnapshot> {
     let mut overview = client.get("/api/overview")?;
     let me = client.get("/api/whoami")?;
-    let is_missing =
-        |error: &ClientError| matches!(error, ClientError::Refused { status: 404, .. });
     let lacks_guest = || {
         client
             .get("/api/users/guest")
-            .is_err_and(|error| is_missing(&error))
+            .is_err_and(|error| is_not_found(&error))
     };
     let mut seen = BrokerSnapshot {
         listeners: overview["listeners"].take(),
@@ -54,7 +52,7 @@ fn snapshot(client: &Client) -> Result<BrokerSnapshot> {
     };
     match client.get_as(&format!("/api/problems?limit={PROBLEMS_MAX}")) {
         Ok(problems) => seen.problems = Some(problems),
-        Err(error) if is_missing(&error) => {
+        Err(error) if is_not_found(&error) => {
             seen.lacks(Input::Problems, "the broker has no list of problems");
         }
         Err(error) => seen.lacks(Input::Problems, &error.to_string()),
@@ -80,7 +78,7 @@ fn snapshot(client: &Client) -> Result<BrokerSnapshot> {
     }
     match client.get(&format!("/api/global-parameters/{SKIPPED_STREAMS}")) {
         Ok(mut parameter) => seen.skipped_streams = parameter["value"].take(),
-        Err(error) if is_missing(&error) => {}
+        Err(error) if is_not_found(&error) => {}
         Err(error) => seen.lacks(Input::AllVhosts, &error.to_string()),
     }
     Ok(seen)

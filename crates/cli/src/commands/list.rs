@@ -8,6 +8,7 @@ use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::object_kinds::ObjectKind;
 use crate::output::Format;
+use crate::untyped::{into_elements, string};
 
 use super::watch::WatchOption;
 
@@ -57,20 +58,11 @@ impl List {
         let is_page = self.kind.is_paged() && fits_page;
         let listed = client.get(&self.with_query(context, path, is_page));
         let listed = listed.map_err(|error| Failure::of_list(error, context.explicit_vhost()))?;
-        let mut rows = match listed {
-            Value::Array(rows) => rows,
-            mut object => {
-                let key = if self.kind == ObjectKind::Listeners {
-                    "listeners"
-                } else {
-                    "items"
-                };
-                match object[key].take() {
-                    Value::Array(rows) => rows,
-                    _ => Vec::new(),
-                }
-            }
-        };
+        let mut rows = into_elements(match listed {
+            Value::Array(_) => listed,
+            mut overview if self.kind == ObjectKind::Listeners => overview["listeners"].take(),
+            mut page => page["items"].take(),
+        });
         if self.kind == ObjectKind::FederationUpstreams {
             rows.iter_mut().for_each(crate::redact::link);
         }
@@ -122,7 +114,7 @@ impl List {
         let regex = compile_pattern(pattern)?;
         let field = self.kind.name_field();
         rows.retain(|row| {
-            let name = row[field].as_str().unwrap_or_default();
+            let name = string(row, field);
             regex.is_match(name).unwrap_or(false)
         });
         Ok(())
@@ -139,5 +131,5 @@ pub(super) fn compile_pattern(pattern: &str) -> Result<fancy_regex::Regex> {
 /// Returns the name of the node that serves the API requests.
 pub(crate) fn node_name(context: &CommandContext) -> Result<String> {
     let overview = context.client()?.get("/api/overview")?;
-    Ok(overview["node"].as_str().unwrap_or_default().to_owned())
+    Ok(string(&overview, "node").to_owned())
 }

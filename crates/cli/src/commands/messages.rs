@@ -8,13 +8,14 @@ use clap::{Args, ValueEnum};
 use management_api::{Client, api_path, encoded};
 use serde_json::{Map, Value, json};
 
-use crate::arguments::{json_object, key_value};
+use crate::arguments::merged_object;
 use crate::command_context::CommandContext;
 use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::object_kinds::exchange_in_path;
 use crate::output::{Format, cell, count_of, unescaped};
 use crate::terminal::print_data;
+use crate::untyped::into_elements;
 
 /// Publish a message.
 #[derive(Args, Debug)]
@@ -78,7 +79,7 @@ impl Publish {
             let answer = client
                 .post(&path, &body)
                 .map_err(|error| Failure::from(error).while_doing("publish"))?;
-            if answer["routed"] != json!(true) && !self.may_be_lost {
+            if answer["routed"] != true && !self.may_be_lost {
                 return Err(self.unroutable());
             }
             bar.inc(1);
@@ -100,20 +101,9 @@ impl Publish {
     }
 
     fn properties(&self) -> Result<Map<String, Value>> {
-        let mut properties = match &self.properties_json {
-            None => Map::new(),
-            Some(text) => json_object(text)?,
-        };
-        for pair in &self.properties {
-            let (name, value) = key_value(pair)?;
-            properties.insert(name, value);
-        }
+        let mut properties = merged_object(self.properties_json.as_deref(), &self.properties)?;
         if !self.headers.is_empty() {
-            let mut headers = Map::new();
-            for pair in &self.headers {
-                let (name, value) = key_value(pair)?;
-                headers.insert(name, value);
-            }
+            let headers = merged_object(None, &self.headers)?;
             properties.insert("headers".into(), headers.into());
         }
         Ok(properties)
@@ -230,10 +220,7 @@ fn fetch_messages(
             "get messages from queue '{queue}' in vhost '{vhost}'"
         ))
     })?;
-    match got {
-        Value::Array(messages) => Ok(messages),
-        _ => Ok(Vec::new()),
-    }
+    Ok(into_elements(got))
 }
 
 /// Consume messages, removing them from the queue.
@@ -360,7 +347,7 @@ impl Peek {
                 context.vhost()
             ))
         })?;
-        let mut rows: Vec<Value> = seen.as_array().cloned().unwrap_or_default();
+        let mut rows = into_elements(seen);
         if rows.first().is_some_and(|row| row["arrived"].is_string()) {
             let of_stream = [
                 ("OFFSET", "entry"),
@@ -417,7 +404,7 @@ fn text(message: &Value) -> String {
         field("exchange"),
         field("routing_key"),
         count_of(field("payload_bytes"), "bytes"),
-        if message["redelivered"] == json!(true) {
+        if message["redelivered"] == true {
             "  redelivered"
         } else {
             ""

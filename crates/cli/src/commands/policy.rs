@@ -19,6 +19,7 @@ use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::output::{cell, count_of, unescaped};
 use crate::terminal::print;
+use crate::untyped::{elements, items};
 
 /// Check, compare and apply policy files.
 #[derive(Debug, Subcommand)]
@@ -113,8 +114,7 @@ fn read(file: &Path) -> Result<DesiredPolicies> {
 
 impl DesiredPolicies {
     fn new(policies: Value, defaults: Value, blank_files: Vec<String>) -> Self {
-        let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
-        let by_key: BTreeMap<PolicyId, Value> = items(&policies)
+        let by_key: BTreeMap<PolicyId, Value> = elements(&policies)
             .iter()
             .map(|held| {
                 let list = match held["scope"].as_str() {
@@ -130,8 +130,9 @@ impl DesiredPolicies {
                 (key, normalize(policy))
             })
             .collect();
-        let of_defaults = items(&defaults);
-        let of_defaults = of_defaults.iter().map(|held| unescaped(held.get("vhost")));
+        let of_defaults = elements(&defaults)
+            .iter()
+            .map(|held| unescaped(held.get("vhost")));
         let vhosts = by_key.keys().map(|key| key.vhost.clone());
         Self {
             vhosts: vhosts.chain(of_defaults).collect(),
@@ -143,7 +144,7 @@ impl DesiredPolicies {
     }
 
     fn summary(&self) -> String {
-        let defaults = self.defaults.as_array().map_or(0, Vec::len);
+        let defaults = elements(&self.defaults).len();
         let policies = self.by_key.len();
         format!(
             "{}, defaults for {}",
@@ -184,9 +185,8 @@ fn plan(context: &CommandContext, file: &Path) -> Result<()> {
 }
 
 fn plan_text(plan: &Value) -> String {
-    let items = |key: &str| plan[key].as_array().map(Vec::as_slice).unwrap_or_default();
     let mut text = String::new();
-    for policy in items("policies") {
+    for policy in items(plan, "policies") {
         let (from, to) = (&policy["from"], &policy["to"]);
         let sign = match (from.is_null(), to.is_null()) {
             (true, _) => '+',
@@ -207,7 +207,7 @@ fn plan_text(plan: &Value) -> String {
         }
     }
     for (kind, key) in [("queue", "queues"), ("exchange", "exchanges")] {
-        for object in items(key) {
+        for object in items(plan, key) {
             let (name, vhost) = (cell(object.get("name")), cell(object.get("vhost")));
             text.push_str(&format!("~ {kind} {name} in vhost {vhost}\n"));
             for (word, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
@@ -217,7 +217,7 @@ fn plan_text(plan: &Value) -> String {
                     text.push_str(&format!("    {word}: {before} -> {after}\n"));
                 }
             }
-            for value in object["values"].as_array().into_iter().flatten() {
+            for value in items(object, "values") {
                 let key = cell(value.get("key"));
                 let (before, after) = (format_value(&value["from"]), format_value(&value["to"]));
                 text.push_str(&format!("    {key}: {before} -> {after}\n"));
@@ -301,7 +301,7 @@ fn fetch_policies(context: &CommandContext) -> Result<BTreeMap<PolicyId, (Value,
     let mut found = BTreeMap::new();
     for list in [USER, OPERATOR] {
         let policies = context.client()?.get(&api_path([list]))?;
-        for policy in policies.as_array().into_iter().flatten() {
+        for policy in elements(&policies) {
             let key = PolicyId {
                 list,
                 vhost: unescaped(policy.get("vhost")),
@@ -367,11 +367,7 @@ fn apply(context: &CommandContext, file: &Path, prune: bool) -> Result<()> {
         let what = format!("cannot prune policies with {}", file.display());
         return Err(Failure::new(EX_DATAERR, what).why_each(wanted.blank_files));
     }
-    if wanted
-        .defaults
-        .as_array()
-        .is_some_and(|list| !list.is_empty())
-    {
+    if !elements(&wanted.defaults).is_empty() {
         return Err(Failure::new(
             EX_DATAERR,
             "virtual host defaults cannot be set through the HTTP API",
@@ -419,31 +415,20 @@ fn apply(context: &CommandContext, file: &Path, prune: bool) -> Result<()> {
 
 /// Converts policies to a definitions document, which the broker imports atomically.
 fn definitions(set: &[&PolicyDrift]) -> Value {
-    let named = |one: &PolicyDrift, fields: Value| {
-        let mut item = json!({"vhost": one.key.vhost, "name": one.key.name});
-        for (field, value) in fields.as_object().into_iter().flatten() {
-            item[field] = value.clone();
-        }
-        item
-    };
-    let of = |list: &str| -> Vec<(&PolicyDrift, Value)> {
-        let wanted = set.iter().filter(|one| one.key.list == list);
-        wanted
-            .map(|one| (*one, one.in_file.clone().unwrap_or_default()))
-            .collect()
-    };
-    let policies = of(USER).into_iter();
-    let policies: Vec<Value> = policies.map(|(one, policy)| named(one, policy)).collect();
-    // rabbitmq: definitions hold operator policies as runtime parameters
-    let operator = of(OPERATOR).into_iter();
-    let operator: Vec<Value> = operator
-        .map(|(one, policy)| {
-            named(
-                one,
-                json!({"component": "operator_policy", "value": policy}),
-            )
-        })
-        .collect();
+    let (mut policies, mut operator) = (Vec::new(), Vec::new());
+    for one in set {
+        let (list, mut item) = match one.key.list {
+            USER => (&mut policies, json!(one.in_file)),
+            // rabbitmq: definitions hold operator policies as runtime parameters
+            _ => (
+                &mut operator,
+                json!({"component": "operator_policy", "value": one.in_file}),
+            ),
+        };
+        item["vhost"] = json!(one.key.vhost);
+        item["name"] = json!(one.key.name);
+        list.push(item);
+    }
     json!({"policies": policies, "parameters": operator})
 }
 

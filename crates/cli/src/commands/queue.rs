@@ -10,6 +10,7 @@ use crate::command_context::CommandContext;
 use crate::escape;
 use crate::failure::{Failure, Result};
 use crate::output::{Table, cell, count_of, duration_ms};
+use crate::untyped::{elements, items};
 
 /// Diagnose, pause or resume a queue, or manage a stream's named offsets.
 #[derive(Debug, Subcommand)]
@@ -51,9 +52,9 @@ impl Queue {
             }
             Self::Settings(about) => {
                 let settings = about.fetch(context, "settings")?;
-                let rows = settings["settings"].as_array().cloned().unwrap_or_default();
+                let rows = items(&settings, "settings");
                 let usual = [("SETTING", "key"), ("VALUE", "value"), ("FROM", "origin")];
-                context.print_rows(&rows, &usual, "key")
+                context.print_rows(rows, &usual, "key")
             }
             Self::Disk(about) => {
                 let disk = about.fetch(context, "disk")?;
@@ -63,7 +64,7 @@ impl Queue {
             Self::Resume(about) => about.change(context, "resume", "resumed"),
             Self::Offsets(about) => {
                 let offsets = about.fetch(context, "offsets")?;
-                let rows = offsets.as_array().map(Vec::as_slice).unwrap_or_default();
+                let rows = elements(&offsets);
                 let usual = [
                     ("NAME", "name"),
                     ("NEXT OFFSET", "next_offset"),

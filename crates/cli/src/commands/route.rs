@@ -2,12 +2,13 @@
 
 use clap::Args;
 use management_api::api_path;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::arguments::key_value;
+use crate::arguments::merged_object;
 use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::object_kinds::exchange_in_path;
+use crate::untyped::items;
 
 /// Show which queues a message would be routed to, and why.
 #[derive(Args, Debug)]
@@ -25,11 +26,7 @@ pub(crate) struct Route {
 
 impl Route {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
-        let headers: serde_json::Map<String, Value> = self
-            .headers
-            .iter()
-            .map(|pair| key_value(pair))
-            .collect::<Result<_>>()?;
+        let headers = merged_object(None, &self.headers)?;
         let exchange = exchange_in_path(&self.exchange);
         let path = api_path(["exchanges", context.vhost(), exchange, "route"]);
         let body = json!({"routing_key": self.key, "headers": headers});
@@ -38,10 +35,10 @@ impl Route {
                 .while_doing("find the route")
                 .next_step("sluicectl list exchanges")
         })?;
-        let rows = answer["queues"].as_array().cloned().unwrap_or_default();
+        let rows = items(&answer, "queues");
         if rows.is_empty() {
             context.print_status("the message would not be routed to any queue");
         }
-        context.print_rows(&rows, &[("QUEUE", "queue"), ("WHY", "why")], "queue")
+        context.print_rows(rows, &[("QUEUE", "queue"), ("WHY", "why")], "queue")
     }
 }

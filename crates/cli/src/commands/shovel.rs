@@ -5,13 +5,11 @@ use clap::{Args, Subcommand};
 use management_api::{Client, Shovel};
 use serde_json::{Map, Value, json};
 
-use crate::arguments::{ObjectName, json_object, key_value};
+use crate::arguments::{ObjectName, merged_object};
 use crate::command_context::CommandContext;
-use crate::failure::{EX_DATAERR, Failure, Result};
+use crate::failure::{EX_DATAERR, Failure, Result, is_not_found};
 use crate::input::read_secret_file;
 use crate::object_kinds::ObjectKind;
-
-use super::delete::is_not_found;
 
 /// Show, restart, pause or resume a shovel.
 #[derive(Debug, Subcommand)]
@@ -165,12 +163,7 @@ pub(super) struct LinkOptions {
 impl LinkOptions {
     /// Returns the keys that the options set. `prefetch_key` is the key of the prefetch count.
     pub(super) fn keys(&self, prefetch_key: &str) -> Result<Map<String, Value>> {
-        let definition = self.definition.as_deref().map(json_object).transpose()?;
-        let mut keys = definition.unwrap_or_default();
-        for pair in &self.keys {
-            let (key, value) = key_value(pair)?;
-            keys.insert(key, value);
-        }
+        let mut keys = merged_object(self.definition.as_deref(), &self.keys)?;
         let options = [
             ("ack-mode", json!(self.ack_mode)),
             (prefetch_key, json!(self.prefetch_count)),

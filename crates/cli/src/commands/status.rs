@@ -10,6 +10,7 @@ use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of, duration_ms};
 use crate::problems;
 use crate::queue_counts;
+use crate::untyped::{elements, items};
 use crate::usage;
 
 use super::watch::WatchOption;
@@ -108,7 +109,7 @@ fn text(overview: &Value, nodes: &Value, unknown_queues: Option<u64>) -> String 
             rate("ack_details")
         ),
     );
-    for node in nodes.as_array().into_iter().flatten() {
+    for node in elements(nodes) {
         let name = cell(node.get("name"));
         line(&format!("node {name}"), node_summary(node));
         let shown = |key: &str| node.get(key).map(|value| cell(Some(value)));
@@ -121,7 +122,7 @@ fn text(overview: &Value, nodes: &Value, unknown_queues: Option<u64>) -> String 
             line(&format!("  {resource}"), usage::text(&used) + mark);
         }
     }
-    for listener in overview["listeners"].as_array().into_iter().flatten() {
+    for listener in items(overview, "listeners") {
         let part = |key: &str| cell(listener.get(key));
         let (protocol, address, port) = (part("protocol"), part("ip_address"), part("port"));
         line("listener", format!("{protocol} on {address}:{port}"));
@@ -147,7 +148,7 @@ fn usage_rows(node: &NodeUsage) -> Vec<(String, Usage)> {
 }
 
 fn node_summary(node: &Value) -> String {
-    if node["running"] == json!(false) {
+    if node["running"] == false {
         return "down".into();
     }
     let number = |key: &str| node[key].as_u64().unwrap_or_default();
@@ -162,7 +163,7 @@ fn node_summary(node: &Value) -> String {
         text.push_str(", DRAINED");
     }
     for (alarm, word) in [("mem_alarm", "memory"), ("disk_free_alarm", "disk")] {
-        if node[alarm] == json!(true) {
+        if node[alarm] == true {
             text.push_str(&format!(", {} ALARM", word.to_uppercase()));
         }
     }

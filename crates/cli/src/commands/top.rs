@@ -2,12 +2,12 @@
 
 use clap::{Args, ValueEnum};
 use management_api::encoded;
-use serde_json::Value;
 
 use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::queue_counts;
 use crate::terminal::watch;
+use crate::untyped::items;
 
 use super::watch::refresh_interval;
 
@@ -68,7 +68,7 @@ impl Top {
         let path = format!("{list}?page=1&page_size={size}&sort={sort}&sort_reverse=true");
         let page = context.client()?.get(&path);
         let page = page.map_err(|error| Failure::of_list(error, context.explicit_vhost()))?;
-        let rows: Vec<Value> = page["items"].as_array().cloned().unwrap_or_default();
+        let rows = items(&page, "items");
         let usual = [
             ("VHOST", "vhost"),
             ("NAME", "name"),
@@ -80,7 +80,7 @@ impl Top {
             ("ACK/S", "message_stats.ack_details.rate"),
             ("CONSUMERS", "consumers"),
         ];
-        context.print_rows(&rows, &usual, "name")?;
+        context.print_rows(rows, &usual, "name")?;
         // These queues are sorted last, so they may not be among the rows.
         let unknown = queue_counts::unknown_queues(context.client()?, &list);
         if let Some(note) = unknown.and_then(queue_counts::unknown_text) {

@@ -7,7 +7,7 @@ use management_api::{ClientError, api_path};
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
-use crate::failure::{EX_TEMPFAIL, EX_USAGE, Failure, Result};
+use crate::failure::{EX_TEMPFAIL, EX_USAGE, Failure, Result, if_found};
 use crate::output::{cell, count_of};
 use crate::queue_counts;
 
@@ -102,14 +102,8 @@ impl Wait {
 }
 
 fn queue(context: &CommandContext, name: &str) -> Result<Option<Value>> {
-    match context
-        .client()?
-        .get(&api_path(["queues", context.vhost(), name]))
-    {
-        Ok(queue) => Ok(Some(queue)),
-        Err(error) if super::delete::is_not_found(&error) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+    let path = api_path(["queues", context.vhost(), name]);
+    if_found(context.client()?.get(&path))
 }
 
 /// Returns whether the broker serves clients. A broker that is unreachable is not ready.

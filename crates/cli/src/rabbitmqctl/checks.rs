@@ -11,6 +11,7 @@ use crate::commands::health::probe;
 use crate::commands::list::node_name;
 use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 use crate::terminal::{print, print_line};
+use crate::untyped::{elements, string};
 
 use super::command_line::CommandLine;
 use super::listeners::{listener_line, listeners};
@@ -28,7 +29,12 @@ pub(super) fn check(context: &CommandContext, name: &str) -> Result<Option<Strin
     }
 }
 
-pub(super) fn failed(what: String) -> Failure {
+/// Runs a health check of the API. If it fails, `what` is the headline of the failure.
+pub(super) fn require(context: &CommandContext, name: &str, what: &str) -> Result<()> {
+    check(context, name)?.map_or(Ok(()), |why| Err(failed(what.to_owned()).why(why)))
+}
+
+fn failed(what: String) -> Failure {
     Failure::new(EX_UNAVAILABLE, what).next_step("sluicectl doctor")
 }
 
@@ -45,7 +51,7 @@ struct RespondingNode {
 fn probe_node(context: &CommandContext, health_check: &str) -> Result<RespondingNode> {
     match context.client()?.get("/api/overview") {
         Ok(overview) => Ok(RespondingNode {
-            node: overview["node"].as_str().unwrap_or_default().to_owned(),
+            node: string(&overview, "node").to_owned(),
             is_logged_in: true,
         }),
         Err(ClientError::Refused { status: 401, .. }) => {
@@ -69,14 +75,11 @@ pub(super) fn ping(context: &CommandContext, command_line: &CommandLine) -> Resu
 }
 
 pub(super) fn check_running(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    let RespondingNode {
-        node,
-        is_logged_in: may_ask,
-    } = probe_node(context, "ready")?;
+    let RespondingNode { node, is_logged_in } = probe_node(context, "ready")?;
     command_line.banner(&format!(
         "Checking if RabbitMQ is running on node {node} ..."
     ));
-    if may_ask && let Some(why) = check(context, "is-in-service")? {
+    if is_logged_in && let Some(why) = check(context, "is-in-service")? {
         return Err(failed(format!("RabbitMQ is not running on node {node}")).why(why));
     }
     print_line(&format!(
@@ -139,7 +142,9 @@ pub(super) fn alarms(context: &CommandContext, command_line: &CommandLine) -> Re
     Ok(())
 }
 
-fn alarm_messages<'a>(alarms: impl IntoIterator<Item = &'a (String, &'static str)>) -> Vec<String> {
+pub(super) fn alarm_messages<'a>(
+    alarms: impl IntoIterator<Item = &'a (String, &'static str)>,
+) -> Vec<String> {
     let alarms = alarms.into_iter();
     alarms
         .map(|(node, word)| format!("{word} alarm on node {node}"))
@@ -150,8 +155,8 @@ fn alarm_messages<'a>(alarms: impl IntoIterator<Item = &'a (String, &'static str
 pub(super) fn node_alarms(context: &CommandContext) -> Result<Vec<(String, &'static str)>> {
     let nodes = context.client()?.get("/api/nodes")?;
     let mut alarms = Vec::new();
-    for node in nodes.as_array().into_iter().flatten() {
-        let name = node["name"].as_str().unwrap_or_default();
+    for node in elements(&nodes) {
+        let name = string(node, "name");
         for (field, word) in [
             ("/mem_alarm", "Memory"),
             ("/disk_free_alarm", "Free disk space"),
@@ -322,13 +327,13 @@ pub(super) fn check_virtual_hosts(
     command_line.banner(&format!(
         "Checking if all vhosts are running on node {node} ..."
     ));
-    match check(context, "virtual-hosts")? {
-        None => {
-            print_line(&format!("Node {node} reported all vhosts as running"));
-            Ok(())
-        }
-        Some(why) => Err(failed(format!("Some virtual hosts on node {node} are down")).why(why)),
-    }
+    require(
+        context,
+        "virtual-hosts",
+        &format!("Some virtual hosts on node {node} are down"),
+    )?;
+    print_line(&format!("Node {node} reported all vhosts as running"));
+    Ok(())
 }
 
 pub(super) fn check_certificate_expiration(
@@ -341,15 +346,15 @@ pub(super) fn check_certificate_expiration(
     command_line.banner(&format!(
         "Checking certificate expiration on node {node} within {within} {unit} ..."
     ));
-    match check(context, &format!("certificate-expiration/{within}/{unit}"))? {
-        None => {
-            print_line(&format!(
-                "No certificates will expire before {within} {unit} have passed."
-            ));
-            Ok(())
-        }
-        Some(why) => Err(failed("Some certificates will expire soon".into()).why(why)),
-    }
+    require(
+        context,
+        &format!("certificate-expiration/{within}/{unit}"),
+        "Some certificates will expire soon",
+    )?;
+    print_line(&format!(
+        "No certificates will expire before {within} {unit} have passed."
+    ));
+    Ok(())
 }
 
 pub(super) fn check_if_node_is_quorum_critical(
@@ -360,18 +365,15 @@ pub(super) fn check_if_node_is_quorum_critical(
     command_line.banner(&format!(
         "Checking if node {node} is critical for quorum of any quorum queues ..."
     ));
-    match check(context, "node-is-quorum-critical")? {
-        None => {
-            print_line(&format!(
-                "Node {node} reported no quorum queues with minimum quorum"
-            ));
-            Ok(())
-        }
-        Some(why) => Err(failed(format!(
-            "Node {node} reported local queues with minimum online quorum"
-        ))
-        .why(why)),
-    }
+    require(
+        context,
+        "node-is-quorum-critical",
+        &format!("Node {node} reported local queues with minimum online quorum"),
+    )?;
+    print_line(&format!(
+        "Node {node} reported no quorum queues with minimum quorum"
+    ));
+    Ok(())
 }
 
 /// The default timeout of `await_online_quorum_plus_one`.
@@ -411,16 +413,13 @@ pub(super) fn check_for_quorum_queues_without_an_elected_leader(
         true => format!("all-vhosts/pattern/{pattern}"),
         false => format!("vhost/{}/pattern/{pattern}", management_api::encoded(vhost)),
     };
-    match check(
+    require(
         context,
         &format!("quorum-queues-without-elected-leaders/{place}"),
-    )? {
-        None => {
-            print("All matching quorum queues have a leader\n");
-            Ok(())
-        }
-        Some(why) => Err(failed("Some quorum queues have no leader".into()).why(why)),
-    }
+        "Some quorum queues have no leader",
+    )?;
+    print("All matching quorum queues have a leader\n");
+    Ok(())
 }
 
 pub(super) fn check_metadata_store(
@@ -435,24 +434,20 @@ pub(super) fn check_metadata_store(
         true => "metadata-store/initialized/with-data",
         false => "metadata-store/initialized",
     };
-    match check(context, name)? {
-        None => {
-            print_line(&format!("Metadata store on node {node} is initialized"));
-            Ok(())
-        }
-        Some(why) => {
-            Err(failed(format!("Metadata store on node {node} is not initialized")).why(why))
-        }
-    }
+    require(
+        context,
+        name,
+        &format!("Metadata store on node {node} is not initialized"),
+    )?;
+    print_line(&format!("Metadata store on node {node} is initialized"));
+    Ok(())
 }
 
 pub(super) fn check_deprecated(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     command_line.banner("Checking if any deprecated features are used ...");
     let used = context.client()?.get("/api/deprecated-features/used")?;
-    let names: Vec<_> = used
-        .as_array()
-        .into_iter()
-        .flatten()
+    let names: Vec<_> = elements(&used)
+        .iter()
         .filter_map(|feature| feature["name"].as_str())
         .collect();
     if names.is_empty() {
@@ -470,13 +465,9 @@ pub(super) fn has_reached_target_cluster_size(
     command_line: &CommandLine,
 ) -> Result<()> {
     command_line.banner("Checking if the cluster has reached its target size ...");
-    match check(context, "reached-target-cluster-size")? {
-        None => {
-            print("true\n");
-            Ok(())
-        }
-        Some(why) => Err(failed("false".into()).why(why)),
-    }
+    require(context, "reached-target-cluster-size", "false")?;
+    print("true\n");
+    Ok(())
 }
 
 pub(super) fn list_listeners(context: &CommandContext, command_line: &CommandLine) -> Result<()> {

@@ -6,8 +6,9 @@ use crate::command_context::CommandContext;
 use crate::failure::Result;
 use crate::output::cell;
 use crate::terminal::print;
+use crate::untyped::{elements, items, string};
 
-use super::checks::node_alarms;
+use super::checks::{alarm_messages, node_alarms};
 use super::command_line::CommandLine;
 use super::listeners::{listener_line, listeners_json};
 use super::status::bullet_list;
@@ -23,7 +24,7 @@ pub(super) fn cluster_status(context: &CommandContext, command_line: &CommandLin
         print(&format!("{whole}\n"));
         return Ok(());
     }
-    let name = overview["node"].as_str().unwrap_or_default();
+    let name = string(&overview, "node");
     command_line.banner(&format!("Cluster status of node {name} ..."));
     print(&cluster_text(&overview, &nodes, &flags, &alarms));
     Ok(())
@@ -31,7 +32,7 @@ pub(super) fn cluster_status(context: &CommandContext, command_line: &CommandLin
 
 /// Returns the names of the nodes that a node cannot reach directly.
 fn unreachable_from(node: &Value) -> Vec<String> {
-    let names = node["partitions"].as_array().into_iter().flatten();
+    let names = items(node, "partitions").iter();
     names.map(|name| cell(Some(name))).collect()
 }
 
@@ -41,11 +42,8 @@ fn cluster_json(
     flags: &Value,
     alarms: &[(String, &'static str)],
 ) -> Value {
-    let nodes: Vec<&Value> = nodes.as_array().into_iter().flatten().collect();
-    let running = || {
-        let nodes = nodes.iter().copied();
-        nodes.filter(|node| node["running"] == json!(true))
-    };
+    let nodes = elements(nodes);
+    let running = || nodes.iter().filter(|node| node["running"] == true);
     let by_node = |fact: &dyn Fn(&Value) -> Value| -> Map<String, Value> {
         running()
             .map(|node| (cell(node.get("name")), fact(node)))
@@ -69,7 +67,7 @@ fn cluster_json(
             "rabbitmq_version": node["rabbitmq_version"],
             "erlang_version": node["erlang_version"],
         })),
-        "maintenance_status": by_node(&|node| match node["being_drained"] == json!(true) {
+        "maintenance_status": by_node(&|node| match node["being_drained"] == true {
             true => json!("under maintenance"),
             false => json!("not under maintenance"),
         }),
@@ -83,9 +81,9 @@ fn cluster_text(
     flags: &Value,
     alarms: &[(String, &'static str)],
 ) -> String {
-    let nodes: Vec<&Value> = nodes.as_array().into_iter().flatten().collect();
+    let nodes = elements(nodes);
     let lines = |line: &dyn Fn(&Value) -> Option<String>| -> String {
-        let lines: Vec<_> = nodes.iter().filter_map(|node| line(node)).collect();
+        let lines: Vec<_> = nodes.iter().filter_map(line).collect();
         lines.join("\n")
     };
     let name = |node: &Value| cell(node.get("name"));
@@ -93,10 +91,6 @@ fn cluster_text(
         .iter()
         .filter_map(|node| node["processors"].as_u64())
         .sum();
-    let alarms: Vec<Value> = alarms
-        .iter()
-        .map(|(node, word)| json!(format!("{word} alarm on node {node}")))
-        .collect();
     let mut partitions = lines(&|node| {
         let others = unreachable_from(node).join(", ");
         (!others.is_empty())
@@ -105,7 +99,7 @@ fn cluster_text(
     if partitions.is_empty() {
         partitions.push_str("(none)");
     }
-    let listeners = overview["listeners"].as_array().into_iter().flatten();
+    let listeners = items(overview, "listeners").iter();
     let listeners: String = listeners
         .map(|open| {
             format!(
@@ -115,10 +109,8 @@ fn cluster_text(
             )
         })
         .collect();
-    let flags: String = flags
-        .as_array()
-        .into_iter()
-        .flatten()
+    let flags: String = elements(flags)
+        .iter()
         .map(|flag| {
             format!(
                 "Flag: {}, state: {}\n",
@@ -133,12 +125,12 @@ fn cluster_text(
          Network Partitions\n\n{partitions}\n\nListeners\n\n{listeners}\nFeature flags\n\n{flags}",
         cell(overview.get("cluster_name")),
         lines(&|node| Some(name(node))),
-        lines(&|node| (node["running"] == json!(true)).then(|| name(node))),
+        lines(&|node| (node["running"] == true).then(|| name(node))),
         lines(&|node| {
             let version = cell(node.get("rabbitmq_version"));
             (!version.is_empty()).then(|| format!("{}: RabbitMQ {version}", name(node)))
         }),
-        bullet_list(&json!(alarms)),
+        bullet_list(&json!(alarm_messages(alarms))),
     )
 }
 

@@ -9,7 +9,7 @@ use crate::failure::Result;
 use crate::terminal::print;
 
 use super::alarm_limits::set_alarm_limits;
-use super::checks::{check, failed};
+use super::checks::{check, require};
 use super::command_line::CommandLine;
 use super::node::unsupported;
 use super::users::is_password_valid;
@@ -55,46 +55,39 @@ enum Expression {
 }
 
 pub(super) fn eval(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    match parse_expression(&command_line.argument_strs().join(" ")) {
-        Some(Expression::Alarm(limits)) => {
-            set_alarm_limits(context, &limits)?;
-            print("ok\n");
-            Ok(())
-        }
-        Some(Expression::Node) => {
-            print(&format!("'{}'\n", node_name(context)?));
-            Ok(())
-        }
-        Some(Expression::Predicate(name)) => {
-            print(&format!("{}\n", check(context, name)?.is_none()));
-            Ok(())
-        }
-        Some(Expression::DockerHealthCheck) => {
-            if let Some(why) = check(context, "local-alarms")? {
-                return Err(failed("the node is not healthy".to_owned()).why(why));
-            }
-            print("rabbitmq_node_is_healthy\n");
-            Ok(())
-        }
-        Some(Expression::Password { user, password }) => {
-            print(&match is_password_valid(context, &user, &password)? {
-                true => format!("{{ok,{{user,<<\"{user}\">>,[],[]}}}}\n"),
-                false => format!(
-                    "{{refused,<<\"{user}\">>,\"user '~ts' - invalid credentials\",[<<\"{user}\">>]}}\n"
-                ),
-            });
-            Ok(())
-        }
-        None => Err(
+    let Some(expression) = parse_expression(&command_line.argument_strs().join(" ")) else {
+        return Err(
             unsupported(command_line, "SluiceMQ cannot evaluate Erlang expressions")
                 .next_step("use sluicectl status, sluicectl show or the HTTP API instead"),
+        );
+    };
+    let value = match expression {
+        Expression::Alarm(limits) => {
+            set_alarm_limits(context, &limits)?;
+            "ok".to_owned()
+        }
+        Expression::Node => format!("'{}'", node_name(context)?),
+        Expression::Predicate(name) => check(context, name)?.is_none().to_string(),
+        Expression::DockerHealthCheck => {
+            require(context, "local-alarms", "the node is not healthy")?;
+            "rabbitmq_node_is_healthy".to_owned()
+        }
+        Expression::Password { user, password }
+            if is_password_valid(context, &user, &password)? =>
+        {
+            format!("{{ok,{{user,<<\"{user}\">>,[],[]}}}}")
+        }
+        Expression::Password { user, .. } => format!(
+            "{{refused,<<\"{user}\">>,\"user '~ts' - invalid credentials\",[<<\"{user}\">>]}}"
         ),
-    }
+    };
+    print(&(value + "\n"));
+    Ok(())
 }
 
 fn parse_expression(expression: &str) -> Option<Expression> {
-    if let Some(command_line) = parse_password_check(expression) {
-        return Some(command_line);
+    if let Some(call) = parse_password_check(expression) {
+        return Some(call);
     }
     let mut compact = expression.replace(char::is_whitespace, "");
     if compact.ends_with('.') {

@@ -4,8 +4,7 @@
 use management_api::{Client, api_path};
 use serde_json::{Map, Value};
 
-use crate::commands::delete::is_not_found;
-use crate::failure::Result;
+use crate::failure::{Result, if_found};
 
 /// Returns the limits of `holder`, a virtual host or user. `kind` is the API collection:
 /// `vhost-limits` or `user-limits`.
@@ -19,18 +18,13 @@ fn limits_from_response(limits: Value) -> Map<String, Value> {
 
 /// Clears one limit. Succeeds if it is not set.
 pub(super) fn clear(client: &Client, kind: &str, holder: &str, name: &str) -> Result<()> {
-    match client.delete(&api_path([kind, holder, name])) {
-        Err(error) if !is_not_found(&error) => Err(error.into()),
-        _ => Ok(()),
-    }
+    if_found(client.delete(&api_path([kind, holder, name]))).map(drop)
 }
 
 /// Clears all limits. Succeeds if the virtual host or user does not exist.
 pub(super) fn clear_all(client: &Client, kind: &str, holder: &str) -> Result<()> {
-    let limits = match client.get(&api_path([kind, holder])) {
-        Err(error) if is_not_found(&error) => return Ok(()),
-        found => limits_from_response(found?),
-    };
+    let response = if_found(client.get(&api_path([kind, holder])))?;
+    let limits = response.map(limits_from_response).unwrap_or_default();
     limits
         .keys()
         .try_for_each(|name| clear(client, kind, holder, name))

@@ -4,10 +4,9 @@ use management_api::{SHOVEL_COMPONENT, Shovel, api_path};
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
 use crate::commands::federation;
 use crate::commands::shovel::{self, Action};
-use crate::failure::Result;
+use crate::failure::{Result, if_found};
 
 use super::command_line::CommandLine;
 use super::rows::{self, Field};
@@ -52,7 +51,7 @@ pub(super) fn shovel_status(context: &CommandContext, command_line: &CommandLine
     command_line.banner("Shovel status ...");
     let path = Shovel::list_path(command_line.option("vhost"));
     let shovels: Vec<Value> = context.client()?.get_as(&path)?;
-    rows::show(command_line, &shovels, &SHOVEL_FIELDS.each_ref())
+    rows::show(command_line, &shovels, &SHOVEL_FIELDS)
 }
 
 pub(super) fn restart_shovel(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
@@ -69,10 +68,7 @@ pub(super) fn delete_shovel(context: &CommandContext, command_line: &CommandLine
     let vhost = command_line.vhost();
     command_line.banner(&format!("Deleting shovel {name} in vhost {vhost}"));
     let path = api_path(["parameters", SHOVEL_COMPONENT, vhost, name]);
-    match context.client()?.delete(&path) {
-        Err(error) if is_not_found(&error) => Err(shovel::not_found(vhost, name)),
-        other => Ok(other?),
-    }
+    if_found(context.client()?.delete(&path))?.ok_or_else(|| shovel::not_found(vhost, name))
 }
 
 pub(super) fn federation_status(
@@ -83,7 +79,7 @@ pub(super) fn federation_status(
     command_line.banner("Listing federation links ...");
     let (vhost, only_down) = (command_line.option("vhost"), command_line.has("only-down"));
     let links = federation::links(context.client()?, vhost, only_down)?;
-    rows::show(command_line, &links, &LINK_FIELDS.each_ref())
+    rows::show(command_line, &links, &LINK_FIELDS)
 }
 
 pub(super) fn restart_federation_link(

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
 use crate::failure::Result;
+use crate::untyped::{into_elements, items, string};
 
 /// Returns the description that is printed for a listener's protocol.
 fn purpose(protocol: &str) -> &'static str {
@@ -19,27 +20,24 @@ fn purpose(protocol: &str) -> &'static str {
 }
 
 pub(super) fn listener_line(listener: &Value) -> String {
-    let address = listener["ip_address"].as_str().unwrap_or_default();
+    let address = string(listener, "ip_address");
     let address = match address.contains(':') {
         true => format!("[{address}]"),
         false => address.to_owned(),
     };
-    let protocol = listener["protocol"].as_str().unwrap_or_default();
+    let protocol = string(listener, "protocol");
     let (port, purpose) = (&listener["port"], purpose(protocol));
     format!("Interface: {address}, port: {port}, protocol: {protocol}, purpose: {purpose}\n")
 }
 
 pub(super) fn listeners(context: &CommandContext) -> Result<Vec<Value>> {
     let mut overview = context.client()?.get("/api/overview")?;
-    Ok(match overview["listeners"].take() {
-        Value::Array(listeners) => listeners,
-        _ => Vec::new(),
-    })
+    Ok(into_elements(overview["listeners"].take()))
 }
 
 /// Returns the listeners of one node.
 pub(super) fn listeners_json(overview: &Value, node: &Value) -> Vec<Value> {
-    let listeners = overview["listeners"].as_array().into_iter().flatten();
+    let listeners = items(overview, "listeners").iter();
     let of_node = listeners.filter(|listener| listener["node"] == *node);
     of_node
         .map(|listener| {
@@ -48,7 +46,7 @@ pub(super) fn listeners_json(overview: &Value, node: &Value) -> Vec<Value> {
                 "port": listener["port"],
                 "protocol": listener["protocol"],
                 "interface": listener["ip_address"],
-                "purpose": purpose(listener["protocol"].as_str().unwrap_or_default()),
+                "purpose": purpose(string(listener, "protocol")),
             })
         })
         .collect()

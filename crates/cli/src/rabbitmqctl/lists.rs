@@ -4,18 +4,16 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
-use crate::failure::Result;
+use crate::failure::{Result, if_found};
 use crate::object_kinds::ObjectKind;
+use crate::untyped::{into_elements, string};
 
 use super::command_line::CommandLine;
 use super::options::named_node;
 use super::rows::{self, Field};
 
 pub(super) fn fetch(context: &CommandContext, path: &str) -> Result<Vec<Value>> {
-    Ok(match context.client()?.get(path)? {
-        Value::Array(rows) => rows,
-        _ => Vec::new(),
-    })
+    Ok(into_elements(context.client()?.get(path)?))
 }
 
 /// Fetches a list of a virtual host. For an unknown virtual host the list is empty.
@@ -26,12 +24,8 @@ fn fetch_in_vhost(
     kind: ObjectKind,
 ) -> Result<Vec<Value>> {
     let path = kind.list_path(Some(command_line.vhost()), "");
-    match context.client()?.get(&path) {
-        Ok(Value::Array(rows)) => Ok(rows),
-        Ok(_) => Ok(Vec::new()),
-        Err(error) if crate::commands::delete::is_not_found(&error) => Ok(Vec::new()),
-        Err(error) => Err(error.into()),
-    }
+    let list = if_found(context.client()?.get(&path))?;
+    Ok(list.map(into_elements).unwrap_or_default())
 }
 
 const QUEUE: &[Field] = &[
@@ -218,7 +212,7 @@ pub(super) fn list_connections(context: &CommandContext, command_line: &CommandL
     let mut connections = fetch(context, "/api/connections")?;
     for connection in &mut connections {
         // One word, so that scripts can cut the line into columns.
-        let name = connection["name"].as_str().unwrap_or_default();
+        let name = string(connection, "name");
         connection["pid"] = name.replace(' ', "").into();
     }
     rows::show(command_line, &connections, &fields)

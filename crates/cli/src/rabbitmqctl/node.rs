@@ -9,6 +9,7 @@ use crate::commands::list::node_name;
 use crate::failure::{EX_SOFTWARE, EX_USAGE, Failure, Result};
 use crate::output::cell;
 use crate::terminal::print;
+use crate::untyped::elements;
 
 use super::cluster_status::cluster_status;
 use super::command_line::CommandLine;
@@ -88,7 +89,7 @@ pub(super) fn report(context: &CommandContext, command_line: &CommandLine) -> Re
         "/api/policies",
     ] {
         let list = client.get(path)?;
-        let rows = list.as_array().into_iter().flatten();
+        let rows = elements(&list).iter();
         print(&format!(
             "\n{path}\n{}",
             rows.map(|row| format!("{row}\n")).collect::<String>()

@@ -2,22 +2,18 @@
 
 use std::time::Duration;
 
-use management_api::{Client, ClientError, api_path};
+use management_api::api_path;
 
 use crate::command_context::CommandContext;
 use crate::commands::close;
 use crate::commands::definitions;
-use crate::commands::delete::is_not_found;
-use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result};
+use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result, if_found};
+use crate::output::count_of;
 use crate::queue_counts;
 use crate::terminal::print;
 
 use super::command_line::CommandLine;
 use super::options::named_node;
-
-fn messages(client: &Client, path: &str, field: &str) -> Result<Option<u64>, ClientError> {
-    Ok(queue_counts::known(&client.get(path)?, field))
-}
 
 pub(super) fn delete_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue] = command_line.exact_arguments(["queue_name"])?;
@@ -26,27 +22,18 @@ pub(super) fn delete_queue(context: &CommandContext, command_line: &CommandLine)
     let client = context.client()?;
     let path = api_path(["queues", vhost, queue]);
     let (if_empty, if_unused) = (command_line.has("if-empty"), command_line.has("if-unused"));
-    let deleted = messages(client, &path, "messages_ready").and_then(|messages| {
+    let deleted = client.get(&path).and_then(|found| {
         client.delete(&format!("{path}?if-empty={if_empty}&if-unused={if_unused}"))?;
-        Ok(messages)
+        Ok(found)
     });
-    match deleted {
-        Ok(None) => {
-            print("Queue was successfully deleted\n");
-            Ok(())
-        }
-        Ok(Some(messages)) => {
-            let word = if messages == 1 { "message" } else { "messages" };
-            print(&format!(
-                "Queue was successfully deleted with {messages} ready {word}\n"
-            ));
-            Ok(())
-        }
-        Err(error) if is_not_found(&error) => {
-            Err(Failure::new(EX_USAGE, "No such queue was found").next_step("list_queues"))
-        }
-        Err(error) => Err(error.into()),
-    }
+    let Some(deleted) = if_found(deleted)? else {
+        return Err(Failure::new(EX_USAGE, "No such queue was found").next_step("list_queues"));
+    };
+    let ready = queue_counts::known(&deleted, "messages_ready");
+    let with = ready.map(|count| format!(" with {}", count_of(count, "ready messages")));
+    let with = with.unwrap_or_default();
+    print(&format!("Queue was successfully deleted{with}\n"));
+    Ok(())
 }
 
 pub(super) fn purge_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
@@ -54,14 +41,10 @@ pub(super) fn purge_queue(context: &CommandContext, command_line: &CommandLine) 
     let vhost = command_line.vhost();
     command_line.banner(&format!("Purging queue '{queue}' in vhost '{vhost}' ..."));
     let path = api_path(["queues", vhost, queue, "contents"]);
-    match context.client()?.delete(&path) {
-        Ok(()) => Ok(()),
-        Err(error) if is_not_found(&error) => {
-            let what = "Object (queue, stream, exchange, etc) was not found";
-            Err(Failure::new(EX_DATAERR, what).next_step("list_queues"))
-        }
-        Err(error) => Err(error.into()),
-    }
+    if_found(context.client()?.delete(&path))?.ok_or_else(|| {
+        let what = "Object (queue, stream, exchange, etc) was not found";
+        Failure::new(EX_DATAERR, what).next_step("list_queues")
+    })
 }
 
 pub(super) fn close_connection(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
@@ -79,14 +62,7 @@ pub(super) fn close_connection(context: &CommandContext, command_line: &CommandL
         false => name.replace("->", " -> "),
     };
     let client = close::client(context, Some(reason))?;
-    ignore_not_found(client.delete(&api_path(["connections", &name])))
-}
-
-fn ignore_not_found(closed: Result<(), ClientError>) -> Result<()> {
-    match closed {
-        Err(error) if !is_not_found(&error) => Err(error.into()),
-        _ => Ok(()),
-    }
+    if_found(client.delete(&api_path(["connections", &name]))).map(drop)
 }
 
 pub(super) fn close_all_connections(
@@ -123,7 +99,7 @@ pub(super) fn close_all_user_connections(
     let user = words.next().unwrap_or_default();
     command_line.banner(&format!("Closing connections of user {user} ..."));
     let client = close::client(context, words.next())?;
-    ignore_not_found(client.delete(&api_path(["connections", "username", user])))
+    if_found(client.delete(&api_path(["connections", "username", user]))).map(drop)
 }
 
 fn require_json(command_line: &CommandLine) -> Result<()> {

@@ -5,6 +5,7 @@ use serde_json::Value;
 use crate::command_context::CommandContext;
 use crate::commands::list::node_name;
 use crate::failure::{EX_USAGE, Failure, Result};
+use crate::untyped::elements;
 
 use super::command_line::CommandLine;
 
@@ -110,7 +111,7 @@ pub(super) fn named_node(context: &CommandContext, command_line: &CommandLine) -
 }
 
 fn names(nodes: &Value) -> Vec<&str> {
-    let nodes = nodes.as_array().into_iter().flatten();
+    let nodes = elements(&nodes).iter();
     nodes.filter_map(|node| node["name"].as_str()).collect()
 }
 

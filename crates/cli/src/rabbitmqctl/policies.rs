@@ -1,11 +1,11 @@
 //! Commands for policies and runtime parameters.
 
 use management_api::api_path;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
-use crate::failure::{EX_DATAERR, EX_UNAVAILABLE, Failure, Result};
+use crate::failure::{EX_DATAERR, EX_UNAVAILABLE, Failure, Result, if_found};
+use crate::untyped::string;
 
 use super::command_line::CommandLine;
 use super::lists::fetch;
@@ -13,24 +13,28 @@ use super::rows::{self, Field};
 
 /// Policies or operator policies, with the API path segment and the nouns used in messages.
 #[derive(Clone, Copy)]
-struct PolicyKind {
+pub(super) struct PolicyKind {
     path: &'static str,
     singular: &'static str,
     plural: &'static str,
 }
 
-const POLICY: PolicyKind = PolicyKind {
+pub(super) const POLICY: PolicyKind = PolicyKind {
     path: "policies",
     singular: "policy",
     plural: "policies",
 };
-const OPERATOR: PolicyKind = PolicyKind {
+pub(super) const OPERATOR: PolicyKind = PolicyKind {
     path: "operator-policies",
     singular: "operator policy override",
     plural: "operator policy overrides",
 };
 
-fn set(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+pub(super) fn set(
+    context: &CommandContext,
+    command_line: &CommandLine,
+    sort: PolicyKind,
+) -> Result<()> {
     let [name, pattern, definition] =
         command_line.exact_arguments(["name", "pattern", "definition"])?;
     let vhost = command_line.vhost();
@@ -55,7 +59,11 @@ fn set(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -
     Ok(())
 }
 
-fn clear(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+pub(super) fn clear(
+    context: &CommandContext,
+    command_line: &CommandLine,
+    sort: PolicyKind,
+) -> Result<()> {
     let [name] = command_line.exact_arguments(["name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
@@ -66,23 +74,19 @@ fn clear(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind)
 }
 
 fn delete(context: &CommandContext, path: &str) -> Result<()> {
-    match context.client()?.delete(path) {
-        Ok(()) => Ok(()),
-        // rabbitmq: its tools treat policies as parameters
-        Err(error) if is_not_found(&error) => {
-            Err(Failure::new(EX_UNAVAILABLE, "Parameter does not exist").next_step("list_policies"))
-        }
-        Err(error) => Err(error.into()),
-    }
+    // rabbitmq: its tools treat policies as parameters
+    if_found(context.client()?.delete(path))?.ok_or_else(|| {
+        Failure::new(EX_UNAVAILABLE, "Parameter does not exist").next_step("list_policies")
+    })
 }
 
-const FIELDS: [&Field; 6] = [
-    &("vhost", "vhost"),
-    &("name", "name"),
-    &("pattern", "pattern"),
-    &("apply-to", "apply-to"),
-    &("definition", "definition"),
-    &("priority", "priority"),
+const FIELDS: [Field; 6] = [
+    ("vhost", "vhost"),
+    ("name", "name"),
+    ("pattern", "pattern"),
+    ("apply-to", "apply-to"),
+    ("definition", "definition"),
+    ("priority", "priority"),
 ];
 
 fn show(command_line: &CommandLine, policies: Vec<Value>) -> Result<()> {
@@ -102,7 +106,11 @@ fn with_json_as_text(field: &str, mut rows: Vec<Value>) -> Vec<Value> {
     rows
 }
 
-fn list(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+pub(super) fn list(
+    context: &CommandContext,
+    command_line: &CommandLine,
+    sort: PolicyKind,
+) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!(
         "Listing {} for vhost \"{vhost}\" ...",
@@ -111,7 +119,11 @@ fn list(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) 
     show(command_line, fetch(context, &api_path([sort.path, vhost]))?)
 }
 
-fn matching(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+pub(super) fn matching(
+    context: &CommandContext,
+    command_line: &CommandLine,
+    sort: PolicyKind,
+) -> Result<()> {
     let [object] = command_line.exact_arguments(["name"])?;
     let vhost = command_line.vhost();
     let kind = command_line.option("object-type").unwrap_or("queue");
@@ -124,16 +136,12 @@ fn matching(context: &CommandContext, command_line: &CommandLine, sort: PolicyKi
     } else {
         "queues"
     };
-    let found = match context.client()?.get(&api_path([place, vhost, object])) {
-        Ok(found) => found,
-        Err(error) if is_not_found(&error) => {
-            let what = format!("{kind} '{object}' was not found in virtual host '{vhost}'");
-            return Err(Failure::new(EX_DATAERR, what).next_step("list_queues"));
-        }
-        Err(error) => return Err(error.into()),
+    let Some(found) = if_found(context.client()?.get(&api_path([place, vhost, object])))? else {
+        let what = format!("{kind} '{object}' was not found in virtual host '{vhost}'");
+        return Err(Failure::new(EX_DATAERR, what).next_step("list_queues"));
     };
     let is_for = |policy: &Value| {
-        let pattern = policy["pattern"].as_str().unwrap_or_default();
+        let pattern = string(policy, "pattern");
         let regex = fancy_regex::Regex::new(pattern);
         let fits = match (kind, policy["apply-to"].as_str()) {
             (_, Some("all")) => true,
@@ -150,53 +158,6 @@ fn matching(context: &CommandContext, command_line: &CommandLine, sort: PolicyKi
     policies.retain(is_for);
     policies.sort_by_key(|policy| std::cmp::Reverse(policy["priority"].as_i64()));
     show(command_line, policies)
-}
-
-pub(super) fn set_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    set(context, command_line, POLICY)
-}
-
-pub(super) fn clear_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    clear(context, command_line, POLICY)
-}
-
-pub(super) fn list_policies(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    list(context, command_line, POLICY)
-}
-
-pub(super) fn list_policies_that_match(
-    context: &CommandContext,
-    command_line: &CommandLine,
-) -> Result<()> {
-    matching(context, command_line, POLICY)
-}
-
-pub(super) fn set_operator_policy(
-    context: &CommandContext,
-    command_line: &CommandLine,
-) -> Result<()> {
-    set(context, command_line, OPERATOR)
-}
-
-pub(super) fn clear_operator_policy(
-    context: &CommandContext,
-    command_line: &CommandLine,
-) -> Result<()> {
-    clear(context, command_line, OPERATOR)
-}
-
-pub(super) fn list_operator_policies(
-    context: &CommandContext,
-    command_line: &CommandLine,
-) -> Result<()> {
-    list(context, command_line, OPERATOR)
-}
-
-pub(super) fn list_operator_policies_that_match(
-    context: &CommandContext,
-    command_line: &CommandLine,
-) -> Result<()> {
-    matching(context, command_line, OPERATOR)
 }
 
 pub(super) fn set_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
@@ -228,10 +189,10 @@ pub(super) fn list_parameters(context: &CommandContext, command_line: &CommandLi
     ));
     let mut rows = fetch(context, "/api/parameters")?;
     rows.retain(|row| row["vhost"] == vhost);
-    let fields: [&Field; 3] = [
-        &("component", "component"),
-        &("name", "name"),
-        &("value", "value"),
+    let fields = [
+        ("component", "component"),
+        ("name", "name"),
+        ("value", "value"),
     ];
     rows::show(command_line, &with_json_as_text("value", rows), &fields)
 }
@@ -245,10 +206,8 @@ pub(super) fn set_global_parameter(
         "Setting global runtime parameter \"{name}\" to \"{value}\" ..."
     ));
     let value: Value = serde_json::from_str(value)?;
-    let body = Map::from_iter([("value".to_owned(), value)]);
-    context
-        .client()?
-        .put(&api_path(["global-parameters", name]), &body.into())?;
+    let path = api_path(["global-parameters", name]);
+    context.client()?.put(&path, &json!({"value": value}))?;
     Ok(())
 }
 
@@ -266,7 +225,7 @@ pub(super) fn list_global_parameters(
     command_line: &CommandLine,
 ) -> Result<()> {
     command_line.banner("Listing global runtime parameters ...");
-    let fields: [&Field; 2] = [&("name", "name"), &("value", "value")];
+    let fields = [("name", "name"), ("value", "value")];
     let rows = fetch(context, "/api/global-parameters")?;
     rows::show(command_line, &with_json_as_text("value", rows), &fields)
 }

@@ -4,12 +4,12 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
 use crate::commands::list;
-use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result};
+use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result, if_found};
+use crate::untyped::elements;
 
 use super::command_line::CommandLine;
-use super::rows::{self, Field};
+use super::rows;
 
 pub(super) fn quorum_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue] = command_line.exact_arguments(["queue"])?;
@@ -18,32 +18,27 @@ pub(super) fn quorum_status(context: &CommandContext, command_line: &CommandLine
     command_line.banner(&format!(
         "Status of quorum queue {queue} on node {node} ..."
     ));
-    match context
-        .client()?
-        .get(&api_path(["queues", "quorum", vhost, queue, "status"]))
-    {
-        Ok(Value::Array(members)) => {
-            let fields: [&Field; 10] = [
-                &("Node Name", "Node Name"),
-                &("Raft State", "Raft State"),
-                &("Membership", "Membership"),
-                &("Last Log Index", "Last Log Index"),
-                &("Last Written", "Last Written"),
-                &("Last Applied", "Last Applied"),
-                &("Commit Index", "Commit Index"),
-                &("Snapshot Index", "Snapshot Index"),
-                &("Term", "Term"),
-                &("Messages", "Messages"),
-            ];
-            rows::show(command_line, &members, &fields)
-        }
-        Ok(_) => Ok(()),
-        Err(error) if is_not_found(&error) => {
-            let what = format!("queue '{queue}' was not found in virtual host '{vhost}'");
-            Err(Failure::new(EX_DATAERR, what).next_step("list_queues name type"))
-        }
-        Err(error) => Err(error.into()),
-    }
+    let path = group_path(command_line, queue, &["status"]);
+    let Some(status) = if_found(context.client()?.get(&path))? else {
+        let what = format!("queue '{queue}' was not found in virtual host '{vhost}'");
+        return Err(Failure::new(EX_DATAERR, what).next_step("list_queues name type"));
+    };
+    let Value::Array(members) = status else {
+        return Ok(());
+    };
+    let names = [
+        "Node Name",
+        "Raft State",
+        "Membership",
+        "Last Log Index",
+        "Last Written",
+        "Last Applied",
+        "Commit Index",
+        "Snapshot Index",
+        "Term",
+        "Messages",
+    ];
+    rows::show(command_line, &members, &names.map(|name| (name, name)))
 }
 
 /// Returns the API path of an operation on a queue's replica group.
@@ -110,13 +105,8 @@ pub(super) fn shrink(context: &CommandContext, command_line: &CommandLine) -> Re
 }
 
 fn show_results(command_line: &CommandLine, results: &Value) -> Result<()> {
-    let fields: [&Field; 4] = [
-        &("vhost", "vhost"),
-        &("name", "name"),
-        &("size", "size"),
-        &("result", "result"),
-    ];
-    let mut rows = results.as_array().cloned().unwrap_or_default();
+    let fields = ["vhost", "name", "size", "result"].map(|name| (name, name));
+    let mut rows = elements(results).to_vec();
     if command_line.has("errors-only") {
         rows.retain(|row| row["result"] != "ok");
     }

@@ -14,11 +14,11 @@ use super::command_line::CommandLine;
 pub(super) type Field = (&'static str, &'static str);
 
 /// Returns the columns named on the command line, or else `usual`.
-pub(super) fn select_fields<'a>(
+pub(super) fn select_fields(
     command_line: &CommandLine,
-    known: &'a [Field],
+    known: &[Field],
     usual: &[&str],
-) -> Result<Vec<&'a Field>> {
+) -> Result<Vec<Field>> {
     let words = command_line.arguments().iter();
     let mut names: Vec<&str> = words.flat_map(|word| word.split([',', ' '])).collect();
     names.retain(|name| !name.is_empty());
@@ -39,11 +39,11 @@ pub(super) fn select_fields<'a>(
             Failure::new(EX_USAGE, what).next_step(format!("choose from: {}", known.join(" ")))
         );
     }
-    Ok(names.into_iter().filter_map(find).collect())
+    Ok(names.into_iter().filter_map(find).copied().collect())
 }
 
 /// Prints rows of these columns.
-pub(super) fn show(command_line: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<()> {
+pub(super) fn show(command_line: &CommandLine, rows: &[Value], fields: &[Field]) -> Result<()> {
     let text = text(command_line, rows, fields)?;
     match command_line.option("formatter") {
         Some("csv") => print_data(&text),
@@ -52,7 +52,7 @@ pub(super) fn show(command_line: &CommandLine, rows: &[Value], fields: &[&Field]
     Ok(())
 }
 
-fn text(command_line: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<String> {
+fn text(command_line: &CommandLine, rows: &[Value], fields: &[Field]) -> Result<String> {
     let with_heads = !command_line.has("silent") && !command_line.has("no-table-headers");
     let heads = || fields.iter().map(|(name, _)| (*name).to_owned());
     let cells = |row: &Value| -> Vec<String> {
@@ -104,7 +104,7 @@ fn text(command_line: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result
     })
 }
 
-fn objects<'a>(rows: &'a [Value], fields: &'a [&Field]) -> impl Iterator<Item = Value> + 'a {
+fn objects<'a>(rows: &'a [Value], fields: &'a [Field]) -> impl Iterator<Item = Value> + 'a {
     rows.iter().map(|row| {
         let values = fields.iter().map(|(name, field)| {
             (
@@ -145,7 +145,7 @@ fn type_name(value: &Value) -> &'static str {
 }
 
 // rabbitmq: the brackets and each object on lines of their own
-fn json_lines(rows: &[Value], fields: &[&Field]) -> String {
+fn json_lines(rows: &[Value], fields: &[Field]) -> String {
     let objects: Vec<String> = objects(rows, fields).map(|row| row.to_string()).collect();
     format!("[\n{}\n]\n", objects.join("\n,"))
 }

@@ -7,6 +7,7 @@ use crate::commands::list::node_name;
 use crate::failure::{EX_USAGE, Failure, Result};
 use crate::output::cell;
 use crate::terminal::print;
+use crate::untyped::{elements, items, string};
 
 use super::command_line::CommandLine;
 use super::listeners::{listener_line, listeners_json};
@@ -45,27 +46,22 @@ impl Unit {
     }
 }
 
-pub(super) fn bullet_list(items: &Value) -> String {
-    let items: Vec<_> = items
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|item| cell(Some(item)))
-        .collect();
-    match items.is_empty() {
-        true => "(none)\n".into(),
-        false => items.iter().map(|item| format!(" * {item}\n")).collect(),
+pub(super) fn bullet_list(list: &Value) -> String {
+    let line = |item| format!(" * {}\n", cell(Some(item)));
+    match elements(list) {
+        [] => "(none)\n".into(),
+        list => list.iter().map(line).collect(),
     }
 }
 
 pub(super) fn status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let client = context.client()?;
     let overview = client.get("/api/overview")?;
-    let name = overview["node"].as_str().unwrap_or_default();
+    let name = string(&overview, "node");
     let found = client.get(&management_api::api_path(["nodes", name]))?;
     let memory = client.get(&management_api::api_path(["nodes", name, "memory"]))?;
     let vhosts = client.get("/api/vhosts?columns=name")?;
-    let vhosts = vhosts.as_array().map_or(0, Vec::len);
+    let vhosts = elements(&vhosts).len();
     if command_line.option("formatter") == Some("json") {
         let whole = status_json(&overview, &found, &memory["memory"], vhosts);
         print(&format!("{whole}\n"));
@@ -84,9 +80,7 @@ pub(super) fn status(context: &CommandContext, command_line: &CommandLine) -> Re
 
 fn status_json(overview: &Value, node: &Value, memory: &Value, vhosts: usize) -> Value {
     let alarms = [("mem_alarm", "memory"), ("disk_free_alarm", "disk")];
-    let alarms = alarms
-        .iter()
-        .filter(|(alarm, _)| node[*alarm] == json!(true));
+    let alarms = alarms.iter().filter(|(alarm, _)| node[*alarm] == true);
     let totals = &overview["object_totals"];
     json!({
         "pid": cell(node.get("os_pid")).parse::<u64>().ok(),
@@ -135,7 +129,7 @@ fn status_text(
         ("disk_free_alarm", "Free disk space"),
     ]
     .iter()
-    .filter(|(alarm, _)| node[*alarm] == json!(true))
+    .filter(|(alarm, _)| node[*alarm] == true)
     .map(|(_, word)| json!(format!("{word} alarm on node {}", field("name"))))
     .collect();
     let mut text = format!(
@@ -177,7 +171,7 @@ fn status_text(
         totals["connections"], totals["queues"],
     ));
     text.push_str("Listeners\n\n");
-    for listener in overview["listeners"].as_array().into_iter().flatten() {
+    for listener in items(overview, "listeners") {
         text.push_str(&listener_line(listener));
     }
     text

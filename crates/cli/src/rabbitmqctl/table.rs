@@ -5,6 +5,7 @@ use crate::failure::Result;
 
 use super::command_line::CommandLine;
 use super::options::Scope::{self, ChangesNode, ReadsNode};
+use super::policies::{OPERATOR, POLICY};
 use super::{
     alarm_limits, checks, cluster_status, eval, links, lists, node, objects, policies, replicas,
     status, users, vhosts, wait,
@@ -214,27 +215,33 @@ pub(super) const TOPICS: &[(&str, &[Command])] = &[
             .options(&["global"]),
     ]),
     ("Policies and parameters", &[
-        command("set_policy", policies::set_policy,
+        command("set_policy", |context, line| policies::set(context, line, POLICY),
             "[-p VHOST] [--priority N] [--apply-to KIND] NAME PATTERN JSON",
             "Create or update a policy.")
             .options(&["priority", "apply-to"]),
-        command("clear_policy", policies::clear_policy, "[-p VHOST] NAME",
+        command("clear_policy", |context, line| policies::clear(context, line, POLICY),
+            "[-p VHOST] NAME",
             "Delete a policy."),
-        command("list_policies", policies::list_policies, "[-p VHOST]",
+        command("list_policies", |context, line| policies::list(context, line, POLICY),
+            "[-p VHOST]",
             "List policies."),
-        command("list_policies_that_match", policies::list_policies_that_match,
+        command("list_policies_that_match",
+            |context, line| policies::matching(context, line, POLICY),
             "[-p VHOST] [--object-type queue|exchange] NAME",
             "List the policies that match a queue or exchange.")
             .options(&["object-type"]),
-        command("set_operator_policy", policies::set_operator_policy,
+        command("set_operator_policy", |context, line| policies::set(context, line, OPERATOR),
             "[-p VHOST] [--priority N] [--apply-to KIND] NAME PATTERN JSON",
             "Create or update an operator policy.")
             .options(&["priority", "apply-to"]),
-        command("clear_operator_policy", policies::clear_operator_policy, "[-p VHOST] NAME",
+        command("clear_operator_policy", |context, line| policies::clear(context, line, OPERATOR),
+            "[-p VHOST] NAME",
             "Delete an operator policy."),
-        command("list_operator_policies", policies::list_operator_policies, "[-p VHOST]",
+        command("list_operator_policies", |context, line| policies::list(context, line, OPERATOR),
+            "[-p VHOST]",
             "List operator policies."),
-        command("list_operator_policies_that_match", policies::list_operator_policies_that_match,
+        command("list_operator_policies_that_match",
+            |context, line| policies::matching(context, line, OPERATOR),
             "[-p VHOST] [--object-type queue|exchange] NAME",
             "List the operator policies that match a queue or exchange.")
             .options(&["object-type"]),

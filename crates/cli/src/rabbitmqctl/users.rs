@@ -6,9 +6,9 @@ use management_api::{Client, ClientError, api_path, encoded};
 use serde_json::{Map, Value, json};
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
-use crate::failure::{EX_DATAERR, EX_NOUSER, EX_SOFTWARE, EX_USAGE, Failure, Result};
+use crate::failure::{EX_DATAERR, EX_NOUSER, EX_SOFTWARE, EX_USAGE, Failure, Result, if_found};
 use crate::terminal::print;
+use crate::untyped::{items, string};
 
 use super::command_line::CommandLine;
 use super::limits;
@@ -20,11 +20,7 @@ fn no_user(user: &str) -> Failure {
 }
 
 fn find(client: &Client, user: &str) -> Result<Option<Value>> {
-    match client.get(&api_path(["users", user])) {
-        Ok(found) => Ok(Some(found)),
-        Err(error) if is_not_found(&error) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+    if_found(client.get(&api_path(["users", user])))
 }
 
 fn existing(client: &Client, user: &str) -> Result<Value> {
@@ -99,14 +95,10 @@ pub(super) fn delete_user(context: &CommandContext, command_line: &CommandLine) 
     let Some(found) = find(client, user)? else {
         return Ok(());
     };
-    let tags = found["tags"].as_array();
-    if tags.is_some_and(|tags| tags.iter().any(|tag| tag == "protected")) {
+    if items(&found, "tags").iter().any(|tag| tag == "protected") {
         change(client, found, json!({"tags": []}))?;
     }
-    match client.delete(&api_path(["users", user])) {
-        Err(error) if !is_not_found(&error) => Err(error.into()),
-        _ => Ok(()),
-    }
+    if_found(client.delete(&api_path(["users", user]))).map(drop)
 }
 
 pub(super) fn change_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
@@ -186,13 +178,13 @@ pub(super) fn hash_password(context: &CommandContext, command_line: &CommandLine
     let hash = context
         .client()?
         .get(&format!("/api/auth/hash_password/{}", encoded(password)))?;
-    print(&format!("{}\n", hash["ok"].as_str().unwrap_or_default()));
+    print(&format!("{}\n", string(&hash, "ok")));
     Ok(())
 }
 
 pub(super) fn list_users(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     command_line.banner("Listing users ...");
-    let fields: [&Field; 2] = [&("user", "name"), &("tags", "tags")];
+    let fields = [("user", "name"), ("tags", "tags")];
     rows::show(command_line, &fetch(context, "/api/users")?, &fields)
 }
 
@@ -221,23 +213,20 @@ pub(super) fn clear_permissions(
     ));
     let client = context.client()?;
     existing(client, user)?;
-    match client.delete(&api_path(["permissions", vhost, user])) {
-        Err(error) if !is_not_found(&error) => Err(error.into()),
-        _ => Ok(()),
-    }
+    if_found(client.delete(&api_path(["permissions", vhost, user]))).map(drop)
 }
 
-const PERMISSION: [&Field; 3] = [
-    &("configure", "configure"),
-    &("write", "write"),
-    &("read", "read"),
+const PERMISSION: &[Field] = &[
+    ("configure", "configure"),
+    ("write", "write"),
+    ("read", "read"),
 ];
 
 pub(super) fn list_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Listing permissions for vhost \"{vhost}\" ..."));
     let rows = fetch(context, &api_path(["vhosts", vhost, "permissions"]))?;
-    let fields: Vec<&Field> = [&("user", "user")].into_iter().chain(PERMISSION).collect();
+    let fields = [&[("user", "user")], PERMISSION].concat();
     rows::show(command_line, &rows, &fields)
 }
 
@@ -249,10 +238,7 @@ pub(super) fn list_user_permissions(
     command_line.banner(&format!("Listing permissions for user \"{user}\" ..."));
     existing(context.client()?, user)?;
     let rows = fetch(context, &api_path(["users", user, "permissions"]))?;
-    let fields: Vec<&Field> = [&("vhost", "vhost")]
-        .into_iter()
-        .chain(PERMISSION)
-        .collect();
+    let fields = [&[("vhost", "vhost")], PERMISSION].concat();
     rows::show(command_line, &rows, &fields)
 }
 
@@ -278,38 +264,22 @@ pub(super) fn clear_topic_permissions(
     command_line: &CommandLine,
 ) -> Result<()> {
     let vhost = command_line.vhost();
-    let user = command_line.arguments().first().map_or("", String::as_str);
-    let place = |user: &str| {
-        vec![
-            "topic-permissions".to_owned(),
-            vhost.into(),
-            user.to_owned(),
-        ]
+    let arguments = command_line.argument_strs();
+    let user = match arguments[..] {
+        [user, _exchange] => user,
+        _ => command_line.exact_arguments(["username"])?[0],
     };
-    let path = match command_line.arguments() {
-        [user, exchange] => {
-            let mut place = place(user);
-            place.push(exchange.clone());
-            api_path(place)
-        }
-        _ => {
-            let [user] = command_line.exact_arguments(["username"])?;
-            api_path(place(user))
-        }
-    };
+    let path = api_path(["topic-permissions", vhost].into_iter().chain(arguments));
     command_line.banner(&format!(
         "Clearing topic permissions for user \"{user}\" in vhost \"{vhost}\" ..."
     ));
-    match context.client()?.delete(&path) {
-        Err(error) if !is_not_found(&error) => Err(error.into()),
-        _ => Ok(()),
-    }
+    if_found(context.client()?.delete(&path)).map(drop)
 }
 
-const TOPIC: [&Field; 3] = [
-    &("exchange", "exchange"),
-    &("write", "write"),
-    &("read", "read"),
+const TOPIC: &[Field] = &[
+    ("exchange", "exchange"),
+    ("write", "write"),
+    ("read", "read"),
 ];
 
 pub(super) fn list_topic_permissions(
@@ -321,7 +291,7 @@ pub(super) fn list_topic_permissions(
         "Listing topic permissions for vhost \"{vhost}\" ..."
     ));
     let rows = fetch(context, &api_path(["vhosts", vhost, "topic-permissions"]))?;
-    let fields: Vec<&Field> = [&("user", "user")].into_iter().chain(TOPIC).collect();
+    let fields = [&[("user", "user")], TOPIC].concat();
     rows::show(command_line, &rows, &fields)
 }
 
@@ -335,7 +305,7 @@ pub(super) fn list_user_topic_permissions(
     ));
     existing(context.client()?, user)?;
     let rows = fetch(context, &api_path(["users", user, "topic-permissions"]))?;
-    let fields: Vec<&Field> = [&("vhost", "vhost")].into_iter().chain(TOPIC).collect();
+    let fields = [&[("vhost", "vhost")], TOPIC].concat();
     rows::show(command_line, &rows, &fields)
 }
 
@@ -372,7 +342,7 @@ pub(super) fn list_user_limits(context: &CommandContext, command_line: &CommandL
     let client = context.client()?;
     if command_line.has("global") {
         command_line.banner("Listing limits for all users ...");
-        let fields: [&Field; 2] = [&("user", "user"), &("limits", "value")];
+        let fields = [("user", "user"), ("limits", "value")];
         return rows::show(command_line, &fetch(context, "/api/user-limits")?, &fields);
     }
     let user = command_line.option("user").unwrap_or("guest");

@@ -4,9 +4,9 @@ use management_api::api_path;
 use serde_json::{Map, Value, json};
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
-use crate::failure::{EX_DATAERR, Failure, Result};
+use crate::failure::{EX_DATAERR, Failure, Result, if_found};
 use crate::terminal::{print, print_line};
+use crate::untyped::string;
 
 use super::command_line::CommandLine;
 use super::limits;
@@ -19,11 +19,7 @@ fn no_vhost(vhost: &str) -> Failure {
 }
 
 fn existing(context: &CommandContext, vhost: &str) -> Result<Value> {
-    match context.client()?.get(&api_path(["vhosts", vhost])) {
-        Ok(found) => Ok(found),
-        Err(error) if is_not_found(&error) => Err(no_vhost(vhost)),
-        Err(error) => Err(error.into()),
-    }
+    if_found(context.client()?.get(&api_path(["vhosts", vhost])))?.ok_or_else(|| no_vhost(vhost))
 }
 
 /// Returns the virtual host metadata that the options set.
@@ -45,33 +41,22 @@ pub(super) fn add_vhost(context: &CommandContext, command_line: &CommandLine) ->
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Adding vhost \"{vhost}\" ..."));
     let client = context.client()?;
-    match client.get(&api_path(["vhosts", vhost])) {
-        Ok(_) => Ok(()),
-        Err(error) if is_not_found(&error) => {
-            client.put(
-                &api_path(["vhosts", vhost]),
-                &metadata_from_options(command_line).into(),
-            )?;
-            // rabbitmq: the HTTP API grants the creator permissions, but rabbitmqctl grants none
-            let whoami = client.get("/api/whoami")?;
-            let user = whoami["name"].as_str().unwrap_or_default();
-            match client.delete(&api_path(["permissions", vhost, user])) {
-                Err(error) if !is_not_found(&error) => Err(error.into()),
-                _ => Ok(()),
-            }
-        }
-        Err(error) => Err(error.into()),
+    let path = api_path(["vhosts", vhost]);
+    if if_found(client.get(&path))?.is_some() {
+        return Ok(());
     }
+    client.put(&path, &metadata_from_options(command_line).into())?;
+    // rabbitmq: the HTTP API grants the creator permissions, but rabbitmqctl grants none
+    let whoami = client.get("/api/whoami")?;
+    let path = api_path(["permissions", vhost, string(&whoami, "name")]);
+    if_found(client.delete(&path)).map(drop)
 }
 
 pub(super) fn delete_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Deleting vhost \"{vhost}\" ..."));
-    match context.client()?.delete(&api_path(["vhosts", vhost])) {
-        Ok(()) => Ok(()),
-        Err(error) if is_not_found(&error) => Err(no_vhost(vhost)),
-        Err(error) => Err(error.into()),
-    }
+    let path = api_path(["vhosts", vhost]);
+    if_found(context.client()?.delete(&path))?.ok_or_else(|| no_vhost(vhost))
 }
 
 pub(super) fn list_vhosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
@@ -115,6 +100,10 @@ fn change(context: &CommandContext, vhost: &str, changes: Map<String, Value>) ->
     Ok(())
 }
 
+fn set_field(context: &CommandContext, vhost: &str, field: &str, value: Value) -> Result<()> {
+    change(context, vhost, Map::from_iter([(field.to_owned(), value)]))
+}
+
 pub(super) fn update_vhost_metadata(
     context: &CommandContext,
     command_line: &CommandLine,
@@ -132,11 +121,7 @@ pub(super) fn set_vhost_tags(context: &CommandContext, command_line: &CommandLin
     command_line.banner(&format!(
         "Setting tags for vhost \"{vhost}\" to [{listed}] ..."
     ));
-    change(
-        context,
-        vhost,
-        Map::from_iter([("tags".to_owned(), json!(tags))]),
-    )
+    set_field(context, vhost, "tags", json!(tags))
 }
 
 pub(super) fn protect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
@@ -171,11 +156,7 @@ pub(super) fn restart_vhost(context: &CommandContext, command_line: &CommandLine
 pub(super) fn trace_on(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Starting tracing for vhost \"{vhost}\" ..."));
-    change(
-        context,
-        vhost,
-        Map::from_iter([("tracing".to_owned(), json!(true))]),
-    )?;
+    set_field(context, vhost, "tracing", json!(true))?;
     print_line(&format!("Trace enabled for vhost {vhost}"));
     Ok(())
 }
@@ -183,11 +164,7 @@ pub(super) fn trace_on(context: &CommandContext, command_line: &CommandLine) -> 
 pub(super) fn trace_off(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Stopping tracing for vhost \"{vhost}\" ..."));
-    change(
-        context,
-        vhost,
-        Map::from_iter([("tracing".to_owned(), json!(false))]),
-    )?;
+    set_field(context, vhost, "tracing", json!(false))?;
     print_line(&format!("Trace disabled for vhost {vhost}"));
     Ok(())
 }
@@ -220,7 +197,7 @@ pub(super) fn list_vhost_limits(
 ) -> Result<()> {
     if command_line.has("global") {
         command_line.banner("Listing limits for all vhosts ...");
-        let fields: [&Field; 2] = [&("vhost", "vhost"), &("limits", "value")];
+        let fields = [("vhost", "vhost"), ("limits", "value")];
         return rows::show(command_line, &fetch(context, "/api/vhost-limits")?, &fields);
     }
     let vhost = command_line.vhost();

@@ -2,12 +2,12 @@
 
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
-use serde_json::json;
 
 use crate::command_context::CommandContext;
 use crate::commands::wait::{is_ready, wait_until};
 use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 use crate::output::count_of;
+use crate::untyped::elements;
 
 use super::command_line::CommandLine;
 
@@ -59,8 +59,8 @@ pub(super) fn await_online_nodes(
                 return Ok(false);
             }
             let nodes = context.client()?.get("/api/nodes")?;
-            let nodes = nodes.as_array().into_iter().flatten();
-            Ok(nodes.filter(|node| node["running"] == json!(true)).count() >= count)
+            let nodes = elements(&nodes).iter();
+            Ok(nodes.filter(|node| node["running"] == true).count() >= count)
         },
     )
 }

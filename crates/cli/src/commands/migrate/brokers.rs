@@ -4,8 +4,8 @@ use management_api::{Client, Parameter, UPSTREAM_COMPONENT, api_path};
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, if_found};
+use crate::untyped::{items, string};
 
 use super::address::Address;
 use super::names;
@@ -20,16 +20,6 @@ pub(super) struct Brokers<'a> {
     pub(super) source: Source,
     pub(super) target: &'a Client,
     target_overview: Value,
-}
-
-/// Returns a string field, or an empty string if there is none.
-pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
-    object[field].as_str().unwrap_or_default()
-}
-
-/// Returns the items of a list field, or none if there is no such list.
-pub(super) fn items<'a>(object: &'a Value, field: &str) -> &'a [Value] {
-    object[field].as_array().map_or(&[], Vec::as_slice)
 }
 
 impl<'a> Brokers<'a> {
@@ -85,10 +75,7 @@ impl<'a> Brokers<'a> {
 
     /// Deletes an object on the target, unless it is gone already.
     pub(super) fn delete(&self, path: &str) -> Result<()> {
-        match self.target.delete(path) {
-            Err(error) if !is_not_found(&error) => Err(error.into()),
-            _ => Ok(()),
-        }
+        if_found(self.target.delete(path)).map(drop)
     }
 
     /// Returns the address at which the links reach the source.
@@ -97,7 +84,7 @@ impl<'a> Brokers<'a> {
             return Ok(address.clone());
         }
         let upstreams = self.own_parameters(UPSTREAM_COMPONENT)?;
-        let mut uris = upstreams.iter().map(|found| text(&found.value, "uri"));
+        let mut uris = upstreams.iter().map(|found| string(&found.value, "uri"));
         if let Some((address, _)) = uris.find_map(|uri| Address::parse(uri, ["amqp", "amqps"]).ok())
         {
             return Ok(address);

@@ -8,8 +8,9 @@ use serde_json::Value;
 
 use crate::failure::Result;
 use crate::output::count_of;
+use crate::untyped::string;
 
-use super::brokers::{Brokers, text};
+use super::brokers::Brokers;
 use super::names::{CONSUMER_TAG, UPSTREAM};
 use super::queues::{Exclusion, Queues};
 
@@ -54,18 +55,18 @@ fn without_links(connections: &[Value], consumers: &[Value], link_user: &str) ->
     let mut links = BTreeSet::new();
     let mut consumed: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for consumer in consumers {
-        let connection = text(&consumer["channel_details"], "connection_name");
+        let connection = string(&consumer["channel_details"], "connection_name");
         if consumer["consumer_tag"] == CONSUMER_TAG {
             links.insert(connection);
         } else {
             let queues = consumed.entry(connection).or_default();
-            queues.insert(text(&consumer["queue"], "name"));
+            queues.insert(string(&consumer["queue"], "name"));
         }
     }
     let clients = connections.iter().filter_map(|connection| {
-        let name = text(connection, "name");
+        let name = string(connection, "name");
         let properties = &connection["client_properties"];
-        let client = text(properties, "connection_name");
+        let client = string(properties, "connection_name");
         let has_link_user = connection["user"] == link_user;
         if links.contains(name) || (has_link_user && client.contains(UPSTREAM)) {
             return None;
@@ -74,9 +75,9 @@ fn without_links(connections: &[Value], consumers: &[Value], link_user: &str) ->
         Some(SourceClient {
             connection: name.to_owned(),
             client: client.to_owned(),
-            user: text(connection, "user").to_owned(),
-            vhost: text(connection, "vhost").to_owned(),
-            protocol: text(connection, "protocol").to_owned(),
+            user: string(connection, "user").to_owned(),
+            vhost: string(connection, "vhost").to_owned(),
+            protocol: string(connection, "protocol").to_owned(),
             queues: queues.map(|queue| (*queue).to_owned()).collect(),
             may_be_link: has_link_user && properties.is_null(),
         })
@@ -104,7 +105,7 @@ pub(super) fn stranded_messages(brokers: &Brokers, queues: &Queues) -> Result<Ve
     }
     let exchanges = "/api/exchanges?disable_stats=true&columns=vhost,name,type";
     for exchange in brokers.source.list(exchanges)? {
-        let (vhost, name) = (text(&exchange, "vhost"), text(&exchange, "name"));
+        let (vhost, name) = (string(&exchange, "vhost"), string(&exchange, "name"));
         if exchange["type"] != "x-delayed-message" || !brokers.covers(vhost) {
             continue;
         }

@@ -9,10 +9,10 @@ use management_api::definitions::LISTS;
 use management_api::{ImportItem, ImportPlan, ImportReport, SHOVEL_COMPONENT, Shovel, api_path};
 use serde_json::{Value, json};
 
-use crate::commands::delete::is_not_found;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, is_not_found};
+use crate::untyped::{items, string};
 
-use super::brokers::{Brokers, items, text};
+use super::brokers::Brokers;
 use super::links::ALL_OTHER_UPSTREAMS;
 use super::names;
 use super::queues::{Exclusion, QueueId, Queues, id_of, is_internal};
@@ -110,16 +110,18 @@ impl Import {
         self.retain("global_parameters", |_| false);
         let permissions = ["permissions", "topic_permissions"].into_iter();
         let permissions = permissions.flat_map(|list| items(&self.definitions, list));
-        let users: BTreeSet<String> = permissions.map(|item| text(item, "user").into()).collect();
-        self.retain("users", |user| users.contains(text(user, "name")));
+        let users: BTreeSet<String> = permissions
+            .map(|item| string(item, "user").into())
+            .collect();
+        self.retain("users", |user| users.contains(string(user, "name")));
     }
 
     fn drop_what_belongs_to_source(&mut self, queues: &Queues) {
         self.retain("global_parameters", |item| {
-            !PARAMETERS_OF_BROKER.contains(&text(item, "name"))
+            !PARAMETERS_OF_BROKER.contains(&string(item, "name"))
         });
         for list in ["policies", "parameters"] {
-            self.retain(list, |item| !names::is_of_migration(text(item, "name")));
+            self.retain(list, |item| !names::is_of_migration(string(item, "name")));
         }
         self.retain("parameters", |item| !is_one_off_shovel(item));
         self.retain("exchanges", |exchange| !is_internal(exchange));
@@ -137,11 +139,12 @@ impl Import {
         let (queues, exchanges) = (ids("queues"), ids("exchanges"));
         self.retain("bindings", |binding| {
             let id = |end: &str| -> QueueId {
-                (text(binding, "vhost").into(), text(binding, end).into())
+                (string(binding, "vhost").into(), string(binding, end).into())
             };
-            let has_exchange =
-                |end: &str| text(binding, end).starts_with("amq.") || exchanges.contains(&id(end));
-            let has_destination = match text(binding, "destination_type") {
+            let has_exchange = |end: &str| {
+                string(binding, end).starts_with("amq.") || exchanges.contains(&id(end))
+            };
+            let has_destination = match string(binding, "destination_type") {
                 "queue" => queues.contains(&id("destination")),
                 _ => has_exchange("destination"),
             };
@@ -209,12 +212,12 @@ impl Import {
     fn drop_existing(&mut self, target: &Value) {
         // A virtual host without queues, such as a new broker's `/`, takes the source's settings.
         let used = items(target, "queues").iter();
-        let used: BTreeSet<&str> = used.map(|queue| text(queue, "vhost")).collect();
+        let used: BTreeSet<&str> = used.map(|queue| string(queue, "vhost")).collect();
         let mut kept = Vec::new();
         for (list, kind, fields) in REPLACEABLE {
             let existing = items(target, list).iter();
             let existing: BTreeMap<_, _> = existing
-                .filter(|ours| list != "vhosts" || used.contains(text(ours, "name")))
+                .filter(|ours| list != "vhosts" || used.contains(string(ours, "name")))
                 .map(|ours| (identity(ours), ours))
                 .collect();
             self.retain(list, |theirs| {
@@ -280,7 +283,7 @@ impl Import {
         let report = report.map_err(|error| Failure::from(error).while_doing("import"))?;
         let mut report: ImportReport = serde_json::from_value(report)?;
         for shovel in &shovels {
-            let (vhost, name) = (text(shovel, "vhost"), text(shovel, "name"));
+            let (vhost, name) = (string(shovel, "vhost"), string(shovel, "name"));
             let path = api_path(["parameters", SHOVEL_COMPONENT, vhost, name]);
             let paused = target
                 .put(&path, &json!({"value": shovel["value"]}))
@@ -312,7 +315,7 @@ fn is_one_off_shovel(parameter: &Value) -> bool {
 fn identity(object: &Value) -> (String, String) {
     let parts = ["component", "name", "user", "exchange"].into_iter();
     let parts: Vec<&str> = parts.filter_map(|field| object[field].as_str()).collect();
-    (text(object, "vhost").to_owned(), parts.join("/"))
+    (string(object, "vhost").to_owned(), parts.join("/"))
 }
 
 /// Names the fields in which two versions of an object differ. It shows no values, because some

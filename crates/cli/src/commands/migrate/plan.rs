@@ -19,9 +19,10 @@ use crate::commands::definitions::{describe, summarize_counts};
 use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::output::count_of;
+use crate::untyped::{items, string};
 
 use super::address::Address;
-use super::brokers::{Brokers, items, text};
+use super::brokers::Brokers;
 use super::import::Import;
 use super::queues::{self, QueueId};
 
@@ -94,8 +95,8 @@ impl Plan {
         let mut report = Report {
             source: format!(
                 "{} {}",
-                text(&source.overview, "product_name"),
-                text(&source.overview, "product_version")
+                string(&source.overview, "product_name"),
+                string(&source.overview, "product_version")
             ),
             amqp: link_address.to_string(),
             queues: queues::moved(&queues).count(),

@@ -3,7 +3,8 @@
 use fancy_regex::Regex;
 use serde_json::Value;
 
-use super::brokers::{items, text};
+use crate::untyped::{items, string};
+
 use super::queues::QueueId;
 
 /// Policy keys that make a broker skip the policy for a quorum queue, and that an import keeps.
@@ -26,9 +27,9 @@ struct Entry<'a> {
 impl<'a> Entry<'a> {
     fn new(object: &'a Value, body: &'a Value) -> Self {
         Self {
-            vhost: text(object, "vhost"),
-            name: text(object, "name"),
-            pattern: Regex::new(text(body, "pattern")).ok(),
+            vhost: string(object, "vhost"),
+            name: string(object, "name"),
+            pattern: Regex::new(string(body, "pattern")).ok(),
             body,
         }
     }
@@ -38,7 +39,7 @@ impl<'a> Entry<'a> {
     }
 
     fn applies_to(&self, (vhost, queue): &QueueId, kind: &str) -> bool {
-        let has_type = match text(self.body, "apply-to") {
+        let has_type = match string(self.body, "apply-to") {
             "" | "all" | "queues" => true,
             other => other.strip_suffix("_queues") == Some(kind),
         };

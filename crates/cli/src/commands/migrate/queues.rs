@@ -7,8 +7,9 @@ use serde_json::Value;
 
 use crate::failure::Result;
 use crate::queue_counts;
+use crate::untyped::{items, string};
 
-use super::brokers::{Brokers, items, text};
+use super::brokers::Brokers;
 
 /// A virtual host and a queue name.
 pub(super) type QueueId = (String, String);
@@ -97,16 +98,16 @@ impl Exclusion {
 impl Queue {
     pub(super) fn from_json(json: &Value) -> Self {
         // rabbitmq: a list without statistics can have the name of the type's Erlang module
-        let kind = text(json, "type");
+        let kind = string(json, "type");
         let kind = kind.strip_prefix("rabbit_").unwrap_or(kind);
         let kind = kind.strip_suffix("_queue").unwrap_or(kind);
         let excluded = if json["exclusive"] == true || json["owner_pid_details"].is_object() {
             Some(Exclusion::Exclusive)
         } else if json["auto_delete"] == true {
             Some(Exclusion::AutoDelete)
-        } else if text(json, "name").starts_with("amq.") {
+        } else if string(json, "name").starts_with("amq.") {
             Some(Exclusion::ServerNamed)
-        } else if text(json, "name") == DEFAULT_DEAD_LETTER_QUEUE {
+        } else if string(json, "name") == DEFAULT_DEAD_LETTER_QUEUE {
             Some(Exclusion::DefaultDeadLetters)
         } else if is_internal(json) {
             Some(Exclusion::Internal)
@@ -140,7 +141,10 @@ pub(super) fn is_internal(object: &Value) -> bool {
 
 /// Returns the virtual host and the name of an object.
 pub(super) fn id_of(object: &Value) -> QueueId {
-    (text(object, "vhost").into(), text(object, "name").into())
+    (
+        string(object, "vhost").into(),
+        string(object, "name").into(),
+    )
 }
 
 fn by_id(listed: &[Value]) -> Queues {

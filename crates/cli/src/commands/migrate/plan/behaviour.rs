@@ -5,8 +5,9 @@ use serde_json::Value;
 use settings::rabbitmq_differences;
 
 use crate::failure::Result;
+use crate::untyped::string;
 
-use super::super::brokers::{Brokers, text};
+use super::super::brokers::Brokers;
 use super::super::import::item;
 use super::super::queues::Queues;
 use super::{CONFIGURATION, Report};
@@ -23,7 +24,7 @@ pub(super) fn check(brokers: &Brokers, queues: &Queues, report: &mut Report) -> 
         return Ok(());
     }
     report.differences.extend(differences(&ours, None));
-    if text(&source.overview, "product_version").starts_with("3.")
+    if string(&source.overview, "product_version").starts_with("3.")
         && queues.values().any(|queue| queue.kind == "quorum")
     {
         let finding = item("queue_type", "", "quorum", DELIVERY_LIMIT);

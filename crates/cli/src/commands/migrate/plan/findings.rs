@@ -11,9 +11,10 @@ use serde_json::Value;
 use crate::compatibility::BUILT_IN_PLUGINS;
 use crate::failure::Result;
 use crate::output::count_of;
+use crate::untyped::{items, string};
 
 use super::super::address::Address;
-use super::super::brokers::{Brokers, items, text};
+use super::super::brokers::Brokers;
 use super::super::clients;
 use super::super::import::{Import, item};
 use super::super::names::UPSTREAM;
@@ -101,9 +102,9 @@ pub(super) fn of_permissions(
         .filter(|permission| permission["user"] == user)
         .map(|permission| {
             // rabbitmq: an empty pattern permits nothing
-            let pattern = Some(text(permission, "read")).filter(|pattern| !pattern.is_empty());
+            let pattern = Some(string(permission, "read")).filter(|pattern| !pattern.is_empty());
             let regex = Regex::new(pattern.unwrap_or("^$")).ok();
-            (text(permission, "vhost"), regex)
+            (string(permission, "vhost"), regex)
         })
         .collect();
     for ((vhost, name), _) in queues::moved(queues) {

@@ -10,9 +10,10 @@ use serde_json::Value;
 
 use crate::failure::Result;
 use crate::output::count_of;
+use crate::untyped::string;
 
 use super::super::address::Address;
-use super::super::brokers::{Brokers, text};
+use super::super::brokers::Brokers;
 use super::super::clients;
 use super::super::import::item;
 use super::super::queues::{self, Queues};
@@ -46,7 +47,7 @@ impl Usage {
     fn of_connections(connections: &[Value], field: &str, name: &str) -> Self {
         let mut usage = Self::default();
         for connection in connections {
-            if text(connection, field) == name {
+            if string(connection, field) == name {
                 usage.connections += 1;
                 usage.channels += connection["channels"].as_u64().unwrap_or(0);
             }
@@ -69,7 +70,7 @@ pub(super) fn check(
     let clients = clients::of_source(brokers)?.into_iter();
     let clients: BTreeSet<String> = clients.map(|client| client.connection).collect();
     connections.retain(|connection| {
-        !brokers.covers(text(connection, "vhost")) || clients.contains(text(connection, "name"))
+        !brokers.covers(string(connection, "vhost")) || clients.contains(string(connection, "name"))
     });
     let nodes: Vec<Value> = brokers.target.get_as("/api/nodes")?;
     let mut links: BTreeMap<&str, u64> = BTreeMap::new();
@@ -125,7 +126,7 @@ fn channel_max(connections: &[Value], address: &Address) -> u64 {
 
 /// Returns the entry of a list of limits that belongs to this virtual host or user.
 fn limits_of<'a>(list: &'a [Value], kind: &str, name: &str) -> Option<&'a Value> {
-    let found = list.iter().find(|entry| text(entry, kind) == name);
+    let found = list.iter().find(|entry| string(entry, kind) == name);
     found.map(|entry| &entry["value"])
 }
 

@@ -6,8 +6,9 @@ use settings::ByteSize;
 use crate::failure::Result;
 use crate::output::bytes;
 use crate::queue_counts;
+use crate::untyped::string;
 
-use super::super::brokers::{Brokers, text};
+use super::super::brokers::Brokers;
 use super::super::import::item;
 use super::super::queues::{Queues, id_of};
 use super::{CONFIGURATION, Report};
@@ -23,7 +24,7 @@ pub(super) fn check(brokers: &Brokers, queues: &Queues, report: &mut Report) -> 
     };
     let source_limit = if source.is_sluicemq() {
         size_limit(&source.get(CONFIGURATION)?).unwrap_or(limit)
-    } else if text(&source.overview, "product_version").starts_with("3.") {
+    } else if string(&source.overview, "product_version").starts_with("3.") {
         RABBITMQ_3_LIMIT
     } else {
         RABBITMQ_4_LIMIT
