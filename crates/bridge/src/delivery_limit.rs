@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use amqp::Table;
+use broker_core::federation::ASSUMED_DELIVERY_LIMIT;
 
-/// The default of RabbitMQ and of SluiceMQ.
-const USUAL_LIMIT: u64 = 20;
 /// The first release of RabbitMQ that does not count a nack towards the limit.
 const FREE_NACKS_SINCE: (u32, u32) = (4, 3);
 
@@ -37,13 +36,13 @@ impl DeliveryLimit {
 
     /// Returns whether it is below the usual limit.
     pub(crate) fn is_low(self) -> bool {
-        matches!(self, Self::Stated(limit) if limit < USUAL_LIMIT)
+        matches!(self, Self::Stated(limit) if limit < ASSUMED_DELIVERY_LIMIT)
     }
 
     /// Returns the margin of a message with this `x-delivery-count`.
     pub(crate) fn margin(self, count: u64) -> Margin {
         let limit = match self {
-            Self::Unknown => USUAL_LIMIT,
+            Self::Unknown => ASSUMED_DELIVERY_LIMIT,
             Self::Stated(limit) => limit,
             Self::Unlimited => return Margin::Wide,
         };

@@ -1,4 +1,5 @@
-//! The policy keys that federate a queue or an exchange.
+//! The policy keys that federate a queue or an exchange, and the constants of links that
+//! `sluicectl migrate` must know too.
 //!
 //! The links that connect to the upstreams are in the crate `bridge`.
 
@@ -15,6 +16,13 @@ const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
 
 /// The argument that marks what links declare on their upstreams.
 pub const INTERNAL_PURPOSE: &str = "x-internal-purpose";
+
+/// The most links of one connection. They fail together, and one task reads for all of them.
+pub const LINKS_PER_CONNECTION: u16 = 100;
+
+/// The delivery limit that a link assumes for a remote queue unless its definition states one. It
+/// is the default of RabbitMQ and of SluiceMQ.
+pub const ASSUMED_DELIVERY_LIMIT: u64 = 20;
 
 /// The upstreams that a policy selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -1,7 +1,8 @@
 //! `sluicectl`, the command line tool that manages a broker through its HTTP API.
 //!
-//! It uses only the public HTTP API and must not depend on the broker's crates. The exception is
-//! `settings`, which validates policy files without a broker and provides the rules for secrets.
+//! It reaches a broker only through the public HTTP API. Of the broker's crates it uses `settings`,
+//! to validate policy files and to mask secrets, and the constants of `broker-core` that a
+//! migration depends on.
 //!
 //! `invocation` selects the grammar. `native` defines that of `sluicectl` and `commands` implements
 //! it, with one module per group of commands. `rabbitmqctl` and `rabbitmqadmin` emulate RabbitMQ's

@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 
 use amqp_client::{ClientOptions, Connection, Endpoint};
 use broker_core::VhostName;
+use broker_core::federation::LINKS_PER_CONNECTION;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -21,9 +22,6 @@ use crate::endpoint::inbox::Inbox;
 use crate::endpoint::tls_files;
 use crate::error::LinkError;
 use crate::node::LinkNode;
-
-/// The most links of one connection. They fail together, and one task reads for all of them.
-const LINKS_PER_CONNECTION: u16 = 100;
 
 /// The groups that links use, so there are no more than links.
 static GROUPS: Mutex<Vec<Weak<Group>>> = Mutex::new(Vec::new());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use broker_core::federation::ASSUMED_DELIVERY_LIMIT;
 use management_api::api_path;
 use serde_json::Value;
 
@@ -10,8 +11,6 @@ use crate::failure::Result;
 use super::brokers::Brokers;
 use super::queues::{Queue, QueueId, id_of};
 
-/// The limit that a link assumes unless it is told another.
-const ASSUMED_LIMIT: u64 = 20;
 const COLUMNS: &str = "vhost,name,type,arguments,delivery_limit,effective_policy_definition";
 
 /// The limits that are lower than a link assumes.
@@ -37,7 +36,7 @@ fn low_limit(queue: &Value) -> Option<u64> {
         &queue["effective_policy_definition"]["delivery-limit"],
     ];
     let lowest = stated.into_iter().filter_map(Value::as_u64).min();
-    lowest.filter(|limit| *limit < ASSUMED_LIMIT)
+    lowest.filter(|limit| *limit < ASSUMED_DELIVERY_LIMIT)
 }
 
 #[cfg(test)]

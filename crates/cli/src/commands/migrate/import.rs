@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use broker_core::Metadata;
 use management_api::definitions::LISTS;
+use management_api::risk_checks::SKIPPED_STREAMS;
 use management_api::{ImportItem, ImportPlan, ImportReport, SHOVEL_COMPONENT, Shovel, api_path};
 use serde_json::{Value, json};
 
@@ -19,10 +21,10 @@ use super::queues::{Exclusion, QueueId, Queues, id_of, is_internal};
 
 /// Global parameters that describe the source itself. Federation needs distinct cluster names.
 const PARAMETERS_OF_BROKER: [&str; 4] = [
-    "cluster_name",
+    Metadata::CLUSTER_NAME,
     "internal_cluster_id",
-    "imported_definition_hash_value",
-    "skipped_streams",
+    Metadata::DEFINITIONS_HASH,
+    SKIPPED_STREAMS,
 ];
 
 /// Arguments that a quorum queue refuses, and that make no difference to clients.

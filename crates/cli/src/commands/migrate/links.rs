@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use broker_core::pattern::PATTERN_BYTES_MAX;
 use management_api::{FederationLink, Policy, SHOVEL_COMPONENT, UPSTREAM_COMPONENT, api_path};
 use serde_json::{Value, json};
 
@@ -22,8 +23,8 @@ use super::queues::{self, QueueId, Queues};
 /// [`UPSTREAM`] does.
 pub(super) const ALL_OTHER_UPSTREAMS: &str = "^[^(]";
 
-/// The broker accepts patterns of 4,096 bytes.
-const PATTERN_BYTES_MAX: usize = 4_000;
+/// The longest list of names in a pattern, which leaves space for the syntax around it.
+const LIST_BYTES_MAX: usize = PATTERN_BYTES_MAX - 96;
 /// The priority of the stand-in for no policy. Any policy that is added later takes precedence.
 const LOWEST_PRIORITY: i64 = -1_000_000;
 
@@ -166,7 +167,7 @@ fn patterns(names: &[&str]) -> Vec<String> {
     for name in names {
         let escaped = fancy_regex::escape(name);
         match lists.last_mut() {
-            Some(list) if list.len() + escaped.len() < PATTERN_BYTES_MAX => {
+            Some(list) if list.len() + escaped.len() < LIST_BYTES_MAX => {
                 list.push('|');
                 list.push_str(&escaped);
             }

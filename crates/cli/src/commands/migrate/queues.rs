@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use broker_core::federation::INTERNAL_PURPOSE;
 use management_api::{DEFAULT_DEAD_LETTER_QUEUE, api_path};
 use serde_json::Value;
 
@@ -136,7 +137,7 @@ impl Queue {
 
 /// Returns whether a federation link of another broker has declared this queue or exchange.
 pub(super) fn is_internal(object: &Value) -> bool {
-    object["arguments"]["x-internal-purpose"].is_string()
+    object["arguments"][INTERNAL_PURPOSE].is_string()
 }
 
 /// Returns the virtual host and the name of an object.

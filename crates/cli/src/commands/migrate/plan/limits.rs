@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use broker_core::federation::LINKS_PER_CONNECTION;
 use management_api::ImportItem;
 use serde_json::Value;
 
@@ -21,8 +22,6 @@ use super::Report;
 
 /// The default of both brokers.
 const CHANNEL_MAX_DEFAULT: u64 = 2_047;
-/// The most links that the target puts on one connection.
-const LINKS_PER_CONNECTION: u64 = 100;
 /// A link consumes on one channel, and has a second while it looks up its queue.
 const CHANNELS_PER_LINK: u64 = 2;
 
@@ -37,7 +36,7 @@ impl Usage {
     /// Returns the most that this many links need on the source, however they are spread over the nodes.
     fn of_links(links: u64, nodes: u64, channel_max: u64) -> Self {
         let used_nodes = nodes.max(1).min(links);
-        let shared_by = (channel_max / CHANNELS_PER_LINK).clamp(1, LINKS_PER_CONNECTION);
+        let shared_by = (channel_max / CHANNELS_PER_LINK).clamp(1, LINKS_PER_CONNECTION.into());
         Self {
             connections: used_nodes + (links - used_nodes) / shared_by,
             channels: links * CHANNELS_PER_LINK,
