@@ -36,8 +36,8 @@ pub(crate) struct CommandContext {
 impl CommandContext {
     /// Validates the options and loads the saved context. For each setting the precedence is:
     /// option, environment, saved context, a container's default user, built-in default.
-    pub(crate) fn new(shared: GlobalOptions) -> Result<Self> {
-        if shared
+    pub(crate) fn new(global: GlobalOptions) -> Result<Self> {
+        if global
             .timeout
             .is_some_and(|seconds| seconds.is_nan() || seconds < 0.0)
         {
@@ -46,7 +46,7 @@ impl CommandContext {
             ));
         }
         let contexts = SavedContexts::load()?;
-        let named = shared
+        let named = global
             .context
             .clone()
             .or_else(|| environment("SLUICECTL_CONTEXT"));
@@ -55,7 +55,7 @@ impl CommandContext {
             Some(name) => contexts.named(name)?.clone(),
         };
         Ok(Self {
-            global_options: shared,
+            global_options: global,
             context,
             client: OnceCell::new(),
         })
@@ -117,22 +117,22 @@ impl CommandContext {
     }
 
     fn client_options(&self) -> Result<ClientOptions> {
-        let shared = &self.global_options;
+        let global = &self.global_options;
         let user = first([
-            shared.user.clone(),
+            global.user.clone(),
             environment("SLUICECTL_USER"),
             self.context.user.clone(),
             default_user_variable("RABBITMQ_DEFAULT_USER"),
         ]);
         let password = first([
-            shared.password.clone(),
+            global.password.clone(),
             environment("SLUICECTL_PASSWORD"),
             self.context.password.clone(),
             default_user_variable("RABBITMQ_DEFAULT_PASS"),
         ]);
         let user = user.unwrap_or_else(|| USER_DEFAULT.into());
         let password = password.unwrap_or_else(|| USER_DEFAULT.into());
-        let ca = shared.ca.clone().or_else(|| self.context.ca.clone());
+        let ca = global.ca.clone().or_else(|| self.context.ca.clone());
         let named_url = self.named_url();
         let local_url = named_url.is_none().then(local_node::api_url).flatten();
         // A node's certificate rarely names a loopback address. The address comes from the node's
@@ -148,16 +148,16 @@ impl CommandContext {
             credentials: Some((user, password)),
             timeout: Some(self.timeout()),
             certificates,
-            insecure: shared.insecure || trusts_address,
+            insecure: global.insecure || trusts_address,
         })
     }
 
     /// Returns the token to log in with. `--user` and `--password` override the environment's token.
     fn access_token(&self) -> Option<String> {
-        let shared = &self.global_options;
-        let names_login = shared.user.is_some() || shared.password.is_some();
+        let global = &self.global_options;
+        let names_login = global.user.is_some() || global.password.is_some();
         let from_environment = environment("SLUICECTL_ACCESS_TOKEN").filter(|_| !names_login);
-        first([shared.access_token.clone(), from_environment])
+        first([global.access_token.clone(), from_environment])
     }
 
     /// Builds a client that uses the operator key of a local node, unless a user was named or a
@@ -169,10 +169,10 @@ impl CommandContext {
                 Failure::from(error).next_step("check --access-token or SLUICECTL_ACCESS_TOKEN")
             });
         }
-        let shared = &self.global_options;
+        let global = &self.global_options;
         let named = [
-            shared.user.clone(),
-            shared.password.clone(),
+            global.user.clone(),
+            global.password.clone(),
             environment("SLUICECTL_USER"),
             environment("SLUICECTL_PASSWORD"),
             self.context.user.clone(),
@@ -186,12 +186,12 @@ impl CommandContext {
 
     /// Returns the URL that `--url`, or `--host` and `--port`, select.
     pub(crate) fn url_option(&self) -> Option<String> {
-        let shared = &self.global_options;
-        if shared.host.is_none() && shared.port.is_none() {
-            return shared.url.clone();
+        let global = &self.global_options;
+        if global.host.is_none() && global.port.is_none() {
+            return global.url.clone();
         }
-        let host = host_in_url(shared.host.as_deref().unwrap_or("127.0.0.1"));
-        let port = shared.port.unwrap_or(PORT_DEFAULT);
+        let host = host_in_url(global.host.as_deref().unwrap_or("127.0.0.1"));
+        let port = global.port.unwrap_or(PORT_DEFAULT);
         Some(format!("http://{host}:{port}"))
     }
 
@@ -239,15 +239,15 @@ impl CommandContext {
         self.global_options.quiet
     }
 
-    /// Returns the columns of `--columns`, or else `usual`.
-    pub(crate) fn columns(&self, usual: &[(&str, &str)]) -> Vec<Column> {
+    /// Returns the columns of `--columns`, or else `defaults`.
+    pub(crate) fn columns(&self, defaults: &[(&str, &str)]) -> Vec<Column> {
         if self.has_columns() {
             let fields = self.global_options.columns.iter();
             return fields.map(|field| Column::of_field(field)).collect();
         }
-        let usual = usual.iter();
-        usual
-            .map(|(head, field)| Column::new(head, field))
+        let defaults = defaults.iter();
+        defaults
+            .map(|(header, field)| Column::new(header, field))
             .collect()
     }
 
@@ -259,10 +259,10 @@ impl CommandContext {
     pub(crate) fn print_rows(
         &self,
         rows: &[Value],
-        usual: &[(&str, &str)],
+        defaults: &[(&str, &str)],
         name: &str,
     ) -> Result<()> {
-        let columns = self.columns(usual);
+        let columns = self.columns(defaults);
         let format = self.format();
         if rows.is_empty() && format == Format::Table {
             self.print_status("no results");

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dash_goes_back_and_forth() {
+    fn dash_switches_to_the_previous_context() {
         let mut contexts = two();
         assert!(contexts.switch("-").is_err());
         contexts.switch("one").expect("a context");
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn using_the_current_one_again_keeps_the_way_back() {
+    fn switching_to_the_current_context_keeps_the_previous_one() {
         let mut contexts = two();
         for name in ["one", "two", "two"] {
             contexts.switch(name).expect("a context");
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_context_is_no_longer_in_use() {
+    fn removed_context_is_no_longer_current() {
         let mut contexts = two();
         contexts.switch("one").expect("a context");
         contexts.remove("one").expect("a context");

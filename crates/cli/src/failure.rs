@@ -67,9 +67,9 @@ impl Failure {
         self
     }
 
-    /// Makes "failed to `deed`" the headline, and turns the previous headline into the cause.
-    pub(crate) fn while_doing(mut self, deed: &str) -> Self {
-        let what = std::mem::replace(&mut self.what, format!("failed to {deed}"));
+    /// Makes "failed to `action`" the headline, and turns the previous headline into the cause.
+    pub(crate) fn while_doing(mut self, action: &str) -> Self {
+        let what = std::mem::replace(&mut self.what, format!("failed to {action}"));
         self.why = vec![match self.why.is_empty() {
             true => what,
             false => format!("{what} ({})", self.why.join("; ")),
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_says_what_why_and_the_next_command() {
+    fn failure_prints_headline_cause_and_next_step() {
         let failure = Failure::from(ClientError::Unreachable {
             url: "http://127.0.0.1:1".into(),
             why: "connection refused".into(),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_tried_comes_before_what_happened() {
+    fn while_doing_turns_the_headline_into_the_cause() {
         let failure = Failure::new(EX_DATAERR, "no such queue").while_doing("purge queue 'a'");
         insta::assert_snapshot!(failure.to_string(), @r"
         error: failed to purge queue 'a'
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_add_a_line() {
+    fn failure_escapes_control_characters() {
         let failure = Failure::new(EX_DATAERR, "a\nb")
             .why("c\x1b")
             .next_step("d\re");

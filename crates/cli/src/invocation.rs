@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn nouns_and_verbs_may_change_places() {
+    fn object_kind_may_precede_the_verb() {
         assert_eq!(
             invoked("sluicectl queues list"),
             native("sluicectl list queues")
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn verbs_from_memory_are_known_with_hyphens_and_underscores() {
+    fn rabbitmqctl_verbs_accept_hyphens_and_underscores() {
         for verb in ["list_queues", "list-queues"] {
             let line = format!("sluicectl -q {verb} name messages");
             assert_eq!(invoked(&line), rabbitmqctl_line(&line));

@@ -26,7 +26,7 @@ use crate::output::Format;
 #[command(after_help = after_help())]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    pub(crate) shared: GlobalOptions,
+    pub(crate) global: GlobalOptions,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -138,7 +138,7 @@ pub(crate) enum Command {
 /// Runs a native command.
 pub(crate) fn execute(arguments: Arguments) -> Result<()> {
     let Arguments {
-        mut shared,
+        mut global,
         command,
     } = arguments;
     match &command {
@@ -146,46 +146,46 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
         Command::Completions(completions) => return completions.run(),
         Command::ManPages(pages) => return pages.run(),
         Command::Dev(dev) => return dev.run(),
-        Command::Migrate(migrate) if migrate.json => shared.output = Some(Format::Json),
+        Command::Migrate(migrate) if migrate.json => global.output = Some(Format::Json),
         _ => {}
     }
-    let shell = &CommandContext::new(shared)?;
+    let context = &CommandContext::new(global)?;
     match command {
-        Command::Status(status) => status.run(shell),
-        Command::List(list) => list.run(shell),
-        Command::Show(show) => show.run(shell),
-        Command::Declare(declare) => declare.run(shell),
-        Command::Delete(delete) => delete.run(shell),
-        Command::Bind(bind) => bind.bind(shell),
-        Command::Unbind(bind) => bind.unbind(shell),
-        Command::Purge(purge) => purge.run(shell),
-        Command::Publish(publish) => publish.run(shell),
-        Command::Get(get) => get.run(shell),
-        Command::Consume(consume) => consume.run(shell),
-        Command::Peek(peek) => peek.run(shell),
-        Command::Move(moved) => moved.run(shell),
-        Command::Redrive(redrive) => redrive.run(shell),
-        Command::Route(route) => route.run(shell),
-        Command::Queue(queue) => queue.run(shell),
-        Command::Policy(policy) => policy.run(shell),
-        Command::Publisher(publisher) => publisher.run(shell),
-        Command::Shovel(shovel) => shovel.run(shell),
-        Command::Federation(federation) => federation.run(shell),
-        Command::Close(close) => close.run(shell),
-        Command::Definitions(definitions) => definitions.run(shell),
-        Command::Migrate(migrate) => migrate.run(shell),
-        Command::Backup(backup) => backup.run(shell),
-        Command::Cluster(cluster) => cluster.run(shell),
-        Command::Top(top) => top.run(shell),
-        Command::Disk(disk) => disk.run(shell),
-        Command::Wait(wait) => wait.run(shell),
-        Command::Events(events) => events.run(shell),
-        Command::Audit(audit) => audit.run(shell),
-        Command::Doctor(doctor) => doctor.run(shell),
-        Command::Health(check) => check.run(shell),
-        Command::Auth(auth) => auth.run(shell),
-        Command::Whoami => status::whoami(shell),
-        Command::Context(context) => context.run(shell),
+        Command::Status(status) => status.run(context),
+        Command::List(list) => list.run(context),
+        Command::Show(show) => show.run(context),
+        Command::Declare(declare) => declare.run(context),
+        Command::Delete(delete) => delete.run(context),
+        Command::Bind(bind) => bind.bind(context),
+        Command::Unbind(bind) => bind.unbind(context),
+        Command::Purge(purge) => purge.run(context),
+        Command::Publish(publish) => publish.run(context),
+        Command::Get(get) => get.run(context),
+        Command::Consume(consume) => consume.run(context),
+        Command::Peek(peek) => peek.run(context),
+        Command::Move(moved) => moved.run(context),
+        Command::Redrive(redrive) => redrive.run(context),
+        Command::Route(route) => route.run(context),
+        Command::Queue(queue) => queue.run(context),
+        Command::Policy(policy) => policy.run(context),
+        Command::Publisher(publisher) => publisher.run(context),
+        Command::Shovel(shovel) => shovel.run(context),
+        Command::Federation(federation) => federation.run(context),
+        Command::Close(close) => close.run(context),
+        Command::Definitions(definitions) => definitions.run(context),
+        Command::Migrate(migrate) => migrate.run(context),
+        Command::Backup(backup) => backup.run(context),
+        Command::Cluster(cluster) => cluster.run(context),
+        Command::Top(top) => top.run(context),
+        Command::Disk(disk) => disk.run(context),
+        Command::Wait(wait) => wait.run(context),
+        Command::Events(events) => events.run(context),
+        Command::Audit(audit) => audit.run(context),
+        Command::Doctor(doctor) => doctor.run(context),
+        Command::Health(check) => check.run(context),
+        Command::Auth(auth) => auth.run(context),
+        Command::Whoami => status::whoami(context),
+        Command::Context(command) => command.run(context),
         Command::Completions(completions) => completions.run(),
         Command::ManPages(pages) => pages.run(),
         Command::Dev(dev) => dev.run(),
@@ -217,26 +217,26 @@ mod tests {
     use super::*;
 
     /// Asserts that no argument has the id of a global option, because one value would set both.
-    fn check(command: &Grammar, shared: &HashSet<String>) {
+    fn check(command: &Grammar, global: &HashSet<String>) {
         for argument in command.get_arguments() {
             let id = argument.get_id().as_str();
-            assert!(!shared.contains(id), "{} {id}", command.get_name());
+            assert!(!global.contains(id), "{} {id}", command.get_name());
         }
         for inner in command.get_subcommands() {
-            check(inner, shared);
+            check(inner, global);
         }
     }
 
     #[test]
-    fn no_command_takes_the_name_of_a_shared_option() {
+    fn no_argument_has_the_id_of_a_global_option() {
         let grammar = Arguments::command();
-        let shared = grammar
+        let global = grammar
             .get_arguments()
             .map(|argument| argument.get_id().to_string());
-        let shared: HashSet<String> = shared.collect();
+        let global: HashSet<String> = global.collect();
         grammar.clone().debug_assert();
         for command in grammar.get_subcommands() {
-            check(command, &shared);
+            check(command, &global);
         }
     }
 }

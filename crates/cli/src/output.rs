@@ -43,9 +43,9 @@ pub(crate) struct Column {
 }
 
 impl Column {
-    pub(crate) fn new(head: &str, field: &str) -> Self {
+    pub(crate) fn new(header: &str, field: &str) -> Self {
         Self {
-            header: head.to_owned(),
+            header: header.to_owned(),
             field: field.to_owned(),
         }
     }
@@ -148,10 +148,10 @@ fn select_columns(rows: &[Value], columns: &[Column]) -> Value {
 
 fn csv_rows(rows: &[Value], columns: &[Column]) -> String {
     let line = |cells: Vec<String>| cells.join(",") + "\n";
-    let heads = columns
+    let headers = columns
         .iter()
         .map(|column| csv::cell(&column.field, None, Quoting::WhenNeeded));
-    let mut text = line(heads.collect());
+    let mut text = line(headers.collect());
     for row in rows {
         let cells = columns.iter().map(|column| {
             let value = field_at(row, &column.field);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_aligned_and_numbers_stand_to_the_right() {
+    fn table_right_aligns_numbers() {
         insta::assert_snapshot!(shown(Format::Table), @r#"
         NAME   MESSAGES  ARGUMENTS.X-QUEUE-TYPE
         a             3  quorum
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn csv_quotes_what_would_be_read_wrongly() {
+    fn csv_quotes_commas_and_quotation_marks() {
         insta::assert_snapshot!(shown(Format::Csv), @r#"
         name,messages,arguments.x-queue-type
         a,3,quorum
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_times_are_written_for_people() {
+    fn sizes_and_durations_have_units() {
         assert_eq!(bytes(1023), "1023 B");
         assert_eq!(bytes(10 << 20), "10.0 MiB");
         assert_eq!(duration_ms(900), "900 ms");

@@ -24,8 +24,8 @@ use self::settings::{Setting, Settings};
 pub(crate) fn run(words: Vec<String>) -> Result<()> {
     let (flags, rest) = take_flags(words)?;
     let mut arguments = native::parse(admin_command(rest));
-    let settings = merge(flags, &arguments.shared)?;
-    apply(&settings, &mut arguments.shared)?;
+    let settings = merge(flags, &arguments.global)?;
+    apply(&settings, &mut arguments.global)?;
     native::execute(arguments)
 }
 
@@ -110,8 +110,8 @@ fn declares_user(words: &[String]) -> bool {
 }
 
 /// Combines the flags with the environment and the configuration file.
-fn merge(flags: Settings, shared: &GlobalOptions) -> Result<Settings> {
-    if shared.url.is_some() && address::is_given(&flags) {
+fn merge(flags: Settings, global: &GlobalOptions) -> Result<Settings> {
+    if global.url.is_some() && address::is_given(&flags) {
         return Err(Failure::usage(
             "--url cannot be combined with --host, --port, --base-uri, --path-prefix or --use-tls",
         ));
@@ -122,7 +122,7 @@ fn merge(flags: Settings, shared: &GlobalOptions) -> Result<Settings> {
         ));
     }
     // The default settings may belong to another broker, which must not get their password.
-    let uses_defaults = shared.url.is_none() && shared.context.is_none();
+    let uses_defaults = global.url.is_none() && global.context.is_none();
     let mut settings = address::expand(flags)?;
     if uses_defaults {
         settings.fall_back_to(address::expand(Settings::from_environment()?)?);
@@ -138,26 +138,26 @@ fn merge(flags: Settings, shared: &GlobalOptions) -> Result<Settings> {
 }
 
 /// Fills the global options that the command line has left open.
-fn apply(settings: &Settings, shared: &mut GlobalOptions) -> Result<()> {
+fn apply(settings: &Settings, global: &mut GlobalOptions) -> Result<()> {
     let text = |setting| settings.get(setting).map(str::to_owned);
     let path = |setting| settings.get(setting).map(expand_home);
-    if shared.url.is_none() && address::is_given(settings) {
-        shared.url = Some(address::url(settings)?);
+    if global.url.is_none() && address::is_given(settings) {
+        global.url = Some(address::url(settings)?);
     }
-    shared.user = shared.user.take().or(text(Setting::User));
-    shared.password = shared.password.take().or(text(Setting::Password));
-    shared.vhost = shared.vhost.take().or(text(Setting::Vhost));
-    shared.ca = path(Setting::CaFile);
-    shared.tls_cert_file = path(Setting::CertificateFile);
-    shared.tls_key_file = path(Setting::KeyFile);
-    shared.insecure |= settings.has(Setting::Insecure);
-    shared.quiet |= settings.has(Setting::Quiet) || settings.has(Setting::NonInteractive);
+    global.user = global.user.take().or(text(Setting::User));
+    global.password = global.password.take().or(text(Setting::Password));
+    global.vhost = global.vhost.take().or(text(Setting::Vhost));
+    global.ca = path(Setting::CaFile);
+    global.tls_cert_file = path(Setting::CertificateFile);
+    global.tls_key_file = path(Setting::KeyFile);
+    global.insecure |= settings.has(Setting::Insecure);
+    global.quiet |= settings.has(Setting::Quiet) || settings.has(Setting::NonInteractive);
     if let Some(seconds) = settings.get(Setting::Timeout) {
         let invalid = |_| Failure::usage(format!("timeout '{seconds}' is not a number of seconds"));
-        shared.timeout = Some(seconds.parse().map_err(invalid)?);
+        global.timeout = Some(seconds.parse().map_err(invalid)?);
     }
     if let Some(style) = settings.get(Setting::TableStyle) {
-        shared.table_style = Some(TableStyle::from_str(style, true).map_err(|_| {
+        global.table_style = Some(TableStyle::from_str(style, true).map_err(|_| {
             Failure::usage(format!("unknown table style '{style}'"))
                 .next_step("use modern, borderless, ascii, dots, psql, markdown or sharp")
         })?);

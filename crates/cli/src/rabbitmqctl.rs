@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn our_own_verbs_stay_ours() {
+    fn native_verbs_are_not_rabbitmqctl_verbs() {
         assert!(
             is_rabbitmqctl_verb("list_queues")
                 && is_rabbitmqctl_verb("list-queues")

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_form_of_a_password_is_left() {
+    fn uri_passwords_and_password_hashes_are_redacted() {
         let mut upstream = json!({"value": {"uri": ["amqp://u:p@a", "amqp://b"], "max-hops": 1}});
         link(&mut upstream);
         assert_eq!(

@@ -47,14 +47,14 @@ impl Auth {
         let Self::Test(test) = self;
         let request = json!(test.request(context)?);
         let path = format!("/api{LOGIN_TEST_ROUTE}");
-        let answer = context
+        let response = context
             .client()?
             .post(&path, &request)
             .map_err(|error| Failure::from(error).while_doing("test the login"))?;
-        let report: LoginReport = serde_json::from_value(answer.clone()).map_err(|error| {
+        let report: LoginReport = serde_json::from_value(response.clone()).map_err(|error| {
             Failure::new(EX_SOFTWARE, "cannot read the broker's answer").why(error.to_string())
         })?;
-        context.print_result(&answer, || describe(&report))?;
+        context.print_result(&response, || describe(&report))?;
         match report.reason {
             Some(reason) => Err(Failure::new(EX_DATAERR, "the login is refused").why(reason)),
             None => Ok(()),
@@ -103,8 +103,8 @@ fn describe(report: &LoginReport) -> String {
         lines.extend(report.permissions.iter().map(|line| format!("  {line}")));
     }
     for check in &report.checks {
-        let answer = if check.allowed { "allowed" } else { "refused" };
-        lines.push(format!("{}: {answer}", check.check));
+        let outcome = if check.allowed { "allowed" } else { "refused" };
+        lines.push(format!("{}: {outcome}", check.check));
     }
     lines.iter().map(|line| escape::line(line) + "\n").collect()
 }

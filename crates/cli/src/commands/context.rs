@@ -44,7 +44,7 @@ pub(crate) enum ContextCommand {
 }
 
 impl ContextCommand {
-    pub(crate) fn run(&self, shell: &CommandContext) -> Result<()> {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let mut contexts = SavedContexts::load()?;
         match self {
             Self::Add {
@@ -53,69 +53,69 @@ impl ContextCommand {
                 login,
                 secret,
             } => {
-                let shared = shell.global_options();
-                if shared.insecure
-                    || shared.tls_cert_file.is_some()
-                    || shared.tls_key_file.is_some()
+                let global = context.global_options();
+                if global.insecure
+                    || global.tls_cert_file.is_some()
+                    || global.tls_key_file.is_some()
                 {
                     let what = "a context cannot store --insecure or a client certificate";
                     return Err(
                         Failure::usage(what).next_step("give these options with each command")
                     );
                 }
-                if shared.access_token.is_some() {
+                if global.access_token.is_some() {
                     let what = "a context cannot store an access token, because tokens expire";
                     return Err(Failure::usage(what).next_step("set SLUICECTL_ACCESS_TOKEN"));
                 }
-                let url = at.clone().or_else(|| shell.url_option());
-                let secret = secret.as_ref().or(shared.password.as_ref());
-                let context = SavedContext {
+                let url = at.clone().or_else(|| context.url_option());
+                let secret = secret.as_ref().or(global.password.as_ref());
+                let saved = SavedContext {
                     url: url.unwrap_or_else(|| URL_DEFAULT.to_owned()),
-                    user: login.clone().or(shared.user.clone()),
+                    user: login.clone().or(global.user.clone()),
                     password: secret.map(|secret| read_secret(secret)).transpose()?,
-                    vhost: shared.vhost.clone(),
-                    ca: shared.ca.clone(),
+                    vhost: global.vhost.clone(),
+                    ca: global.ca.clone(),
                 };
-                contexts.contexts.insert(name.clone(), context);
+                contexts.contexts.insert(name.clone(), saved);
                 if contexts.current.is_none() {
                     contexts.switch(name)?;
                 }
                 contexts.save()?;
-                shell.print_status(format!("context '{name}': saved"));
+                context.print_status(format!("context '{name}': saved"));
             }
             Self::Use { name } => {
                 let name = contexts.switch(name)?;
                 contexts.save()?;
-                shell.print_status(format!("switched to context '{name}'"));
+                context.print_status(format!("switched to context '{name}'"));
             }
             Self::Remove { name } => {
                 contexts.remove(name)?;
                 contexts.save()?;
-                shell.print_status(format!("context '{name}': removed"));
+                context.print_status(format!("context '{name}': removed"));
             }
             Self::List => {
                 let rows: Vec<_> = contexts
                     .contexts
                     .iter()
-                    .map(|(name, context)| {
+                    .map(|(name, saved)| {
                         let in_use = contexts.current.as_ref() == Some(name);
                         json!({
                             "current": if in_use { "*" } else { "" },
                             "name": name,
-                            "url": context.url,
-                            "user": context.user,
-                            "vhost": context.vhost,
+                            "url": saved.url,
+                            "user": saved.user,
+                            "vhost": saved.vhost,
                         })
                     })
                     .collect();
-                let usual = [
+                let defaults = [
                     ("", "current"),
                     ("NAME", "name"),
                     ("URL", "url"),
                     ("USER", "user"),
                     ("VHOST", "vhost"),
                 ];
-                shell.print_rows(&rows, &usual, "name")?;
+                context.print_rows(&rows, &defaults, "name")?;
             }
         }
         Ok(())

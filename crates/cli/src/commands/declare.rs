@@ -486,7 +486,7 @@ fn put(context: &CommandContext, what: &str, path: &str, body: &Value) -> Result
         .client()?
         .put(path, body)
         .map_err(|error| Failure::from(error).while_doing(&format!("declare {what}")))?;
-    let word = if created { "created" } else { "up to date" };
-    context.print_status(format!("{what}: {word}"));
+    let outcome = if created { "created" } else { "up to date" };
+    context.print_status(format!("{what}: {outcome}"));
     Ok(())
 }

@@ -91,20 +91,20 @@ pub(crate) fn export(context: &CommandContext, file: &str) -> Result<()> {
 
 pub(crate) fn import(context: &CommandContext, file: &str) -> Result<()> {
     let definitions = read(file)?;
-    let sign = progress::spinner(
+    let spinner = progress::spinner(
         &format!("importing {}", summarize_counts(&definitions)),
         context.quiet(),
     );
     let path = format!("{}?report=true", path(context));
     let imported = context.client()?.post(&path, &definitions);
-    sign.finish_and_clear();
-    let answer = imported.map_err(|error| {
+    spinner.finish_and_clear();
+    let response = imported.map_err(|error| {
         Failure::from(error)
             .while_doing(&format!("import {file}"))
             .next_step(format!("sluicectl definitions diff {file}"))
     })?;
     // RabbitMQ and earlier releases send no report.
-    if answer.is_null() {
+    if response.is_null() {
         context.print_status(format!(
             "sent {}; the broker did not report what it imported",
             summarize_counts(&definitions)
@@ -112,8 +112,8 @@ pub(crate) fn import(context: &CommandContext, file: &str) -> Result<()> {
         return Ok(());
     }
     match context.format() {
-        Format::Json | Format::Yaml => context.print_object(&answer)?,
-        _ => print_report(context, &serde_json::from_value::<ImportReport>(answer)?),
+        Format::Json | Format::Yaml => context.print_object(&response)?,
+        _ => print_report(context, &serde_json::from_value::<ImportReport>(response)?),
     }
     Ok(())
 }
@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_added_changed_and_only_here_is_told_apart() {
+    fn diff_marks_added_changed_and_broker_only_objects() {
         let ours = json!({
             "queues": [{"vhost": "/", "name": "a", "durable": true}, {"vhost": "/", "name": "old"}],
             "users": [{"name": "guest"}],

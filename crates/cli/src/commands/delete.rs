@@ -164,21 +164,21 @@ impl Delete {
                 let path = format!("{path}?if-unused={if_unused}");
                 (format!("exchange '{name}'"), path, *if_there)
             }
-            DeleteTarget::Vhost(thing) => thing.request("virtual host", &["vhosts"]),
-            DeleteTarget::User(thing) => thing.request("user", &["users"]),
-            DeleteTarget::Policy(thing) => thing.request("policy", &["policies", vhost]),
-            DeleteTarget::OperatorPolicy(thing) => {
-                thing.request("operator policy", &["operator-policies", vhost])
+            DeleteTarget::Vhost(object) => object.request("virtual host", &["vhosts"]),
+            DeleteTarget::User(object) => object.request("user", &["users"]),
+            DeleteTarget::Policy(object) => object.request("policy", &["policies", vhost]),
+            DeleteTarget::OperatorPolicy(object) => {
+                object.request("operator policy", &["operator-policies", vhost])
             }
-            DeleteTarget::Shovel(thing) => {
-                thing.request("shovel", &["parameters", SHOVEL_COMPONENT, vhost])
+            DeleteTarget::Shovel(object) => {
+                object.request("shovel", &["parameters", SHOVEL_COMPONENT, vhost])
             }
-            DeleteTarget::FederationUpstream(thing) => thing.request(
+            DeleteTarget::FederationUpstream(object) => object.request(
                 "federation upstream",
                 &["parameters", UPSTREAM_COMPONENT, vhost],
             ),
-            DeleteTarget::GlobalParameter(thing) => {
-                thing.request("global parameter", &["global-parameters"])
+            DeleteTarget::GlobalParameter(object) => {
+                object.request("global parameter", &["global-parameters"])
             }
             DeleteTarget::Permissions { user } => {
                 let path = api_path(["permissions", vhost, user]);
@@ -214,9 +214,9 @@ impl Delete {
 }
 
 impl NamedObject {
-    fn request(&self, what: &str, place: &[&str]) -> (String, String, bool) {
+    fn request(&self, what: &str, prefix: &[&str]) -> (String, String, bool) {
         let name = self.named.get();
-        let path = api_path(place.iter().copied().chain([name]));
+        let path = api_path(prefix.iter().copied().chain([name]));
         (format!("{what} '{name}'"), path, self.if_there)
     }
 }

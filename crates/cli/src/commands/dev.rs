@@ -24,10 +24,10 @@ const PROGRAM: &str = "sluicemq";
 /// its standard input closes, it sends SIGTERM to the processes, reads their output until the last
 /// one has exited, and removes the directory.
 const WATCHDOG_SCRIPT: &str = r#"
-    folder=$1; shift
+    dir=$1; shift
     read -r _; kill -TERM "$@"
     while read -r _; do :; done <&1
-    [ -z "$folder" ] || rm -rf -- "$folder"
+    [ -z "$dir" ] || rm -rf -- "$dir"
 "#;
 
 /// Run local brokers for development and testing.
@@ -87,7 +87,7 @@ impl DevCluster {
             .collect();
         // A new cluster secret for each run.
         let secret = new_secret();
-        let (news, coming) = mpsc::channel();
+        let (events, received) = mpsc::channel();
         let no_pipe =
             |error| Failure::new(EX_SOFTWARE, format!("failed to create a pipe: {error}"));
         let (output, written) = io::pipe().map_err(no_pipe)?;
@@ -116,22 +116,22 @@ impl DevCluster {
         let temporary = self.data_dir.is_none().then_some(dir.as_path());
         // Keep the handle until the end. The watchdog acts when its standard input closes, which
         // happens on `wait` or when this process exits.
-        let mut watch = spawn_watchdog(&ids, output, temporary)?;
+        let mut watchdog = spawn_watchdog(&ids, output, temporary)?;
         for (number, mut child) in children {
-            let news = news.clone();
+            let events = events.clone();
             std::thread::spawn(move || {
                 if let Some(stderr) = child.stderr.take() {
-                    forward_log(number, stderr, &news);
+                    forward_log(number, stderr, &events);
                 }
                 if let Ok(status) = child.wait() {
                     // The receiver is gone only when the command is ending.
-                    let _ = news.send(NodeEvent::Exited(number, status));
+                    let _ = events.send(NodeEvent::Exited(number, status));
                 }
             });
         }
-        drop(news);
-        for news in coming {
-            match news {
+        drop(events);
+        for event in received {
+            match event {
                 NodeEvent::Ready(number, line) => {
                     print(&format!("{}\n", format_urls(number, &line)))
                 }
@@ -139,7 +139,7 @@ impl DevCluster {
             }
         }
         // The nodes have exited. If the cleanup fails, a leftover directory is harmless.
-        let _ = watch.wait();
+        let _ = watchdog.wait();
         Ok(())
     }
 
@@ -147,7 +147,7 @@ impl DevCluster {
         let amqp = self.amqp_port.map_or(0, |first| first + (number - 1));
         let mut command = Command::new(program());
         command.arg("--data-dir").arg(data_dir);
-        let usual = [
+        let defaults = [
             format!("cluster.node={number}"),
             format!("listeners.amqp=127.0.0.1:{amqp}"),
             "listeners.management=127.0.0.1:0".to_owned(),
@@ -155,7 +155,7 @@ impl DevCluster {
             // The nodes' startup logs would bury the lines with their addresses.
             "log.level=warn".to_owned(),
         ];
-        for setting in usual.iter().chain(&self.settings) {
+        for setting in defaults.iter().chain(&self.settings) {
             command.arg("--set").arg(setting);
         }
         command.stdin(Stdio::null()).stderr(Stdio::piped());
@@ -203,7 +203,7 @@ fn spawn_watchdog(processes: &[u32], output: PipeReader, dir: Option<&Path>) -> 
 }
 
 /// Forwards a node's log to standard error, and sends an event when the node is ready.
-fn forward_log(number: u16, stderr: ChildStderr, news: &Sender<NodeEvent>) {
+fn forward_log(number: u16, stderr: ChildStderr, events: &Sender<NodeEvent>) {
     for line in BufReader::new(stderr)
         .lines()
         .map_while(std::result::Result::ok)
@@ -211,7 +211,7 @@ fn forward_log(number: u16, stderr: ChildStderr, news: &Sender<NodeEvent>) {
         match line.strip_prefix("ready ") {
             Some(ready) => {
                 // The receiver is gone only when the command is ending.
-                let _ = news.send(NodeEvent::Ready(number, ready.to_owned()));
+                let _ = events.send(NodeEvent::Ready(number, ready.to_owned()));
             }
             None => eprintln!("node {number}: {line}"),
         }
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_as_many_as_asked_for_and_differ() {
+    fn free_addresses_are_distinct() {
         let mut addresses = free_addresses(9).unwrap();
         addresses.sort();
         addresses.dedup();

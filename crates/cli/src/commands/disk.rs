@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_disk_comes_with_what_pins_it() {
+    fn disk_report_lists_pinned_segments() {
         let disk = json!({
             "journal_bytes": 134_221_824, "segment_bytes": 18_874_368, "paged_bytes": 0,
             "checkpoint_bytes": 16, "free_bytes": 5_u64 << 30, "free_limit_bytes": 50_000_000,

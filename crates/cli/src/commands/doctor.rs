@@ -22,14 +22,14 @@ impl Doctor {
         let client = context.client()?;
         let diagnosis = match client.get_as::<Diagnosis>("/api/diagnosis") {
             Err(ClientError::Refused { status: 404, .. }) => snapshot(client)?.diagnose(),
-            answer => answer?,
+            response => response?,
         };
         match context.format() {
             Format::Table => print(&text(&diagnosis.risks)),
             _ => {
                 let rows: Vec<Value> = diagnosis.risks.iter().map(|risk| json!(risk)).collect();
-                let usual = [("GRADE", "grade"), ("RISK", "risk"), ("NEXT", "next")];
-                context.print_rows(&rows, &usual, "risk")?;
+                let defaults = [("GRADE", "grade"), ("RISK", "risk"), ("NEXT", "next")];
+                context.print_rows(&rows, &defaults, "risk")?;
             }
         }
         Ok(())
@@ -45,43 +45,43 @@ fn snapshot(client: &Client) -> Result<BrokerSnapshot> {
             .get("/api/users/guest")
             .is_err_and(|error| is_not_found(&error))
     };
-    let mut seen = BrokerSnapshot {
+    let mut snapshot = BrokerSnapshot {
         listeners: overview["listeners"].take(),
         is_guest: me["name"] == "guest" && !lacks_guest(),
         ..BrokerSnapshot::default()
     };
     match client.get_as(&format!("/api/problems?limit={PROBLEMS_MAX}")) {
-        Ok(problems) => seen.problems = Some(problems),
+        Ok(problems) => snapshot.problems = Some(problems),
         Err(error) if is_not_found(&error) => {
-            seen.lacks(Input::Problems, "the broker has no list of problems");
+            snapshot.lacks(Input::Problems, "the broker has no list of problems");
         }
-        Err(error) => seen.lacks(Input::Problems, &error.to_string()),
+        Err(error) => snapshot.lacks(Input::Problems, &error.to_string()),
     }
     match client.get("/api/nodes") {
-        Ok(nodes) => seen.nodes = nodes,
-        Err(error) => seen.lacks(Input::Nodes, &error.to_string()),
+        Ok(nodes) => snapshot.nodes = nodes,
+        Err(error) => snapshot.lacks(Input::Nodes, &error.to_string()),
     }
     let queues = format!(
         "/api/queues?page=1&page_size={QUEUES_CHECKED_MAX}&sort=messages_ready&sort_reverse=true"
     );
     match client.get(&queues) {
         Ok(mut page) => {
-            seen.queue_count = page["total_count"].as_u64().unwrap_or_default();
-            seen.queues = page["items"].take();
+            snapshot.queue_count = page["total_count"].as_u64().unwrap_or_default();
+            snapshot.queues = page["items"].take();
         }
-        Err(error) => seen.lacks(Input::Queues, &error.to_string()),
+        Err(error) => snapshot.lacks(Input::Queues, &error.to_string()),
     }
     // The tags are a list, or one string in older versions of RabbitMQ.
     if !me["tags"].to_string().contains("administrator") {
-        seen.lacks(Input::AllVhosts, "the user is not an administrator");
-        return Ok(seen);
+        snapshot.lacks(Input::AllVhosts, "the user is not an administrator");
+        return Ok(snapshot);
     }
     match client.get(&format!("/api/global-parameters/{SKIPPED_STREAMS}")) {
-        Ok(mut parameter) => seen.skipped_streams = parameter["value"].take(),
+        Ok(mut parameter) => snapshot.skipped_streams = parameter["value"].take(),
         Err(error) if is_not_found(&error) => {}
-        Err(error) => seen.lacks(Input::AllVhosts, &error.to_string()),
+        Err(error) => snapshot.lacks(Input::AllVhosts, &error.to_string()),
     }
-    Ok(seen)
+    Ok(snapshot)
 }
 
 fn text(risks: &[Risk]) -> String {
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn the_greatest_risks_come_first() {
-        let seen = BrokerSnapshot {
+        let snapshot = BrokerSnapshot {
             nodes: json!([
                 {"name": "a", "running": true, "mem_used": 90, "mem_limit": 100,
                  "disk_free": 5, "disk_free_limit": 10, "disk_free_alarm": true},
@@ -129,7 +129,7 @@ mod tests {
                             "messages_ready": 5, "consumers": 0, "arguments": {"x-max-length": 9}}]),
             ..BrokerSnapshot::default()
         };
-        let risks = seen.diagnose().risks;
+        let risks = snapshot.diagnose().risks;
         insta::assert_snapshot!(text(&risks), @r"
         NOW   node a is blocking publishers: disk alarm (5 B free)
               sluicectl top --by bytes; sluicectl queue disk NAME
@@ -152,7 +152,7 @@ mod tests {
             duration_ms: 61_000,
             ..problem("disk-alarm", "a")
         };
-        let seen = BrokerSnapshot {
+        let snapshot = BrokerSnapshot {
             problems: Some(Problems {
                 total: 2,
                 items: vec![alarm],
@@ -164,7 +164,7 @@ mod tests {
             ]),
             ..BrokerSnapshot::default()
         };
-        insta::assert_snapshot!(text(&seen.diagnose().risks), @r"
+        insta::assert_snapshot!(text(&snapshot.diagnose().risks), @r"
         NOW   node a is blocking all publishers (for 1 min 1 s): disk alarm
               enlarge the disk; see sluicectl disk
         SOON  1 more problem not shown
@@ -189,7 +189,7 @@ mod tests {
             problem("store-limit", "a"),
             problem("vhost-disk-limit", "shop"),
         ];
-        let seen = BrokerSnapshot {
+        let snapshot = BrokerSnapshot {
             problems: Some(Problems {
                 total: 3,
                 items: listed.into(),
@@ -202,7 +202,7 @@ mod tests {
             ]),
             ..BrokerSnapshot::default()
         };
-        let mut added = seen.diagnose().risks;
+        let mut added = snapshot.diagnose().risks;
         added.retain(|risk| risk.problem.is_none());
         let added: Vec<String> = added.into_iter().map(|risk| risk.risk).collect();
         let wanted = [
@@ -217,33 +217,33 @@ mod tests {
 
     #[test]
     fn a_broker_without_risks_has_none() {
-        let seen = BrokerSnapshot {
+        let snapshot = BrokerSnapshot {
             nodes: json!([{"name": "a", "running": true}, {"name": "b", "running": true}]),
             ..BrokerSnapshot::default()
         };
-        assert_eq!(text(&seen.diagnose().risks), "no risks found\n");
+        assert_eq!(text(&snapshot.diagnose().risks), "no risks found\n");
     }
 
     #[test]
     fn a_broken_link_is_reported_with_both_nodes() {
-        let seen = BrokerSnapshot {
+        let snapshot = BrokerSnapshot {
             nodes: json!([
                 {"name": "a", "running": true, "partitions": ["b"]},
                 {"name": "b", "running": true},
             ]),
             ..BrokerSnapshot::default()
         };
-        let risks = seen.diagnose().risks.into_iter();
+        let risks = snapshot.diagnose().risks.into_iter();
         let found: Vec<String> = risks.map(|risk| risk.risk).collect();
         assert_eq!(found, ["node a reaches node b only through another node"]);
     }
 
     fn report(node: Value) -> String {
-        let seen = BrokerSnapshot {
+        let snapshot = BrokerSnapshot {
             nodes: json!([node, {"name": "b"}]),
             ..BrokerSnapshot::default()
         };
-        text(&seen.diagnose().risks)
+        text(&snapshot.diagnose().risks)
     }
 
     #[test]
@@ -278,12 +278,12 @@ mod tests {
 
     #[test]
     fn checks_that_could_not_run_are_listed() {
-        let mut seen = BrokerSnapshot {
+        let mut snapshot = BrokerSnapshot {
             queue_count: 2,
             ..BrokerSnapshot::default()
         };
-        seen.lacks(Input::Nodes, "Not monitor user");
-        let shown = text(&seen.diagnose().risks);
+        snapshot.lacks(Input::Nodes, "Not monitor user");
+        let shown = text(&snapshot.diagnose().risks);
         assert!(
             shown.starts_with("SKIP  could not check the nodes"),
             "{shown}"
@@ -297,12 +297,12 @@ mod tests {
     #[test]
     fn only_a_policy_with_a_limit_counts_as_limiting_a_queue() {
         let with_policy = |definition: Value| {
-            let seen = BrokerSnapshot {
+            let snapshot = BrokerSnapshot {
                 queues: json!([{"name": "q", "vhost": "/", "policy": "p",
                                 "effective_policy_definition": definition}]),
                 ..BrokerSnapshot::default()
             };
-            text(&seen.diagnose().risks)
+            text(&snapshot.diagnose().risks)
         };
         assert_eq!(with_policy(json!({"capacity": 9})), "no risks found\n");
         assert!(with_policy(json!({"message-ttl": 9})).contains("capacity to policy 'p'"));

@@ -32,7 +32,7 @@ impl Events {
                 .why(error.to_string())
                 .next_step("sluicectl wait ready; sluicectl events")
         };
-        let mut seen = 0;
+        let mut printed = 0;
         for line in client.lines(&path)? {
             let line = line.map_err(broken)?;
             // Other lines are keep-alives or repeat the event name, which the data also has.
@@ -40,8 +40,8 @@ impl Events {
                 continue;
             };
             show(context, &serde_json::from_str(data.trim())?)?;
-            seen += 1;
-            if self.count == Some(seen) {
+            printed += 1;
+            if self.count == Some(printed) {
                 break;
             }
         }

@@ -33,8 +33,8 @@ impl HealthCheck {
 }
 
 fn api_check(client: &Client, check: &str) -> Result<Value> {
-    let answer = client.get(&format!("/api/health/checks/{check}"));
-    answer.map_err(|error| match error {
+    let response = client.get(&format!("/api/health/checks/{check}"));
+    response.map_err(|error| match error {
         ClientError::Refused { status: 404, .. } => {
             Failure::usage(format!("unknown health check '{check}'"))
                 .next_step("sluicectl health --help")
@@ -45,8 +45,8 @@ fn api_check(client: &Client, check: &str) -> Result<Value> {
 
 /// Runs the probe `live` or `ready`. An address that serves no probes is a usage error.
 pub(crate) fn probe(client: &Client, check: &str) -> Result<()> {
-    let answer = client.probe(&format!("/healthz/{check}"));
-    answer.map_err(|error| match error {
+    let response = client.probe(&format!("/healthz/{check}"));
+    response.map_err(|error| match error {
         ClientError::Refused { status: 404, .. } => {
             let url = client.url();
             Failure::usage(format!("cannot check whether the node at {url} is {check}"))

@@ -76,10 +76,10 @@ impl Publish {
         let client = context.client()?;
         let bar = crate::progress::bar(self.count, "published", context.quiet() || self.count < 2);
         for _ in 0..self.count {
-            let answer = client
+            let response = client
                 .post(&path, &body)
                 .map_err(|error| Failure::from(error).while_doing("publish"))?;
-            if answer["routed"] != true && !self.may_be_lost {
+            if response["routed"] != true && !self.may_be_lost {
                 return Err(self.unroutable());
             }
             bar.inc(1);
@@ -175,15 +175,15 @@ impl Get {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let queue = self.queue.as_deref().or(self.queue_option.as_deref());
         let queue = queue.unwrap_or_default();
-        let got = fetch_messages(
+        let messages = fetch_messages(
             context.client()?,
             context.vhost(),
             queue,
             self.count,
             self.ack,
         )?;
-        show_messages(context, &got)?;
-        if got.is_empty() {
+        show_messages(context, &messages)?;
+        if messages.is_empty() {
             if is_paused_with_messages(context, queue) {
                 context.print_status("the queue is paused; `sluicectl peek` shows its messages");
             } else if context.format() == Format::Table && !context.has_columns() {
@@ -215,12 +215,12 @@ fn fetch_messages(
 ) -> Result<Vec<Value>> {
     let path = api_path(["queues", vhost, queue, "get"]);
     let body = json!({"count": count, "ackmode": mode.name(), "encoding": "auto"});
-    let got = client.post(&path, &body).map_err(|error| {
+    let messages = client.post(&path, &body).map_err(|error| {
         Failure::from(error).while_doing(&format!(
             "get messages from queue '{queue}' in vhost '{vhost}'"
         ))
     })?;
-    Ok(into_elements(got))
+    Ok(into_elements(messages))
 }
 
 /// Consume messages, removing them from the queue.
@@ -246,16 +246,16 @@ impl Consume {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let mut taken = 0;
         while self.count == 0 || taken < self.count {
-            let got = fetch_messages(
+            let messages = fetch_messages(
                 context.client()?,
                 context.vhost(),
                 &self.queue,
                 CONSUME_BATCH,
                 AckMode::Ack,
             )?;
-            taken += got.len() as u64;
-            if !got.is_empty() {
-                show_messages(context, &got)?;
+            taken += messages.len() as u64;
+            if !messages.is_empty() {
+                show_messages(context, &messages)?;
             } else if self.until_empty {
                 if is_paused_with_messages(context, &self.queue) {
                     return Err(self.paused_failure(context.vhost()));
@@ -340,14 +340,14 @@ impl Peek {
         for pair in &self.headers {
             path.push_str(&format!("&header={}", encoded(pair)));
         }
-        let seen = context.client()?.get(&path).map_err(|error| {
+        let response = context.client()?.get(&path).map_err(|error| {
             Failure::from(error).while_doing(&format!(
                 "peek at queue '{}' in vhost '{}'",
                 self.queue,
                 context.vhost()
             ))
         })?;
-        let mut rows = into_elements(seen);
+        let mut rows = into_elements(response);
         if rows.first().is_some_and(|row| row["arrived"].is_string()) {
             let of_stream = [
                 ("OFFSET", "entry"),
@@ -367,7 +367,7 @@ impl Peek {
                 row.insert("row".to_owned(), Value::from(index + 1));
             }
         }
-        let usual = [
+        let defaults = [
             first,
             ("STATE", "state"),
             ("BYTES", "message.payload_bytes"),
@@ -377,7 +377,7 @@ impl Peek {
             ("CONSUMER", "consumer_tag"),
             ("BODY", "message.payload"),
         ];
-        context.print_rows(&rows, &usual, "entry")
+        context.print_rows(&rows, &defaults, "entry")
     }
 }
 
@@ -428,7 +428,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_reads_from_its_way_to_its_body() {
+    fn message_text_has_route_properties_and_body() {
         let message = json!({
             "exchange": "orders", "routing_key": "new.eu", "payload_bytes": 5, "redelivered": true,
             "properties": {"delivery_mode": 2, "headers": {"try": 1}},

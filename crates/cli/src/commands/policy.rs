@@ -59,7 +59,7 @@ impl Policy {
             Self::Plan { file } => plan(context, file),
             Self::Apply { file, prune } => apply(context, file, *prune),
             Self::Drift { file } => drift(context, file),
-            Self::Why(about) => why(context, about),
+            Self::Why(queue) => why(context, queue),
         }
     }
 }
@@ -116,15 +116,15 @@ impl DesiredPolicies {
     fn new(policies: Value, defaults: Value, blank_files: Vec<String>) -> Self {
         let by_key: BTreeMap<PolicyId, Value> = elements(&policies)
             .iter()
-            .map(|held| {
-                let list = match held["scope"].as_str() {
+            .map(|entry| {
+                let list = match entry["scope"].as_str() {
                     Some("operator") => OPERATOR,
                     _ => USER,
                 };
-                let policy = &held["policy"];
+                let policy = &entry["policy"];
                 let key = PolicyId {
                     list,
-                    vhost: unescaped(held.get("vhost")),
+                    vhost: unescaped(entry.get("vhost")),
                     name: unescaped(policy.get("name")),
                 };
                 (key, normalize(policy))
@@ -132,7 +132,7 @@ impl DesiredPolicies {
             .collect();
         let of_defaults = elements(&defaults)
             .iter()
-            .map(|held| unescaped(held.get("vhost")));
+            .map(|entry| unescaped(entry.get("vhost")));
         let vhosts = by_key.keys().map(|key| key.vhost.clone());
         Self {
             vhosts: vhosts.chain(of_defaults).collect(),
@@ -210,11 +210,11 @@ fn plan_text(plan: &Value) -> String {
         for object in items(plan, key) {
             let (name, vhost) = (cell(object.get("name")), cell(object.get("vhost")));
             text.push_str(&format!("~ {kind} {name} in vhost {vhost}\n"));
-            for (word, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
+            for (label, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
                 let (before, after) = (&object[key][0], &object[key][1]);
                 if before != after {
                     let (before, after) = (format_value(before), format_value(after));
-                    text.push_str(&format!("    {word}: {before} -> {after}\n"));
+                    text.push_str(&format!("    {label}: {before} -> {after}\n"));
                 }
             }
             for value in items(object, "values") {
@@ -317,10 +317,10 @@ fn fetch_policies(context: &CommandContext) -> Result<BTreeMap<PolicyId, (Value,
 fn find_drift(context: &CommandContext, wanted: &DesiredPolicies) -> Result<Vec<PolicyDrift>> {
     let ours = fetch_policies(context)?;
     let keys: BTreeSet<&PolicyId> = ours.keys().chain(wanted.by_key.keys()).collect();
-    let is_meant = |key: &&PolicyId| {
+    let is_in_scope = |key: &&PolicyId| {
         wanted.vhosts.contains(&key.vhost) || context.explicit_vhost() == Some(key.vhost.as_str())
     };
-    let all = keys.into_iter().filter(is_meant).map(|key| {
+    let all = keys.into_iter().filter(is_in_scope).map(|key| {
         let found = ours.get(key);
         PolicyDrift {
             key: key.clone(),
@@ -346,8 +346,8 @@ fn drift(context: &CommandContext, file: &Path) -> Result<()> {
         }
         differences => {
             // `--prune` cannot remove policies that come from the broker's own files.
-            let is_to_go = |one: &PolicyDrift| one.in_file.is_none() && !one.is_file_managed;
-            let prune = match drifted.iter().any(is_to_go) {
+            let can_be_pruned = |one: &PolicyDrift| one.in_file.is_none() && !one.is_file_managed;
+            let prune = match drifted.iter().any(can_be_pruned) {
                 true => " --prune",
                 false => "",
             };
@@ -378,10 +378,10 @@ fn apply(context: &CommandContext, file: &Path, prune: bool) -> Result<()> {
     let drifted = find_drift(context, &wanted)?;
     let (set, gone): (Vec<&PolicyDrift>, Vec<&PolicyDrift>) =
         drifted.iter().partition(|one| one.in_file.is_some());
-    if let Some(held) = set.iter().find(|one| one.is_file_managed) {
+    if let Some(entry) = set.iter().find(|one| one.is_file_managed) {
         let what = format!(
             "{} is managed by the broker's own policy files",
-            held.key.describe()
+            entry.key.describe()
         );
         return Err(Failure::new(EX_DATAERR, what)
             .why("it can be changed only in those files; nothing was applied")
@@ -432,8 +432,8 @@ fn definitions(set: &[&PolicyDrift]) -> Value {
     json!({"policies": policies, "parameters": operator})
 }
 
-fn why(context: &CommandContext, about: &QueueArgument) -> Result<()> {
-    let settings = about.fetch(context, "settings")?;
+fn why(context: &CommandContext, queue: &QueueArgument) -> Result<()> {
+    let settings = queue.fetch(context, "settings")?;
     context.print_response(&settings, |settings: &QueueSettings| {
         let name = |policy: &Option<String>| escape::line(policy.as_deref().unwrap_or("none"));
         let (policy, operator) = (name(&settings.policy), name(&settings.operator_policy));
@@ -452,7 +452,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_tells_each_policy_and_each_value_from_and_to() {
+    fn plan_shows_old_and_new_values() {
         let plan = json!({
             "policies": [
                 {"vhost": "/", "scope": "user", "name": "limit",
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_policy_leaves_out_is_its_default() {
+    fn normalize_fills_in_defaults() {
         let written = json!({"pattern": "x", "definition": {"expires": 5}});
         let shown = json!({"pattern": "x", "definition": {"expires": 5}, "apply-to": "all",
                            "priority": 0, "vhost": "/", "name": "p", "origin": "file"});

@@ -46,31 +46,31 @@ pub(crate) struct QueueArgument {
 impl Queue {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         match self {
-            Self::Why(about) => {
-                let why = about.fetch(context, "why")?;
-                context.print_response(&why, |why| why_text(about.named.get(), why))
+            Self::Why(queue) => {
+                let why = queue.fetch(context, "why")?;
+                context.print_response(&why, |why| why_text(queue.named.get(), why))
             }
-            Self::Settings(about) => {
-                let settings = about.fetch(context, "settings")?;
+            Self::Settings(queue) => {
+                let settings = queue.fetch(context, "settings")?;
                 let rows = items(&settings, "settings");
-                let usual = [("SETTING", "key"), ("VALUE", "value"), ("FROM", "origin")];
-                context.print_rows(rows, &usual, "key")
+                let defaults = [("SETTING", "key"), ("VALUE", "value"), ("FROM", "origin")];
+                context.print_rows(rows, &defaults, "key")
             }
-            Self::Disk(about) => {
-                let disk = about.fetch(context, "disk")?;
+            Self::Disk(queue) => {
+                let disk = queue.fetch(context, "disk")?;
                 context.print_object(&disk)
             }
-            Self::Pause(about) => about.change(context, "pause", "paused"),
-            Self::Resume(about) => about.change(context, "resume", "resumed"),
-            Self::Offsets(about) => {
-                let offsets = about.fetch(context, "offsets")?;
+            Self::Pause(queue) => queue.change(context, "pause", "paused"),
+            Self::Resume(queue) => queue.change(context, "resume", "resumed"),
+            Self::Offsets(queue) => {
+                let offsets = queue.fetch(context, "offsets")?;
                 let rows = elements(&offsets);
-                let usual = [
+                let defaults = [
                     ("NAME", "name"),
                     ("NEXT OFFSET", "next_offset"),
                     ("LAG", "lag"),
                 ];
-                context.print_rows(rows, &usual, "name")
+                context.print_rows(rows, &defaults, "name")
             }
             Self::DeleteOffset { stream, offset } => delete_offset(context, stream, offset),
         }
@@ -103,9 +103,9 @@ impl QueueArgument {
         Ok(())
     }
 
-    pub(super) fn fetch(&self, context: &CommandContext, question: &str) -> Result<Value> {
+    pub(super) fn fetch(&self, context: &CommandContext, route: &str) -> Result<Value> {
         let name = self.named.get();
-        let path = api_path(["queues", context.vhost(), name, question]);
+        let path = api_path(["queues", context.vhost(), name, route]);
         context.client()?.get(&path).map_err(|error| {
             Failure::from(error)
                 .while_doing(&format!(
@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_verdict_comes_with_the_figures_behind_it() {
+    fn queue_why_shows_statistics_and_consumers() {
         let why = json!({
             "verdict": "stuck_consumer",
             "text": "a consumer is stuck: tag c1 has held a message for 2 min 0 s",
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_balance_marks_the_drops_that_nobody_asked_for() {
+    fn balance_marks_unrequested_removals() {
         let why = json!({
             "verdict": "idle", "text": "", "figures": {}, "consumers": [],
             "message_balance": {"entered": 6, "present": 1,

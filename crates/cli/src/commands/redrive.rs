@@ -149,8 +149,8 @@ fn move_messages(
         if request.limit == Some(0) {
             break;
         }
-        let answer = client.post(&path, &json!(request)).map_err(failed)?;
-        let part: MoveReport = serde_json::from_value(answer)?;
+        let response = client.post(&path, &json!(request)).map_err(failed)?;
+        let part: MoveReport = serde_json::from_value(response)?;
         bar.inc(part.examined);
         // A message that is dead-lettered again must not be moved again.
         request.until = request.until.or(part.newest_entry);

@@ -30,12 +30,12 @@ impl Route {
         let exchange = exchange_in_path(&self.exchange);
         let path = api_path(["exchanges", context.vhost(), exchange, "route"]);
         let body = json!({"routing_key": self.key, "headers": headers});
-        let answer = context.client()?.post(&path, &body).map_err(|error| {
+        let response = context.client()?.post(&path, &body).map_err(|error| {
             Failure::from(error)
                 .while_doing("find the route")
                 .next_step("sluicectl list exchanges")
         })?;
-        let rows = items(&answer, "queues");
+        let rows = items(&response, "queues");
         if rows.is_empty() {
             context.print_status("the message would not be routed to any queue");
         }

@@ -61,7 +61,7 @@ fn problems_text(list: &Problems) -> String {
 
 fn text(overview: &Value, nodes: &Value, unknown_queues: Option<u64>) -> String {
     let mut table = Table::without_header(2);
-    let mut line = |head: &str, value: String| table.push([head.to_owned(), value]);
+    let mut line = |label: &str, value: String| table.push([label.to_owned(), value]);
     let field = |key: &str| cell(overview.get(key));
     line(
         "broker",
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_broker_at_a_glance() {
+    fn status_shows_totals_nodes_and_listeners() {
         let overview = json!({
             "product_name": "SluiceMQ", "product_version": "0.3.0", "rabbitmq_version": "4.3.6",
             "cluster_name": "rabbit@here",

@@ -69,7 +69,7 @@ impl Top {
         let page = context.client()?.get(&path);
         let page = page.map_err(|error| Failure::of_list(error, context.explicit_vhost()))?;
         let rows = items(&page, "items");
-        let usual = [
+        let defaults = [
             ("VHOST", "vhost"),
             ("NAME", "name"),
             ("READY", "messages_ready"),
@@ -80,7 +80,7 @@ impl Top {
             ("ACK/S", "message_stats.ack_details.rate"),
             ("CONSUMERS", "consumers"),
         ];
-        context.print_rows(rows, &usual, "name")?;
+        context.print_rows(rows, &defaults, "name")?;
         // These queues are sorted last, so they may not be among the rows.
         let unknown = queue_counts::unknown_queues(context.client()?, &list);
         if let Some(note) = unknown.and_then(queue_counts::unknown_text) {

@@ -129,17 +129,17 @@ pub(crate) fn is_ready(context: &CommandContext) -> Result<bool> {
     }
 }
 
-/// Polls `holds` until it returns true or the timeout expires.
+/// Polls `is_met` until it returns true or the timeout expires.
 pub(crate) fn wait_until(
     context: &CommandContext,
     what: &str,
-    mut holds: impl FnMut() -> Result<bool>,
+    mut is_met: impl FnMut() -> Result<bool>,
 ) -> Result<()> {
     let deadline = Instant::now() + context.timeout();
-    let sign = crate::progress::spinner(&format!("waiting until {what}"), context.quiet());
-    while !holds()? {
+    let spinner = crate::progress::spinner(&format!("waiting until {what}"), context.quiet());
+    while !is_met()? {
         if Instant::now() >= deadline {
-            sign.finish_and_clear();
+            spinner.finish_and_clear();
             let waited = context.timeout().as_secs_f64();
             return Err(
                 Failure::new(EX_TEMPFAIL, format!("timed out waiting until {what}"))
@@ -149,7 +149,7 @@ pub(crate) fn wait_until(
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    sign.finish_and_clear();
+    spinner.finish_and_clear();
     context.print_status(what);
     Ok(())
 }

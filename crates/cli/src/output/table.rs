@@ -21,11 +21,11 @@ pub(crate) struct Table {
 const GAP: &str = "  ";
 
 impl Table {
-    pub(crate) fn new(heads: impl IntoIterator<Item = impl Into<String>>) -> Self {
-        let heads: Vec<String> = heads.into_iter().map(Into::into).collect();
+    pub(crate) fn new(headers: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        let headers: Vec<String> = headers.into_iter().map(Into::into).collect();
         Self {
-            columns: heads.len(),
-            headers: Some(heads),
+            columns: headers.len(),
+            headers: Some(headers),
             rows: Vec::new(),
         }
     }
@@ -62,8 +62,8 @@ impl Table {
         };
         let rule = |line: Option<Line>| line.map(|line| draw(line, &[])).unwrap_or_default();
         let mut text = rule(borders.top);
-        if let Some(heads) = &self.headers {
-            text.push_str(&draw(borders.row, heads));
+        if let Some(headers) = &self.headers {
+            text.push_str(&draw(borders.row, headers));
             text.push_str(&rule(Some(borders.below_header)));
         }
         let rows: Vec<String> = self.rows.iter().map(|row| draw(borders.row, row)).collect();

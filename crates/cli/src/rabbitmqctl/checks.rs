@@ -119,18 +119,18 @@ pub(super) fn alarms(context: &CommandContext, command_line: &CommandLine) -> Re
         "Asking node {node} to report any known resource alarms ..."
     ));
     let alarms = node_alarms(context)?;
-    let (here, elsewhere): (Vec<_>, Vec<_>) = alarms.iter().partition(|(name, _)| *name == node);
+    let (local, remote): (Vec<_>, Vec<_>) = alarms.iter().partition(|(name, _)| *name == node);
     if command_line.option("formatter") == Some("json") {
-        let told = match alarms.is_empty() {
+        let report = match alarms.is_empty() {
             true => json!({"node": node, "result": "ok", "alarms": []}),
             false => json!({
-                "global": alarm_messages(elsewhere),
-                "local": alarm_messages(here),
+                "global": alarm_messages(remote),
+                "local": alarm_messages(local),
                 "message": format!("Node {node} reported alarms"),
                 "result": "ok",
             }),
         };
-        print(&format!("{told}\n"));
+        print(&format!("{report}\n"));
         return Ok(());
     }
     match alarms.is_empty() {
@@ -147,7 +147,7 @@ pub(super) fn alarm_messages<'a>(
 ) -> Vec<String> {
     let alarms = alarms.into_iter();
     alarms
-        .map(|(node, word)| format!("{word} alarm on node {node}"))
+        .map(|(node, resource)| format!("{resource} alarm on node {node}"))
         .collect()
 }
 
@@ -157,14 +157,14 @@ pub(super) fn node_alarms(context: &CommandContext) -> Result<Vec<(String, &'sta
     let mut alarms = Vec::new();
     for node in elements(&nodes) {
         let name = string(node, "name");
-        for (field, word) in [
+        for (field, resource) in [
             ("/mem_alarm", "Memory"),
             ("/disk_free_alarm", "Free disk space"),
             ("/usage/store/reached", "Store limit"),
             ("/usage/temp/reached", "Temporary limit"),
         ] {
             if node.pointer(field) == Some(&Value::Bool(true)) {
-                alarms.push((name.to_owned(), word));
+                alarms.push((name.to_owned(), resource));
             }
         }
     }
@@ -409,13 +409,13 @@ pub(super) fn check_for_quorum_queues_without_an_elected_leader(
         .map_or(".*", String::as_str);
     let pattern = management_api::encoded(pattern);
     command_line.banner("Checking for quorum queues without an elected leader ...");
-    let place = match command_line.has("all") || command_line.has("across-all-vhosts") {
+    let scope = match command_line.has("all") || command_line.has("across-all-vhosts") {
         true => format!("all-vhosts/pattern/{pattern}"),
         false => format!("vhost/{}/pattern/{pattern}", management_api::encoded(vhost)),
     };
     require(
         context,
-        &format!("quorum-queues-without-elected-leaders/{place}"),
+        &format!("quorum-queues-without-elected-leaders/{scope}"),
         "Some quorum queues have no leader",
     )?;
     print("All matching quorum queues have a leader\n");
@@ -486,7 +486,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_host_is_what_stands_between_scheme_and_port() {
+    fn host_is_extracted_from_a_url() {
         assert_eq!(host_of("http://a.b:15672"), "a.b");
         assert_eq!(host_of("https://[::1]:15671/x"), "::1");
         assert_eq!(host_of("http://a"), "a");

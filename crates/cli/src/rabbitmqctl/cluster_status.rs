@@ -44,12 +44,12 @@ fn cluster_json(
 ) -> Value {
     let nodes = elements(nodes);
     let running = || nodes.iter().filter(|node| node["running"] == true);
-    let by_node = |fact: &dyn Fn(&Value) -> Value| -> Map<String, Value> {
+    let by_node = |value_of: &dyn Fn(&Value) -> Value| -> Map<String, Value> {
         running()
-            .map(|node| (cell(node.get("name")), fact(node)))
+            .map(|node| (cell(node.get("name")), value_of(node)))
             .collect()
     };
-    let alarm = |(node, word): &(String, &str)| json!({"node": node, "resource": word});
+    let alarm = |(node, resource): &(String, &str)| json!({"node": node, "resource": resource});
     json!({
         "cluster_name": overview["cluster_name"],
         "cluster_tags": [],

@@ -108,12 +108,12 @@ impl CommandLine {
         <[&str; N]>::try_from(self.argument_strs()).map_err(|words| {
             let verb = self.verb();
             let wanted = names.map(|name| format!("<{name}>")).join(" ");
-            let fault = if words.len() < N {
+            let problem = if words.len() < N {
                 "not enough args"
             } else {
                 "too many args"
             };
-            Failure::new(EX_USAGE, format!("Error (argument validation): {fault}."))
+            Failure::new(EX_USAGE, format!("Error (argument validation): {problem}."))
                 .next_step(format!("{verb} {wanted}"))
         })
     }
@@ -150,10 +150,10 @@ impl CommandLine {
     /// Prints the line with which RabbitMQ's tools announce an action, unless the output is quiet
     /// or not a table.
     pub(super) fn banner(&self, text: &str) {
-        let is_for_people = self
+        let is_table = self
             .option("formatter")
             .is_none_or(|format| format == "table");
-        if is_for_people && !self.has("quiet") && !self.has("silent") {
+        if is_table && !self.has("quiet") && !self.has("silent") {
             crate::terminal::print_line(text);
         }
     }
@@ -208,31 +208,31 @@ fn parse_option(word: &str) -> Result<(String, Option<String>)> {
 mod tests {
     use super::*;
 
-    fn asked(line: &str) -> CommandLine {
+    fn parse(line: &str) -> CommandLine {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         CommandLine::parse(&words).expect("a command line")
     }
 
     #[test]
-    fn options_may_stand_anywhere() {
-        let asked = asked("rabbitmqctl -q list_queues -p v name --formatter=json messages");
-        assert_eq!(asked.verb(), "list_queues");
-        assert_eq!(asked.arguments(), ["name", "messages"]);
+    fn options_are_parsed_in_any_position() {
+        let command_line = parse("rabbitmqctl -q list_queues -p v name --formatter=json messages");
+        assert_eq!(command_line.verb(), "list_queues");
+        assert_eq!(command_line.arguments(), ["name", "messages"]);
         assert_eq!(
-            (asked.vhost(), asked.option("formatter")),
+            (command_line.vhost(), command_line.option("formatter")),
             ("v", Some("json"))
         );
-        assert!(asked.has("quiet"));
+        assert!(command_line.has("quiet"));
     }
 
     #[test]
-    fn a_pattern_that_looks_like_an_option_comes_behind_two_hyphens() {
-        let asked = asked("rabbitmqctl set_policy p -- --odd {}");
-        assert_eq!(asked.arguments(), ["p", "--odd", "{}"]);
+    fn double_hyphen_ends_the_options() {
+        let command_line = parse("rabbitmqctl set_policy p -- --odd {}");
+        assert_eq!(command_line.arguments(), ["p", "--odd", "{}"]);
     }
 
     #[test]
-    fn negative_numbers_are_words() {
-        assert_eq!(asked("x await_online_nodes -1").arguments(), ["-1"]);
+    fn negative_numbers_are_not_options() {
+        assert_eq!(parse("x await_online_nodes -1").arguments(), ["-1"]);
     }
 }

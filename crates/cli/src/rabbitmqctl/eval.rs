@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn alarms_are_raised_and_ended_in_erlangs_words() {
+    fn alarm_node_and_login_expressions_are_parsed() {
         let raise = "rabbit_alarm:set_alarm({{resource_limit, disk, node()}, []}).";
         let alarm = |limits| Some(Expression::Alarm(limits));
         assert_eq!(parse_expression(raise), alarm(json!({"disk_alarm": true})));
@@ -152,10 +152,10 @@ mod tests {
         assert_eq!(parse_expression("node()."), Some(Expression::Node));
         for text in ["list_to_binary(\"NAME\")", "<<\"NAME\">>"] {
             let [user, password] = ["bob", "a b.)"].map(|name| text.replace("NAME", name));
-            let ask = format!("rabbit_access_control:check_user_pass_login({user}, {password}).");
+            let call = format!("rabbit_access_control:check_user_pass_login({user}, {password}).");
             let (user, password) = ("bob".to_owned(), "a b.)".to_owned());
             assert_eq!(
-                parse_expression(&ask),
+                parse_expression(&call),
                 Some(Expression::Password { user, password })
             );
         }

@@ -6,10 +6,10 @@ use serde_json::{Map, Value};
 
 use crate::failure::{Result, if_found};
 
-/// Returns the limits of `holder`, a virtual host or user. `kind` is the API collection:
+/// Returns the limits of `owner`, a virtual host or user. `kind` is the API collection:
 /// `vhost-limits` or `user-limits`.
-pub(super) fn fetch(client: &Client, kind: &str, holder: &str) -> Result<Map<String, Value>> {
-    Ok(limits_from_response(client.get(&api_path([kind, holder]))?))
+pub(super) fn fetch(client: &Client, kind: &str, owner: &str) -> Result<Map<String, Value>> {
+    Ok(limits_from_response(client.get(&api_path([kind, owner]))?))
 }
 
 fn limits_from_response(limits: Value) -> Map<String, Value> {
@@ -17,15 +17,15 @@ fn limits_from_response(limits: Value) -> Map<String, Value> {
 }
 
 /// Clears one limit. Succeeds if it is not set.
-pub(super) fn clear(client: &Client, kind: &str, holder: &str, name: &str) -> Result<()> {
-    if_found(client.delete(&api_path([kind, holder, name]))).map(drop)
+pub(super) fn clear(client: &Client, kind: &str, owner: &str, name: &str) -> Result<()> {
+    if_found(client.delete(&api_path([kind, owner, name]))).map(drop)
 }
 
 /// Clears all limits. Succeeds if the virtual host or user does not exist.
-pub(super) fn clear_all(client: &Client, kind: &str, holder: &str) -> Result<()> {
-    let response = if_found(client.get(&api_path([kind, holder])))?;
+pub(super) fn clear_all(client: &Client, kind: &str, owner: &str) -> Result<()> {
+    let response = if_found(client.get(&api_path([kind, owner])))?;
     let limits = response.map(limits_from_response).unwrap_or_default();
     limits
         .keys()
-        .try_for_each(|name| clear(client, kind, holder, name))
+        .try_for_each(|name| clear(client, kind, owner, name))
 }

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listeners_read_as_people_know_them() {
+    fn listener_line_has_the_format_of_rabbitmq() {
         let listener = json!({"ip_address": "::", "port": 5672, "protocol": "amqp"});
         insta::assert_snapshot!(
             listener_line(&listener),

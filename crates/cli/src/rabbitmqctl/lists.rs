@@ -148,7 +148,7 @@ pub(super) fn list_bindings(context: &CommandContext, command_line: &CommandLine
         ("arguments", "arguments"),
         ("vhost", "vhost"),
     ];
-    let usual = [
+    let defaults = [
         "source_name",
         "source_kind",
         "destination_name",
@@ -156,7 +156,7 @@ pub(super) fn list_bindings(context: &CommandContext, command_line: &CommandLine
         "routing_key",
         "arguments",
     ];
-    let fields = rows::select_fields(command_line, FIELDS, &usual)?;
+    let fields = rows::select_fields(command_line, FIELDS, &defaults)?;
     command_line.banner(&format!(
         "Listing bindings for vhost {}...",
         command_line.vhost()
@@ -236,8 +236,8 @@ pub(super) fn list_channels(context: &CommandContext, command_line: &CommandLine
         ("prefetch_count", "prefetch_count"),
         ("state", "state"),
     ];
-    let usual = ["pid", "user", "consumer_count", "messages_unacknowledged"];
-    let fields = rows::select_fields(command_line, FIELDS, &usual)?;
+    let defaults = ["pid", "user", "consumer_count", "messages_unacknowledged"];
+    let fields = rows::select_fields(command_line, FIELDS, &defaults)?;
     command_line.banner("Listing channels ...");
     rows::show(command_line, &fetch(context, "/api/channels")?, &fields)
 }
@@ -255,7 +255,7 @@ pub(super) fn list_consumers(context: &CommandContext, command_line: &CommandLin
         ("exclusive", "exclusive"),
         ("consumer_timeout", "consumer_timeout"),
     ];
-    let usual = [
+    let defaults = [
         "queue_name",
         "channel_pid",
         "consumer_tag",
@@ -264,7 +264,7 @@ pub(super) fn list_consumers(context: &CommandContext, command_line: &CommandLin
         "active",
         "arguments",
     ];
-    let fields = rows::select_fields(command_line, FIELDS, &usual)?;
+    let fields = rows::select_fields(command_line, FIELDS, &defaults)?;
     command_line.banner(&format!(
         "Listing consumers in vhost {} ...",
         command_line.vhost()

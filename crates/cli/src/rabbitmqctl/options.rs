@@ -77,31 +77,31 @@ pub(super) fn check_node(
         return Ok(());
     };
     let members = names(&nodes);
-    let answering = node_name(context)?;
-    if is_acceptable(wanted, &answering, &members, scope == Scope::ChangesNode) {
+    let serving = node_name(context)?;
+    if is_acceptable(wanted, &serving, &members, scope == Scope::ChangesNode) {
         return Ok(());
     }
     let verb = command_line.verb().replace('-', "_");
     Err(
         Failure::new(EX_USAGE, format!("cannot run {verb} on node {wanted}"))
-            .why(format!("the HTTP API in use belongs to node {answering}"))
+            .why(format!("the HTTP API in use belongs to node {serving}"))
             .next_step("select the node with --url http://HOST:15672"),
     )
 }
 
 /// Returns the member that `--node` names, or else the node that serves the API.
 pub(super) fn named_node(context: &CommandContext, command_line: &CommandLine) -> Result<String> {
-    let answering = node_name(context)?;
+    let serving = node_name(context)?;
     let Some(wanted) = command_line.option("node") else {
-        return Ok(answering);
+        return Ok(serving);
     };
     let nodes = context.client()?.get("/api/nodes")?;
     let members = names(&nodes);
     if members.contains(&wanted) {
         return Ok(wanted.to_owned());
     }
-    match is_acceptable(wanted, &answering, &members, true) {
-        true => Ok(answering),
+    match is_acceptable(wanted, &serving, &members, true) {
+        true => Ok(serving),
         false => Err(Failure::new(
             EX_USAGE,
             format!("node {wanted} is not a member of the cluster"),
@@ -115,15 +115,15 @@ fn names(nodes: &Value) -> Vec<&str> {
     nodes.filter_map(|node| node["name"].as_str()).collect()
 }
 
-/// Returns whether a command for node `wanted` may run on node `answering`. Scripts written for
-/// RabbitMQ use names that no member has. Such a name is taken to mean `answering`, unless that
+/// Returns whether a command for node `wanted` may run on node `serving`. Scripts written for
+/// RabbitMQ use names that no member has. Such a name is taken to mean `serving`, unless that
 /// could change the wrong node of a cluster.
-fn is_acceptable(wanted: &str, answering: &str, members: &[&str], changes: bool) -> bool {
+fn is_acceptable(wanted: &str, serving: &str, members: &[&str], changes: bool) -> bool {
     let local_name = wanted.strip_suffix("@localhost").unwrap_or(wanted);
     if members.contains(&wanted) {
-        return wanted == answering;
+        return wanted == serving;
     }
-    !changes || members.len() <= 1 || answering.split('@').next() == Some(local_name)
+    !changes || members.len() <= 1 || serving.split('@').next() == Some(local_name)
 }
 
 #[cfg(test)]

@@ -61,10 +61,10 @@ fn execute(words: &[String], file: &Path) -> Result<String> {
     let quiet = is_set(["-q", "--quiet"]);
     match verb {
         "list" => {
-            let asked_for = read_enabled(file);
+            let enabled = read_enabled(file);
             let known = BUILT_IN_PLUGINS.into_iter();
             let known: Vec<&str> = match is_set(["-E", "--explicitly-enabled"]) {
-                true => known.filter(|name| asked_for.contains(*name)).collect(),
+                true => known.filter(|name| enabled.contains(*name)).collect(),
                 false => known.collect(),
             };
             let pattern = named.first().copied().unwrap_or_default();
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     fn output_of(line: &str) -> Result<String, String> {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         output_with_file(line, &dir.path().join("enabled_plugins"))
     }
 
@@ -179,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn whoever_looks_again_finds_what_was_asked_for() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn list_reflects_enable_and_disable() {
+        let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("etc/enabled_plugins");
         let listed = || output_with_file("p list -E -m -q", &file).unwrap();
         assert_eq!(listed(), "rabbitmq_management\nrabbitmq_prometheus\n");
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_built_in_is_enabled() {
+    fn built_in_plugins_are_enabled() {
         let names = output_of("p list -E -m -q management").unwrap();
         assert_eq!(names, "rabbitmq_management\n");
         let names = output_of("p list -e -m -q rabbitmq_management").unwrap();
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_can_be_added() {
+    fn enabling_an_unknown_plugin_fails() {
         let refused = output_of("p enable rabbitmq_management rabbitmq_stomp").unwrap_err();
         assert!(
             refused.contains("rabbitmq_stomp is not enabled"),

@@ -33,15 +33,15 @@ pub(super) const OPERATOR: PolicyKind = PolicyKind {
 pub(super) fn set(
     context: &CommandContext,
     command_line: &CommandLine,
-    sort: PolicyKind,
+    policy_kind: PolicyKind,
 ) -> Result<()> {
     let [name, pattern, definition] =
         command_line.exact_arguments(["name", "pattern", "definition"])?;
     let vhost = command_line.vhost();
     let priority = command_line.option("priority").unwrap_or("0");
-    let word = sort.singular;
+    let noun = policy_kind.singular;
     command_line.banner(&format!(
-        "Setting {word} \"{name}\" for pattern \"{pattern}\" to \"{definition}\" with priority \
+        "Setting {noun} \"{name}\" for pattern \"{pattern}\" to \"{definition}\" with priority \
          \"{priority}\" for vhost \"{vhost}\" ..."
     ));
     let number: i64 = priority
@@ -55,22 +55,22 @@ pub(super) fn set(
     });
     context
         .client()?
-        .put(&api_path([sort.path, vhost, name]), &body)?;
+        .put(&api_path([policy_kind.path, vhost, name]), &body)?;
     Ok(())
 }
 
 pub(super) fn clear(
     context: &CommandContext,
     command_line: &CommandLine,
-    sort: PolicyKind,
+    policy_kind: PolicyKind,
 ) -> Result<()> {
     let [name] = command_line.exact_arguments(["name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
         "Clearing {} \"{name}\" on vhost \"{vhost}\" ...",
-        sort.singular
+        policy_kind.singular
     ));
-    delete(context, &api_path([sort.path, vhost, name]))
+    delete(context, &api_path([policy_kind.path, vhost, name]))
 }
 
 fn delete(context: &CommandContext, path: &str) -> Result<()> {
@@ -109,38 +109,46 @@ fn with_json_as_text(field: &str, mut rows: Vec<Value>) -> Vec<Value> {
 pub(super) fn list(
     context: &CommandContext,
     command_line: &CommandLine,
-    sort: PolicyKind,
+    policy_kind: PolicyKind,
 ) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!(
         "Listing {} for vhost \"{vhost}\" ...",
-        sort.plural
+        policy_kind.plural
     ));
-    show(command_line, fetch(context, &api_path([sort.path, vhost]))?)
+    show(
+        command_line,
+        fetch(context, &api_path([policy_kind.path, vhost]))?,
+    )
 }
 
 pub(super) fn matching(
     context: &CommandContext,
     command_line: &CommandLine,
-    sort: PolicyKind,
+    policy_kind: PolicyKind,
 ) -> Result<()> {
     let [object] = command_line.exact_arguments(["name"])?;
     let vhost = command_line.vhost();
     let kind = command_line.option("object-type").unwrap_or("queue");
     command_line.banner(&format!(
         "Listing {} that match {kind} '{object}' in vhost '{vhost}' ...",
-        sort.plural
+        policy_kind.plural
     ));
-    let place = if kind == "exchange" {
+    let collection = if kind == "exchange" {
         "exchanges"
     } else {
         "queues"
     };
-    let Some(found) = if_found(context.client()?.get(&api_path([place, vhost, object])))? else {
+    let Some(found) = if_found(
+        context
+            .client()?
+            .get(&api_path([collection, vhost, object])),
+    )?
+    else {
         let what = format!("{kind} '{object}' was not found in virtual host '{vhost}'");
         return Err(Failure::new(EX_DATAERR, what).next_step("list_queues"));
     };
-    let is_for = |policy: &Value| {
+    let applies = |policy: &Value| {
         let pattern = string(policy, "pattern");
         let regex = fancy_regex::Regex::new(pattern);
         let fits = match (kind, policy["apply-to"].as_str()) {
@@ -154,8 +162,8 @@ pub(super) fn matching(
         };
         fits && regex.is_ok_and(|regex| regex.is_match(object).unwrap_or(false))
     };
-    let mut policies = fetch(context, &api_path([sort.path, vhost]))?;
-    policies.retain(is_for);
+    let mut policies = fetch(context, &api_path([policy_kind.path, vhost]))?;
+    policies.retain(applies);
     policies.sort_by_key(|policy| std::cmp::Reverse(policy["priority"].as_i64()));
     show(command_line, policies)
 }

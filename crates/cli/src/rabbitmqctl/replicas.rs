@@ -42,9 +42,9 @@ pub(super) fn quorum_status(context: &CommandContext, command_line: &CommandLine
 }
 
 /// Returns the API path of an operation on a queue's replica group.
-fn group_path(command_line: &CommandLine, queue: &str, deed: &[&str]) -> String {
+fn group_path(command_line: &CommandLine, queue: &str, action: &[&str]) -> String {
     let path = ["queues", "quorum", command_line.vhost(), queue];
-    api_path(path.into_iter().chain(deed.iter().copied()))
+    api_path(path.into_iter().chain(action.iter().copied()))
 }
 
 pub(super) fn add_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {

@@ -13,17 +13,17 @@ use super::command_line::CommandLine;
 /// A column's name in `rabbitmqctl`, and the path of its value in the API's response.
 pub(super) type Field = (&'static str, &'static str);
 
-/// Returns the columns named on the command line, or else `usual`.
+/// Returns the columns named on the command line, or else `defaults`.
 pub(super) fn select_fields(
     command_line: &CommandLine,
     known: &[Field],
-    usual: &[&str],
+    defaults: &[&str],
 ) -> Result<Vec<Field>> {
     let words = command_line.arguments().iter();
     let mut names: Vec<&str> = words.flat_map(|word| word.split([',', ' '])).collect();
     names.retain(|name| !name.is_empty());
     if names.is_empty() {
-        names = usual.to_vec();
+        names = defaults.to_vec();
     }
     let find = |name: &str| known.iter().find(|(known, _)| *known == name);
     let unknown: Vec<&str> = names
@@ -53,8 +53,8 @@ pub(super) fn show(command_line: &CommandLine, rows: &[Value], fields: &[Field])
 }
 
 fn text(command_line: &CommandLine, rows: &[Value], fields: &[Field]) -> Result<String> {
-    let with_heads = !command_line.has("silent") && !command_line.has("no-table-headers");
-    let heads = || fields.iter().map(|(name, _)| (*name).to_owned());
+    let with_headers = !command_line.has("silent") && !command_line.has("no-table-headers");
+    let headers = || fields.iter().map(|(name, _)| (*name).to_owned());
     let cells = |row: &Value| -> Vec<String> {
         fields
             .iter()
@@ -68,7 +68,7 @@ fn text(command_line: &CommandLine, rows: &[Value], fields: &[Field]) -> Result<
             .collect(),
         "csv" => {
             let quoted = |cell: String| csv::cell(&cell, None, Quoting::Always);
-            let mut lines = vec![heads().map(quoted).collect::<Vec<_>>().join(",")];
+            let mut lines = vec![headers().map(quoted).collect::<Vec<_>>().join(",")];
             lines.extend(rows.iter().map(|row| {
                 let cells = fields.iter().map(|(_, field)| {
                     let value = field_at(row, field);
@@ -79,14 +79,14 @@ fn text(command_line: &CommandLine, rows: &[Value], fields: &[Field]) -> Result<
             lines.join("\n") + "\n"
         }
         "pretty_table" => {
-            let mut table = Table::new(heads());
+            let mut table = Table::new(headers());
             rows.iter().for_each(|row| table.push(cells(row)));
             table.to_string()
         }
         "table" => {
             let mut text = String::new();
-            if with_heads && !rows.is_empty() {
-                text.push_str(&heads().collect::<Vec<_>>().join("\t"));
+            if with_headers && !rows.is_empty() {
+                text.push_str(&headers().collect::<Vec<_>>().join("\t"));
                 text.push('\n');
             }
             for row in rows {
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_separated_by_tabs_below_their_heads() {
+    fn table_formatter_prints_headers_and_tabs() {
         assert_eq!(shown("x list_queues"), "name\tmessages\na\t1\nb\t0\n");
         assert_eq!(shown("x list_queues -s name"), "a\nb\n");
     }
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_and_what_is_not_set_have_the_shape_that_scripts_read() {
+    fn json_formatter_prints_typed_tables_and_null_as_empty_string() {
         let arguments = json!({"x-max-length": 5, "x-queue-type": "quorum"});
         assert_eq!(
             to_typed_json(&arguments),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_columns_are_a_fault_of_usage() {
+    fn unknown_column_is_a_usage_error() {
         let command_line =
             CommandLine::parse(&["x".into(), "list_queues".into(), "bogus".into()]).expect("words");
         let refused =

@@ -130,7 +130,7 @@ fn status_text(
     ]
     .iter()
     .filter(|(alarm, _)| node[*alarm] == true)
-    .map(|(_, word)| json!(format!("{word} alarm on node {}", field("name"))))
+    .map(|(_, resource)| json!(format!("{resource} alarm on node {}", field("name"))))
     .collect();
     let mut text = format!(
         "Runtime\n\n\

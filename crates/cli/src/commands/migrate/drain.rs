@@ -109,7 +109,7 @@ impl Drain {
         self.running.insert(queue, now);
     }
 
-    /// Takes in what the brokers report. A queue in `federated` waits until its link has returned
+    /// Decides from what the brokers report. A queue in `federated` waits until its link has returned
     /// the messages that it holds, so that they keep their order.
     pub(super) fn decide(
         &mut self,
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_of_zero_is_believed_only_after_a_pass_and_once_it_is_current() {
+    fn zero_count_is_final_only_after_a_pass_and_the_statistics_age() {
         let mut run = Run::new();
         assert_eq!(run.at(0, Some(0), None), "start");
         assert_eq!(run.at(1, Some(0), Some("running")), "wait");
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn many_queues_take_turns_and_those_with_messages_come_first() {
+    fn shovels_are_limited_and_queues_with_messages_come_first() {
         let mut source: Queues = (0..1_000)
             .map(|n| (id(&n.to_string()), with_messages(Some(0))))
             .collect();

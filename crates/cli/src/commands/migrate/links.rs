@@ -248,8 +248,8 @@ fn policy_path(policy: &Policy) -> String {
 fn put_policy(brokers: &Brokers, policy: &Policy) -> Result<()> {
     let put = brokers.target.put(&policy_path(policy), &json!(policy));
     put.map(drop).map_err(|error| {
-        let deed = format!("set policy '{}' in vhost '{}'", policy.name, policy.vhost);
-        Failure::from(error).while_doing(&deed)
+        let action = format!("set policy '{}' in vhost '{}'", policy.name, policy.vhost);
+        Failure::from(error).while_doing(&action)
     })
 }
 

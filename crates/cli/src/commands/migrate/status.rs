@@ -96,7 +96,7 @@ impl Status {
         }
 
         let client_rows: Vec<Value> = clients.iter().map(|client| json!(client)).collect();
-        let client_columns = CLIENT_COLUMNS.map(|(head, field)| Column::new(head, field));
+        let client_columns = CLIENT_COLUMNS.map(|(header, field)| Column::new(header, field));
         let mut text = self.table(&rows, &context.columns(&QUEUE_COLUMNS));
         text.push_str(&self.table(&client_rows, &client_columns));
         // Writing to a string cannot fail.

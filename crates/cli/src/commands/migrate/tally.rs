@@ -86,7 +86,7 @@ pub(super) fn table(rows: &[Value]) -> String {
     if shown.is_empty() {
         return String::new();
     }
-    let columns = COLUMNS.map(|(head, field)| Column::new(head, field));
+    let columns = COLUMNS.map(|(header, field)| Column::new(header, field));
     let mut text = format!("{}\n", table_of(&shown, &columns));
     if shown.iter().any(|row| row["left_source"] != row["arrived"]) {
         text.push_str(

@@ -1,4 +1,4 @@
-//! Checks that both brokers have room for the links' connections and channels.
+//! Checks that both brokers have capacity for the links' connections and channels.
 //!
 //! On each node of the target, the links of a virtual host share connections to the source. In the
 //! target itself, each link counts as one connection with one channel.
@@ -129,7 +129,7 @@ fn limits_of<'a>(list: &'a [Value], kind: &str, name: &str) -> Option<&'a Value>
     found.map(|entry| &entry["value"])
 }
 
-/// Returns a finding for each limit of this virtual host or user that would leave no room for one
+/// Returns a finding for each limit of this virtual host or user that would leave no capacity for one
 /// more client. A user without clients needs none.
 fn exceeded(
     limits: Option<&Value>,
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vhost_keeps_room_for_a_client_and_a_user_without_clients_need_not() {
+    fn vhost_limit_needs_a_spare_connection_but_idle_user_limit_does_not() {
         let limits = json!({"max-connections": 3, "max-channels": -1});
         let usage = |connections| Usage {
             connections,
