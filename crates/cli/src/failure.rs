@@ -187,7 +187,7 @@ pub(crate) fn is_not_found(error: &ClientError) -> bool {
 }
 
 /// Turns an HTTP 404 into `None`.
-pub(crate) fn if_found<T>(response: Result<T, ClientError>) -> Result<Option<T>> {
+pub(crate) fn optional<T>(response: Result<T, ClientError>) -> Result<Option<T>> {
     match response {
         Err(error) if is_not_found(&error) => Ok(None),
         other => Ok(Some(other?)),

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use management_api::{Client, api_path};
 
 use crate::command_context::CommandContext;
-use crate::failure::{Failure, Result, if_found};
+use crate::failure::{Failure, Result, optional};
 use crate::object_kinds::ObjectKind;
 use crate::output::count_of;
 use crate::progress;
@@ -118,7 +118,7 @@ pub(crate) fn close_selected(
             std::thread::sleep(selection.delay);
         }
         // The connection may have closed already.
-        if if_found(client.delete(&api_path(["connections", name])))?.is_some() {
+        if optional(client.delete(&api_path(["connections", name])))?.is_some() {
             closed += 1;
         }
         bar.inc(1);

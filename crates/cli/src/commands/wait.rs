@@ -7,7 +7,7 @@ use management_api::{ClientError, api_path};
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
-use crate::failure::{EX_TEMPFAIL, EX_USAGE, Failure, Result, if_found};
+use crate::failure::{EX_TEMPFAIL, EX_USAGE, Failure, Result, optional};
 use crate::output::{cell, count_of};
 use crate::queue_counts;
 
@@ -103,7 +103,7 @@ impl Wait {
 
 fn queue(context: &CommandContext, name: &str) -> Result<Option<Value>> {
     let path = api_path(["queues", context.vhost(), name]);
-    if_found(context.client()?.get(&path))
+    optional(context.client()?.get(&path))
 }
 
 /// Returns whether the broker serves clients. A broker that is unreachable is not ready.

@@ -327,11 +327,8 @@ pub(super) fn check_virtual_hosts(
     command_line.banner(&format!(
         "Checking if all vhosts are running on node {node} ..."
     ));
-    require(
-        context,
-        "virtual-hosts",
-        &format!("Some virtual hosts on node {node} are down"),
-    )?;
+    let what = format!("Some virtual hosts on node {node} are down");
+    require(context, "virtual-hosts", &what)?;
     print_line(&format!("Node {node} reported all vhosts as running"));
     Ok(())
 }
@@ -346,11 +343,8 @@ pub(super) fn check_certificate_expiration(
     command_line.banner(&format!(
         "Checking certificate expiration on node {node} within {within} {unit} ..."
     ));
-    require(
-        context,
-        &format!("certificate-expiration/{within}/{unit}"),
-        "Some certificates will expire soon",
-    )?;
+    let name = format!("certificate-expiration/{within}/{unit}");
+    require(context, &name, "Some certificates will expire soon")?;
     print_line(&format!(
         "No certificates will expire before {within} {unit} have passed."
     ));
@@ -365,11 +359,8 @@ pub(super) fn check_if_node_is_quorum_critical(
     command_line.banner(&format!(
         "Checking if node {node} is critical for quorum of any quorum queues ..."
     ));
-    require(
-        context,
-        "node-is-quorum-critical",
-        &format!("Node {node} reported local queues with minimum online quorum"),
-    )?;
+    let what = format!("Node {node} reported local queues with minimum online quorum");
+    require(context, "node-is-quorum-critical", &what)?;
     print_line(&format!(
         "Node {node} reported no quorum queues with minimum quorum"
     ));
@@ -413,11 +404,8 @@ pub(super) fn check_for_quorum_queues_without_an_elected_leader(
         true => format!("all-vhosts/pattern/{pattern}"),
         false => format!("vhost/{}/pattern/{pattern}", management_api::encoded(vhost)),
     };
-    require(
-        context,
-        &format!("quorum-queues-without-elected-leaders/{scope}"),
-        "Some quorum queues have no leader",
-    )?;
+    let name = format!("quorum-queues-without-elected-leaders/{scope}");
+    require(context, &name, "Some quorum queues have no leader")?;
     print("All matching quorum queues have a leader\n");
     Ok(())
 }
@@ -434,11 +422,8 @@ pub(super) fn check_metadata_store(
         true => "metadata-store/initialized/with-data",
         false => "metadata-store/initialized",
     };
-    require(
-        context,
-        name,
-        &format!("Metadata store on node {node} is not initialized"),
-    )?;
+    let what = format!("Metadata store on node {node} is not initialized");
+    require(context, name, &what)?;
     print_line(&format!("Metadata store on node {node} is initialized"));
     Ok(())
 }

@@ -4,7 +4,7 @@
 use management_api::{Client, api_path};
 use serde_json::{Map, Value};
 
-use crate::failure::{Result, if_found};
+use crate::failure::{Result, optional};
 
 /// Returns the limits of `owner`, a virtual host or user. `kind` is the API collection:
 /// `vhost-limits` or `user-limits`.
@@ -18,12 +18,12 @@ fn limits_from_response(limits: Value) -> Map<String, Value> {
 
 /// Clears one limit. Succeeds if it is not set.
 pub(super) fn clear(client: &Client, kind: &str, owner: &str, name: &str) -> Result<()> {
-    if_found(client.delete(&api_path([kind, owner, name]))).map(drop)
+    optional(client.delete(&api_path([kind, owner, name]))).map(drop)
 }
 
 /// Clears all limits. Succeeds if the virtual host or user does not exist.
 pub(super) fn clear_all(client: &Client, kind: &str, owner: &str) -> Result<()> {
-    let response = if_found(client.get(&api_path([kind, owner])))?;
+    let response = optional(client.get(&api_path([kind, owner])))?;
     let limits = response.map(limits_from_response).unwrap_or_default();
     limits
         .keys()

@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::command_context::CommandContext;
 use crate::commands::federation;
 use crate::commands::shovel::{self, Action};
-use crate::failure::{Result, if_found};
+use crate::failure::{Result, optional};
 
 use super::command_line::CommandLine;
 use super::rows::{self, Field};
@@ -68,7 +68,7 @@ pub(super) fn delete_shovel(context: &CommandContext, command_line: &CommandLine
     let vhost = command_line.vhost();
     command_line.banner(&format!("Deleting shovel {name} in vhost {vhost}"));
     let path = api_path(["parameters", SHOVEL_COMPONENT, vhost, name]);
-    if_found(context.client()?.delete(&path))?.ok_or_else(|| shovel::not_found(vhost, name))
+    optional(context.client()?.delete(&path))?.ok_or_else(|| shovel::not_found(vhost, name))
 }
 
 pub(super) fn federation_status(

@@ -4,7 +4,7 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
-use crate::failure::{Result, if_found};
+use crate::failure::{Result, optional};
 use crate::object_kinds::ObjectKind;
 use crate::untyped::{into_elements, string};
 
@@ -24,7 +24,7 @@ fn fetch_in_vhost(
     kind: ObjectKind,
 ) -> Result<Vec<Value>> {
     let path = kind.list_path(Some(command_line.vhost()), "");
-    let list = if_found(context.client()?.get(&path))?;
+    let list = optional(context.client()?.get(&path))?;
     Ok(list.map(into_elements).unwrap_or_default())
 }
 

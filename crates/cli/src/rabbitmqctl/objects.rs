@@ -7,7 +7,7 @@ use management_api::api_path;
 use crate::command_context::CommandContext;
 use crate::commands::close;
 use crate::commands::definitions;
-use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result, if_found};
+use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result, optional};
 use crate::output::count_of;
 use crate::queue_counts;
 use crate::terminal::print;
@@ -26,7 +26,7 @@ pub(super) fn delete_queue(context: &CommandContext, command_line: &CommandLine)
         client.delete(&format!("{path}?if-empty={if_empty}&if-unused={if_unused}"))?;
         Ok(found)
     });
-    let Some(deleted) = if_found(deleted)? else {
+    let Some(deleted) = optional(deleted)? else {
         return Err(Failure::new(EX_USAGE, "No such queue was found").next_step("list_queues"));
     };
     let ready = queue_counts::known(&deleted, "messages_ready");
@@ -41,7 +41,7 @@ pub(super) fn purge_queue(context: &CommandContext, command_line: &CommandLine) 
     let vhost = command_line.vhost();
     command_line.banner(&format!("Purging queue '{queue}' in vhost '{vhost}' ..."));
     let path = api_path(["queues", vhost, queue, "contents"]);
-    if_found(context.client()?.delete(&path))?.ok_or_else(|| {
+    optional(context.client()?.delete(&path))?.ok_or_else(|| {
         let what = "Object (queue, stream, exchange, etc) was not found";
         Failure::new(EX_DATAERR, what).next_step("list_queues")
     })
@@ -62,7 +62,7 @@ pub(super) fn close_connection(context: &CommandContext, command_line: &CommandL
         false => name.replace("->", " -> "),
     };
     let client = close::client(context, Some(reason))?;
-    if_found(client.delete(&api_path(["connections", &name]))).map(drop)
+    optional(client.delete(&api_path(["connections", &name]))).map(drop)
 }
 
 pub(super) fn close_all_connections(
@@ -99,7 +99,7 @@ pub(super) fn close_all_user_connections(
     let user = words.next().unwrap_or_default();
     command_line.banner(&format!("Closing connections of user {user} ..."));
     let client = close::client(context, words.next())?;
-    if_found(client.delete(&api_path(["connections", "username", user]))).map(drop)
+    optional(client.delete(&api_path(["connections", "username", user]))).map(drop)
 }
 
 fn require_json(command_line: &CommandLine) -> Result<()> {

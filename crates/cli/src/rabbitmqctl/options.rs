@@ -111,7 +111,7 @@ pub(super) fn named_node(context: &CommandContext, command_line: &CommandLine) -
 }
 
 fn names(nodes: &Value) -> Vec<&str> {
-    let nodes = elements(&nodes).iter();
+    let nodes = elements(nodes).iter();
     nodes.filter_map(|node| node["name"].as_str()).collect()
 }
 

@@ -4,7 +4,7 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
-use crate::failure::{EX_DATAERR, EX_UNAVAILABLE, Failure, Result, if_found};
+use crate::failure::{EX_DATAERR, EX_UNAVAILABLE, Failure, Result, optional};
 use crate::untyped::string;
 
 use super::command_line::CommandLine;
@@ -75,7 +75,7 @@ pub(super) fn clear(
 
 fn delete(context: &CommandContext, path: &str) -> Result<()> {
     // rabbitmq: its tools treat policies as parameters
-    if_found(context.client()?.delete(path))?.ok_or_else(|| {
+    optional(context.client()?.delete(path))?.ok_or_else(|| {
         Failure::new(EX_UNAVAILABLE, "Parameter does not exist").next_step("list_policies")
     })
 }
@@ -139,7 +139,7 @@ pub(super) fn matching(
     } else {
         "queues"
     };
-    let Some(found) = if_found(
+    let Some(found) = optional(
         context
             .client()?
             .get(&api_path([collection, vhost, object])),

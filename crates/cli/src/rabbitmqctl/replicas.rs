@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
 use crate::commands::list;
-use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result, if_found};
+use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result, optional};
 use crate::untyped::elements;
 
 use super::command_line::CommandLine;
@@ -19,7 +19,7 @@ pub(super) fn quorum_status(context: &CommandContext, command_line: &CommandLine
         "Status of quorum queue {queue} on node {node} ..."
     ));
     let path = group_path(command_line, queue, &["status"]);
-    let Some(status) = if_found(context.client()?.get(&path))? else {
+    let Some(status) = optional(context.client()?.get(&path))? else {
         let what = format!("queue '{queue}' was not found in virtual host '{vhost}'");
         return Err(Failure::new(EX_DATAERR, what).next_step("list_queues name type"));
     };

@@ -6,7 +6,7 @@ use management_api::{Client, ClientError, api_path, encoded};
 use serde_json::{Map, Value, json};
 
 use crate::command_context::CommandContext;
-use crate::failure::{EX_DATAERR, EX_NOUSER, EX_SOFTWARE, EX_USAGE, Failure, Result, if_found};
+use crate::failure::{EX_DATAERR, EX_NOUSER, EX_SOFTWARE, EX_USAGE, Failure, Result, optional};
 use crate::terminal::print;
 use crate::untyped::{items, string};
 
@@ -20,7 +20,7 @@ fn no_user(user: &str) -> Failure {
 }
 
 fn find(client: &Client, user: &str) -> Result<Option<Value>> {
-    if_found(client.get(&api_path(["users", user])))
+    optional(client.get(&api_path(["users", user])))
 }
 
 fn existing(client: &Client, user: &str) -> Result<Value> {
@@ -98,7 +98,7 @@ pub(super) fn delete_user(context: &CommandContext, command_line: &CommandLine) 
     if items(&found, "tags").iter().any(|tag| tag == "protected") {
         change(client, found, json!({"tags": []}))?;
     }
-    if_found(client.delete(&api_path(["users", user]))).map(drop)
+    optional(client.delete(&api_path(["users", user]))).map(drop)
 }
 
 pub(super) fn change_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
@@ -213,7 +213,7 @@ pub(super) fn clear_permissions(
     ));
     let client = context.client()?;
     existing(client, user)?;
-    if_found(client.delete(&api_path(["permissions", vhost, user]))).map(drop)
+    optional(client.delete(&api_path(["permissions", vhost, user]))).map(drop)
 }
 
 const PERMISSION: &[Field] = &[
@@ -273,7 +273,7 @@ pub(super) fn clear_topic_permissions(
     command_line.banner(&format!(
         "Clearing topic permissions for user \"{user}\" in vhost \"{vhost}\" ..."
     ));
-    if_found(context.client()?.delete(&path)).map(drop)
+    optional(context.client()?.delete(&path)).map(drop)
 }
 
 const TOPIC: &[Field] = &[

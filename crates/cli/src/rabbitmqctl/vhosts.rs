@@ -4,7 +4,7 @@ use management_api::api_path;
 use serde_json::{Map, Value, json};
 
 use crate::command_context::CommandContext;
-use crate::failure::{EX_DATAERR, Failure, Result, if_found};
+use crate::failure::{EX_DATAERR, Failure, Result, optional};
 use crate::terminal::{print, print_line};
 use crate::untyped::string;
 
@@ -19,7 +19,7 @@ fn no_vhost(vhost: &str) -> Failure {
 }
 
 fn existing(context: &CommandContext, vhost: &str) -> Result<Value> {
-    if_found(context.client()?.get(&api_path(["vhosts", vhost])))?.ok_or_else(|| no_vhost(vhost))
+    optional(context.client()?.get(&api_path(["vhosts", vhost])))?.ok_or_else(|| no_vhost(vhost))
 }
 
 /// Returns the virtual host metadata that the options set.
@@ -42,21 +42,21 @@ pub(super) fn add_vhost(context: &CommandContext, command_line: &CommandLine) ->
     command_line.banner(&format!("Adding vhost \"{vhost}\" ..."));
     let client = context.client()?;
     let path = api_path(["vhosts", vhost]);
-    if if_found(client.get(&path))?.is_some() {
+    if optional(client.get(&path))?.is_some() {
         return Ok(());
     }
     client.put(&path, &metadata_from_options(command_line).into())?;
     // rabbitmq: the HTTP API grants the creator permissions, but rabbitmqctl grants none
     let whoami = client.get("/api/whoami")?;
     let path = api_path(["permissions", vhost, string(&whoami, "name")]);
-    if_found(client.delete(&path)).map(drop)
+    optional(client.delete(&path)).map(drop)
 }
 
 pub(super) fn delete_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Deleting vhost \"{vhost}\" ..."));
     let path = api_path(["vhosts", vhost]);
-    if_found(context.client()?.delete(&path))?.ok_or_else(|| no_vhost(vhost))
+    optional(context.client()?.delete(&path))?.ok_or_else(|| no_vhost(vhost))
 }
 
 pub(super) fn list_vhosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {

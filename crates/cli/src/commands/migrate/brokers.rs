@@ -4,7 +4,7 @@ use management_api::{Client, Parameter, UPSTREAM_COMPONENT, api_path};
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
-use crate::failure::{Failure, Result, if_found};
+use crate::failure::{Failure, Result, optional};
 use crate::untyped::{items, string};
 
 use super::address::Address;
@@ -75,7 +75,7 @@ impl<'a> Brokers<'a> {
 
     /// Deletes an object on the target, unless it is gone already.
     pub(super) fn delete(&self, path: &str) -> Result<()> {
-        if_found(self.target.delete(path)).map(drop)
+        optional(self.target.delete(path)).map(drop)
     }
 
     /// Returns the address at which the links reach the source.
