@@ -13,33 +13,39 @@ use super::command_line::CommandLine;
 /// A column's name in `rabbitmqctl`, and the path of its value in the API's response.
 pub(super) type Field = (&'static str, &'static str);
 
-/// Returns the columns named on the command line, or else `defaults`.
-pub(super) fn select_fields(
-    command_line: &CommandLine,
-    known: &[Field],
-    defaults: &[&str],
-) -> Result<Vec<Field>> {
-    let words = command_line.arguments().iter();
-    let mut names: Vec<&str> = words.flat_map(|word| word.split([',', ' '])).collect();
-    names.retain(|name| !name.is_empty());
-    if names.is_empty() {
-        names = defaults.to_vec();
+/// The columns that a list command offers.
+pub(super) struct Columns {
+    pub(super) names: &'static [&'static str],
+    /// The columns whose path in the response is not their name.
+    pub(super) paths: &'static [Field],
+    pub(super) defaults: &'static [&'static str],
+}
+
+impl Columns {
+    /// Returns the columns named on the command line, or else the default ones.
+    pub(super) fn select(&self, command_line: &CommandLine) -> Result<Vec<Field>> {
+        let words = command_line.arguments().iter();
+        let mut names: Vec<&str> = words.flat_map(|word| word.split([',', ' '])).collect();
+        names.retain(|name| !name.is_empty());
+        if names.is_empty() {
+            names = self.defaults.to_vec();
+        }
+        let mut unknown = names.clone();
+        unknown.retain(|name| self.field(name).is_none());
+        if !unknown.is_empty() {
+            let keys = unknown.join(", ");
+            let what = format!("Error (argument validation): Info key(s) {keys} are not supported");
+            let next = format!("choose from: {}", self.names.join(" "));
+            return Err(Failure::new(EX_USAGE, what).next_step(next));
+        }
+        Ok(names.iter().filter_map(|name| self.field(name)).collect())
     }
-    let find = |name: &str| known.iter().find(|(known, _)| *known == name);
-    let unknown: Vec<&str> = names
-        .iter()
-        .copied()
-        .filter(|name| find(name).is_none())
-        .collect();
-    if !unknown.is_empty() {
-        let keys = unknown.join(", ");
-        let what = format!("Error (argument validation): Info key(s) {keys} are not supported");
-        let known: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-        return Err(
-            Failure::new(EX_USAGE, what).next_step(format!("choose from: {}", known.join(" ")))
-        );
+
+    fn field(&self, name: &str) -> Option<Field> {
+        let name = *self.names.iter().find(|known| **known == name)?;
+        let with_path = self.paths.iter().find(|field| field.0 == name);
+        Some(with_path.copied().unwrap_or((name, name)))
     }
-    Ok(names.into_iter().filter_map(find).copied().collect())
 }
 
 /// Prints rows of these columns.
@@ -177,6 +183,12 @@ pub(super) fn format_value(value: Option<&Value>) -> String {
 mod tests {
     use super::*;
 
+    const COLUMNS: Columns = Columns {
+        names: &["name", "messages", "arguments"],
+        paths: &[],
+        defaults: &["name", "messages"],
+    };
+
     fn shown(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let command_line = CommandLine::parse(&words).expect("a command line");
@@ -184,12 +196,7 @@ mod tests {
             json!({"name": "a", "messages": 1, "arguments": {"x-queue-type": "quorum", "x-n": 5}}),
             json!({"name": "b", "messages": 0, "arguments": {}}),
         ];
-        let known = [
-            ("name", "name"),
-            ("messages", "messages"),
-            ("arguments", "arguments"),
-        ];
-        let fields = select_fields(&command_line, &known, &["name", "messages"]).expect("columns");
+        let fields = COLUMNS.select(&command_line).expect("columns");
         text(&command_line, &rows, &fields).expect("text")
     }
 
@@ -232,8 +239,7 @@ mod tests {
     fn unknown_column_is_a_usage_error() {
         let command_line =
             CommandLine::parse(&["x".into(), "list_queues".into(), "bogus".into()]).expect("words");
-        let refused =
-            select_fields(&command_line, &[("name", "name")], &["name"]).expect_err("unknown");
+        let refused = COLUMNS.select(&command_line).expect_err("unknown");
         assert_eq!(refused.code, EX_USAGE);
         assert!(
             refused

@@ -11,7 +11,7 @@ use crate::untyped::string;
 use super::command_line::CommandLine;
 use super::limits;
 use super::lists::fetch;
-use super::rows::{self, Field};
+use super::rows::{self, Columns};
 
 fn no_vhost(vhost: &str) -> Failure {
     Failure::new(EX_DATAERR, format!("Virtual host '{vhost}' does not exist"))
@@ -59,18 +59,18 @@ pub(super) fn delete_vhost(context: &CommandContext, command_line: &CommandLine)
     optional(context.client()?.delete(&path))?.ok_or_else(|| no_vhost(vhost))
 }
 
+#[rustfmt::skip]
+const VHOSTS: Columns = Columns {
+    names: &[
+        "name", "tracing", "cluster_state", "description", "tags", "default_queue_type", "metadata",
+        "protected_from_deletion",
+    ],
+    paths: &[],
+    defaults: &["name"],
+};
+
 pub(super) fn list_vhosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    const FIELDS: &[Field] = &[
-        ("name", "name"),
-        ("tracing", "tracing"),
-        ("cluster_state", "cluster_state"),
-        ("description", "description"),
-        ("tags", "tags"),
-        ("default_queue_type", "default_queue_type"),
-        ("metadata", "metadata"),
-        ("protected_from_deletion", "protected_from_deletion"),
-    ];
-    let fields = rows::select_fields(command_line, FIELDS, &["name"])?;
+    let fields = VHOSTS.select(command_line)?;
     command_line.banner("Listing vhosts ...");
     rows::show(command_line, &fetch(context, "/api/vhosts")?, &fields)
 }
