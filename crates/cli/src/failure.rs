@@ -6,7 +6,7 @@ use std::fmt;
 
 use management_api::ClientError;
 
-use crate::output::escape;
+use crate::escape;
 
 /// The command line is invalid.
 pub(crate) const EX_USAGE: u8 = 64;
@@ -67,9 +67,9 @@ impl Failure {
         self
     }
 
-    /// Makes "failed to `deed`" the headline, and turns the previous headline into the cause.
-    pub(crate) fn while_doing(mut self, deed: &str) -> Self {
-        let what = std::mem::replace(&mut self.what, format!("failed to {deed}"));
+    /// Makes "failed to `action`" the headline, and turns the previous headline into the cause.
+    pub(crate) fn while_doing(mut self, action: &str) -> Self {
+        let what = std::mem::replace(&mut self.what, format!("failed to {action}"));
         self.why = vec![match self.why.is_empty() {
             true => what,
             false => format!("{what} ({})", self.why.join("; ")),
@@ -79,7 +79,7 @@ impl Failure {
 
     /// Converts the error of a request for a list, and names the virtual host if it is missing.
     pub(crate) fn of_list(error: ClientError, vhost: Option<&str>) -> Self {
-        let is_missing = matches!(error, ClientError::Refused { status: 404, .. });
+        let is_missing = is_not_found(&error);
         let failure = Self::from(error);
         match vhost {
             Some(vhost) if is_missing => failure
@@ -181,6 +181,19 @@ fn refused(status: u16, reason: String) -> Failure {
     }
 }
 
+/// Returns whether the error is an HTTP 404.
+pub(crate) fn is_not_found(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { status: 404, .. })
+}
+
+/// Turns an HTTP 404 into `None`.
+pub(crate) fn optional<T>(response: Result<T, ClientError>) -> Result<Option<T>> {
+    match response {
+        Err(error) if is_not_found(&error) => Ok(None),
+        other => Ok(Some(other?)),
+    }
+}
+
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
         Self::new(EX_SOFTWARE, error.to_string())
@@ -199,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_says_what_why_and_the_next_command() {
+    fn failure_prints_headline_cause_and_next_step() {
         let failure = Failure::from(ClientError::Unreachable {
             url: "http://127.0.0.1:1".into(),
             why: "connection refused".into(),
@@ -213,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_tried_comes_before_what_happened() {
+    fn while_doing_turns_the_headline_into_the_cause() {
         let failure = Failure::new(EX_DATAERR, "no such queue").while_doing("purge queue 'a'");
         insta::assert_snapshot!(failure.to_string(), @r"
         error: failed to purge queue 'a'
@@ -230,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_add_a_line() {
+    fn failure_escapes_control_characters() {
         let failure = Failure::new(EX_DATAERR, "a\nb")
             .why("c\x1b")
             .next_step("d\re");

@@ -1,19 +1,25 @@
 //! `sluicectl`, the command line tool that manages a broker through its HTTP API.
 //!
-//! It uses only the public HTTP API and must not depend on the broker's crates. The exception is
-//! `settings`, which validates policy files without a broker and provides the rules for secrets.
+//! It reaches a broker only through the public HTTP API. Of the broker's crates it uses `settings`,
+//! to validate policy files and to mask secrets, and the constants of `broker-core` that a
+//! migration depends on.
 //!
-//! `aliases` selects the grammar. `arguments` defines the native one and `commands` implements it,
-//! with one module per group of commands. `rabbitmqctl` and `rabbitmqadmin` emulate RabbitMQ's
+//! `invocation` selects the grammar. `native` defines that of `sluicectl` and `commands` implements
+//! it, with one module per group of commands. `rabbitmqctl` and `rabbitmqadmin` emulate RabbitMQ's
 //! tools.
 
 mod aliases;
 mod arguments;
 mod command_context;
 mod commands;
+mod compatibility;
 mod contexts;
+mod escape;
 mod failure;
+mod input;
+mod invocation;
 mod local_node;
+mod native;
 mod object_kinds;
 mod output;
 mod problems;
@@ -23,12 +29,13 @@ mod rabbitmqadmin;
 mod rabbitmqctl;
 mod redact;
 mod terminal;
+mod untyped;
 mod usage;
 
 use std::process::ExitCode;
 
-use crate::aliases::Invocation;
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 
 fn main() -> ExitCode {
     match run() {
@@ -41,8 +48,8 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), Failure> {
-    match aliases::parse_invocation(std::env::args_os()) {
-        Invocation::Native(arguments) => commands::execute(commands::parse(arguments)),
+    match invocation::parse_invocation(std::env::args_os()) {
+        Invocation::Native(arguments) => native::execute(native::parse(arguments)),
         Invocation::Rabbitmqadmin(arguments) => rabbitmqadmin::run(arguments),
         Invocation::Rabbitmqctl(arguments) => rabbitmqctl::run(arguments),
         Invocation::RabbitmqPlugins(arguments) => rabbitmqctl::plugins::run(&arguments),

@@ -6,16 +6,16 @@
 mod address;
 mod config_file;
 mod settings;
-pub(crate) mod version_1;
+mod version_1;
 
 use std::path::PathBuf;
 
 use clap::ValueEnum;
 
-use crate::aliases::{admin_command, declares_user};
+use crate::aliases::{verb_first, verb_index};
 use crate::arguments::GlobalOptions;
-use crate::commands;
 use crate::failure::{Failure, Result};
+use crate::native;
 use crate::output::TableStyle;
 
 use self::settings::{Setting, Settings};
@@ -23,10 +23,10 @@ use self::settings::{Setting, Settings};
 /// Runs a command; the first word is the program's name.
 pub(crate) fn run(words: Vec<String>) -> Result<()> {
     let (flags, rest) = take_flags(words)?;
-    let mut arguments = commands::parse(admin_command(rest));
-    let settings = merge(flags, &arguments.shared)?;
-    apply(&settings, &mut arguments.shared)?;
-    commands::execute(arguments)
+    let mut arguments = native::parse(admin_command(rest));
+    let settings = merge(flags, &arguments.global)?;
+    apply(&settings, &mut arguments.global)?;
+    native::execute(arguments)
 }
 
 /// Separates the global flags from the rest of the command line.
@@ -77,15 +77,41 @@ fn split_flag(word: &str) -> (&str, Option<&str>) {
 /// Returns true if the command that `before` names has a flag of its own with this name.
 fn belongs_to_command(flag: &str, before: &[String]) -> bool {
     match flag {
-        "-c" | "-k" => crate::aliases::verb_index(before).is_some(),
+        "-c" | "-k" => verb_index(before).is_some(),
         "-p" | "--password" => declares_user(before),
         _ => false,
     }
 }
 
+/// Translates a `rabbitmqadmin` command line without its global flags to sluicectl's grammar.
+fn admin_command(words: Vec<String>) -> Vec<String> {
+    let is_user = declares_user(&words);
+    let mut translated = version_1::translate(words);
+    for word in translated
+        .iter_mut()
+        .take_while(|word| word.as_str() != "--")
+    {
+        let option = word.split('=').next().unwrap_or_default();
+        let ours = match option {
+            "--destination-type" => "--to",
+            "-p" | "--password" if is_user => "--secret",
+            _ => continue,
+        };
+        *word = word.replacen(option, ours, 1);
+    }
+    verb_first(translated)
+}
+
+/// Returns true if the command declares a user, in which case `--password` is the new user's.
+fn declares_user(words: &[String]) -> bool {
+    let command = verb_index(words).and_then(|at| words.get(at..at + 2));
+    let has = |wanted: &str| command.is_some_and(|pair| pair.iter().any(|word| word == wanted));
+    has("declare") && (has("user") || has("users"))
+}
+
 /// Combines the flags with the environment and the configuration file.
-fn merge(flags: Settings, shared: &GlobalOptions) -> Result<Settings> {
-    if shared.url.is_some() && address::is_given(&flags) {
+fn merge(flags: Settings, global: &GlobalOptions) -> Result<Settings> {
+    if global.url.is_some() && address::is_given(&flags) {
         return Err(Failure::usage(
             "--url cannot be combined with --host, --port, --base-uri, --path-prefix or --use-tls",
         ));
@@ -96,7 +122,7 @@ fn merge(flags: Settings, shared: &GlobalOptions) -> Result<Settings> {
         ));
     }
     // The default settings may belong to another broker, which must not get their password.
-    let uses_defaults = shared.url.is_none() && shared.context.is_none();
+    let uses_defaults = global.url.is_none() && global.context.is_none();
     let mut settings = address::expand(flags)?;
     if uses_defaults {
         settings.fall_back_to(address::expand(Settings::from_environment()?)?);
@@ -112,26 +138,26 @@ fn merge(flags: Settings, shared: &GlobalOptions) -> Result<Settings> {
 }
 
 /// Fills the global options that the command line has left open.
-fn apply(settings: &Settings, shared: &mut GlobalOptions) -> Result<()> {
+fn apply(settings: &Settings, global: &mut GlobalOptions) -> Result<()> {
     let text = |setting| settings.get(setting).map(str::to_owned);
     let path = |setting| settings.get(setting).map(expand_home);
-    if shared.url.is_none() && address::is_given(settings) {
-        shared.url = Some(address::url(settings)?);
+    if global.url.is_none() && address::is_given(settings) {
+        global.url = Some(address::url(settings)?);
     }
-    shared.user = shared.user.take().or(text(Setting::User));
-    shared.password = shared.password.take().or(text(Setting::Password));
-    shared.vhost = shared.vhost.take().or(text(Setting::Vhost));
-    shared.ca = path(Setting::CaFile);
-    shared.tls_cert_file = path(Setting::CertificateFile);
-    shared.tls_key_file = path(Setting::KeyFile);
-    shared.insecure |= settings.has(Setting::Insecure);
-    shared.quiet |= settings.has(Setting::Quiet) || settings.has(Setting::NonInteractive);
+    global.user = global.user.take().or(text(Setting::User));
+    global.password = global.password.take().or(text(Setting::Password));
+    global.vhost = global.vhost.take().or(text(Setting::Vhost));
+    global.ca = path(Setting::CaFile);
+    global.tls_cert_file = path(Setting::CertificateFile);
+    global.tls_key_file = path(Setting::KeyFile);
+    global.insecure |= settings.has(Setting::Insecure);
+    global.quiet |= settings.has(Setting::Quiet) || settings.has(Setting::NonInteractive);
     if let Some(seconds) = settings.get(Setting::Timeout) {
         let invalid = |_| Failure::usage(format!("timeout '{seconds}' is not a number of seconds"));
-        shared.timeout = Some(seconds.parse().map_err(invalid)?);
+        global.timeout = Some(seconds.parse().map_err(invalid)?);
     }
     if let Some(style) = settings.get(Setting::TableStyle) {
-        shared.table_style = Some(TableStyle::from_str(style, true).map_err(|_| {
+        global.table_style = Some(TableStyle::from_str(style, true).map_err(|_| {
             Failure::usage(format!("unknown table style '{style}'"))
                 .next_step("use modern, borderless, ascii, dots, psql, markdown or sharp")
         })?);

@@ -5,7 +5,7 @@ use management_api::{SHOVEL_COMPONENT, UPSTREAM_COMPONENT, api_path};
 
 use crate::arguments::ObjectName;
 use crate::command_context::CommandContext;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, is_not_found};
 use crate::object_kinds::exchange_in_path;
 
 use super::bind::Bind;
@@ -164,21 +164,21 @@ impl Delete {
                 let path = format!("{path}?if-unused={if_unused}");
                 (format!("exchange '{name}'"), path, *if_there)
             }
-            DeleteTarget::Vhost(thing) => thing.request("virtual host", &["vhosts"]),
-            DeleteTarget::User(thing) => thing.request("user", &["users"]),
-            DeleteTarget::Policy(thing) => thing.request("policy", &["policies", vhost]),
-            DeleteTarget::OperatorPolicy(thing) => {
-                thing.request("operator policy", &["operator-policies", vhost])
+            DeleteTarget::Vhost(object) => object.request("virtual host", &["vhosts"]),
+            DeleteTarget::User(object) => object.request("user", &["users"]),
+            DeleteTarget::Policy(object) => object.request("policy", &["policies", vhost]),
+            DeleteTarget::OperatorPolicy(object) => {
+                object.request("operator policy", &["operator-policies", vhost])
             }
-            DeleteTarget::Shovel(thing) => {
-                thing.request("shovel", &["parameters", SHOVEL_COMPONENT, vhost])
+            DeleteTarget::Shovel(object) => {
+                object.request("shovel", &["parameters", SHOVEL_COMPONENT, vhost])
             }
-            DeleteTarget::FederationUpstream(thing) => thing.request(
+            DeleteTarget::FederationUpstream(object) => object.request(
                 "federation upstream",
                 &["parameters", UPSTREAM_COMPONENT, vhost],
             ),
-            DeleteTarget::GlobalParameter(thing) => {
-                thing.request("global parameter", &["global-parameters"])
+            DeleteTarget::GlobalParameter(object) => {
+                object.request("global parameter", &["global-parameters"])
             }
             DeleteTarget::Permissions { user } => {
                 let path = api_path(["permissions", vhost, user]);
@@ -214,9 +214,9 @@ impl Delete {
 }
 
 impl NamedObject {
-    fn request(&self, what: &str, place: &[&str]) -> (String, String, bool) {
+    fn request(&self, what: &str, prefix: &[&str]) -> (String, String, bool) {
         let name = self.named.get();
-        let path = api_path(place.iter().copied().chain([name]));
+        let path = api_path(prefix.iter().copied().chain([name]));
         (format!("{what} '{name}'"), path, self.if_there)
     }
 }
@@ -230,12 +230,4 @@ fn remove(context: &CommandContext, what: &str, path: &str, if_there: bool) -> R
         Err(error) => return Err(Failure::from(error).while_doing(&format!("delete {what}"))),
     }
     Ok(())
-}
-
-/// Returns whether the error is an HTTP 404.
-pub(crate) fn is_not_found(error: &management_api::ClientError) -> bool {
-    matches!(
-        error,
-        management_api::ClientError::Refused { status: 404, .. }
-    )
 }

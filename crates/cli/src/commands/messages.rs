@@ -8,12 +8,14 @@ use clap::{Args, ValueEnum};
 use management_api::{Client, api_path, encoded};
 use serde_json::{Map, Value, json};
 
-use crate::arguments::{json_object, key_value};
+use crate::arguments::merged_object;
 use crate::command_context::CommandContext;
+use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::object_kinds::exchange_in_path;
-use crate::output::{Format, cell, count_of, escape, unescaped};
+use crate::output::{Format, cell, count_of, unescaped};
 use crate::terminal::print_data;
+use crate::untyped::into_elements;
 
 /// Publish a message.
 #[derive(Args, Debug)]
@@ -74,10 +76,10 @@ impl Publish {
         let client = context.client()?;
         let bar = crate::progress::bar(self.count, "published", context.quiet() || self.count < 2);
         for _ in 0..self.count {
-            let answer = client
+            let response = client
                 .post(&path, &body)
                 .map_err(|error| Failure::from(error).while_doing("publish"))?;
-            if answer["routed"] != json!(true) && !self.may_be_lost {
+            if response["routed"] != true && !self.may_be_lost {
                 return Err(self.unroutable());
             }
             bar.inc(1);
@@ -99,20 +101,9 @@ impl Publish {
     }
 
     fn properties(&self) -> Result<Map<String, Value>> {
-        let mut properties = match &self.properties_json {
-            None => Map::new(),
-            Some(text) => json_object(text)?,
-        };
-        for pair in &self.properties {
-            let (name, value) = key_value(pair)?;
-            properties.insert(name, value);
-        }
+        let mut properties = merged_object(self.properties_json.as_deref(), &self.properties)?;
         if !self.headers.is_empty() {
-            let mut headers = Map::new();
-            for pair in &self.headers {
-                let (name, value) = key_value(pair)?;
-                headers.insert(name, value);
-            }
+            let headers = merged_object(None, &self.headers)?;
             properties.insert("headers".into(), headers.into());
         }
         Ok(properties)
@@ -184,15 +175,15 @@ impl Get {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let queue = self.queue.as_deref().or(self.queue_option.as_deref());
         let queue = queue.unwrap_or_default();
-        let got = fetch_messages(
+        let messages = fetch_messages(
             context.client()?,
             context.vhost(),
             queue,
             self.count,
             self.ack,
         )?;
-        show_messages(context, &got)?;
-        if got.is_empty() {
+        show_messages(context, &messages)?;
+        if messages.is_empty() {
             if is_paused_with_messages(context, queue) {
                 context.print_status("the queue is paused; `sluicectl peek` shows its messages");
             } else if context.format() == Format::Table && !context.has_columns() {
@@ -224,15 +215,12 @@ fn fetch_messages(
 ) -> Result<Vec<Value>> {
     let path = api_path(["queues", vhost, queue, "get"]);
     let body = json!({"count": count, "ackmode": mode.name(), "encoding": "auto"});
-    let got = client.post(&path, &body).map_err(|error| {
+    let messages = client.post(&path, &body).map_err(|error| {
         Failure::from(error).while_doing(&format!(
             "get messages from queue '{queue}' in vhost '{vhost}'"
         ))
     })?;
-    match got {
-        Value::Array(messages) => Ok(messages),
-        _ => Ok(Vec::new()),
-    }
+    Ok(into_elements(messages))
 }
 
 /// Consume messages, removing them from the queue.
@@ -258,16 +246,16 @@ impl Consume {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let mut taken = 0;
         while self.count == 0 || taken < self.count {
-            let got = fetch_messages(
+            let messages = fetch_messages(
                 context.client()?,
                 context.vhost(),
                 &self.queue,
                 CONSUME_BATCH,
                 AckMode::Ack,
             )?;
-            taken += got.len() as u64;
-            if !got.is_empty() {
-                show_messages(context, &got)?;
+            taken += messages.len() as u64;
+            if !messages.is_empty() {
+                show_messages(context, &messages)?;
             } else if self.until_empty {
                 if is_paused_with_messages(context, &self.queue) {
                     return Err(self.paused_failure(context.vhost()));
@@ -352,14 +340,14 @@ impl Peek {
         for pair in &self.headers {
             path.push_str(&format!("&header={}", encoded(pair)));
         }
-        let seen = context.client()?.get(&path).map_err(|error| {
+        let response = context.client()?.get(&path).map_err(|error| {
             Failure::from(error).while_doing(&format!(
                 "peek at queue '{}' in vhost '{}'",
                 self.queue,
                 context.vhost()
             ))
         })?;
-        let mut rows: Vec<Value> = seen.as_array().cloned().unwrap_or_default();
+        let mut rows = into_elements(response);
         if rows.first().is_some_and(|row| row["arrived"].is_string()) {
             let of_stream = [
                 ("OFFSET", "entry"),
@@ -379,7 +367,7 @@ impl Peek {
                 row.insert("row".to_owned(), Value::from(index + 1));
             }
         }
-        let usual = [
+        let defaults = [
             first,
             ("STATE", "state"),
             ("BYTES", "message.payload_bytes"),
@@ -389,7 +377,7 @@ impl Peek {
             ("CONSUMER", "consumer_tag"),
             ("BODY", "message.payload"),
         ];
-        context.print_rows(&rows, &usual, "entry")
+        context.print_rows(&rows, &defaults, "entry")
     }
 }
 
@@ -416,7 +404,7 @@ fn text(message: &Value) -> String {
         field("exchange"),
         field("routing_key"),
         count_of(field("payload_bytes"), "bytes"),
-        if message["redelivered"] == json!(true) {
+        if message["redelivered"] == true {
             "  redelivered"
         } else {
             ""
@@ -440,7 +428,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_reads_from_its_way_to_its_body() {
+    fn message_text_has_route_properties_and_body() {
         let message = json!({
             "exchange": "orders", "routing_key": "new.eu", "payload_bytes": 5, "redelivered": true,
             "properties": {"delivery_mode": 2, "headers": {"try": 1}},

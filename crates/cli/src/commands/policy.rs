@@ -10,14 +10,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use management_api::{SettingHints, api_path};
+use management_api::{QueueSettings, SettingHints, api_path};
 use serde_json::{Value, json};
 
 use super::queue::QueueArgument;
 use crate::command_context::CommandContext;
+use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
-use crate::output::{cell, count_of, escape, unescaped};
+use crate::output::{cell, count_of, unescaped};
 use crate::terminal::print;
+use crate::untyped::{elements, items};
 
 /// Check, compare and apply policy files.
 #[derive(Debug, Subcommand)]
@@ -57,7 +59,7 @@ impl Policy {
             Self::Plan { file } => plan(context, file),
             Self::Apply { file, prune } => apply(context, file, *prune),
             Self::Drift { file } => drift(context, file),
-            Self::Why(about) => why(context, about),
+            Self::Why(queue) => why(context, queue),
         }
     }
 }
@@ -112,25 +114,25 @@ fn read(file: &Path) -> Result<DesiredPolicies> {
 
 impl DesiredPolicies {
     fn new(policies: Value, defaults: Value, blank_files: Vec<String>) -> Self {
-        let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
-        let by_key: BTreeMap<PolicyId, Value> = items(&policies)
+        let by_key: BTreeMap<PolicyId, Value> = elements(&policies)
             .iter()
-            .map(|held| {
-                let list = match held["scope"].as_str() {
+            .map(|entry| {
+                let list = match entry["scope"].as_str() {
                     Some("operator") => OPERATOR,
                     _ => USER,
                 };
-                let policy = &held["policy"];
+                let policy = &entry["policy"];
                 let key = PolicyId {
                     list,
-                    vhost: unescaped(held.get("vhost")),
+                    vhost: unescaped(entry.get("vhost")),
                     name: unescaped(policy.get("name")),
                 };
                 (key, normalize(policy))
             })
             .collect();
-        let of_defaults = items(&defaults);
-        let of_defaults = of_defaults.iter().map(|held| unescaped(held.get("vhost")));
+        let of_defaults = elements(&defaults)
+            .iter()
+            .map(|entry| unescaped(entry.get("vhost")));
         let vhosts = by_key.keys().map(|key| key.vhost.clone());
         Self {
             vhosts: vhosts.chain(of_defaults).collect(),
@@ -142,7 +144,7 @@ impl DesiredPolicies {
     }
 
     fn summary(&self) -> String {
-        let defaults = self.defaults.as_array().map_or(0, Vec::len);
+        let defaults = elements(&self.defaults).len();
         let policies = self.by_key.len();
         format!(
             "{}, defaults for {}",
@@ -183,9 +185,8 @@ fn plan(context: &CommandContext, file: &Path) -> Result<()> {
 }
 
 fn plan_text(plan: &Value) -> String {
-    let items = |key: &str| plan[key].as_array().map(Vec::as_slice).unwrap_or_default();
     let mut text = String::new();
-    for policy in items("policies") {
+    for policy in items(plan, "policies") {
         let (from, to) = (&policy["from"], &policy["to"]);
         let sign = match (from.is_null(), to.is_null()) {
             (true, _) => '+',
@@ -206,17 +207,17 @@ fn plan_text(plan: &Value) -> String {
         }
     }
     for (kind, key) in [("queue", "queues"), ("exchange", "exchanges")] {
-        for object in items(key) {
+        for object in items(plan, key) {
             let (name, vhost) = (cell(object.get("name")), cell(object.get("vhost")));
             text.push_str(&format!("~ {kind} {name} in vhost {vhost}\n"));
-            for (word, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
+            for (label, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
                 let (before, after) = (&object[key][0], &object[key][1]);
                 if before != after {
                     let (before, after) = (format_value(before), format_value(after));
-                    text.push_str(&format!("    {word}: {before} -> {after}\n"));
+                    text.push_str(&format!("    {label}: {before} -> {after}\n"));
                 }
             }
-            for value in object["values"].as_array().into_iter().flatten() {
+            for value in items(object, "values") {
                 let key = cell(value.get("key"));
                 let (before, after) = (format_value(&value["from"]), format_value(&value["to"]));
                 text.push_str(&format!("    {key}: {before} -> {after}\n"));
@@ -300,7 +301,7 @@ fn fetch_policies(context: &CommandContext) -> Result<BTreeMap<PolicyId, (Value,
     let mut found = BTreeMap::new();
     for list in [USER, OPERATOR] {
         let policies = context.client()?.get(&api_path([list]))?;
-        for policy in policies.as_array().into_iter().flatten() {
+        for policy in elements(&policies) {
             let key = PolicyId {
                 list,
                 vhost: unescaped(policy.get("vhost")),
@@ -316,10 +317,10 @@ fn fetch_policies(context: &CommandContext) -> Result<BTreeMap<PolicyId, (Value,
 fn find_drift(context: &CommandContext, wanted: &DesiredPolicies) -> Result<Vec<PolicyDrift>> {
     let ours = fetch_policies(context)?;
     let keys: BTreeSet<&PolicyId> = ours.keys().chain(wanted.by_key.keys()).collect();
-    let is_meant = |key: &&PolicyId| {
+    let is_in_scope = |key: &&PolicyId| {
         wanted.vhosts.contains(&key.vhost) || context.explicit_vhost() == Some(key.vhost.as_str())
     };
-    let all = keys.into_iter().filter(is_meant).map(|key| {
+    let all = keys.into_iter().filter(is_in_scope).map(|key| {
         let found = ours.get(key);
         PolicyDrift {
             key: key.clone(),
@@ -345,8 +346,8 @@ fn drift(context: &CommandContext, file: &Path) -> Result<()> {
         }
         differences => {
             // `--prune` cannot remove policies that come from the broker's own files.
-            let is_to_go = |one: &PolicyDrift| one.in_file.is_none() && !one.is_file_managed;
-            let prune = match drifted.iter().any(is_to_go) {
+            let can_be_pruned = |one: &PolicyDrift| one.in_file.is_none() && !one.is_file_managed;
+            let prune = match drifted.iter().any(can_be_pruned) {
                 true => " --prune",
                 false => "",
             };
@@ -366,11 +367,7 @@ fn apply(context: &CommandContext, file: &Path, prune: bool) -> Result<()> {
         let what = format!("cannot prune policies with {}", file.display());
         return Err(Failure::new(EX_DATAERR, what).why_each(wanted.blank_files));
     }
-    if wanted
-        .defaults
-        .as_array()
-        .is_some_and(|list| !list.is_empty())
-    {
+    if !elements(&wanted.defaults).is_empty() {
         return Err(Failure::new(
             EX_DATAERR,
             "virtual host defaults cannot be set through the HTTP API",
@@ -381,10 +378,10 @@ fn apply(context: &CommandContext, file: &Path, prune: bool) -> Result<()> {
     let drifted = find_drift(context, &wanted)?;
     let (set, gone): (Vec<&PolicyDrift>, Vec<&PolicyDrift>) =
         drifted.iter().partition(|one| one.in_file.is_some());
-    if let Some(held) = set.iter().find(|one| one.is_file_managed) {
+    if let Some(entry) = set.iter().find(|one| one.is_file_managed) {
         let what = format!(
             "{} is managed by the broker's own policy files",
-            held.key.describe()
+            entry.key.describe()
         );
         return Err(Failure::new(EX_DATAERR, what)
             .why("it can be changed only in those files; nothing was applied")
@@ -418,48 +415,35 @@ fn apply(context: &CommandContext, file: &Path, prune: bool) -> Result<()> {
 
 /// Converts policies to a definitions document, which the broker imports atomically.
 fn definitions(set: &[&PolicyDrift]) -> Value {
-    let named = |one: &PolicyDrift, fields: Value| {
-        let mut item = json!({"vhost": one.key.vhost, "name": one.key.name});
-        for (field, value) in fields.as_object().into_iter().flatten() {
-            item[field] = value.clone();
-        }
-        item
-    };
-    let of = |list: &str| -> Vec<(&PolicyDrift, Value)> {
-        let wanted = set.iter().filter(|one| one.key.list == list);
-        wanted
-            .map(|one| (*one, one.in_file.clone().unwrap_or_default()))
-            .collect()
-    };
-    let policies = of(USER).into_iter();
-    let policies: Vec<Value> = policies.map(|(one, policy)| named(one, policy)).collect();
-    // rabbitmq: definitions hold operator policies as runtime parameters
-    let operator = of(OPERATOR).into_iter();
-    let operator: Vec<Value> = operator
-        .map(|(one, policy)| {
-            named(
-                one,
-                json!({"component": "operator_policy", "value": policy}),
-            )
-        })
-        .collect();
+    let (mut policies, mut operator) = (Vec::new(), Vec::new());
+    for one in set {
+        let (list, mut item) = match one.key.list {
+            USER => (&mut policies, json!(one.in_file)),
+            // rabbitmq: definitions hold operator policies as runtime parameters
+            _ => (
+                &mut operator,
+                json!({"component": "operator_policy", "value": one.in_file}),
+            ),
+        };
+        item["vhost"] = json!(one.key.vhost);
+        item["name"] = json!(one.key.name);
+        list.push(item);
+    }
     json!({"policies": policies, "parameters": operator})
 }
 
-fn why(context: &CommandContext, about: &QueueArgument) -> Result<()> {
-    let settings = about.fetch(context, "settings")?;
-    context.print_result(&settings, || {
-        let mut text = String::new();
-        for (word, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
-            text.push_str(&format!("{word}: {}\n", format_value(&settings[key])));
-        }
+fn why(context: &CommandContext, queue: &QueueArgument) -> Result<()> {
+    let settings = queue.fetch(context, "settings")?;
+    context.print_response(&settings, |settings: &QueueSettings| {
+        let name = |policy: &Option<String>| escape::line(policy.as_deref().unwrap_or("none"));
+        let (policy, operator) = (name(&settings.policy), name(&settings.operator_policy));
         // A broker of 0.1.0 has no hints.
         let client = context.client().ok();
         let hints =
             client.and_then(|client| client.get_as::<SettingHints>("/api/setting-hints").ok());
         let hints = hints.map(|hints| hints.policy_keys).unwrap_or_default();
-        let rows = settings["settings"].as_array().cloned().unwrap_or_default();
-        text + &setting_table::format(&rows, &hints)
+        let table = setting_table::format(&settings.settings, &hints);
+        format!("policy: {policy}\noperator policy: {operator}\n{table}")
     })
 }
 
@@ -468,7 +452,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_tells_each_policy_and_each_value_from_and_to() {
+    fn plan_shows_old_and_new_values() {
         let plan = json!({
             "policies": [
                 {"vhost": "/", "scope": "user", "name": "limit",
@@ -492,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_policy_leaves_out_is_its_default() {
+    fn normalize_fills_in_defaults() {
         let written = json!({"pattern": "x", "definition": {"expires": 5}});
         let shown = json!({"pattern": "x", "definition": {"expires": 5}, "apply-to": "all",
                            "priority": 0, "vhost": "/", "name": "p", "origin": "file"});

@@ -7,7 +7,7 @@ use management_api::{ClientError, api_path};
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
-use crate::failure::{EX_TEMPFAIL, EX_USAGE, Failure, Result};
+use crate::failure::{EX_TEMPFAIL, EX_USAGE, Failure, Result, optional};
 use crate::output::{cell, count_of};
 use crate::queue_counts;
 
@@ -102,14 +102,8 @@ impl Wait {
 }
 
 fn queue(context: &CommandContext, name: &str) -> Result<Option<Value>> {
-    match context
-        .client()?
-        .get(&api_path(["queues", context.vhost(), name]))
-    {
-        Ok(queue) => Ok(Some(queue)),
-        Err(error) if super::delete::is_not_found(&error) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+    let path = api_path(["queues", context.vhost(), name]);
+    optional(context.client()?.get(&path))
 }
 
 /// Returns whether the broker serves clients. A broker that is unreachable is not ready.
@@ -135,17 +129,17 @@ pub(crate) fn is_ready(context: &CommandContext) -> Result<bool> {
     }
 }
 
-/// Polls `holds` until it returns true or the timeout expires.
+/// Polls `is_met` until it returns true or the timeout expires.
 pub(crate) fn wait_until(
     context: &CommandContext,
     what: &str,
-    mut holds: impl FnMut() -> Result<bool>,
+    mut is_met: impl FnMut() -> Result<bool>,
 ) -> Result<()> {
     let deadline = Instant::now() + context.timeout();
-    let sign = crate::progress::spinner(&format!("waiting until {what}"), context.quiet());
-    while !holds()? {
+    let spinner = crate::progress::spinner(&format!("waiting until {what}"), context.quiet());
+    while !is_met()? {
         if Instant::now() >= deadline {
-            sign.finish_and_clear();
+            spinner.finish_and_clear();
             let waited = context.timeout().as_secs_f64();
             return Err(
                 Failure::new(EX_TEMPFAIL, format!("timed out waiting until {what}"))
@@ -155,7 +149,7 @@ pub(crate) fn wait_until(
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    sign.finish_and_clear();
+    spinner.finish_and_clear();
     context.print_status(what);
     Ok(())
 }

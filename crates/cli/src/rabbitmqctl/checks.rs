@@ -11,52 +11,10 @@ use crate::commands::health::probe;
 use crate::commands::list::node_name;
 use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 use crate::terminal::{print, print_line};
+use crate::untyped::{elements, string};
 
 use super::command_line::CommandLine;
 use super::listeners::{listener_line, listeners};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("ping", ping as Handler),
-    ("check_running", check_running),
-    ("is_running", check_running),
-    ("is_booting", is_booting),
-    ("check_alarms", check_alarms),
-    ("alarms", alarms),
-    ("check_local_alarms", check_local_alarms),
-    ("node_health_check", node_health_check),
-    ("check_port_listener", check_port_listener),
-    ("check_protocol_listener", check_protocol_listener),
-    ("check_port_connectivity", check_port_connectivity),
-    ("check_virtual_hosts", check_virtual_hosts),
-    ("check_certificate_expiration", check_certificate_expiration),
-    (
-        "check_if_node_is_quorum_critical",
-        check_if_node_is_quorum_critical,
-    ),
-    ("await_online_quorum_plus_one", await_online_quorum_plus_one),
-    (
-        "check_for_quorum_queues_without_an_elected_leader",
-        check_for_quorum_queues_without_an_elected_leader,
-    ),
-    (
-        "check_if_metadata_store_is_initialized",
-        check_metadata_store,
-    ),
-    (
-        "check_if_metadata_store_is_initialized_with_data",
-        check_metadata_store,
-    ),
-    (
-        "check_if_any_deprecated_features_are_used",
-        check_deprecated,
-    ),
-    (
-        "has_reached_target_cluster_size",
-        has_reached_target_cluster_size,
-    ),
-    ("listeners", list_listeners),
-];
 
 /// Runs a health check of the API. Returns the reason if it fails.
 pub(super) fn check(context: &CommandContext, name: &str) -> Result<Option<String>> {
@@ -71,7 +29,12 @@ pub(super) fn check(context: &CommandContext, name: &str) -> Result<Option<Strin
     }
 }
 
-pub(super) fn failed(what: String) -> Failure {
+/// Runs a health check of the API. If it fails, `what` is the headline of the failure.
+pub(super) fn require(context: &CommandContext, name: &str, what: &str) -> Result<()> {
+    check(context, name)?.map_or(Ok(()), |why| Err(failed(what.to_owned()).why(why)))
+}
+
+fn failed(what: String) -> Failure {
     Failure::new(EX_UNAVAILABLE, what).next_step("sluicectl doctor")
 }
 
@@ -88,7 +51,7 @@ struct RespondingNode {
 fn probe_node(context: &CommandContext, health_check: &str) -> Result<RespondingNode> {
     match context.client()?.get("/api/overview") {
         Ok(overview) => Ok(RespondingNode {
-            node: overview["node"].as_str().unwrap_or_default().to_owned(),
+            node: string(&overview, "node").to_owned(),
             is_logged_in: true,
         }),
         Err(ClientError::Refused { status: 401, .. }) => {
@@ -103,7 +66,7 @@ fn probe_node(context: &CommandContext, health_check: &str) -> Result<Responding
     }
 }
 
-fn ping(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn ping(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let RespondingNode { node, .. } = probe_node(context, "live")?;
     let ms = context.timeout().as_millis();
     command_line.banner(&format!("Will ping {node}. Timeout: {ms} ms."));
@@ -111,15 +74,12 @@ fn ping(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn check_running(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    let RespondingNode {
-        node,
-        is_logged_in: may_ask,
-    } = probe_node(context, "ready")?;
+pub(super) fn check_running(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let RespondingNode { node, is_logged_in } = probe_node(context, "ready")?;
     command_line.banner(&format!(
         "Checking if RabbitMQ is running on node {node} ..."
     ));
-    if may_ask && let Some(why) = check(context, "is-in-service")? {
+    if is_logged_in && let Some(why) = check(context, "is-in-service")? {
         return Err(failed(format!("RabbitMQ is not running on node {node}")).why(why));
     }
     print_line(&format!(
@@ -129,7 +89,7 @@ fn check_running(context: &CommandContext, command_line: &CommandLine) -> Result
 }
 
 /// A node that responds has finished booting.
-fn is_booting(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn is_booting(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let RespondingNode { node, .. } = probe_node(context, "live")?;
     command_line.banner(&format!("Asking node {node} for its boot status ..."));
     print_line(&format!(
@@ -138,7 +98,7 @@ fn is_booting(context: &CommandContext, command_line: &CommandLine) -> Result<()
     Ok(())
 }
 
-fn check_alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Asking node {node} to report any local resource alarms ..."
@@ -153,24 +113,24 @@ fn check_alarms(context: &CommandContext, command_line: &CommandLine) -> Result<
 }
 
 /// Lists the alarms. Succeeds even if there are some.
-fn alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Asking node {node} to report any known resource alarms ..."
     ));
     let alarms = node_alarms(context)?;
-    let (here, elsewhere): (Vec<_>, Vec<_>) = alarms.iter().partition(|(name, _)| *name == node);
+    let (local, remote): (Vec<_>, Vec<_>) = alarms.iter().partition(|(name, _)| *name == node);
     if command_line.option("formatter") == Some("json") {
-        let told = match alarms.is_empty() {
+        let report = match alarms.is_empty() {
             true => json!({"node": node, "result": "ok", "alarms": []}),
             false => json!({
-                "global": alarm_messages(elsewhere),
-                "local": alarm_messages(here),
+                "global": alarm_messages(remote),
+                "local": alarm_messages(local),
                 "message": format!("Node {node} reported alarms"),
                 "result": "ok",
             }),
         };
-        print(&format!("{told}\n"));
+        print(&format!("{report}\n"));
         return Ok(());
     }
     match alarms.is_empty() {
@@ -182,10 +142,12 @@ fn alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn alarm_messages<'a>(alarms: impl IntoIterator<Item = &'a (String, &'static str)>) -> Vec<String> {
+pub(super) fn alarm_messages<'a>(
+    alarms: impl IntoIterator<Item = &'a (String, &'static str)>,
+) -> Vec<String> {
     let alarms = alarms.into_iter();
     alarms
-        .map(|(node, word)| format!("{word} alarm on node {node}"))
+        .map(|(node, resource)| format!("{resource} alarm on node {node}"))
         .collect()
 }
 
@@ -193,16 +155,16 @@ fn alarm_messages<'a>(alarms: impl IntoIterator<Item = &'a (String, &'static str
 pub(super) fn node_alarms(context: &CommandContext) -> Result<Vec<(String, &'static str)>> {
     let nodes = context.client()?.get("/api/nodes")?;
     let mut alarms = Vec::new();
-    for node in nodes.as_array().into_iter().flatten() {
-        let name = node["name"].as_str().unwrap_or_default();
-        for (field, word) in [
+    for node in elements(&nodes) {
+        let name = string(node, "name");
+        for (field, resource) in [
             ("/mem_alarm", "Memory"),
             ("/disk_free_alarm", "Free disk space"),
             ("/usage/store/reached", "Store limit"),
             ("/usage/temp/reached", "Temporary limit"),
         ] {
             if node.pointer(field) == Some(&Value::Bool(true)) {
-                alarms.push((name.to_owned(), word));
+                alarms.push((name.to_owned(), resource));
             }
         }
     }
@@ -210,7 +172,10 @@ pub(super) fn node_alarms(context: &CommandContext) -> Result<Vec<(String, &'sta
 }
 
 // rabbitmq: as documented up to 4.2; in 4.3 the command does nothing
-fn check_local_alarms(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_local_alarms(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Asking node {node} to report any local resource alarms ..."
@@ -230,14 +195,17 @@ fn check_local_alarms(context: &CommandContext, command_line: &CommandLine) -> R
 }
 
 // rabbitmq: kept for scripts that still call it
-fn node_health_check(_: &CommandContext, _: &CommandLine) -> Result<()> {
+pub(super) fn node_health_check(_: &CommandContext, _: &CommandLine) -> Result<()> {
     print(
         "This check is deprecated and does nothing. Use check_running and check_alarms instead.\n",
     );
     Ok(())
 }
 
-fn check_port_listener(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_port_listener(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [port] = command_line.exact_arguments(["port"])?;
     let node = node_name(context)?;
     command_line.banner(&format!(
@@ -258,7 +226,10 @@ fn check_port_listener(context: &CommandContext, command_line: &CommandLine) -> 
     )))
 }
 
-fn check_protocol_listener(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_protocol_listener(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [protocol] = command_line.exact_arguments(["protocol"])?;
     let node = node_name(context)?;
     command_line.banner(&format!(
@@ -291,7 +262,10 @@ fn check_protocol_listener(context: &CommandContext, command_line: &CommandLine)
 /// The timeout for one TCP connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn check_port_connectivity(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_port_connectivity(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Testing TCP connections to all active listeners on node {node} using hostname resolution ..."
@@ -345,21 +319,21 @@ fn host_of(url: &str) -> &str {
     }
 }
 
-fn check_virtual_hosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_virtual_hosts(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Checking if all vhosts are running on node {node} ..."
     ));
-    match check(context, "virtual-hosts")? {
-        None => {
-            print_line(&format!("Node {node} reported all vhosts as running"));
-            Ok(())
-        }
-        Some(why) => Err(failed(format!("Some virtual hosts on node {node} are down")).why(why)),
-    }
+    let what = format!("Some virtual hosts on node {node} are down");
+    require(context, "virtual-hosts", &what)?;
+    print_line(&format!("Node {node} reported all vhosts as running"));
+    Ok(())
 }
 
-fn check_certificate_expiration(
+pub(super) fn check_certificate_expiration(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
@@ -369,18 +343,15 @@ fn check_certificate_expiration(
     command_line.banner(&format!(
         "Checking certificate expiration on node {node} within {within} {unit} ..."
     ));
-    match check(context, &format!("certificate-expiration/{within}/{unit}"))? {
-        None => {
-            print_line(&format!(
-                "No certificates will expire before {within} {unit} have passed."
-            ));
-            Ok(())
-        }
-        Some(why) => Err(failed("Some certificates will expire soon".into()).why(why)),
-    }
+    let name = format!("certificate-expiration/{within}/{unit}");
+    require(context, &name, "Some certificates will expire soon")?;
+    print_line(&format!(
+        "No certificates will expire before {within} {unit} have passed."
+    ));
+    Ok(())
 }
 
-fn check_if_node_is_quorum_critical(
+pub(super) fn check_if_node_is_quorum_critical(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
@@ -388,18 +359,12 @@ fn check_if_node_is_quorum_critical(
     command_line.banner(&format!(
         "Checking if node {node} is critical for quorum of any quorum queues ..."
     ));
-    match check(context, "node-is-quorum-critical")? {
-        None => {
-            print_line(&format!(
-                "Node {node} reported no quorum queues with minimum quorum"
-            ));
-            Ok(())
-        }
-        Some(why) => Err(failed(format!(
-            "Node {node} reported local queues with minimum online quorum"
-        ))
-        .why(why)),
-    }
+    let what = format!("Node {node} reported local queues with minimum online quorum");
+    require(context, "node-is-quorum-critical", &what)?;
+    print_line(&format!(
+        "Node {node} reported no quorum queues with minimum quorum"
+    ));
+    Ok(())
 }
 
 /// The default timeout of `await_online_quorum_plus_one`.
@@ -407,7 +372,7 @@ const QUORUM_WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 // rabbitmq: rabbitmq-upgrade, before a node is stopped
-fn await_online_quorum_plus_one(
+pub(super) fn await_online_quorum_plus_one(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
@@ -424,7 +389,7 @@ fn await_online_quorum_plus_one(
     Ok(())
 }
 
-fn check_for_quorum_queues_without_an_elected_leader(
+pub(super) fn check_for_quorum_queues_without_an_elected_leader(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
@@ -435,23 +400,20 @@ fn check_for_quorum_queues_without_an_elected_leader(
         .map_or(".*", String::as_str);
     let pattern = management_api::encoded(pattern);
     command_line.banner("Checking for quorum queues without an elected leader ...");
-    let place = match command_line.has("all") || command_line.has("across-all-vhosts") {
+    let scope = match command_line.has("all") || command_line.has("across-all-vhosts") {
         true => format!("all-vhosts/pattern/{pattern}"),
         false => format!("vhost/{}/pattern/{pattern}", management_api::encoded(vhost)),
     };
-    match check(
-        context,
-        &format!("quorum-queues-without-elected-leaders/{place}"),
-    )? {
-        None => {
-            print("All matching quorum queues have a leader\n");
-            Ok(())
-        }
-        Some(why) => Err(failed("Some quorum queues have no leader".into()).why(why)),
-    }
+    let name = format!("quorum-queues-without-elected-leaders/{scope}");
+    require(context, &name, "Some quorum queues have no leader")?;
+    print("All matching quorum queues have a leader\n");
+    Ok(())
 }
 
-fn check_metadata_store(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_metadata_store(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Checking if the metadata store on node {node} is initialized ..."
@@ -460,24 +422,17 @@ fn check_metadata_store(context: &CommandContext, command_line: &CommandLine) ->
         true => "metadata-store/initialized/with-data",
         false => "metadata-store/initialized",
     };
-    match check(context, name)? {
-        None => {
-            print_line(&format!("Metadata store on node {node} is initialized"));
-            Ok(())
-        }
-        Some(why) => {
-            Err(failed(format!("Metadata store on node {node} is not initialized")).why(why))
-        }
-    }
+    let what = format!("Metadata store on node {node} is not initialized");
+    require(context, name, &what)?;
+    print_line(&format!("Metadata store on node {node} is initialized"));
+    Ok(())
 }
 
-fn check_deprecated(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_deprecated(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     command_line.banner("Checking if any deprecated features are used ...");
     let used = context.client()?.get("/api/deprecated-features/used")?;
-    let names: Vec<_> = used
-        .as_array()
-        .into_iter()
-        .flatten()
+    let names: Vec<_> = elements(&used)
+        .iter()
         .filter_map(|feature| feature["name"].as_str())
         .collect();
     if names.is_empty() {
@@ -490,21 +445,17 @@ fn check_deprecated(context: &CommandContext, command_line: &CommandLine) -> Res
     )))
 }
 
-fn has_reached_target_cluster_size(
+pub(super) fn has_reached_target_cluster_size(
     context: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
     command_line.banner("Checking if the cluster has reached its target size ...");
-    match check(context, "reached-target-cluster-size")? {
-        None => {
-            print("true\n");
-            Ok(())
-        }
-        Some(why) => Err(failed("false".into()).why(why)),
-    }
+    require(context, "reached-target-cluster-size", "false")?;
+    print("true\n");
+    Ok(())
 }
 
-fn list_listeners(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_listeners(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let node = node_name(context)?;
     command_line.banner(&format!(
         "Asking node {node} to report its protocol listeners ..."
@@ -520,7 +471,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_host_is_what_stands_between_scheme_and_port() {
+    fn host_is_extracted_from_a_url() {
         assert_eq!(host_of("http://a.b:15672"), "a.b");
         assert_eq!(host_of("https://[::1]:15671/x"), "::1");
         assert_eq!(host_of("http://a"), "a");

@@ -4,22 +4,12 @@ use management_api::{SHOVEL_COMPONENT, Shovel, api_path};
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
 use crate::commands::federation;
 use crate::commands::shovel::{self, Action};
-use crate::failure::Result;
+use crate::failure::{Result, optional};
 
 use super::command_line::CommandLine;
 use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("shovel_status", shovel_status as Handler),
-    ("restart_shovel", restart_shovel),
-    ("delete_shovel", delete_shovel),
-    ("federation_status", federation_status),
-    ("restart_federation_link", restart_federation_link),
-];
 
 const SHOVEL_FIELDS: [Field; 16] = [
     ("name", "name"),
@@ -56,15 +46,15 @@ const LINK_FIELDS: [Field; 13] = [
     ("last_changed", "timestamp"),
 ];
 
-fn shovel_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn shovel_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     command_line.exact_arguments([])?;
     command_line.banner("Shovel status ...");
     let path = Shovel::list_path(command_line.option("vhost"));
     let shovels: Vec<Value> = context.client()?.get_as(&path)?;
-    rows::show(command_line, &shovels, &SHOVEL_FIELDS.each_ref())
+    rows::show(command_line, &shovels, &SHOVEL_FIELDS)
 }
 
-fn restart_shovel(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn restart_shovel(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [name] = command_line.exact_arguments(["name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
@@ -73,26 +63,29 @@ fn restart_shovel(context: &CommandContext, command_line: &CommandLine) -> Resul
     Action::Restart.apply(context.client()?, vhost, name)
 }
 
-fn delete_shovel(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn delete_shovel(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [name] = command_line.exact_arguments(["name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!("Deleting shovel {name} in vhost {vhost}"));
     let path = api_path(["parameters", SHOVEL_COMPONENT, vhost, name]);
-    match context.client()?.delete(&path) {
-        Err(error) if is_not_found(&error) => Err(shovel::not_found(vhost, name)),
-        other => Ok(other?),
-    }
+    optional(context.client()?.delete(&path))?.ok_or_else(|| shovel::not_found(vhost, name))
 }
 
-fn federation_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn federation_status(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     command_line.exact_arguments([])?;
     command_line.banner("Listing federation links ...");
     let (vhost, only_down) = (command_line.option("vhost"), command_line.has("only-down"));
     let links = federation::links(context.client()?, vhost, only_down)?;
-    rows::show(command_line, &links, &LINK_FIELDS.each_ref())
+    rows::show(command_line, &links, &LINK_FIELDS)
 }
 
-fn restart_federation_link(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn restart_federation_link(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [id] = command_line.exact_arguments(["link_id"])?;
     command_line.banner(&format!("Restarting federation link {id}"));
     federation::restart(context.client()?, command_line.option("vhost"), id)

@@ -2,80 +2,52 @@
 
 use std::time::Duration;
 
-use management_api::{Client, ClientError, api_path};
+use management_api::api_path;
 
 use crate::command_context::CommandContext;
 use crate::commands::close;
 use crate::commands::definitions;
-use crate::commands::delete::is_not_found;
-use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result};
+use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result, optional};
+use crate::output::count_of;
 use crate::queue_counts;
 use crate::terminal::print;
 
 use super::command_line::CommandLine;
 use super::options::named_node;
-use super::{Handler, HandlerTable};
 
-pub(super) const VERBS: HandlerTable = &[
-    ("delete_queue", delete_queue as Handler),
-    ("purge_queue", purge_queue),
-    ("close_connection", close_connection),
-    ("close_all_connections", close_all_connections),
-    ("close_all_user_connections", close_all_user_connections),
-    ("export_definitions", export_definitions),
-    ("import_definitions", import_definitions),
-];
-
-fn messages(client: &Client, path: &str, field: &str) -> Result<Option<u64>, ClientError> {
-    Ok(queue_counts::known(&client.get(path)?, field))
-}
-
-fn delete_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn delete_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue] = command_line.exact_arguments(["queue_name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!("Deleting queue '{queue}' on vhost '{vhost}' ..."));
     let client = context.client()?;
     let path = api_path(["queues", vhost, queue]);
     let (if_empty, if_unused) = (command_line.has("if-empty"), command_line.has("if-unused"));
-    let deleted = messages(client, &path, "messages_ready").and_then(|messages| {
+    let deleted = client.get(&path).and_then(|found| {
         client.delete(&format!("{path}?if-empty={if_empty}&if-unused={if_unused}"))?;
-        Ok(messages)
+        Ok(found)
     });
-    match deleted {
-        Ok(None) => {
-            print("Queue was successfully deleted\n");
-            Ok(())
-        }
-        Ok(Some(messages)) => {
-            let word = if messages == 1 { "message" } else { "messages" };
-            print(&format!(
-                "Queue was successfully deleted with {messages} ready {word}\n"
-            ));
-            Ok(())
-        }
-        Err(error) if is_not_found(&error) => {
-            Err(Failure::new(EX_USAGE, "No such queue was found").next_step("list_queues"))
-        }
-        Err(error) => Err(error.into()),
-    }
+    let Some(deleted) = optional(deleted)? else {
+        return Err(Failure::new(EX_USAGE, "No such queue was found").next_step("list_queues"));
+    };
+    let ready = queue_counts::known(&deleted, "messages_ready");
+    let with = ready.map(|count| format!(" with {}", count_of(count, "ready messages")));
+    let with = with.unwrap_or_default();
+    print(&format!("Queue was successfully deleted{with}\n"));
+    Ok(())
 }
 
-fn purge_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn purge_queue(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue] = command_line.exact_arguments(["queue"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!("Purging queue '{queue}' in vhost '{vhost}' ..."));
     let path = api_path(["queues", vhost, queue, "contents"]);
-    match context.client()?.delete(&path) {
-        Ok(()) => Ok(()),
-        Err(error) if is_not_found(&error) => {
-            let what = "Object (queue, stream, exchange, etc) was not found";
-            Err(Failure::new(EX_DATAERR, what).next_step("list_queues"))
-        }
-        Err(error) => Err(error.into()),
-    }
+    optional(context.client()?.delete(&path))?.ok_or_else(|| {
+        let what = "Object (queue, stream, exchange, etc) was not found";
+        Failure::new(EX_DATAERR, what).next_step("list_queues")
+    })
 }
 
-fn close_connection(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn close_connection(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let (name, reason) = match command_line.arguments() {
         [name] => (name.as_str(), ""),
         _ => {
@@ -90,17 +62,13 @@ fn close_connection(context: &CommandContext, command_line: &CommandLine) -> Res
         false => name.replace("->", " -> "),
     };
     let client = close::client(context, Some(reason))?;
-    ignore_not_found(client.delete(&api_path(["connections", &name])))
+    optional(client.delete(&api_path(["connections", &name]))).map(drop)
 }
 
-fn ignore_not_found(closed: Result<(), ClientError>) -> Result<()> {
-    match closed {
-        Err(error) if !is_not_found(&error) => Err(error.into()),
-        _ => Ok(()),
-    }
-}
-
-fn close_all_connections(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn close_all_connections(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     // rabbitmq: --global means every virtual host, on one node
     let only_node = command_line
         .has("global")
@@ -123,12 +91,15 @@ fn close_all_connections(context: &CommandContext, command_line: &CommandLine) -
     Ok(())
 }
 
-fn close_all_user_connections(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn close_all_user_connections(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let mut words = command_line.arguments().iter().map(String::as_str);
     let user = words.next().unwrap_or_default();
     command_line.banner(&format!("Closing connections of user {user} ..."));
     let client = close::client(context, words.next())?;
-    ignore_not_found(client.delete(&api_path(["connections", "username", user])))
+    optional(client.delete(&api_path(["connections", "username", user]))).map(drop)
 }
 
 fn require_json(command_line: &CommandLine) -> Result<()> {
@@ -141,7 +112,10 @@ fn require_json(command_line: &CommandLine) -> Result<()> {
     }
 }
 
-fn export_definitions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn export_definitions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     require_json(command_line)?;
     let file = command_line.arguments().first().map_or("-", String::as_str);
     if file != "-" {
@@ -152,7 +126,10 @@ fn export_definitions(context: &CommandContext, command_line: &CommandLine) -> R
     definitions::export(context, file)
 }
 
-fn import_definitions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn import_definitions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     require_json(command_line)?;
     let file = command_line.arguments().first().map_or("-", String::as_str);
     command_line.banner(&format!(

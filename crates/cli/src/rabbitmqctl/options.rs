@@ -5,9 +5,9 @@ use serde_json::Value;
 use crate::command_context::CommandContext;
 use crate::commands::list::node_name;
 use crate::failure::{EX_USAGE, Failure, Result};
+use crate::untyped::elements;
 
 use super::command_line::CommandLine;
-use super::help;
 
 /// Options that every command accepts. The last two configure Erlang distribution in RabbitMQ's
 /// tools and have no counterpart in HTTP.
@@ -35,48 +35,21 @@ const COMMON: [&str; 21] = [
     "erlang-cookie",
 ];
 
-/// Commands that change only the node that serves the request.
-const CHANGE_ONE_NODE: [&str; 7] = [
-    "drain",
-    "revive",
-    "suspend_listeners",
-    "resume_listeners",
-    "set_vm_memory_high_watermark",
-    "set_disk_free_limit",
-    "eval",
-];
+/// What a command acts on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// It does not matter which node serves the request.
+    Cluster,
+    /// The result depends on the node that serves the request.
+    ReadsNode,
+    /// The command changes only the node that serves the request.
+    ChangesNode,
+}
 
-/// Other commands whose result depends on the node that serves the request.
-const READ_ONE_NODE: [&str; 19] = [
-    "ping",
-    "check_running",
-    "is_running",
-    "is_booting",
-    "await_startup",
-    "wait",
-    "status",
-    "report",
-    "environment",
-    "memory_breakdown",
-    "server_version",
-    "listeners",
-    "check_local_alarms",
-    "check_port_listener",
-    "check_protocol_listener",
-    "check_port_connectivity",
-    "check_certificate_expiration",
-    "check_if_node_is_quorum_critical",
-    "await_online_quorum_plus_one",
-];
-
-/// Fails unless each option is a common one or appears in the command's help.
-pub(super) fn check(command_line: &CommandLine) -> Result<()> {
+/// Fails unless each option is a common one or one of the command's `own`.
+pub(super) fn check(command_line: &CommandLine, own: &[&str], usage: &str) -> Result<()> {
     let verb = command_line.verb();
-    let usage = help::arguments(verb);
-    let is_known = |option: &str| {
-        let mut words = usage.split([' ', '[', ']', '|']);
-        COMMON.contains(&option) || words.any(|word| word.strip_prefix("--") == Some(option))
-    };
+    let is_known = |option: &str| COMMON.contains(&option) || own.contains(&option);
     match command_line.option_names().find(|option| !is_known(option)) {
         None => Ok(()),
         Some(option) => Err(
@@ -88,13 +61,15 @@ pub(super) fn check(command_line: &CommandLine) -> Result<()> {
 
 /// Fails if the command is specific to one node and `--node` names a node other than the one that
 /// serves the API.
-pub(super) fn check_node(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn check_node(
+    context: &CommandContext,
+    command_line: &CommandLine,
+    scope: Scope,
+) -> Result<()> {
     let Some(wanted) = command_line.option("node") else {
         return Ok(());
     };
-    let verb = command_line.verb().replace('-', "_");
-    let changes = CHANGE_ONE_NODE.contains(&verb.as_str());
-    if !changes && !READ_ONE_NODE.contains(&verb.as_str()) {
+    if scope == Scope::Cluster {
         return Ok(());
     }
     // Health checks also run without a login, and before the node has started.
@@ -102,30 +77,31 @@ pub(super) fn check_node(context: &CommandContext, command_line: &CommandLine) -
         return Ok(());
     };
     let members = names(&nodes);
-    let answering = node_name(context)?;
-    if is_acceptable(wanted, &answering, &members, changes) {
+    let serving = node_name(context)?;
+    if is_acceptable(wanted, &serving, &members, scope == Scope::ChangesNode) {
         return Ok(());
     }
+    let verb = command_line.verb().replace('-', "_");
     Err(
         Failure::new(EX_USAGE, format!("cannot run {verb} on node {wanted}"))
-            .why(format!("the HTTP API in use belongs to node {answering}"))
+            .why(format!("the HTTP API in use belongs to node {serving}"))
             .next_step("select the node with --url http://HOST:15672"),
     )
 }
 
 /// Returns the member that `--node` names, or else the node that serves the API.
 pub(super) fn named_node(context: &CommandContext, command_line: &CommandLine) -> Result<String> {
-    let answering = node_name(context)?;
+    let serving = node_name(context)?;
     let Some(wanted) = command_line.option("node") else {
-        return Ok(answering);
+        return Ok(serving);
     };
     let nodes = context.client()?.get("/api/nodes")?;
     let members = names(&nodes);
     if members.contains(&wanted) {
         return Ok(wanted.to_owned());
     }
-    match is_acceptable(wanted, &answering, &members, true) {
-        true => Ok(answering),
+    match is_acceptable(wanted, &serving, &members, true) {
+        true => Ok(serving),
         false => Err(Failure::new(
             EX_USAGE,
             format!("node {wanted} is not a member of the cluster"),
@@ -135,19 +111,19 @@ pub(super) fn named_node(context: &CommandContext, command_line: &CommandLine) -
 }
 
 fn names(nodes: &Value) -> Vec<&str> {
-    let nodes = nodes.as_array().into_iter().flatten();
+    let nodes = elements(nodes).iter();
     nodes.filter_map(|node| node["name"].as_str()).collect()
 }
 
-/// Returns whether a command for node `wanted` may run on node `answering`. Scripts written for
-/// RabbitMQ use names that no member has. Such a name is taken to mean `answering`, unless that
+/// Returns whether a command for node `wanted` may run on node `serving`. Scripts written for
+/// RabbitMQ use names that no member has. Such a name is taken to mean `serving`, unless that
 /// could change the wrong node of a cluster.
-fn is_acceptable(wanted: &str, answering: &str, members: &[&str], changes: bool) -> bool {
+fn is_acceptable(wanted: &str, serving: &str, members: &[&str], changes: bool) -> bool {
     let local_name = wanted.strip_suffix("@localhost").unwrap_or(wanted);
     if members.contains(&wanted) {
-        return wanted == answering;
+        return wanted == serving;
     }
-    !changes || members.len() <= 1 || answering.split('@').next() == Some(local_name)
+    !changes || members.len() <= 1 || serving.split('@').next() == Some(local_name)
 }
 
 #[cfg(test)]

@@ -8,38 +8,11 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-
 use std::path::{Path, PathBuf};
 
-use super::VERSION;
+use crate::compatibility::{BUILT_IN_PLUGINS, RABBITMQ_VERSION};
 use crate::failure::{EX_UNAVAILABLE, EX_USAGE, Failure, Result};
 use crate::terminal::print;
-
-/// The plugins whose function is built in.
-pub(crate) const BUILT_IN: [&str; 22] = [
-    "rabbitmq_auth_backend_cache",
-    "rabbitmq_auth_backend_http",
-    "rabbitmq_auth_backend_ldap",
-    "rabbitmq_auth_backend_oauth2",
-    "rabbitmq_auth_mechanism_ssl",
-    "rabbitmq_consistent_hash_exchange",
-    "rabbitmq_delayed_message_exchange",
-    "rabbitmq_event_exchange",
-    "rabbitmq_exchange_federation",
-    "rabbitmq_federation",
-    "rabbitmq_federation_management",
-    "rabbitmq_federation_prometheus",
-    "rabbitmq_management",
-    "rabbitmq_management_agent",
-    "rabbitmq_prometheus",
-    "rabbitmq_queue_federation",
-    "rabbitmq_random_exchange",
-    "rabbitmq_recent_history_exchange",
-    "rabbitmq_shovel",
-    "rabbitmq_shovel_management",
-    "rabbitmq_shovel_prometheus",
-    "rabbitmq_web_dispatch",
-];
 
 /// The plugins that count as explicitly enabled if there is no file, as in RabbitMQ's management
 /// images.
@@ -88,10 +61,10 @@ fn execute(words: &[String], file: &Path) -> Result<String> {
     let quiet = is_set(["-q", "--quiet"]);
     match verb {
         "list" => {
-            let asked_for = read_enabled(file);
-            let known = BUILT_IN.into_iter();
+            let enabled = read_enabled(file);
+            let known = BUILT_IN_PLUGINS.into_iter();
             let known: Vec<&str> = match is_set(["-E", "--explicitly-enabled"]) {
-                true => known.filter(|name| asked_for.contains(*name)).collect(),
+                true => known.filter(|name| enabled.contains(*name)).collect(),
                 false => known.collect(),
             };
             let pattern = named.first().copied().unwrap_or_default();
@@ -135,7 +108,7 @@ fn list(known: &[&str], pattern: &str, quiet: bool, minimal: bool) -> String {
         // Writing to a string cannot fail.
         let _ = match minimal {
             true => writeln!(text, "{name}"),
-            false => writeln!(text, "[E*] {name:<33} {VERSION}"),
+            false => writeln!(text, "[E*] {name:<33} {RABBITMQ_VERSION}"),
         };
     }
     text
@@ -147,7 +120,7 @@ fn status_lines(named: &[&str], how: &str) -> String {
 }
 
 fn all_built_in(named: &[&str]) -> Result<()> {
-    match named.iter().find(|name| !BUILT_IN.contains(name)) {
+    match named.iter().find(|name| !BUILT_IN_PLUGINS.contains(name)) {
         None => Ok(()),
         Some(missing) => Err(Failure::new(
             EX_UNAVAILABLE,
@@ -163,7 +136,7 @@ fn all_built_in(named: &[&str]) -> Result<()> {
 /// Returns the message for `disable`. A built-in plugin stays active; only the configuration can
 /// turn off its listener.
 fn disable_message(name: &str) -> String {
-    match BUILT_IN.contains(&name) {
+    match BUILT_IN_PLUGINS.contains(&name) {
         true => format!(
             "Plugin {name} is built in and stays active, but is no longer listed as \
              explicitly enabled\n"
@@ -196,7 +169,7 @@ mod tests {
     use super::*;
 
     fn output_of(line: &str) -> Result<String, String> {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         output_with_file(line, &dir.path().join("enabled_plugins"))
     }
 
@@ -206,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn whoever_looks_again_finds_what_was_asked_for() {
-        let dir = tempfile::tempdir().expect("a folder");
+    fn list_reflects_enable_and_disable() {
+        let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("etc/enabled_plugins");
         let listed = || output_with_file("p list -E -m -q", &file).unwrap();
         assert_eq!(listed(), "rabbitmq_management\nrabbitmq_prometheus\n");
@@ -217,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_built_in_is_enabled() {
+    fn built_in_plugins_are_enabled() {
         let names = output_of("p list -E -m -q management").unwrap();
         assert_eq!(names, "rabbitmq_management\n");
         let names = output_of("p list -e -m -q rabbitmq_management").unwrap();
@@ -231,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_can_be_added() {
+    fn enabling_an_unknown_plugin_fails() {
         let refused = output_of("p enable rabbitmq_management rabbitmq_stomp").unwrap_err();
         assert!(
             refused.contains("rabbitmq_stomp is not enabled"),

@@ -1,64 +1,47 @@
 //! Commands for policies and runtime parameters.
 
 use management_api::api_path;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
-use crate::failure::{EX_DATAERR, EX_UNAVAILABLE, Failure, Result};
+use crate::failure::{EX_DATAERR, EX_UNAVAILABLE, Failure, Result, optional};
+use crate::untyped::string;
 
 use super::command_line::CommandLine;
 use super::lists::fetch;
 use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("set_policy", set_policy as Handler),
-    ("clear_policy", clear_policy),
-    ("list_policies", list_policies),
-    ("set_operator_policy", set_operator_policy),
-    ("clear_operator_policy", clear_operator_policy),
-    ("list_operator_policies", list_operator_policies),
-    ("list_policies_that_match", list_policies_that_match),
-    (
-        "list_operator_policies_that_match",
-        list_operator_policies_that_match,
-    ),
-    ("set_parameter", set_parameter),
-    ("clear_parameter", clear_parameter),
-    ("list_parameters", list_parameters),
-    ("set_global_parameter", set_global_parameter),
-    ("clear_global_parameter", clear_global_parameter),
-    ("list_global_parameters", list_global_parameters),
-];
 
 /// Policies or operator policies, with the API path segment and the nouns used in messages.
 #[derive(Clone, Copy)]
-struct PolicyKind {
+pub(super) struct PolicyKind {
     path: &'static str,
     singular: &'static str,
     plural: &'static str,
 }
 
-const POLICY: PolicyKind = PolicyKind {
+pub(super) const POLICY: PolicyKind = PolicyKind {
     path: "policies",
     singular: "policy",
     plural: "policies",
 };
-const OPERATOR: PolicyKind = PolicyKind {
+pub(super) const OPERATOR: PolicyKind = PolicyKind {
     path: "operator-policies",
     singular: "operator policy override",
     plural: "operator policy overrides",
 };
 
-fn set(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+pub(super) fn set(
+    context: &CommandContext,
+    command_line: &CommandLine,
+    policy_kind: PolicyKind,
+) -> Result<()> {
     let [name, pattern, definition] =
         command_line.exact_arguments(["name", "pattern", "definition"])?;
     let vhost = command_line.vhost();
     let priority = command_line.option("priority").unwrap_or("0");
-    let word = sort.singular;
+    let noun = policy_kind.singular;
     command_line.banner(&format!(
-        "Setting {word} \"{name}\" for pattern \"{pattern}\" to \"{definition}\" with priority \
+        "Setting {noun} \"{name}\" for pattern \"{pattern}\" to \"{definition}\" with priority \
          \"{priority}\" for vhost \"{vhost}\" ..."
     ));
     let number: i64 = priority
@@ -72,38 +55,38 @@ fn set(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -
     });
     context
         .client()?
-        .put(&api_path([sort.path, vhost, name]), &body)?;
+        .put(&api_path([policy_kind.path, vhost, name]), &body)?;
     Ok(())
 }
 
-fn clear(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+pub(super) fn clear(
+    context: &CommandContext,
+    command_line: &CommandLine,
+    policy_kind: PolicyKind,
+) -> Result<()> {
     let [name] = command_line.exact_arguments(["name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
         "Clearing {} \"{name}\" on vhost \"{vhost}\" ...",
-        sort.singular
+        policy_kind.singular
     ));
-    delete(context, &api_path([sort.path, vhost, name]))
+    delete(context, &api_path([policy_kind.path, vhost, name]))
 }
 
 fn delete(context: &CommandContext, path: &str) -> Result<()> {
-    match context.client()?.delete(path) {
-        Ok(()) => Ok(()),
-        // rabbitmq: its tools treat policies as parameters
-        Err(error) if is_not_found(&error) => {
-            Err(Failure::new(EX_UNAVAILABLE, "Parameter does not exist").next_step("list_policies"))
-        }
-        Err(error) => Err(error.into()),
-    }
+    // rabbitmq: its tools treat policies as parameters
+    optional(context.client()?.delete(path))?.ok_or_else(|| {
+        Failure::new(EX_UNAVAILABLE, "Parameter does not exist").next_step("list_policies")
+    })
 }
 
-const FIELDS: [&Field; 6] = [
-    &("vhost", "vhost"),
-    &("name", "name"),
-    &("pattern", "pattern"),
-    &("apply-to", "apply-to"),
-    &("definition", "definition"),
-    &("priority", "priority"),
+const FIELDS: [Field; 6] = [
+    ("vhost", "vhost"),
+    ("name", "name"),
+    ("pattern", "pattern"),
+    ("apply-to", "apply-to"),
+    ("definition", "definition"),
+    ("priority", "priority"),
 ];
 
 fn show(command_line: &CommandLine, policies: Vec<Value>) -> Result<()> {
@@ -123,38 +106,50 @@ fn with_json_as_text(field: &str, mut rows: Vec<Value>) -> Vec<Value> {
     rows
 }
 
-fn list(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+pub(super) fn list(
+    context: &CommandContext,
+    command_line: &CommandLine,
+    policy_kind: PolicyKind,
+) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!(
         "Listing {} for vhost \"{vhost}\" ...",
-        sort.plural
+        policy_kind.plural
     ));
-    show(command_line, fetch(context, &api_path([sort.path, vhost]))?)
+    show(
+        command_line,
+        fetch(context, &api_path([policy_kind.path, vhost]))?,
+    )
 }
 
-fn matching(context: &CommandContext, command_line: &CommandLine, sort: PolicyKind) -> Result<()> {
+pub(super) fn matching(
+    context: &CommandContext,
+    command_line: &CommandLine,
+    policy_kind: PolicyKind,
+) -> Result<()> {
     let [object] = command_line.exact_arguments(["name"])?;
     let vhost = command_line.vhost();
     let kind = command_line.option("object-type").unwrap_or("queue");
     command_line.banner(&format!(
         "Listing {} that match {kind} '{object}' in vhost '{vhost}' ...",
-        sort.plural
+        policy_kind.plural
     ));
-    let place = if kind == "exchange" {
+    let collection = if kind == "exchange" {
         "exchanges"
     } else {
         "queues"
     };
-    let found = match context.client()?.get(&api_path([place, vhost, object])) {
-        Ok(found) => found,
-        Err(error) if is_not_found(&error) => {
-            let what = format!("{kind} '{object}' was not found in virtual host '{vhost}'");
-            return Err(Failure::new(EX_DATAERR, what).next_step("list_queues"));
-        }
-        Err(error) => return Err(error.into()),
+    let Some(found) = optional(
+        context
+            .client()?
+            .get(&api_path([collection, vhost, object])),
+    )?
+    else {
+        let what = format!("{kind} '{object}' was not found in virtual host '{vhost}'");
+        return Err(Failure::new(EX_DATAERR, what).next_step("list_queues"));
     };
-    let is_for = |policy: &Value| {
-        let pattern = policy["pattern"].as_str().unwrap_or_default();
+    let applies = |policy: &Value| {
+        let pattern = string(policy, "pattern");
         let regex = fancy_regex::Regex::new(pattern);
         let fits = match (kind, policy["apply-to"].as_str()) {
             (_, Some("all")) => true,
@@ -167,48 +162,13 @@ fn matching(context: &CommandContext, command_line: &CommandLine, sort: PolicyKi
         };
         fits && regex.is_ok_and(|regex| regex.is_match(object).unwrap_or(false))
     };
-    let mut policies = fetch(context, &api_path([sort.path, vhost]))?;
-    policies.retain(is_for);
+    let mut policies = fetch(context, &api_path([policy_kind.path, vhost]))?;
+    policies.retain(applies);
     policies.sort_by_key(|policy| std::cmp::Reverse(policy["priority"].as_i64()));
     show(command_line, policies)
 }
 
-fn set_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    set(context, command_line, POLICY)
-}
-
-fn clear_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    clear(context, command_line, POLICY)
-}
-
-fn list_policies(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    list(context, command_line, POLICY)
-}
-
-fn list_policies_that_match(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    matching(context, command_line, POLICY)
-}
-
-fn set_operator_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    set(context, command_line, OPERATOR)
-}
-
-fn clear_operator_policy(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    clear(context, command_line, OPERATOR)
-}
-
-fn list_operator_policies(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    list(context, command_line, OPERATOR)
-}
-
-fn list_operator_policies_that_match(
-    context: &CommandContext,
-    command_line: &CommandLine,
-) -> Result<()> {
-    matching(context, command_line, OPERATOR)
-}
-
-fn set_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [component, name, value] =
         command_line.exact_arguments(["component_name", "name", "value"])?;
     let vhost = command_line.vhost();
@@ -221,7 +181,7 @@ fn set_parameter(context: &CommandContext, command_line: &CommandLine) -> Result
     Ok(())
 }
 
-fn clear_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [component, name] = command_line.exact_arguments(["component_name", "name"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
@@ -230,43 +190,50 @@ fn clear_parameter(context: &CommandContext, command_line: &CommandLine) -> Resu
     delete(context, &api_path(["parameters", component, vhost, name]))
 }
 
-fn list_parameters(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_parameters(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!(
         "Listing runtime parameters for vhost \"{vhost}\" ..."
     ));
     let mut rows = fetch(context, "/api/parameters")?;
     rows.retain(|row| row["vhost"] == vhost);
-    let fields: [&Field; 3] = [
-        &("component", "component"),
-        &("name", "name"),
-        &("value", "value"),
+    let fields = [
+        ("component", "component"),
+        ("name", "name"),
+        ("value", "value"),
     ];
     rows::show(command_line, &with_json_as_text("value", rows), &fields)
 }
 
-fn set_global_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_global_parameter(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [name, value] = command_line.exact_arguments(["name", "value"])?;
     command_line.banner(&format!(
         "Setting global runtime parameter \"{name}\" to \"{value}\" ..."
     ));
     let value: Value = serde_json::from_str(value)?;
-    let body = Map::from_iter([("value".to_owned(), value)]);
-    context
-        .client()?
-        .put(&api_path(["global-parameters", name]), &body.into())?;
+    let path = api_path(["global-parameters", name]);
+    context.client()?.put(&path, &json!({"value": value}))?;
     Ok(())
 }
 
-fn clear_global_parameter(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_global_parameter(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [name] = command_line.exact_arguments(["name"])?;
     command_line.banner(&format!("Clearing global runtime parameter \"{name}\" ..."));
     delete(context, &api_path(["global-parameters", name]))
 }
 
-fn list_global_parameters(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_global_parameters(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     command_line.banner("Listing global runtime parameters ...");
-    let fields: [&Field; 2] = [&("name", "name"), &("value", "value")];
+    let fields = [("name", "name"), ("value", "value")];
     let rows = fetch(context, "/api/global-parameters")?;
     rows::show(command_line, &with_json_as_text("value", rows), &fields)
 }

@@ -4,66 +4,50 @@ use management_api::api_path;
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
 use crate::commands::list;
-use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result};
+use crate::failure::{EX_DATAERR, EX_USAGE, Failure, Result, optional};
+use crate::untyped::elements;
 
 use super::command_line::CommandLine;
-use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
+use super::rows;
 
-pub(super) const VERBS: HandlerTable = &[
-    ("quorum_status", quorum_status as Handler),
-    ("add_member", add_member),
-    ("delete_member", delete_member),
-    ("transfer_leadership", transfer_leadership),
-    ("grow", grow),
-    ("shrink", shrink),
-    ("rebalance", rebalance),
-];
-
-fn quorum_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn quorum_status(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue] = command_line.exact_arguments(["queue"])?;
     let vhost = command_line.vhost();
     let node = list::node_name(context)?;
     command_line.banner(&format!(
         "Status of quorum queue {queue} on node {node} ..."
     ));
-    match context
-        .client()?
-        .get(&api_path(["queues", "quorum", vhost, queue, "status"]))
-    {
-        Ok(Value::Array(members)) => {
-            let fields: [&Field; 10] = [
-                &("Node Name", "Node Name"),
-                &("Raft State", "Raft State"),
-                &("Membership", "Membership"),
-                &("Last Log Index", "Last Log Index"),
-                &("Last Written", "Last Written"),
-                &("Last Applied", "Last Applied"),
-                &("Commit Index", "Commit Index"),
-                &("Snapshot Index", "Snapshot Index"),
-                &("Term", "Term"),
-                &("Messages", "Messages"),
-            ];
-            rows::show(command_line, &members, &fields)
-        }
-        Ok(_) => Ok(()),
-        Err(error) if is_not_found(&error) => {
-            let what = format!("queue '{queue}' was not found in virtual host '{vhost}'");
-            Err(Failure::new(EX_DATAERR, what).next_step("list_queues name type"))
-        }
-        Err(error) => Err(error.into()),
-    }
+    let path = group_path(command_line, queue, &["status"]);
+    let Some(status) = optional(context.client()?.get(&path))? else {
+        let what = format!("queue '{queue}' was not found in virtual host '{vhost}'");
+        return Err(Failure::new(EX_DATAERR, what).next_step("list_queues name type"));
+    };
+    let Value::Array(members) = status else {
+        return Ok(());
+    };
+    let names = [
+        "Node Name",
+        "Raft State",
+        "Membership",
+        "Last Log Index",
+        "Last Written",
+        "Last Applied",
+        "Commit Index",
+        "Snapshot Index",
+        "Term",
+        "Messages",
+    ];
+    rows::show(command_line, &members, &names.map(|name| (name, name)))
 }
 
 /// Returns the API path of an operation on a queue's replica group.
-fn group_path(command_line: &CommandLine, queue: &str, deed: &[&str]) -> String {
+fn group_path(command_line: &CommandLine, queue: &str, action: &[&str]) -> String {
     let path = ["queues", "quorum", command_line.vhost(), queue];
-    api_path(path.into_iter().chain(deed.iter().copied()))
+    api_path(path.into_iter().chain(action.iter().copied()))
 }
 
-fn add_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn add_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue, node] = command_line.exact_arguments(["queue", "node"])?;
     command_line.banner(&format!(
         "Adding a replica for queue {queue} on node {node}..."
@@ -73,7 +57,7 @@ fn add_member(context: &CommandContext, command_line: &CommandLine) -> Result<()
     Ok(())
 }
 
-fn delete_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn delete_member(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [queue, node] = command_line.exact_arguments(["queue", "node"])?;
     command_line.banner(&format!(
         "Removing a replica of queue {queue} on node {node}..."
@@ -85,7 +69,10 @@ fn delete_member(context: &CommandContext, command_line: &CommandLine) -> Result
     Ok(())
 }
 
-fn transfer_leadership(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn transfer_leadership(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [queue, node] = command_line.exact_arguments(["queue", "node"])?;
     command_line.banner(&format!(
         "Transferring leadership of queue {queue} to node {node}..."
@@ -95,7 +82,7 @@ fn transfer_leadership(context: &CommandContext, command_line: &CommandLine) -> 
     Ok(())
 }
 
-fn grow(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn grow(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [node, strategy] = command_line.exact_arguments(["node", "strategy"])?;
     if !matches!(strategy, "all" | "even") {
         let what = format!("unknown strategy '{strategy}'");
@@ -109,7 +96,7 @@ fn grow(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     show_results(command_line, &results)
 }
 
-fn shrink(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn shrink(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [node] = command_line.exact_arguments(["node"])?;
     command_line.banner(&format!("Shrinking quorum queues on {node}..."));
     let path = api_path(["queues", "quorum", "replicas", "on", node, "shrink"]);
@@ -118,20 +105,15 @@ fn shrink(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
 }
 
 fn show_results(command_line: &CommandLine, results: &Value) -> Result<()> {
-    let fields: [&Field; 4] = [
-        &("vhost", "vhost"),
-        &("name", "name"),
-        &("size", "size"),
-        &("result", "result"),
-    ];
-    let mut rows = results.as_array().cloned().unwrap_or_default();
+    let fields = ["vhost", "name", "size", "result"].map(|name| (name, name));
+    let mut rows = elements(results).to_vec();
     if command_line.has("errors-only") {
         rows.retain(|row| row["result"] != "ok");
     }
     rows::show(command_line, &rows, &fields)
 }
 
-fn rebalance(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn rebalance(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     if !matches!(
         command_line.argument_strs().as_slice(),
         [] | ["all" | "quorum" | "stream"]

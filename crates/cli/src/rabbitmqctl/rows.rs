@@ -2,9 +2,10 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::escape;
 use crate::failure::{EX_USAGE, Failure, Result};
 use crate::output::csv::{self, Quoting};
-use crate::output::{Table, escape, field_at};
+use crate::output::{Table, field_at};
 use crate::terminal::{print, print_data};
 
 use super::command_line::CommandLine;
@@ -12,37 +13,43 @@ use super::command_line::CommandLine;
 /// A column's name in `rabbitmqctl`, and the path of its value in the API's response.
 pub(super) type Field = (&'static str, &'static str);
 
-/// Returns the columns named on the command line, or else `usual`.
-pub(super) fn select_fields<'a>(
-    command_line: &CommandLine,
-    known: &'a [Field],
-    usual: &[&str],
-) -> Result<Vec<&'a Field>> {
-    let words = command_line.arguments().iter();
-    let mut names: Vec<&str> = words.flat_map(|word| word.split([',', ' '])).collect();
-    names.retain(|name| !name.is_empty());
-    if names.is_empty() {
-        names = usual.to_vec();
+/// The columns that a list command offers.
+pub(super) struct Columns {
+    pub(super) names: &'static [&'static str],
+    /// The columns whose path in the response is not their name.
+    pub(super) paths: &'static [Field],
+    pub(super) defaults: &'static [&'static str],
+}
+
+impl Columns {
+    /// Returns the columns named on the command line, or else the default ones.
+    pub(super) fn select(&self, command_line: &CommandLine) -> Result<Vec<Field>> {
+        let words = command_line.arguments().iter();
+        let mut names: Vec<&str> = words.flat_map(|word| word.split([',', ' '])).collect();
+        names.retain(|name| !name.is_empty());
+        if names.is_empty() {
+            names = self.defaults.to_vec();
+        }
+        let mut unknown = names.clone();
+        unknown.retain(|name| self.field(name).is_none());
+        if !unknown.is_empty() {
+            let keys = unknown.join(", ");
+            let what = format!("Error (argument validation): Info key(s) {keys} are not supported");
+            let next = format!("choose from: {}", self.names.join(" "));
+            return Err(Failure::new(EX_USAGE, what).next_step(next));
+        }
+        Ok(names.iter().filter_map(|name| self.field(name)).collect())
     }
-    let find = |name: &str| known.iter().find(|(known, _)| *known == name);
-    let unknown: Vec<&str> = names
-        .iter()
-        .copied()
-        .filter(|name| find(name).is_none())
-        .collect();
-    if !unknown.is_empty() {
-        let keys = unknown.join(", ");
-        let what = format!("Error (argument validation): Info key(s) {keys} are not supported");
-        let known: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-        return Err(
-            Failure::new(EX_USAGE, what).next_step(format!("choose from: {}", known.join(" ")))
-        );
+
+    fn field(&self, name: &str) -> Option<Field> {
+        let name = *self.names.iter().find(|known| **known == name)?;
+        let with_path = self.paths.iter().find(|field| field.0 == name);
+        Some(with_path.copied().unwrap_or((name, name)))
     }
-    Ok(names.into_iter().filter_map(find).collect())
 }
 
 /// Prints rows of these columns.
-pub(super) fn show(command_line: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<()> {
+pub(super) fn show(command_line: &CommandLine, rows: &[Value], fields: &[Field]) -> Result<()> {
     let text = text(command_line, rows, fields)?;
     match command_line.option("formatter") {
         Some("csv") => print_data(&text),
@@ -51,9 +58,9 @@ pub(super) fn show(command_line: &CommandLine, rows: &[Value], fields: &[&Field]
     Ok(())
 }
 
-fn text(command_line: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result<String> {
-    let with_heads = !command_line.has("silent") && !command_line.has("no-table-headers");
-    let heads = || fields.iter().map(|(name, _)| (*name).to_owned());
+fn text(command_line: &CommandLine, rows: &[Value], fields: &[Field]) -> Result<String> {
+    let with_headers = !command_line.has("silent") && !command_line.has("no-table-headers");
+    let headers = || fields.iter().map(|(name, _)| (*name).to_owned());
     let cells = |row: &Value| -> Vec<String> {
         fields
             .iter()
@@ -67,7 +74,7 @@ fn text(command_line: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result
             .collect(),
         "csv" => {
             let quoted = |cell: String| csv::cell(&cell, None, Quoting::Always);
-            let mut lines = vec![heads().map(quoted).collect::<Vec<_>>().join(",")];
+            let mut lines = vec![headers().map(quoted).collect::<Vec<_>>().join(",")];
             lines.extend(rows.iter().map(|row| {
                 let cells = fields.iter().map(|(_, field)| {
                     let value = field_at(row, field);
@@ -78,14 +85,14 @@ fn text(command_line: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result
             lines.join("\n") + "\n"
         }
         "pretty_table" => {
-            let mut table = Table::new(heads());
+            let mut table = Table::new(headers());
             rows.iter().for_each(|row| table.push(cells(row)));
             table.to_string()
         }
         "table" => {
             let mut text = String::new();
-            if with_heads && !rows.is_empty() {
-                text.push_str(&heads().collect::<Vec<_>>().join("\t"));
+            if with_headers && !rows.is_empty() {
+                text.push_str(&headers().collect::<Vec<_>>().join("\t"));
                 text.push('\n');
             }
             for row in rows {
@@ -103,7 +110,7 @@ fn text(command_line: &CommandLine, rows: &[Value], fields: &[&Field]) -> Result
     })
 }
 
-fn objects<'a>(rows: &'a [Value], fields: &'a [&Field]) -> impl Iterator<Item = Value> + 'a {
+fn objects<'a>(rows: &'a [Value], fields: &'a [Field]) -> impl Iterator<Item = Value> + 'a {
     rows.iter().map(|row| {
         let values = fields.iter().map(|(name, field)| {
             (
@@ -144,7 +151,7 @@ fn type_name(value: &Value) -> &'static str {
 }
 
 // rabbitmq: the brackets and each object on lines of their own
-fn json_lines(rows: &[Value], fields: &[&Field]) -> String {
+fn json_lines(rows: &[Value], fields: &[Field]) -> String {
     let objects: Vec<String> = objects(rows, fields).map(|row| row.to_string()).collect();
     format!("[\n{}\n]\n", objects.join("\n,"))
 }
@@ -176,6 +183,12 @@ pub(super) fn format_value(value: Option<&Value>) -> String {
 mod tests {
     use super::*;
 
+    const COLUMNS: Columns = Columns {
+        names: &["name", "messages", "arguments"],
+        paths: &[],
+        defaults: &["name", "messages"],
+    };
+
     fn shown(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let command_line = CommandLine::parse(&words).expect("a command line");
@@ -183,17 +196,12 @@ mod tests {
             json!({"name": "a", "messages": 1, "arguments": {"x-queue-type": "quorum", "x-n": 5}}),
             json!({"name": "b", "messages": 0, "arguments": {}}),
         ];
-        let known = [
-            ("name", "name"),
-            ("messages", "messages"),
-            ("arguments", "arguments"),
-        ];
-        let fields = select_fields(&command_line, &known, &["name", "messages"]).expect("columns");
+        let fields = COLUMNS.select(&command_line).expect("columns");
         text(&command_line, &rows, &fields).expect("text")
     }
 
     #[test]
-    fn rows_are_separated_by_tabs_below_their_heads() {
+    fn table_formatter_prints_headers_and_tabs() {
         assert_eq!(shown("x list_queues"), "name\tmessages\na\t1\nb\t0\n");
         assert_eq!(shown("x list_queues -s name"), "a\nb\n");
     }
@@ -215,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_and_what_is_not_set_have_the_shape_that_scripts_read() {
+    fn json_formatter_prints_typed_tables_and_null_as_empty_string() {
         let arguments = json!({"x-max-length": 5, "x-queue-type": "quorum"});
         assert_eq!(
             to_typed_json(&arguments),
@@ -228,11 +236,10 @@ mod tests {
     }
 
     #[test]
-    fn unknown_columns_are_a_fault_of_usage() {
+    fn unknown_column_is_a_usage_error() {
         let command_line =
             CommandLine::parse(&["x".into(), "list_queues".into(), "bogus".into()]).expect("words");
-        let refused =
-            select_fields(&command_line, &[("name", "name")], &["name"]).expect_err("unknown");
+        let refused = COLUMNS.select(&command_line).expect_err("unknown");
         assert_eq!(refused.code, EX_USAGE);
         assert!(
             refused

@@ -6,49 +6,21 @@ use management_api::{Client, ClientError, api_path, encoded};
 use serde_json::{Map, Value, json};
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
-use crate::failure::{EX_DATAERR, EX_NOUSER, EX_SOFTWARE, EX_USAGE, Failure, Result};
+use crate::failure::{EX_DATAERR, EX_NOUSER, EX_SOFTWARE, EX_USAGE, Failure, Result, optional};
 use crate::terminal::print;
+use crate::untyped::{items, string};
 
 use super::command_line::CommandLine;
 use super::limits;
 use super::lists::fetch;
 use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("add_user", add_user as Handler),
-    ("delete_user", delete_user),
-    ("change_password", change_password),
-    ("clear_password", clear_password),
-    ("set_user_tags", set_user_tags),
-    ("authenticate_user", authenticate_user),
-    ("clear_auth_backend_cache", clear_auth_backend_cache),
-    ("hash_password", hash_password),
-    ("list_users", list_users),
-    ("set_permissions", set_permissions),
-    ("clear_permissions", clear_permissions),
-    ("list_permissions", list_permissions),
-    ("list_user_permissions", list_user_permissions),
-    ("set_topic_permissions", set_topic_permissions),
-    ("clear_topic_permissions", clear_topic_permissions),
-    ("list_topic_permissions", list_topic_permissions),
-    ("list_user_topic_permissions", list_user_topic_permissions),
-    ("set_user_limits", set_user_limits),
-    ("clear_user_limits", clear_user_limits),
-    ("list_user_limits", list_user_limits),
-];
 
 fn no_user(user: &str) -> Failure {
     Failure::new(EX_NOUSER, format!("User {user} does not exist")).next_step("list_users")
 }
 
 fn find(client: &Client, user: &str) -> Result<Option<Value>> {
-    match client.get(&api_path(["users", user])) {
-        Ok(found) => Ok(Some(found)),
-        Err(error) if is_not_found(&error) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+    optional(client.get(&api_path(["users", user])))
 }
 
 fn existing(client: &Client, user: &str) -> Result<Value> {
@@ -72,7 +44,7 @@ fn change(client: &Client, mut found: Value, fields: Value) -> Result<()> {
 /// Returns the user and password arguments. A missing password is read from standard input.
 fn user_and_password(command_line: &CommandLine) -> Result<(&str, String)> {
     match command_line.arguments() {
-        [user] => match crate::commands::declare::read_secret("-")? {
+        [user] => match crate::input::read_secret("-")? {
             // rabbitmq: an empty password changes nothing
             none if none.is_empty() => Err(Failure::new(
                 EX_DATAERR,
@@ -87,7 +59,7 @@ fn user_and_password(command_line: &CommandLine) -> Result<(&str, String)> {
     }
 }
 
-fn add_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn add_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let (user, password) = user_and_password(command_line)?;
     let body = match command_line.has("pre-hashed-password") {
         false => json!({"password": password, "tags": ""}),
@@ -116,24 +88,20 @@ fn add_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> 
 }
 
 // rabbitmq: deleting an unknown user is a success
-fn delete_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn delete_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [user] = command_line.exact_arguments(["username"])?;
     command_line.banner(&format!("Deleting user \"{user}\" ..."));
     let client = context.client()?;
     let Some(found) = find(client, user)? else {
         return Ok(());
     };
-    let tags = found["tags"].as_array();
-    if tags.is_some_and(|tags| tags.iter().any(|tag| tag == "protected")) {
+    if items(&found, "tags").iter().any(|tag| tag == "protected") {
         change(client, found, json!({"tags": []}))?;
     }
-    match client.delete(&api_path(["users", user])) {
-        Err(error) if !is_not_found(&error) => Err(error.into()),
-        _ => Ok(()),
-    }
+    optional(client.delete(&api_path(["users", user]))).map(drop)
 }
 
-fn change_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn change_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let (user, password) = user_and_password(command_line)?;
     command_line.banner(&format!("Changing password for user \"{user}\" ..."));
     let client = context.client()?;
@@ -141,7 +109,7 @@ fn change_password(context: &CommandContext, command_line: &CommandLine) -> Resu
     change(client, found, json!({"password": password}))
 }
 
-fn clear_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [user] = command_line.exact_arguments(["username"])?;
     command_line.banner(&format!("Clearing password for user \"{user}\" ..."));
     let client = context.client()?;
@@ -149,7 +117,7 @@ fn clear_password(context: &CommandContext, command_line: &CommandLine) -> Resul
     change(client, found, json!({"password_hash": ""}))
 }
 
-fn set_user_tags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_user_tags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let Some((user, tags)) = command_line.arguments().split_first() else {
         return command_line.exact_arguments(["username"]).map(|_| ());
     };
@@ -162,7 +130,10 @@ fn set_user_tags(context: &CommandContext, command_line: &CommandLine) -> Result
     change(client, found, json!({"tags": tags}))
 }
 
-fn authenticate_user(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn authenticate_user(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let (user, password) = user_and_password(command_line)?;
     command_line.banner(&format!("Authenticating user \"{user}\" ..."));
     if !is_password_valid(context, user, &password)? {
@@ -191,30 +162,33 @@ pub(super) fn is_password_valid(
     }
 }
 
-fn clear_auth_backend_cache(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_auth_backend_cache(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     command_line.exact_arguments([])?;
     command_line.banner("Clearing the cache of the authentication back ends on all nodes ...");
     context.client()?.delete("/api/auth/cache")?;
     Ok(())
 }
 
-fn hash_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn hash_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [password] = command_line.exact_arguments(["password"])?;
     command_line.banner(&format!("Will hash password {password}"));
     let hash = context
         .client()?
         .get(&format!("/api/auth/hash_password/{}", encoded(password)))?;
-    print(&format!("{}\n", hash["ok"].as_str().unwrap_or_default()));
+    print(&format!("{}\n", string(&hash, "ok")));
     Ok(())
 }
 
-fn list_users(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_users(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     command_line.banner("Listing users ...");
-    let fields: [&Field; 2] = [&("user", "name"), &("tags", "tags")];
+    let fields = [("user", "name"), ("tags", "tags")];
     rows::show(command_line, &fetch(context, "/api/users")?, &fields)
 }
 
-fn set_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [user, configure, write, read] =
         command_line.exact_arguments(["username", "conf", "write", "read"])?;
     let vhost = command_line.vhost();
@@ -228,7 +202,10 @@ fn set_permissions(context: &CommandContext, command_line: &CommandLine) -> Resu
     Ok(())
 }
 
-fn clear_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [user] = command_line.exact_arguments(["username"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
@@ -236,39 +213,39 @@ fn clear_permissions(context: &CommandContext, command_line: &CommandLine) -> Re
     ));
     let client = context.client()?;
     existing(client, user)?;
-    match client.delete(&api_path(["permissions", vhost, user])) {
-        Err(error) if !is_not_found(&error) => Err(error.into()),
-        _ => Ok(()),
-    }
+    optional(client.delete(&api_path(["permissions", vhost, user]))).map(drop)
 }
 
-const PERMISSION: [&Field; 3] = [
-    &("configure", "configure"),
-    &("write", "write"),
-    &("read", "read"),
+const PERMISSION: &[Field] = &[
+    ("configure", "configure"),
+    ("write", "write"),
+    ("read", "read"),
 ];
 
-fn list_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Listing permissions for vhost \"{vhost}\" ..."));
     let rows = fetch(context, &api_path(["vhosts", vhost, "permissions"]))?;
-    let fields: Vec<&Field> = [&("user", "user")].into_iter().chain(PERMISSION).collect();
+    let fields = [&[("user", "user")], PERMISSION].concat();
     rows::show(command_line, &rows, &fields)
 }
 
-fn list_user_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_user_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [user] = command_line.exact_arguments(["username"])?;
     command_line.banner(&format!("Listing permissions for user \"{user}\" ..."));
     existing(context.client()?, user)?;
     let rows = fetch(context, &api_path(["users", user, "permissions"]))?;
-    let fields: Vec<&Field> = [&("vhost", "vhost")]
-        .into_iter()
-        .chain(PERMISSION)
-        .collect();
+    let fields = [&[("vhost", "vhost")], PERMISSION].concat();
     rows::show(command_line, &rows, &fields)
 }
 
-fn set_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_topic_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [user, exchange, write, read] =
         command_line.exact_arguments(["username", "exchange", "write", "read"])?;
     let vhost = command_line.vhost();
@@ -282,64 +259,57 @@ fn set_topic_permissions(context: &CommandContext, command_line: &CommandLine) -
     Ok(())
 }
 
-fn clear_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_topic_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let vhost = command_line.vhost();
-    let user = command_line.arguments().first().map_or("", String::as_str);
-    let place = |user: &str| {
-        vec![
-            "topic-permissions".to_owned(),
-            vhost.into(),
-            user.to_owned(),
-        ]
+    let arguments = command_line.argument_strs();
+    let user = match arguments[..] {
+        [user, _exchange] => user,
+        _ => command_line.exact_arguments(["username"])?[0],
     };
-    let path = match command_line.arguments() {
-        [user, exchange] => {
-            let mut place = place(user);
-            place.push(exchange.clone());
-            api_path(place)
-        }
-        _ => {
-            let [user] = command_line.exact_arguments(["username"])?;
-            api_path(place(user))
-        }
-    };
+    let path = api_path(["topic-permissions", vhost].into_iter().chain(arguments));
     command_line.banner(&format!(
         "Clearing topic permissions for user \"{user}\" in vhost \"{vhost}\" ..."
     ));
-    match context.client()?.delete(&path) {
-        Err(error) if !is_not_found(&error) => Err(error.into()),
-        _ => Ok(()),
-    }
+    optional(context.client()?.delete(&path)).map(drop)
 }
 
-const TOPIC: [&Field; 3] = [
-    &("exchange", "exchange"),
-    &("write", "write"),
-    &("read", "read"),
+const TOPIC: &[Field] = &[
+    ("exchange", "exchange"),
+    ("write", "write"),
+    ("read", "read"),
 ];
 
-fn list_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_topic_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!(
         "Listing topic permissions for vhost \"{vhost}\" ..."
     ));
     let rows = fetch(context, &api_path(["vhosts", vhost, "topic-permissions"]))?;
-    let fields: Vec<&Field> = [&("user", "user")].into_iter().chain(TOPIC).collect();
+    let fields = [&[("user", "user")], TOPIC].concat();
     rows::show(command_line, &rows, &fields)
 }
 
-fn list_user_topic_permissions(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_user_topic_permissions(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [user] = command_line.exact_arguments(["username"])?;
     command_line.banner(&format!(
         "Listing topic permissions for user \"{user}\" ..."
     ));
     existing(context.client()?, user)?;
     let rows = fetch(context, &api_path(["users", user, "topic-permissions"]))?;
-    let fields: Vec<&Field> = [&("vhost", "vhost")].into_iter().chain(TOPIC).collect();
+    let fields = [&[("vhost", "vhost")], TOPIC].concat();
     rows::show(command_line, &rows, &fields)
 }
 
-fn set_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [user, limits] = command_line.exact_arguments(["username", "definition"])?;
     command_line.banner(&format!(
         "Setting user limits to \"{limits}\" for user \"{user}\" ..."
@@ -354,7 +324,10 @@ fn set_user_limits(context: &CommandContext, command_line: &CommandLine) -> Resu
     Ok(())
 }
 
-fn clear_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_user_limits(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [user, which] = command_line.exact_arguments(["username", "limit|all"])?;
     command_line.banner(&format!("Clearing {which} limits for user \"{user}\" ..."));
     let client = context.client()?;
@@ -365,11 +338,11 @@ fn clear_user_limits(context: &CommandContext, command_line: &CommandLine) -> Re
     }
 }
 
-fn list_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_user_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let client = context.client()?;
     if command_line.has("global") {
         command_line.banner("Listing limits for all users ...");
-        let fields: [&Field; 2] = [&("user", "user"), &("limits", "value")];
+        let fields = [("user", "user"), ("limits", "value")];
         return rows::show(command_line, &fetch(context, "/api/user-limits")?, &fields);
     }
     let user = command_line.option("user").unwrap_or("guest");

@@ -4,31 +4,14 @@ use management_api::api_path;
 use serde_json::{Map, Value, json};
 
 use crate::command_context::CommandContext;
-use crate::commands::delete::is_not_found;
-use crate::failure::{EX_DATAERR, Failure, Result};
+use crate::failure::{EX_DATAERR, Failure, Result, optional};
 use crate::terminal::{print, print_line};
+use crate::untyped::string;
 
 use super::command_line::CommandLine;
 use super::limits;
 use super::lists::fetch;
-use super::rows::{self, Field};
-use super::{Handler, HandlerTable};
-
-pub(super) const VERBS: HandlerTable = &[
-    ("add_vhost", add_vhost as Handler),
-    ("delete_vhost", delete_vhost),
-    ("list_vhosts", list_vhosts),
-    ("update_vhost_metadata", update_vhost_metadata),
-    ("set_vhost_tags", set_vhost_tags),
-    ("enable_vhost_deletion_protection", protect),
-    ("disable_vhost_deletion_protection", unprotect),
-    ("restart_vhost", restart_vhost),
-    ("trace_on", trace_on),
-    ("trace_off", trace_off),
-    ("set_vhost_limits", set_vhost_limits),
-    ("clear_vhost_limits", clear_vhost_limits),
-    ("list_vhost_limits", list_vhost_limits),
-];
+use super::rows::{self, Columns};
 
 fn no_vhost(vhost: &str) -> Failure {
     Failure::new(EX_DATAERR, format!("Virtual host '{vhost}' does not exist"))
@@ -36,11 +19,7 @@ fn no_vhost(vhost: &str) -> Failure {
 }
 
 fn existing(context: &CommandContext, vhost: &str) -> Result<Value> {
-    match context.client()?.get(&api_path(["vhosts", vhost])) {
-        Ok(found) => Ok(found),
-        Err(error) if is_not_found(&error) => Err(no_vhost(vhost)),
-        Err(error) => Err(error.into()),
-    }
+    optional(context.client()?.get(&api_path(["vhosts", vhost])))?.ok_or_else(|| no_vhost(vhost))
 }
 
 /// Returns the virtual host metadata that the options set.
@@ -58,51 +37,40 @@ fn metadata_from_options(command_line: &CommandLine) -> Map<String, Value> {
 }
 
 // rabbitmq: adding an existing vhost succeeds and changes nothing
-fn add_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn add_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Adding vhost \"{vhost}\" ..."));
     let client = context.client()?;
-    match client.get(&api_path(["vhosts", vhost])) {
-        Ok(_) => Ok(()),
-        Err(error) if is_not_found(&error) => {
-            client.put(
-                &api_path(["vhosts", vhost]),
-                &metadata_from_options(command_line).into(),
-            )?;
-            // rabbitmq: the HTTP API grants the creator permissions, but rabbitmqctl grants none
-            let whoami = client.get("/api/whoami")?;
-            let user = whoami["name"].as_str().unwrap_or_default();
-            match client.delete(&api_path(["permissions", vhost, user])) {
-                Err(error) if !is_not_found(&error) => Err(error.into()),
-                _ => Ok(()),
-            }
-        }
-        Err(error) => Err(error.into()),
+    let path = api_path(["vhosts", vhost]);
+    if optional(client.get(&path))?.is_some() {
+        return Ok(());
     }
+    client.put(&path, &metadata_from_options(command_line).into())?;
+    // rabbitmq: the HTTP API grants the creator permissions, but rabbitmqctl grants none
+    let whoami = client.get("/api/whoami")?;
+    let path = api_path(["permissions", vhost, string(&whoami, "name")]);
+    optional(client.delete(&path)).map(drop)
 }
 
-fn delete_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn delete_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Deleting vhost \"{vhost}\" ..."));
-    match context.client()?.delete(&api_path(["vhosts", vhost])) {
-        Ok(()) => Ok(()),
-        Err(error) if is_not_found(&error) => Err(no_vhost(vhost)),
-        Err(error) => Err(error.into()),
-    }
+    let path = api_path(["vhosts", vhost]);
+    optional(context.client()?.delete(&path))?.ok_or_else(|| no_vhost(vhost))
 }
 
-fn list_vhosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
-    const FIELDS: &[Field] = &[
-        ("name", "name"),
-        ("tracing", "tracing"),
-        ("cluster_state", "cluster_state"),
-        ("description", "description"),
-        ("tags", "tags"),
-        ("default_queue_type", "default_queue_type"),
-        ("metadata", "metadata"),
-        ("protected_from_deletion", "protected_from_deletion"),
-    ];
-    let fields = rows::select_fields(command_line, FIELDS, &["name"])?;
+#[rustfmt::skip]
+const VHOSTS: Columns = Columns {
+    names: &[
+        "name", "tracing", "cluster_state", "description", "tags", "default_queue_type", "metadata",
+        "protected_from_deletion",
+    ],
+    paths: &[],
+    defaults: &["name"],
+};
+
+pub(super) fn list_vhosts(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+    let fields = VHOSTS.select(command_line)?;
     command_line.banner("Listing vhosts ...");
     rows::show(command_line, &fetch(context, "/api/vhosts")?, &fields)
 }
@@ -132,13 +100,20 @@ fn change(context: &CommandContext, vhost: &str, changes: Map<String, Value>) ->
     Ok(())
 }
 
-fn update_vhost_metadata(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+fn set_field(context: &CommandContext, vhost: &str, field: &str, value: Value) -> Result<()> {
+    change(context, vhost, Map::from_iter([(field.to_owned(), value)]))
+}
+
+pub(super) fn update_vhost_metadata(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Updating metadata of vhost \"{vhost}\" ..."));
     change(context, vhost, metadata_from_options(command_line))
 }
 
-fn set_vhost_tags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_vhost_tags(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let Some((vhost, tags)) = command_line.arguments().split_first() else {
         return command_line.exact_arguments(["vhost"]).map(|_| ());
     };
@@ -146,14 +121,10 @@ fn set_vhost_tags(context: &CommandContext, command_line: &CommandLine) -> Resul
     command_line.banner(&format!(
         "Setting tags for vhost \"{vhost}\" to [{listed}] ..."
     ));
-    change(
-        context,
-        vhost,
-        Map::from_iter([("tags".to_owned(), json!(tags))]),
-    )
+    set_field(context, vhost, "tags", json!(tags))
 }
 
-fn protect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn protect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!("Protecting vhost \"{vhost}\" from deletion ..."));
     existing(context, vhost)?;
@@ -162,7 +133,7 @@ fn protect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     Ok(())
 }
 
-fn unprotect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn unprotect(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [vhost] = command_line.exact_arguments(["vhost"])?;
     command_line.banner(&format!(
         "Removing deletion protection from vhost \"{vhost}\" ..."
@@ -174,7 +145,7 @@ fn unprotect(context: &CommandContext, command_line: &CommandLine) -> Result<()>
 }
 
 /// Only checks that the virtual host exists. Virtual hosts never stop on their own in this broker.
-fn restart_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn restart_vhost(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Trying to restart vhost '{vhost}' ..."));
     existing(context, vhost)?;
@@ -182,31 +153,23 @@ fn restart_vhost(context: &CommandContext, command_line: &CommandLine) -> Result
     Ok(())
 }
 
-fn trace_on(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn trace_on(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Starting tracing for vhost \"{vhost}\" ..."));
-    change(
-        context,
-        vhost,
-        Map::from_iter([("tracing".to_owned(), json!(true))]),
-    )?;
+    set_field(context, vhost, "tracing", json!(true))?;
     print_line(&format!("Trace enabled for vhost {vhost}"));
     Ok(())
 }
 
-fn trace_off(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn trace_off(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Stopping tracing for vhost \"{vhost}\" ..."));
-    change(
-        context,
-        vhost,
-        Map::from_iter([("tracing".to_owned(), json!(false))]),
-    )?;
+    set_field(context, vhost, "tracing", json!(false))?;
     print_line(&format!("Trace disabled for vhost {vhost}"));
     Ok(())
 }
 
-fn set_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn set_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [limits] = command_line.exact_arguments(["definition"])?;
     let vhost = command_line.vhost();
     command_line.banner(&format!(
@@ -219,16 +182,22 @@ fn set_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Res
     Ok(())
 }
 
-fn clear_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn clear_vhost_limits(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     let vhost = command_line.vhost();
     command_line.banner(&format!("Clearing vhost \"{vhost}\" limits ..."));
     limits::clear_all(context.client()?, "vhost-limits", vhost)
 }
 
-fn list_vhost_limits(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
+pub(super) fn list_vhost_limits(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
     if command_line.has("global") {
         command_line.banner("Listing limits for all vhosts ...");
-        let fields: [&Field; 2] = [&("vhost", "vhost"), &("limits", "value")];
+        let fields = [("vhost", "vhost"), ("limits", "value")];
         return rows::show(command_line, &fetch(context, "/api/vhost-limits")?, &fields);
     }
     let vhost = command_line.vhost();

@@ -10,8 +10,9 @@ use management_api::{Shovel, UPSTREAM_COMPONENT};
 use serde_json::{Value, json};
 
 use crate::commands::watch::WatchOption;
+use crate::escape;
 use crate::failure::Result;
-use crate::output::{Column, Format, count_of, duration_ms, escape, table_of};
+use crate::output::{Column, Format, count_of, duration_ms, table_of};
 use crate::terminal::print;
 
 use super::brokers::Brokers;
@@ -95,7 +96,7 @@ impl Status {
         }
 
         let client_rows: Vec<Value> = clients.iter().map(|client| json!(client)).collect();
-        let client_columns = CLIENT_COLUMNS.map(|(head, field)| Column::new(head, field));
+        let client_columns = CLIENT_COLUMNS.map(|(header, field)| Column::new(header, field));
         let mut text = self.table(&rows, &context.columns(&QUEUE_COLUMNS));
         text.push_str(&self.table(&client_rows, &client_columns));
         // Writing to a string cannot fail.

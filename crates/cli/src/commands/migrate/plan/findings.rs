@@ -8,12 +8,13 @@ use fancy_regex::Regex;
 use management_api::SettingHints;
 use serde_json::Value;
 
+use crate::compatibility::BUILT_IN_PLUGINS;
 use crate::failure::Result;
 use crate::output::count_of;
-use crate::rabbitmqctl::plugins;
+use crate::untyped::{items, string};
 
 use super::super::address::Address;
-use super::super::brokers::{Brokers, items, text};
+use super::super::brokers::Brokers;
 use super::super::clients;
 use super::super::import::{Import, item};
 use super::super::names::UPSTREAM;
@@ -101,9 +102,9 @@ pub(super) fn of_permissions(
         .filter(|permission| permission["user"] == user)
         .map(|permission| {
             // rabbitmq: an empty pattern permits nothing
-            let pattern = Some(text(permission, "read")).filter(|pattern| !pattern.is_empty());
+            let pattern = Some(string(permission, "read")).filter(|pattern| !pattern.is_empty());
             let regex = Regex::new(pattern.unwrap_or("^$")).ok();
-            (text(permission, "vhost"), regex)
+            (string(permission, "vhost"), regex)
         })
         .collect();
     for ((vhost, name), _) in queues::moved(queues) {
@@ -127,7 +128,7 @@ pub(super) fn of_plugins_and_protocols(brokers: &Brokers, report: &mut Report) -
         let is_feature = plugin.starts_with("rabbitmq_")
             && !plugin.ends_with("_common")
             && !plugin.ends_with("_client");
-        if is_feature && !plugins::BUILT_IN.contains(&plugin) {
+        if is_feature && !BUILT_IN_PLUGINS.contains(&plugin) {
             let reason = "it is not built in, and plugins cannot be loaded";
             report.unsupported.push(item("plugin", "", plugin, reason));
         }

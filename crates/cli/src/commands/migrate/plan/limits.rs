@@ -1,18 +1,20 @@
-//! Checks that both brokers have room for the links' connections and channels.
+//! Checks that both brokers have capacity for the links' connections and channels.
 //!
 //! On each node of the target, the links of a virtual host share connections to the source. In the
 //! target itself, each link counts as one connection with one channel.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use broker_core::federation::LINKS_PER_CONNECTION;
 use management_api::ImportItem;
 use serde_json::Value;
 
 use crate::failure::Result;
 use crate::output::count_of;
+use crate::untyped::string;
 
 use super::super::address::Address;
-use super::super::brokers::{Brokers, text};
+use super::super::brokers::Brokers;
 use super::super::clients;
 use super::super::import::item;
 use super::super::queues::{self, Queues};
@@ -20,8 +22,6 @@ use super::Report;
 
 /// The default of both brokers.
 const CHANNEL_MAX_DEFAULT: u64 = 2_047;
-/// The most links that the target puts on one connection.
-const LINKS_PER_CONNECTION: u64 = 100;
 /// A link consumes on one channel, and has a second while it looks up its queue.
 const CHANNELS_PER_LINK: u64 = 2;
 
@@ -36,7 +36,7 @@ impl Usage {
     /// Returns the most that this many links need on the source, however they are spread over the nodes.
     fn of_links(links: u64, nodes: u64, channel_max: u64) -> Self {
         let used_nodes = nodes.max(1).min(links);
-        let shared_by = (channel_max / CHANNELS_PER_LINK).clamp(1, LINKS_PER_CONNECTION);
+        let shared_by = (channel_max / CHANNELS_PER_LINK).clamp(1, LINKS_PER_CONNECTION.into());
         Self {
             connections: used_nodes + (links - used_nodes) / shared_by,
             channels: links * CHANNELS_PER_LINK,
@@ -46,7 +46,7 @@ impl Usage {
     fn of_connections(connections: &[Value], field: &str, name: &str) -> Self {
         let mut usage = Self::default();
         for connection in connections {
-            if text(connection, field) == name {
+            if string(connection, field) == name {
                 usage.connections += 1;
                 usage.channels += connection["channels"].as_u64().unwrap_or(0);
             }
@@ -69,7 +69,7 @@ pub(super) fn check(
     let clients = clients::of_source(brokers)?.into_iter();
     let clients: BTreeSet<String> = clients.map(|client| client.connection).collect();
     connections.retain(|connection| {
-        !brokers.covers(text(connection, "vhost")) || clients.contains(text(connection, "name"))
+        !brokers.covers(string(connection, "vhost")) || clients.contains(string(connection, "name"))
     });
     let nodes: Vec<Value> = brokers.target.get_as("/api/nodes")?;
     let mut links: BTreeMap<&str, u64> = BTreeMap::new();
@@ -125,11 +125,11 @@ fn channel_max(connections: &[Value], address: &Address) -> u64 {
 
 /// Returns the entry of a list of limits that belongs to this virtual host or user.
 fn limits_of<'a>(list: &'a [Value], kind: &str, name: &str) -> Option<&'a Value> {
-    let found = list.iter().find(|entry| text(entry, kind) == name);
+    let found = list.iter().find(|entry| string(entry, kind) == name);
     found.map(|entry| &entry["value"])
 }
 
-/// Returns a finding for each limit of this virtual host or user that would leave no room for one
+/// Returns a finding for each limit of this virtual host or user that would leave no capacity for one
 /// more client. A user without clients needs none.
 fn exceeded(
     limits: Option<&Value>,
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vhost_keeps_room_for_a_client_and_a_user_without_clients_need_not() {
+    fn vhost_limit_needs_a_spare_connection_but_idle_user_limit_does_not() {
         let limits = json!({"max-connections": 3, "max-channels": -1});
         let usage = |connections| Usage {
             connections,
