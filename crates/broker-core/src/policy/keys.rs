@@ -450,7 +450,7 @@ fn find(name: &str) -> Option<&'static PolicyKeySpec> {
 }
 
 /// Returns whether a policy with this key may apply to a queue of this type.
-pub(super) fn is_supported_by(name: &str, kind: QueueKind) -> bool {
+pub fn is_supported_by(name: &str, kind: QueueKind) -> bool {
     if kind == QueueKind::Stream {
         let is_ignored = |prefix: &&str| name.starts_with(*prefix);
         return STREAM_KEYS.contains(&name) || IGNORED_BY_STREAMS.iter().any(is_ignored);

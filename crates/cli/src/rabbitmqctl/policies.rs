@@ -150,7 +150,7 @@ pub(super) fn matching(
     };
     let applies = |policy: &Value| {
         let pattern = string(policy, "pattern");
-        let regex = fancy_regex::Regex::new(pattern);
+        let regex = fancy_regex::Regex::new(&broker_core::pattern::translate_pcre(pattern));
         let fits = match (kind, policy["apply-to"].as_str()) {
             (_, Some("all")) => true,
             ("exchange", Some("exchanges")) => true,
@@ -164,7 +164,8 @@ pub(super) fn matching(
     };
     let mut policies = fetch(context, &api_path([policy_kind.path, vhost]))?;
     policies.retain(applies);
-    policies.sort_by_key(|policy| std::cmp::Reverse(policy["priority"].as_i64()));
+    let priority = |policy: &Value| policy["priority"].as_f64().unwrap_or_default();
+    policies.sort_by(|one, other| priority(other).total_cmp(&priority(one)));
     show(command_line, policies)
 }
 

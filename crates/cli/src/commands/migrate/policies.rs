@@ -1,14 +1,14 @@
 //! Finds the source's policy or operator policy that applies to a queue.
 
+use broker_core::pattern::translate_pcre;
+use broker_core::policy::is_supported_by;
+use broker_core::settings::QueueKind;
 use fancy_regex::Regex;
 use serde_json::Value;
 
 use crate::untyped::{items, string};
 
 use super::queues::QueueId;
-
-/// Policy keys that make a broker skip the policy for a quorum queue, and that an import keeps.
-const KEYS_OF_OTHER_TYPES: [&str; 2] = ["queue-mode", "stream-filter-size-bytes"];
 
 /// The policies of one kind in a definitions document.
 pub(super) struct Policies<'a> {
@@ -29,7 +29,7 @@ impl<'a> Entry<'a> {
         Self {
             vhost: string(object, "vhost"),
             name: string(object, "name"),
-            pattern: Regex::new(string(body, "pattern")).ok(),
+            pattern: Regex::new(&translate_pcre(string(body, "pattern"))).ok(),
             body,
         }
     }
@@ -43,8 +43,13 @@ impl<'a> Entry<'a> {
             "" | "all" | "queues" => true,
             other => other.strip_suffix("_queues") == Some(kind),
         };
-        let has_key = |key: &&str| self.body["definition"].get(*key).is_some();
-        let is_skipped = kind == "quorum" && KEYS_OF_OTHER_TYPES.iter().any(has_key);
+        let queue_kind = match kind {
+            "quorum" => QueueKind::Quorum,
+            "stream" => QueueKind::Stream,
+            _ => QueueKind::Classic,
+        };
+        let mut keys = self.body["definition"].as_object().into_iter().flatten();
+        let is_skipped = keys.any(|(key, _)| !is_supported_by(key, queue_kind));
         let matches = |pattern: &Regex| pattern.is_match(queue.as_str()).unwrap_or(false);
         self.vhost == vhost.as_str()
             && has_type
@@ -107,6 +112,8 @@ mod tests {
         let definitions = json!({"parameters": [
             policy("classic_queues", 1, json!({"ha-mode": "all"})),
             policy("queues", 0, json!({"expires": 5})),
+            // Only streams support this key.
+            policy("all", 9, json!({"max-age": "1D"})),
         ]});
         let policies = Policies::of_operator(&definitions);
         let keys = |vhost: &str, name: &str, kind: &str| {

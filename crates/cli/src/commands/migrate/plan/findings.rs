@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use broker_core::pattern::translate_pcre;
 use fancy_regex::Regex;
 use management_api::SettingHints;
 use serde_json::Value;
@@ -103,7 +104,7 @@ pub(super) fn of_permissions(
         .map(|permission| {
             // rabbitmq: an empty pattern permits nothing
             let pattern = Some(string(permission, "read")).filter(|pattern| !pattern.is_empty());
-            let regex = Regex::new(pattern.unwrap_or("^$")).ok();
+            let regex = Regex::new(&translate_pcre(pattern.unwrap_or("^$"))).ok();
             (string(permission, "vhost"), regex)
         })
         .collect();
@@ -184,7 +185,7 @@ pub(super) fn of_links(brokers: &Brokers, import: &Import, target: &Value, repor
         let (vhost, name) = id_of(policy);
         let definition = &policy["definition"];
         let pattern = definition["federation-upstream-pattern"].as_str();
-        let pattern = pattern.and_then(|pattern| Regex::new(pattern).ok());
+        let pattern = pattern.and_then(|pattern| Regex::new(&translate_pcre(pattern)).ok());
         let selects_migration = definition["federation-upstream-set"] == "all"
             || pattern.is_some_and(|pattern| pattern.is_match(UPSTREAM).unwrap_or(false));
         let mut keys = definition.as_object().into_iter().flatten();
