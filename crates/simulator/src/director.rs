@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::faults;
 use crate::history::{self, Check, Event, Step};
-use crate::pipeline::{Hop, Pipeline, Setting, StageKind};
+use crate::pipeline::{Action, FILL_TIME, Hop, Pipeline, Setting, StageKind};
 use crate::plan::{FaultKind, Finale, Machine, Plan, REMOTE};
 use crate::queues::Queue;
 
@@ -183,6 +183,12 @@ fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
             .filter(|own| own.publishers() > 0);
         queues.try_for_each(|queue| has_new_message(*queue, Step::Confirmed, healed_at))
     })?;
+    // Blocked links need messages to hold.
+    let blocks = Event::ActionBegan(Action::EditLinkOften);
+    let first = history::read(|all| Some(all.iter().find(|own| own.event == blocks)?.at));
+    if let Some(filled_at) = first.map(|at| at + FILL_TIME).filter(|at| *at > now()) {
+        cluster.run_until(filled_at);
+    }
     history::note("the publishers stop".to_owned());
     cluster.workload.finish();
     let plan = Arc::clone(&cluster.plan);

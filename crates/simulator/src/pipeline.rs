@@ -17,6 +17,8 @@ pub(crate) use crate::queues::Site;
 /// The number of the standalone node that stands for another broker.
 pub(crate) const REMOTE_NODE: u64 = 100;
 pub(crate) const STAGES_MAX: usize = 4;
+/// How long publishers need to fill a small queue.
+pub(crate) const FILL_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum StageKind {

@@ -12,17 +12,17 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use super::connection::Connection;
 use super::{Workload, around, pipeline_setup};
 use crate::history::{self, Event};
-use crate::pipeline::{Action, Pipeline, Site, Stage, StageKind, map_of};
+use crate::pipeline::{Action, FILL_TIME, Hop, Pipeline, Site, Stage, StageKind, map_of};
 use crate::queues::Queue;
 
-const FILL_TIME_MAX: Duration = Duration::from_secs(2);
 const POLICY: &str = "small-capacity";
 const DISK_LIMIT: &str = "max-disk";
 const DISK_LIMIT_BYTES: i64 = 6 << 10;
-/// More edits than the default delivery limit, with the time between them.
-const EDITS: (i64, Duration) = (25, Duration::from_millis(150));
-/// The same for a low limit in another broker. A link needs a second to see that it is held up.
-const REMOTE_EDITS: (i64, Duration) = (8, Duration::from_millis(1_500));
+/// More edits than the default delivery limit.
+const EDITS: i64 = 22;
+const EDIT_INTERVAL: Duration = Duration::from_millis(150);
+/// A link from another broker needs a second to see that it is held up.
+const REMOTE_EDIT_INTERVAL: Duration = Duration::from_millis(1_500);
 
 /// Runs actions until the workload finishes. The connection is to the last stage's virtual host, if
 /// that is in this cluster.
@@ -127,21 +127,24 @@ impl Administrator<'_> {
         Ok(action != Action::EditLink)
     }
 
-    /// Pauses the last queue, lets the ones before it fill up, and restarts the links again and again.
+    /// Pauses the destination of a link, lets it fill up, and restarts the links again and again.
     async fn edit_blocked_links(&mut self) -> Result<(), Refusal> {
         let mut changes = Vec::from_iter(self.vhosts().into_iter().map(small_capacity));
-        changes.extend(self.queue_ids().pop().map(pause));
+        let stages = self.pipeline.stages();
+        let links = stages.filter(|(_, stage)| stage.hop.is_some_and(Hop::is_link));
+        let destinations = links.filter_map(|(queue, _)| self.id_of(self.pipeline.after(queue)?));
+        changes.extend(destinations.choose(&mut rand::rng()).map(pause));
         self.apply(changes).await?;
         let sources = &self.pipeline.stages[..self.pipeline.stages.len() - 1];
-        let (edits, interval) = if sources.iter().any(Stage::has_low_remote_limit) {
-            REMOTE_EDITS
+        let is_remote_quorum =
+            |own: &Stage| (own.site, own.kind) == (Site::Remote, StageKind::Quorum);
+        let interval = if sources.iter().any(is_remote_quorum) {
+            REMOTE_EDIT_INTERVAL
         } else {
-            EDITS
+            EDIT_INTERVAL
         };
-        self.connection
-            .pause(self.pipeline.action_time.min(FILL_TIME_MAX))
-            .await?;
-        for prefetch in 1..=edits {
+        self.connection.pause(FILL_TIME).await?;
+        for prefetch in 1..=EDITS {
             self.apply(self.pipeline.link_changes(prefetch)).await?;
             self.connection.pause(interval).await?;
         }
@@ -239,14 +242,15 @@ impl Administrator<'_> {
 
     /// Returns the stages in this cluster that are queues.
     fn queue_ids(&self) -> Vec<QueueId> {
-        let metadata = self.broker.metadata();
         let stages = self.pipeline.stages();
-        let queues = stages.filter(|(_, stage)| stage.kind != StageKind::Stream);
-        let id_of = |(queue, stage): (Queue, &Stage)| {
-            let vhost = metadata.vhost(&VhostName::new(stage.site.vhost())).ok()?;
-            vhost.queue(queue.name()).map(|record| record.id)
-        };
-        queues.filter_map(id_of).collect()
+        stages.filter_map(|own| self.id_of(own)).collect()
+    }
+
+    fn id_of(&self, (queue, stage): (Queue, &Stage)) -> Option<QueueId> {
+        let metadata = self.broker.metadata();
+        let vhost = metadata.vhost(&VhostName::new(stage.site.vhost())).ok()?;
+        let record = vhost.queue(queue.name())?;
+        (stage.kind != StageKind::Stream).then_some(record.id)
     }
 }
 

@@ -101,6 +101,13 @@ fn exhausted_stage(properties: Properties<'_>) -> Option<u8> {
     let is = |key, text: &str| properties.header(key) == Some(Value::from(text));
     let mut stages = 0..STAGES_MAX as u8;
     let stage = stages.find(|stage| is("x-last-death-queue", Queue::Stage(*stage).name()));
+    // Only the first stage can be a federated exchange.
+    let queue = properties.header("x-last-death-queue");
+    let is_buffer = queue.is_some_and(|own| {
+        own.as_str()
+            .is_some_and(|name| name.starts_with("federation"))
+    });
+    let stage = stage.or(is_buffer.then_some(0));
     stage.filter(|_| is("x-last-death-reason", "delivery_limit"))
 }
 

@@ -60,6 +60,10 @@ pub(super) fn choose(choices: &mut Choices, conditions: Conditions) -> Pipeline 
     };
     let probability = choices.pick(&[0.0, 0.25, 0.5]);
     let mut actions = choices.subset(Action::value_variants(), probability);
+    // Alone, it happens in every run.
+    if choices.chance(0.05) {
+        actions = vec![Action::EditLinkOften];
+    }
     actions.retain(|action| allows(&pipeline, *action));
     pipeline.actions = actions;
     pipeline
