@@ -21,7 +21,10 @@ pub(super) async fn run(
     site: Site,
 ) -> Result<(), Refusal> {
     tokio::time::sleep(INTERVAL).await;
-    if site != Site::Remote {
+    // "Resume a shovel only once its destination works" (`docs/reference/shovels.md`).
+    let is_unblocked =
+        pipeline.actions.is_empty() || workload.state.with(|state| state.is_administrator_done);
+    if site != Site::Remote && is_unblocked {
         resume_stopped_links(broker, pipeline).await?;
     }
     if has_refused_dead_letters(pipeline, site) {
