@@ -227,12 +227,12 @@ impl CommitShards {
 
     /// Runs `work` and stops all groups if it panics. Returns whether it completed.
     fn catch_panic(&self, work: impl FnOnce()) -> bool {
-        let worked = panic::catch_unwind(AssertUnwindSafe(work));
-        if worked.is_err() {
+        let result = panic::catch_unwind(AssertUnwindSafe(work));
+        if result.is_err() {
             // A state machine that stopped in the middle of an entry must not get another one.
             self.stop_groups("a state machine panicked while it applied an entry");
         }
-        worked.is_ok()
+        result.is_ok()
     }
 
     /// Does the work inline if it is small and the shard is idle. Otherwise queues it for the

@@ -40,13 +40,13 @@ impl JournalDisk {
     /// owner is attached to the storage.
     pub fn open(stream: StreamId, journal: Journal<Tag>, commits: &CommitShards) -> Arc<Self> {
         // Replayed records count as completed.
-        let told = [stream, control_stream(stream)]
+        let completed = [stream, control_stream(stream)]
             .map(|stream| (stream, AtomicU64::new(journal.last_index(stream))));
         let disk = Arc::new_cyclic(|this: &Weak<Self>| Self {
             journal,
             shard: commits.shard_of(stream),
             waiting: Mutex::default(),
-            completed: told,
+            completed,
             replacing: AtomicU64::new(0),
             this: Weak::clone(this),
         });
@@ -58,8 +58,8 @@ impl JournalDisk {
     }
 
     fn completed_index(&self, stream: StreamId) -> Option<&AtomicU64> {
-        let told = self.completed.iter().find(|(own, _)| *own == stream);
-        told.map(|(_, last)| last)
+        let found = self.completed.iter().find(|(own, _)| *own == stream);
+        found.map(|(_, last)| last)
     }
 
     fn is_completed(&self, stream: StreamId, index: u64) -> bool {

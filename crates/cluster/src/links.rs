@@ -188,8 +188,8 @@ impl Links {
     /// Returns the next tick of a timer with this period. The ticks of all groups are aligned, so
     /// that an idle node can sleep between them.
     pub(crate) fn next_tick(&self, every: Duration) -> Instant {
-        let looks = self.started_at.elapsed().as_nanos() / every.as_nanos().max(1) + 1;
-        self.started_at + every * u32::try_from(looks).unwrap_or(u32::MAX)
+        let ticks = self.started_at.elapsed().as_nanos() / every.as_nanos().max(1) + 1;
+        self.started_at + every * u32::try_from(ticks).unwrap_or(u32::MAX)
     }
 
     /// Sets the transport. Call once.
@@ -475,11 +475,11 @@ impl Links {
         group: StreamId,
         body: &[u8],
     ) -> Result<Bytes, Unreachable> {
-        let (number, answer) = self.register_call(to)?;
+        let (number, reply) = self.register_call(to)?;
         if !self.send(to, kind, group, number.0, body) {
             return Err(Unreachable(to));
         }
-        answer.await.map_err(|_| Unreachable(to))
+        reply.await.map_err(|_| Unreachable(to))
     }
 
     /// Registers a call whose frames the caller sends itself. Returns its id and the receiver of
@@ -489,13 +489,13 @@ impl Links {
         to: NodeId,
     ) -> Result<(CallGuard, oneshot::Receiver<Bytes>), Unreachable> {
         let number = self.next_call_id();
-        let (reply, answer) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let mut calls = self.calls.lock();
         if calls.len() >= CALLS_MAX {
             return Err(Unreachable(to));
         }
-        calls.insert(number, reply);
-        Ok((CallGuard(number, Arc::clone(self)), answer))
+        calls.insert(number, sender);
+        Ok((CallGuard(number, Arc::clone(self)), receiver))
     }
 }
 

@@ -70,8 +70,8 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Reports that a batch which was proposed here was committed by a leader on another node.
     /// `answer` is the result of that leader's `apply`. The call may come before or after the entry
     /// is applied here.
-    fn committed_remotely(&self, payload: Bytes, contexts: Vec<Self::Context>, answer: Bytes) {
-        let _ = (payload, contexts, answer);
+    fn committed_remotely(&self, payload: Bytes, contexts: Vec<Self::Context>, result: Bytes) {
+        let _ = (payload, contexts, result);
     }
 
     /// Returns whether all applied entries have taken effect. The state machine does not become the

@@ -226,8 +226,8 @@ impl<C> StagingState<C> {
 
     /// Takes the current batch, and starts the next one with about the same capacity.
     fn cut(&mut self) -> Batch<C> {
-        let room = self.buffer.len().clamp(BUFFER_BYTES_MIN, BATCH_BYTES);
-        let mut buffer = mem::replace(&mut self.buffer, Vec::with_capacity(room));
+        let capacity = self.buffer.len().clamp(BUFFER_BYTES_MIN, BATCH_BYTES);
+        let mut buffer = mem::replace(&mut self.buffer, Vec::with_capacity(capacity));
         // The payload stays in memory as long as any of its items, so it must not have much spare
         // capacity.
         if buffer.capacity() - buffer.len() > buffer.len() / 4 {

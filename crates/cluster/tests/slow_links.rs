@@ -118,9 +118,9 @@ impl SnapshotMachine for Member {
     }
 }
 
-async fn until(what: &str, holds: impl Fn() -> bool) {
+async fn until(what: &str, condition: impl Fn() -> bool) {
     let waiting = async {
-        while !holds() {
+        while !condition() {
             sleep(Duration::from_millis(100)).await;
         }
     };
@@ -221,12 +221,12 @@ async fn an_entry_that_takes_seconds_to_transmit_costs_no_group_its_leader() {
 async fn a_leadership_transfer_does_not_wait_for_the_entry_of_another_group() {
     let nodes = connect_nodes();
     let busy = open_group(&nodes, StreamId(1)).await;
-    let moving = open_group(&nodes, StreamId(2)).await;
+    let transferred = open_group(&nodes, StreamId(2)).await;
     propose(&busy[0], 4 * BYTES_A_SECOND).await;
-    moving[0].transfer_leader(NODES[1]).unwrap();
-    until("the successor leads", || moving[1].has_quorum_lease()).await;
+    transferred[0].transfer_leader(NODES[1]).unwrap();
+    until("the successor leads", || transferred[1].has_quorum_lease()).await;
     assert_eq!(busy[0].machine().applied.load(Ordering::Relaxed), 0);
-    assert!(moving[1].leads_by_transfer());
+    assert!(transferred[1].leads_by_transfer());
 }
 
 #[tokio::test(start_paused = true)]

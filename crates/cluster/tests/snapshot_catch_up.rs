@@ -267,10 +267,10 @@ impl Group {
         &self,
         what: &str,
         (batch_bytes, seconds_max): (usize, u64),
-        holds: impl Fn() -> bool,
+        condition: impl Fn() -> bool,
     ) -> u64 {
         let (end, mut kept_max) = (Instant::now() + Duration::from_secs(seconds_max), 0_u64);
-        while !holds() {
+        while !condition() {
             assert!(Instant::now() < end, "never: {what}");
             self.load(batch_bytes).await;
             kept_max = kept_max.max(self.kept_bytes());
@@ -329,7 +329,7 @@ async fn without_disk_space_the_entries_wait_in_memory() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_hangs_loses_its_entries_and_catches_up_later() {
+async fn entries_kept_for_a_stalled_member_are_purged_and_it_catches_up_later() {
     let group = Group::with_third_behind(u64::MAX).await;
     group.hang((SMALL_BATCH_BYTES, 90)).await;
     group.catch_up().await;

@@ -104,7 +104,7 @@ fn the_log_continues_after_a_restart() {
 }
 
 #[test]
-fn a_busy_group_gathers_what_an_idle_one_takes_at_once() {
+fn idle_group_proposes_at_once_and_busy_group_batches_commands() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let member = node.group(1);
@@ -123,7 +123,7 @@ fn a_busy_group_gathers_what_an_idle_one_takes_at_once() {
     assert_eq!(
         member.group.status().last_index,
         IN_FLIGHT_EAGER as u64,
-        "the rest gathers"
+        "the rest is staged"
     );
     assert!(member.staging.has_capacity());
     member.machine.open_gate();
@@ -141,7 +141,7 @@ fn a_busy_group_gathers_what_an_idle_one_takes_at_once() {
 }
 
 #[test]
-fn what_has_gathered_makes_way_for_many_bytes_and_not_for_few() {
+fn staged_commands_are_proposed_before_a_large_command_but_not_a_small_one() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let member = node.group(1);
@@ -163,7 +163,7 @@ fn what_has_gathered_makes_way_for_many_bytes_and_not_for_few() {
 }
 
 #[test]
-fn full_batches_go_while_others_are_in_flight_up_to_a_bound_that_shows() {
+fn full_batches_are_proposed_up_to_the_in_flight_limit() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let member = node.group(1);
@@ -236,7 +236,7 @@ fn unlogged_commands_keep_their_place_and_touch_no_disk() {
 }
 
 #[test]
-fn a_group_of_one_refuses_changes_in_words() {
+fn solo_group_refuses_membership_changes_with_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let group = node.group(1).group;
@@ -276,7 +276,7 @@ fn a_group_of_one_refuses_changes_in_words() {
 }
 
 #[test]
-fn a_batch_that_no_record_can_hold_comes_back() {
+fn batch_larger_than_a_record_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let member = node.group(1);
@@ -421,7 +421,7 @@ fn a_machine_may_stage_while_it_applies() {
 }
 
 #[test]
-fn storage_is_told_that_a_file_is_applied_only_when_it_is() {
+fn file_is_reported_as_applied_only_after_its_entries_are() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let member = node.group(1);
@@ -496,7 +496,7 @@ fn a_stopped_node_refuses_and_abandons_nothing_that_was_durable() {
     let staged = member.group.status().last_index;
     node.storage.shutdown().unwrap();
     node.commits.shutdown();
-    // Everything that was proposed is applied; what was still gathering is refused.
+    // Everything that was proposed is applied; what was still staged is refused.
     let applied = member.machine.numbers();
     let refused: Vec<u64> = member
         .refused

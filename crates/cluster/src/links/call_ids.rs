@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_lives_of_a_node_share_no_number() {
+    fn two_incarnations_of_a_node_share_no_call_id() {
         let draw_some = || {
             let numbers = CallIds::default();
             std::array::from_fn::<u64, 1000, _>(|_| numbers.next_id())

@@ -72,8 +72,8 @@ impl LinkFrameKind {
         )
     }
 
-    fn of(octet: u8) -> Option<Self> {
-        Some(match octet {
+    fn of(byte: u8) -> Option<Self> {
+        Some(match byte {
             1 => Self::Reply,
             2 => Self::Append,
             3 => Self::Vote,
@@ -179,9 +179,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_comes_back_as_it_went() {
-        for octet in 1..=17 {
-            let kind = LinkFrameKind::of(octet).unwrap();
+    fn frame_round_trips() {
+        for byte in 1..=17 {
+            let kind = LinkFrameKind::of(byte).unwrap();
             let written = Frame::write(kind, StreamId(7), u64::MAX, b"body");
             let read = Frame::parse(written).unwrap();
             let expected = Frame {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_or_unknown_frame_is_none() {
+    fn truncated_or_unknown_frame_is_not_decoded() {
         let written = Frame::write(LinkFrameKind::Append, StreamId(7), 1, b"");
         for len in 0..written.len() {
             assert_eq!(Frame::parse(written.slice(..len)), None);

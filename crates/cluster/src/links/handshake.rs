@@ -181,19 +181,19 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     let version = versions
         .newest_with(Versions { min, max })
         .ok_or(LinkError::Version { min, max })?;
-    let terms = Transcript {
+    let transcript = Transcript {
         version,
         acceptor,
         dialer: me,
         acceptor_nonce,
         dialer_nonce: rand::random(),
     };
-    let mut answer = Vec::from(MAGIC);
-    answer.extend_from_slice(&version.to_le_bytes());
-    answer.extend_from_slice(&me.0.to_le_bytes());
-    answer.extend_from_slice(&terms.dialer_nonce);
-    answer.extend_from_slice(&terms.proof(secret, DIALER)?);
-    stream.write_all(&answer).await?;
+    let mut reply = Vec::from(MAGIC);
+    reply.extend_from_slice(&version.to_le_bytes());
+    reply.extend_from_slice(&me.0.to_le_bytes());
+    reply.extend_from_slice(&transcript.dialer_nonce);
+    reply.extend_from_slice(&transcript.proof(secret, DIALER)?);
+    stream.write_all(&reply).await?;
     stream.flush().await?;
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await.map_err(|error| {
@@ -204,7 +204,7 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
             error.into()
         }
     })?;
-    terms.check(secret, ACCEPTOR, &proof)?;
+    transcript.check(secret, ACCEPTOR, &proof)?;
     Ok(version)
 }
 
@@ -235,18 +235,20 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         });
     }
     let dialer = NodeId(stream.read_u64_le().await?);
-    let mut terms = Transcript {
+    let mut transcript = Transcript {
         version,
         acceptor: me,
         dialer,
         acceptor_nonce,
         dialer_nonce: [0; NONCE_BYTES],
     };
-    stream.read_exact(&mut terms.dialer_nonce).await?;
+    stream.read_exact(&mut transcript.dialer_nonce).await?;
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await?;
-    terms.check(secret, DIALER, &proof)?;
-    stream.write_all(&terms.proof(secret, ACCEPTOR)?).await?;
+    transcript.check(secret, DIALER, &proof)?;
+    stream
+        .write_all(&transcript.proof(secret, ACCEPTOR)?)
+        .await?;
     stream.flush().await?;
     Ok((dialer, version))
 }
@@ -283,14 +285,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn two_nodes_with_one_secret_meet() {
+    async fn handshake_succeeds_with_the_same_secret() {
         let (dialed, accepted) = meet("s", "s", 2).await;
         assert_eq!(dialed.unwrap(), VERSIONS.max);
         assert_eq!(accepted.unwrap(), NodeId(1));
     }
 
     #[tokio::test]
-    async fn two_programs_take_the_newest_version_that_both_speak() {
+    async fn handshake_chooses_the_newest_common_version() {
         let (before, after) = (Versions { min: 1, max: 1 }, Versions { min: 1, max: 2 });
         for (dialer, acceptor) in [(before, after), (after, before)] {
             let (dialed, accepted) = meet_in("s", dialer, "s", acceptor, 2).await;
@@ -300,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn programs_that_are_too_far_apart_say_so() {
+    async fn handshake_reports_incompatible_versions() {
         let (old, new) = (Versions { min: 1, max: 1 }, Versions { min: 2, max: 3 });
         let (dialed, _) = meet_in("s", old, "s", new, 2).await;
         assert!(
@@ -327,7 +329,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_stops_in_the_handshake_is_not_said_to_have_another_secret() {
+    async fn aborted_handshake_is_not_reported_as_a_wrong_secret() {
         let (mut dialer, mut acceptor) = tokio::io::duplex(1024);
         let stopping = async move {
             let versions = [VERSIONS.min, VERSIONS.max].map(u16::to_le_bytes).concat();
@@ -354,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_never_shows() {
+    fn secret_is_hidden_in_debug_output() {
         assert!(!format!("{:?}", Secret::new("geheim")).contains("geheim"));
     }
 }

@@ -292,9 +292,9 @@ impl NodeIdentity {
         node: NodeId,
         peer: Introduction,
     ) -> Result<Arc<Claim>, IdentityError> {
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         loop {
-            if let Some(claim) = self.try_claim(node, peer, asked_at)? {
+            if let Some(claim) = self.try_claim(node, peer, requested_at)? {
                 return Ok(claim);
             }
             sleep(CLAIM_POLL_INTERVAL).await;
@@ -305,25 +305,26 @@ impl NodeIdentity {
         &self,
         node: NodeId,
         peer: Introduction,
-        asked_at: Instant,
+        requested_at: Instant,
     ) -> Result<Option<Arc<Claim>>, IdentityError> {
         let mut incoming = self.incoming.lock();
         if let Some(held) = incoming.get(&node).and_then(Weak::upgrade) {
             if held.holder.incarnation == peer.incarnation {
                 return Ok(Some(held));
             }
-            let heard_at = *held.heard_at.lock();
-            if heard_at > asked_at {
+            let last_received_at = *held.last_received_at.lock();
+            if last_received_at > requested_at {
                 return Err(IdentityError::Duplicate(node));
             }
-            if held.holder.directory_id != peer.directory_id || heard_at.elapsed() < REPLACED_AFTER
+            if held.holder.directory_id != peer.directory_id
+                || last_received_at.elapsed() < REPLACED_AFTER
             {
                 return Ok(None);
             }
         }
         let claim = Arc::new(Claim {
             holder: peer,
-            heard_at: Mutex::new(Instant::now()),
+            last_received_at: Mutex::new(Instant::now()),
         });
         incoming.retain(|_, held| held.strong_count() > 0);
         incoming.insert(node, Arc::downgrade(&claim));
@@ -350,13 +351,13 @@ impl NodeIdentity {
 /// Reserves a node's number for one incarnation. All open links from that incarnation share it.
 pub(super) struct Claim {
     holder: Introduction,
-    heard_at: Mutex<Instant>,
+    last_received_at: Mutex<Instant>,
 }
 
 impl Claim {
     /// Records that the holder has sent something, and so is still running.
     pub(super) fn renew(&self) {
-        *self.heard_at.lock() = Instant::now();
+        *self.last_received_at.lock() = Instant::now();
     }
 }
 
@@ -369,10 +370,10 @@ pub(super) mod tests {
         NodeIdentity::new(StoredIdentity::generate(), Box::new(|_| Ok(())))
     }
 
-    fn founder() -> Arc<NodeIdentity> {
-        let founder = identity();
-        founder.adopt(founder.directory_id()).unwrap();
-        founder
+    fn initial_member() -> Arc<NodeIdentity> {
+        let initial_member = identity();
+        initial_member.adopt(initial_member.directory_id()).unwrap();
+        initial_member
     }
 
     fn meet(node: &NodeIdentity, peer: &NodeIdentity) -> Result<(), IdentityError> {
@@ -380,8 +381,8 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_blank_node_takes_the_first_id_and_then_refuses_any_other() {
-        let (node, first, second) = (identity(), founder(), founder());
+    fn blank_node_adopts_the_first_cluster_id_and_refuses_others() {
+        let (node, first, second) = (identity(), initial_member(), initial_member());
         node.set_blank(true);
         meet(&node, &first).unwrap();
         assert_eq!(node.cluster_id(), first.cluster_id());
@@ -392,7 +393,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_node_with_a_history_takes_only_an_id_that_was_chosen_while_it_was_a_member() {
+    fn node_with_data_adopts_only_a_cluster_id_chosen_while_it_was_a_member() {
         let (proposer, member, foreign) = (identity(), identity(), identity());
         meet(&member, &proposer).unwrap();
         proposer.adopt(proposer.directory_id()).unwrap();
@@ -404,12 +405,12 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_id_that_cannot_be_stored_is_not_taken() {
+    fn cluster_id_is_not_adopted_if_it_cannot_be_stored() {
         let full_disk = Box::new(|_: &StoredIdentity| Err(io::ErrorKind::StorageFull.into()));
         let node = NodeIdentity::new(StoredIdentity::generate(), full_disk);
         node.set_blank(true);
         assert!(matches!(
-            meet(&node, &founder()),
+            meet(&node, &initial_member()),
             Err(IdentityError::Store(_))
         ));
         assert_eq!(node.cluster_id(), None);
@@ -424,7 +425,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_number_is_free_again_when_the_last_link_of_its_holder_ends() {
+    async fn node_id_is_released_when_the_last_link_of_its_claim_ends() {
         let (node, holder) = (identity(), identity().introduction());
         let first = node.claim(PEER, holder).await.unwrap();
         let second = node.claim(PEER, holder).await.unwrap();

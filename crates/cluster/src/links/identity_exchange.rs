@@ -44,13 +44,13 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
         (Ok(()), HandshakeRole::Acceptor(dialer)) => identity.claim(dialer, peer).await.map(Some),
         (Ok(()), HandshakeRole::Dialer(_)) => Ok(None),
     };
-    let verdict = match decided {
+    let outcome = match decided {
         Ok(_) => ACCEPTED,
         Err(IdentityError::Duplicate(_)) => DUPLICATE,
         Err(_) => REFUSED,
     };
     let theirs = async {
-        stream.write_u8(verdict).await?;
+        stream.write_u8(outcome).await?;
         stream.flush().await?;
         stream.read_u8().await
     };

@@ -67,9 +67,9 @@ impl IncomingStreams {
 impl IncomingStream {
     /// Runs `hear` unless a newer stream has begun, and keeps one from beginning meanwhile. Returns
     /// whether it ran.
-    pub(super) fn if_newest(&self, hear: impl FnOnce()) -> bool {
+    pub(super) fn if_newest(&self, receive: impl FnOnce()) -> bool {
         let newest = self.newest.lock();
-        (newest.number == self.number).then(hear).is_some()
+        (newest.number == self.number).then(receive).is_some()
     }
 }
 

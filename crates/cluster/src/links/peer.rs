@@ -43,8 +43,8 @@ impl Peers {
     /// Returns the peers whose link is up and not relayed.
     pub(super) fn directly_connected(&self) -> Vec<Arc<Peer>> {
         let peers = self.0.read();
-        let near = peers.values().filter(|peer| peer.is_directly_connected());
-        near.cloned().collect()
+        let direct = peers.values().filter(|peer| peer.is_directly_connected());
+        direct.cloned().collect()
     }
 }
 
@@ -154,15 +154,15 @@ impl Peer {
     }
 
     /// Connects to the node and runs the handshake.
-    pub(super) async fn dial(&self, terms: &LinkConfig) -> Result<Box<dyn LinkStream>, LinkError> {
+    pub(super) async fn dial(&self, config: &LinkConfig) -> Result<Box<dyn LinkStream>, LinkError> {
         // A name may resolve to several nodes, each with its own address.
-        let addresses = time::timeout(HANDSHAKE_TIME_MAX, terms.network.resolve(&self.address));
+        let addresses = time::timeout(HANDSHAKE_TIME_MAX, config.network.resolve(&self.address));
         let addresses = addresses
             .await
             .unwrap_or(Err(io::ErrorKind::TimedOut.into()))?;
         let mut refusal = None;
         for address in addresses {
-            match self.dial_at(address, terms).await {
+            match self.dial_at(address, config).await {
                 Ok(stream) => {
                     *self.resolved_address.lock() = Some(address);
                     return Ok(stream);
@@ -180,11 +180,11 @@ impl Peer {
     async fn dial_at(
         &self,
         address: SocketAddr,
-        terms: &LinkConfig,
+        config: &LinkConfig,
     ) -> Result<Box<dyn LinkStream>, LinkError> {
         let dialing = async {
-            let mut stream = self.connect(address, terms).await?;
-            self.handshake(&mut stream, terms).await?;
+            let mut stream = self.connect(address, config).await?;
+            self.handshake(&mut stream, config).await?;
             Ok(stream)
         };
         let dialed = time::timeout(HANDSHAKE_TIME_MAX, dialing).await;
@@ -194,22 +194,22 @@ impl Peer {
     async fn connect(
         &self,
         address: SocketAddr,
-        terms: &LinkConfig,
+        config: &LinkConfig,
     ) -> Result<Box<dyn LinkStream>, LinkError> {
         let host = self.address.rsplit_once(':');
         let host = host.map_or(&self.address[..], |(host, _)| host);
-        Ok(terms.network.connect(address, host).await?)
+        Ok(config.network.connect(address, host).await?)
     }
 
     /// Connects to the address at which the node was found, without a handshake. The node whose
     /// link is relayed does the handshake itself.
     pub(super) async fn connect_for_relay(
         &self,
-        terms: &LinkConfig,
+        config: &LinkConfig,
     ) -> Result<Box<dyn LinkStream>, LinkError> {
         let found_at = *self.resolved_address.lock();
         let address = found_at.filter(|_| self.is_directly_connected());
-        let connecting = self.connect(address.ok_or(LinkError::NoRelay)?, terms);
+        let connecting = self.connect(address.ok_or(LinkError::NoRelay)?, config);
         let connected = time::timeout(HANDSHAKE_TIME_MAX, connecting).await;
         connected.unwrap_or(Err(LinkError::TimedOut))
     }
@@ -218,12 +218,12 @@ impl Peer {
     pub(super) async fn handshake(
         &self,
         stream: &mut Box<dyn LinkStream>,
-        terms: &LinkConfig,
+        config: &LinkConfig,
     ) -> Result<(), LinkError> {
-        let LinkConfig { me, secret, .. } = terms;
+        let LinkConfig { me, secret, .. } = config;
         let version = handshake::dial(stream, *me, self.node, secret, VERSIONS).await?;
-        terms.identity.admit_version(version)?;
-        identity_exchange::exchange(stream, &terms.identity, HandshakeRole::Dialer(*me)).await?;
+        config.identity.admit_version(version)?;
+        identity_exchange::exchange(stream, &config.identity, HandshakeRole::Dialer(*me)).await?;
         self.version.store(version, Ordering::Release);
         let node = self.node.0;
         tracing::debug!(node, version, "negotiated the cluster protocol version");

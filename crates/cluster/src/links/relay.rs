@@ -58,14 +58,14 @@ impl LinkPath {
 /// Connects to the node, directly if possible.
 pub(super) async fn connect(
     peer: &Peer,
-    terms: &LinkConfig,
+    config: &LinkConfig,
     others: &Peers,
 ) -> Result<LinkPath, LinkError> {
-    let path = first_connection(peer, terms, others).await?;
+    let path = first_connection(peer, config, others).await?;
     // The node may have started since the direct attempt. Replacing a relayed link later would
     // requeue the deliveries that depend on it.
     if path.relay_node().is_some()
-        && let Ok(Ok(stream)) = timeout(DIRECT_LAST_TRY, peer.dial(terms)).await
+        && let Ok(Ok(stream)) = timeout(DIRECT_LAST_TRY, peer.dial(config)).await
     {
         return Ok(LinkPath::Direct(stream));
     }
@@ -75,42 +75,42 @@ pub(super) async fn connect(
 /// Returns the first connection to the node that succeeds. The direct one gets a head start.
 async fn first_connection(
     peer: &Peer,
-    terms: &LinkConfig,
+    config: &LinkConfig,
     others: &Peers,
 ) -> Result<LinkPath, LinkError> {
-    let mut straight = pin!(peer.dial(terms));
-    let why = match timeout(DIRECT_HEAD_START, &mut straight).await {
+    let mut direct = pin!(peer.dial(config));
+    let why = match timeout(DIRECT_HEAD_START, &mut direct).await {
         Ok(Ok(stream)) => return Ok(LinkPath::Direct(stream)),
         Ok(Err(why)) => Some(why),
         Err(_elapsed) => None,
     };
-    let mut around = pin!(connect_relayed(peer, terms, others));
+    let mut relayed = pin!(connect_relayed(peer, config, others));
     let Some(why) = why else {
         return tokio::select! {
-            stream = &mut straight => match stream {
+            stream = &mut direct => match stream {
                 Ok(stream) => Ok(LinkPath::Direct(stream)),
-                Err(why) => around.await.ok_or(why),
+                Err(why) => relayed.await.ok_or(why),
             },
-            way = &mut around => match way {
-                Some(way) => Ok(way),
-                None => straight.await.map(LinkPath::Direct),
+            path = &mut relayed => match path {
+                Some(path) => Ok(path),
+                None => direct.await.map(LinkPath::Direct),
             },
         };
     };
     // A relay that has lost power stays silent for seconds.
     tokio::select! {
-        way = around => way.ok_or(why),
-        stream = retry_direct(peer, terms, DIRECT_HEAD_START) => Ok(LinkPath::Direct(stream)),
+        path = relayed => path.ok_or(why),
+        stream = retry_direct(peer, config, DIRECT_HEAD_START) => Ok(LinkPath::Direct(stream)),
     }
 }
 
 /// Asks one node after another to relay the link, and returns the first link that comes up.
-async fn connect_relayed(peer: &Peer, terms: &LinkConfig, others: &Peers) -> Option<LinkPath> {
+async fn connect_relayed(peer: &Peer, config: &LinkConfig, others: &Peers) -> Option<LinkPath> {
     let mut relays = others.directly_connected();
     relays.retain(|relay| relay.node != peer.node);
     let mut requests = FuturesUnordered::new();
     for relay in &relays {
-        requests.push(connect_through(relay, peer, terms));
+        requests.push(connect_through(relay, peer, config));
         if let Ok(Some(Some(path))) = timeout(RELAY_HEAD_START, requests.next()).await {
             return Some(path);
         }
@@ -123,35 +123,35 @@ async fn connect_relayed(peer: &Peer, terms: &LinkConfig, others: &Peers) -> Opt
     None
 }
 
-async fn connect_through(relay: &Peer, peer: &Peer, terms: &LinkConfig) -> Option<LinkPath> {
-    let asked = timeout(HANDSHAKE_TIME_MAX, request_relay(relay, peer, terms)).await;
-    Some(LinkPath::Relayed(relay.node, asked.ok()?.ok()?))
+async fn connect_through(relay: &Peer, peer: &Peer, config: &LinkConfig) -> Option<LinkPath> {
+    let requested = timeout(HANDSHAKE_TIME_MAX, request_relay(relay, peer, config)).await;
+    Some(LinkPath::Relayed(relay.node, requested.ok()?.ok()?))
 }
 
 async fn request_relay(
     relay: &Peer,
     peer: &Peer,
-    terms: &LinkConfig,
+    config: &LinkConfig,
 ) -> Result<Box<dyn LinkStream>, LinkError> {
-    let mut stream = relay.dial(terms).await?;
+    let mut stream = relay.dial(config).await?;
     let frame = Frame::write(LinkFrameKind::Relay, StreamId(0), peer.node.0, &[]);
-    let mut wish = Vec::from((frame.len() as u32).to_le_bytes());
-    wish.extend_from_slice(&frame);
-    stream.write_all(&wish).await?;
+    let mut request = Vec::from((frame.len() as u32).to_le_bytes());
+    request.extend_from_slice(&frame);
+    stream.write_all(&request).await?;
     stream.flush().await?;
-    peer.handshake(&mut stream, terms).await?;
+    peer.handshake(&mut stream, config).await?;
     Ok(stream)
 }
 
 /// Retries until a direct connection to the node succeeds.
-pub(super) async fn await_direct(peer: &Peer, terms: &LinkConfig) -> Box<dyn LinkStream> {
-    retry_direct(peer, terms, DIRECT_RETRY_EVERY).await
+pub(super) async fn await_direct(peer: &Peer, config: &LinkConfig) -> Box<dyn LinkStream> {
+    retry_direct(peer, config, DIRECT_RETRY_EVERY).await
 }
 
-async fn retry_direct(peer: &Peer, terms: &LinkConfig, every: Duration) -> Box<dyn LinkStream> {
+async fn retry_direct(peer: &Peer, config: &LinkConfig, every: Duration) -> Box<dyn LinkStream> {
     loop {
         sleep(every).await;
-        if let Ok(stream) = peer.dial(terms).await {
+        if let Ok(stream) = peer.dial(config).await {
             return stream;
         }
     }
@@ -170,9 +170,9 @@ pub(super) async fn forward(
     begun: &[u8],
     from: NodeId,
     to: &Peer,
-    terms: &LinkConfig,
+    config: &LinkConfig,
 ) -> Result<(), LinkError> {
-    let mut onward = to.connect_for_relay(terms).await?;
+    let mut onward = to.connect_for_relay(config).await?;
     onward.write_all(begun).await?;
     let (from, to) = (from.0, to.node.0);
     tracing::info!(

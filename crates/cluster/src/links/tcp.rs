@@ -88,8 +88,8 @@ impl TcpTransport {
         });
         // First, because the service sends a message as soon as a link is up.
         links.connect(Arc::clone(&transport) as Arc<dyn Transport>);
-        let (terms, others) = (transport.config.clone(), Arc::clone(&transport.peers));
-        tokio::spawn(listen(Arc::downgrade(links), terms, others));
+        let (config, others) = (transport.config.clone(), Arc::clone(&transport.peers));
+        tokio::spawn(listen(Arc::downgrade(links), config, others));
         for (node, address) in peers {
             transport.set_peer(node, &address);
         }
@@ -111,8 +111,8 @@ impl TcpTransport {
             before.close();
         }
         let others = Arc::clone(&self.peers);
-        let keeping = maintain_link(Weak::clone(&self.links), peer, self.config.clone(), others);
-        links.runtime().spawn(keeping);
+        let task = maintain_link(Weak::clone(&self.links), peer, self.config.clone(), others);
+        links.runtime().spawn(task);
     }
 
     /// Closes the link to a node that has left the cluster.

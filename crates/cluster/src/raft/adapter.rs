@@ -84,15 +84,15 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Brings the state machine's role in line with Raft's. It becomes the leader once an entry of
     /// this leader's term is applied, because then all earlier entries are. It steps down when the
     /// lease expires, because another leader may have been elected.
-    pub(super) fn update_machine_role(&self, standing: &mut MachineRole) {
-        let leads = self.leading_term() == Some(standing.own_term) && self.has_lease();
-        if leads == standing.leading || leads && !self.machine.is_ready_to_lead() {
+    pub(super) fn update_machine_role(&self, role: &mut MachineRole) {
+        let leads = self.leading_term() == Some(role.own_term) && self.has_lease();
+        if leads == role.leading || leads && !self.machine.is_ready_to_lead() {
             return;
         }
-        standing.leading = leads;
+        role.leading = leads;
         if !leads {
             // If it leads again in this term, the cause is a fault and not the transfer.
-            self.transfer_permit.expire(standing.own_term);
+            self.transfer_permit.expire(role.own_term);
         }
         // Set first, so that any thread that sees `leading` as false also sees this.
         self.stepping_down.store(!leads, Ordering::Release);
@@ -110,20 +110,20 @@ impl<M: SnapshotMachine> GroupState<M> {
         command: Option<Command>,
         applied: &watch::Sender<Option<LogId>>,
     ) {
-        let mut standing = self.machine_role.lock();
+        let mut role = self.machine_role.lock();
         if NodeId(id.leader_id.node_id) == self.links.node() {
-            standing.own_term = id.leader_id.term;
+            role.own_term = id.leader_id.term;
         }
-        self.update_machine_role(&mut standing);
-        let mut source = None;
+        self.update_machine_role(&mut role);
+        let mut proposer = None;
         if let Some(command) = command {
-            source = take_source::<M>(&command);
-            self.apply_batch(id, command, &standing, &mut source);
+            proposer = take_source::<M>(&command);
+            self.apply_batch(id, command, &role, &mut proposer);
         }
-        drop(standing);
+        drop(role);
         applied.send_replace(Some(id));
         self.set_applied_index(id.index + 1);
-        if let Some(Proposer::Local { .. }) = source {
+        if let Some(Proposer::Local { .. }) = proposer {
             self.in_flight.fetch_sub(1, Ordering::AcqRel);
             self.notify_observer();
         }
@@ -133,10 +133,10 @@ impl<M: SnapshotMachine> GroupState<M> {
         &self,
         log_id: LogId,
         command: Command,
-        standing: &MachineRole,
-        source: &mut Option<Proposer<M::Context>>,
+        role: &MachineRole,
+        proposer: &mut Option<Proposer<M::Context>>,
     ) {
-        let contexts = match source {
+        let contexts = match proposer {
             Some(Proposer::Local { contexts, .. }) => std::mem::take(contexts),
             _ => Vec::new(),
         };
@@ -144,12 +144,12 @@ impl<M: SnapshotMachine> GroupState<M> {
             index: log_id.index + 1,
             payload: command.payload,
             at: self.log.position(log_id.index),
-            leading: standing.leading && log_id.leader_id.term == standing.own_term,
-            forwarded: matches!(source, Some(Proposer::Remote { .. })),
+            leading: role.leading && log_id.leader_id.term == role.own_term,
+            forwarded: matches!(proposer, Some(Proposer::Remote { .. })),
         };
-        let answer = self.machine.apply(entry, contexts);
-        if let Some(Proposer::Remote { node, number }) = source {
-            let outcome = ProposalOutcome::Committed(answer);
+        let result = self.machine.apply(entry, contexts);
+        if let Some(Proposer::Remote { node, number }) = proposer {
+            let outcome = ProposalOutcome::Committed(result);
             self.send_outcome(*node, *number, &outcome);
         }
     }
@@ -266,7 +266,7 @@ impl Adapter {
     }
 }
 
-fn take_source<M: SnapshotMachine>(command: &Command) -> Option<Proposer<M::Context>> {
+fn take_proposer<M: SnapshotMachine>(command: &Command) -> Option<Proposer<M::Context>> {
     let proposal = command.proposal.as_deref()?;
     proposal.downcast_ref::<PendingProposal<M>>()?.take()
 }
@@ -304,7 +304,7 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         self.await_dependencies().await;
         for entry in entries {
             let is_batch = matches!(entry.payload, EntryPayload::Normal(_));
@@ -312,9 +312,9 @@ impl RaftStateMachine<TypeConfig> for Adapter {
                 self.await_local_write(entry.log_id.index).await;
             }
             self.apply_entry(entry);
-            answers.push(());
+            results.push(());
         }
-        Ok(answers)
+        Ok(results)
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -332,19 +332,23 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         meta: &SnapshotMeta,
         snapshot: Box<SnapshotContent>,
     ) -> Result<(), StorageError> {
-        let fault = |why: String| {
+        let storage_error = |why: String| {
             let error = std::io::Error::other(why);
             StorageError::from(StorageIOError::write_snapshot(None, &error))
         };
         let (Some(log_id), SnapshotContent::Received(chunks)) = (meta.last_log_id, *snapshot)
         else {
-            return Err(fault("a snapshot arrived without its state".to_owned()));
+            return Err(storage_error(
+                "a snapshot arrived without its state".to_owned(),
+            ));
         };
         let group = Arc::clone(&self.group);
         let index = log_id.index + 1;
         let installing = tokio::task::spawn_blocking(move || group.install(index, chunks));
-        let installed = installing.await.map_err(|error| fault(error.to_string()))?;
-        installed.map_err(fault)?;
+        let installed = installing
+            .await
+            .map_err(|error| storage_error(error.to_string()))?;
+        installed.map_err(storage_error)?;
         let membership = meta.last_membership.clone();
         self.group
             .log()

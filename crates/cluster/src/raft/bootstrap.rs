@@ -1,5 +1,5 @@
 //! Bootstrap: decides what a member with an empty log may do. Such a member is *blank*. Either its
-//! group is new, or it has lost its disk, and it cannot tell which without asking the others.
+//! group is new, or it has lost its disk, and it cannot tell which without calls the others.
 //!
 //! # A member that lost its disk
 //!
@@ -90,9 +90,9 @@ impl LogSummary {
     /// blank nevertheless, it has lost its disk.
     fn shows_history_of(&self, node: NodeId) -> bool {
         // Entry 0 is the initial membership. Entry 1 exists only once a leader was elected.
-        let at_work = self.last.is_some_and(|last| last.index > 0);
+        let has_had_leader = self.last.is_some_and(|last| last.index > 0);
         let candidate = self.vote.and_then(|vote| vote.leader_id().voted_for());
-        at_work || candidate == Some(node.0)
+        has_had_leader || candidate == Some(node.0)
     }
 }
 
@@ -110,13 +110,13 @@ struct ProbeReply {
 /// Returns whether the nodes that did not reply are no longer members: every reply lists the
 /// members, and each of those has replied or is the asker. No leader can be elected without one of
 /// them.
-fn all_members_replied(answers: &[ProbeReply], asker: NodeId) -> bool {
-    let is_there =
-        |node: &u64| *node == asker.0 || answers.iter().any(|answer| answer.from.0 == *node);
-    let agrees = |answer: &ProbeReply| {
-        answer.members.contains(&answer.from.0) && answer.members.iter().all(is_there)
+fn all_members_replied(replies: &[ProbeReply], sender: NodeId) -> bool {
+    let has_replied =
+        |node: &u64| *node == sender.0 || replies.iter().any(|reply| reply.from.0 == *node);
+    let agrees = |reply: &ProbeReply| {
+        reply.members.contains(&reply.from.0) && reply.members.iter().all(has_replied)
     };
-    !answers.is_empty() && answers.iter().all(agrees)
+    !replies.is_empty() && replies.iter().all(agrees)
 }
 
 /// Returns whether any vote is for a later leader that a log ending at `last` does not know, even
@@ -177,23 +177,24 @@ pub(super) struct Bootstrap {
 }
 
 impl Bootstrap {
-    pub(super) fn new(remembers_nothing: bool, behind: bool, told_members: &[NodeId]) -> Self {
-        let part = match (behind, remembers_nothing) {
+    pub(super) fn new(is_blank: bool, behind: bool, configured_members: &[NodeId]) -> Self {
+        let participation = match (behind, is_blank) {
             (true, _) => Participation::Behind,
             (false, true) => Participation::Probing,
             (false, false) => Participation::Full,
         };
         Self {
-            participation: AtomicU8::new(part as u8),
+            participation: AtomicU8::new(participation as u8),
             since: Instant::now(),
-            configured_members: told_members.iter().copied().collect(),
+            configured_members: configured_members.iter().copied().collect(),
             approved_leader: Mutex::default(),
             incarnation: rand::random_range(UNKNOWN_INCARNATION + 1..=u64::MAX),
             blank: Mutex::default(),
             initial_incarnations: OnceLock::new(),
             is_stopped: AtomicBool::new(false),
             initial_member: InitialMemberFlag(Arc::new(SetOnce::new_with(
-                (part != Participation::Probing).then_some(part == Participation::Full),
+                (participation != Participation::Probing)
+                    .then_some(participation == Participation::Full),
             ))),
         }
     }
@@ -203,26 +204,26 @@ impl Bootstrap {
     }
 
     /// Records a probe from another member, and returns the incarnation data for the reply.
-    fn handle_probe(&self, from: NodeId, question: &[u8]) -> IncarnationInfo {
-        let asker = decode_blank_probe(question);
-        if let Some(life) = asker {
-            self.record_blank(from, life);
+    fn handle_probe(&self, from: NodeId, probe: &[u8]) -> IncarnationInfo {
+        let sender = decode_blank_probe(probe);
+        if let Some(incarnation) = sender {
+            self.record_blank(from, incarnation);
         }
         let known = self
             .initial_incarnations
             .get()
-            .and_then(|company| company.get(&from));
+            .and_then(|initial| initial.get(&from));
         IncarnationInfo {
             incarnation: self.incarnation,
             initialized_with_sender: known
-                .is_some_and(|known| *known != UNKNOWN_INCARNATION && asker == Some(*known)),
+                .is_some_and(|known| *known != UNKNOWN_INCARNATION && sender == Some(*known)),
         }
     }
 
-    fn record_blank(&self, node: NodeId, life: u64) {
+    fn record_blank(&self, node: NodeId, incarnation: u64) {
         let mut blank = self.blank.lock();
-        let known = blank.entry(node).or_insert(life);
-        if *known != life {
+        let known = blank.entry(node).or_insert(incarnation);
+        if *known != incarnation {
             // It may have initialized the group in one incarnation and forgotten that in the other.
             *known = UNKNOWN_INCARNATION;
         }
@@ -249,10 +250,14 @@ impl Bootstrap {
         self.set(Participation::Full);
     }
 
-    fn set(&self, part: Participation) {
-        self.participation.store(part as u8, Ordering::Release);
+    fn set(&self, participation: Participation) {
+        self.participation
+            .store(participation as u8, Ordering::Release);
         // Only the first result counts.
-        let _ = self.initial_member.0.set(part == Participation::Full);
+        let _ = self
+            .initial_member
+            .0
+            .set(participation == Participation::Full);
     }
 }
 
@@ -263,57 +268,55 @@ impl<M: SnapshotMachine> GroupState<M> {
         self: Arc<Self>,
         raft: Raft,
         members: Vec<NodeId>,
-        after: Option<InitialMemberFlag>,
+        prerequisite: Option<InitialMemberFlag>,
     ) {
         let others: BTreeSet<NodeId> = members
             .iter()
             .copied()
             .filter(|node| *node != self.links.node())
             .collect();
-        let may_begin = members.contains(&self.links.node())
-            && self.may_initialize(others.is_empty(), after).await;
-        if !may_begin && !self.closed.load(Ordering::Acquire) {
+        let may_initialize = members.contains(&self.links.node())
+            && self.may_initialize(others.is_empty(), prerequisite).await;
+        if !may_initialize && !self.closed.load(Ordering::Acquire) {
             return self
                 .mark_behind("this node is not an initial member of the replica group")
                 .await;
         }
-        let mut told = false;
+        let mut has_warned = false;
         while !self.closed.load(Ordering::Acquire) {
             if self.bootstrap.is_stopped.load(Ordering::Acquire) {
                 return self
                     .mark_behind("this member waits for the replica group to be founded")
                     .await;
             }
-            let question = encode_blank_probe(self.bootstrap.incarnation);
-            let answers = self.probe(others.iter().copied(), &question).await;
+            let probe = encode_blank_probe(self.bootstrap.incarnation);
+            let replies = self.probe(others.iter().copied(), &probe).await;
             let here = self.links.node();
-            let begun = answers
+            let initialized = replies
                 .iter()
-                .find(|answer| answer.info.initialized_with_sender);
-            let mut memories = answers.iter().map(|answer| answer.log);
-            let is_at_work = self.non_member.leader(0).is_some()
-                || memories.any(|memory| memory.shows_history_of(here));
-            if begun.is_none() && is_at_work {
+                .find(|reply| reply.info.initialized_with_sender);
+            let mut summaries = replies.iter().map(|reply| reply.log);
+            let has_history = self.non_member.leader(0).is_some()
+                || summaries.any(|summary| summary.shows_history_of(here));
+            if initialized.is_none() && has_history {
                 self.mark_behind(
                     "this member has an empty log, but the replica group already exists",
                 )
                 .await;
                 return;
             }
-            for answer in &answers {
+            for reply in &replies {
                 self.bootstrap
-                    .record_blank(answer.from, answer.info.incarnation);
+                    .record_blank(reply.from, reply.info.incarnation);
             }
-            if let Some(ProbeReply {
-                incarnations: lives,
-                ..
-            }) = begun
-            {
+            if let Some(ProbeReply { incarnations, .. }) = initialized {
                 // Keep them, because the last member to probe may reach only this one.
-                let lives = lives.iter().map(|(node, life)| (NodeId(*node), *life));
+                let incarnations = incarnations
+                    .iter()
+                    .map(|(node, incarnation)| (NodeId(*node), *incarnation));
                 self.bootstrap
                     .initial_incarnations
-                    .get_or_init(|| lives.collect());
+                    .get_or_init(|| incarnations.collect());
                 // The current or future leader has the first entries, so there is nothing to
                 // initialize.
                 self.bootstrap.set(Participation::Full);
@@ -327,8 +330,8 @@ impl<M: SnapshotMachine> GroupState<M> {
                 self.bootstrap.set(Participation::Full);
                 return;
             }
-            if !told && self.bootstrap.since.elapsed() > WARN_AFTER {
-                told = true;
+            if !has_warned && self.bootstrap.since.elapsed() > WARN_AFTER {
+                has_warned = true;
                 tracing::warn!(stream = %self.stream, ?missing,
                     "waiting for all initial members to connect before starting a replica group \
                      for the first time");
@@ -338,29 +341,33 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     /// Returns whether this node may initialize the group if it finds all members blank.
-    async fn may_initialize(&self, is_only_member: bool, after: Option<InitialMemberFlag>) -> bool {
-        let is_founder = match &after {
-            Some(founding) => *founding.0.wait().await,
+    async fn may_initialize(
+        &self,
+        is_only_member: bool,
+        prerequisite: Option<InitialMemberFlag>,
+    ) -> bool {
+        let is_initial_member = match &prerequisite {
+            Some(flag) => *flag.0.wait().await,
             None => !is_only_member,
         };
-        if is_founder || !is_only_member {
-            return is_founder;
+        if is_initial_member || !is_only_member {
+            return is_initial_member;
         }
         // There is no other member to probe, but the group may have grown since it was created
         // here.
         while !self.closed.load(Ordering::Acquire) {
             sleep(LISTEN_FOR).await;
             let others = self.links.other_nodes();
-            let answers = self.probe(others.iter().copied(), &[]).await;
+            let replies = self.probe(others.iter().copied(), &[]).await;
             if self.bootstrap.is_stopped.load(Ordering::Acquire)
-                || answers
+                || replies
                     .iter()
-                    .any(|answer| answer.log.shows_history_of(self.links.node()))
+                    .any(|reply| reply.log.shows_history_of(self.links.node()))
             {
                 break;
             }
             // A node that knows that it joined later needs a reply from every node.
-            if after.is_none() || answers.len() == others.len() {
+            if prerequisite.is_none() || replies.len() == others.len() {
                 return true;
             }
         }
@@ -375,11 +382,11 @@ impl<M: SnapshotMachine> GroupState<M> {
         if !self.bootstrap.is_behind() || !self.log.is_blank() {
             return Ok(());
         }
-        let answers = self.probe(others.iter().copied(), &[]).await;
-        if answers.iter().any(|answer| answer.log.last.is_some()) {
+        let replies = self.probe(others.iter().copied(), &[]).await;
+        if replies.iter().any(|reply| reply.log.last.is_some()) {
             return Ok(());
         }
-        if answers.len() < others.len() {
+        if replies.len() < others.len() {
             return Err("not all nodes replied".to_owned());
         }
         let logged = self.log.set_behind(false).await;
@@ -399,54 +406,55 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Replies to a probe from another member.
     pub(super) fn on_probe(&self, from: NodeId, frame: &Frame) {
-        let memory = LogSummary {
+        let summary = LogSummary {
             last: self.log.last_log_id(),
             vote: self.log.vote(),
         };
-        let is_stranger = decode_blank_probe(&frame.body).is_some()
+        let is_unknown = decode_blank_probe(&frame.body).is_some()
             && !self.bootstrap.configured_members.contains(&from);
-        if is_stranger && !memory.shows_history_of(from) {
+        if is_unknown && !summary.shows_history_of(from) {
             // A reply would let it initialize a group with this node, which is not configured for
             // that.
             return;
         }
-        let company = self.bootstrap.handle_probe(from, &frame.body);
-        let lives = self
+        let info = self.bootstrap.handle_probe(from, &frame.body);
+        let incarnations = self
             .bootstrap
             .initial_incarnations
             .get()
             .into_iter()
             .flatten();
-        let lives = BTreeMap::from_iter(lives.map(|(node, life)| (node.0, *life)));
+        let incarnations =
+            BTreeMap::from_iter(incarnations.map(|(node, incarnation)| (node.0, *incarnation)));
         self.reply(
             from,
             frame.number,
-            &(memory, company, self.members(), lives),
+            &(summary, info, self.members(), incarnations),
         );
     }
 
     /// Probes these members and returns the replies that arrive in time.
-    async fn probe(&self, nodes: impl Iterator<Item = NodeId>, question: &[u8]) -> Vec<ProbeReply> {
-        let asking = nodes.map(|from| async move {
-            let asking = self
+    async fn probe(&self, nodes: impl Iterator<Item = NodeId>, body: &[u8]) -> Vec<ProbeReply> {
+        let calls = nodes.map(|from| async move {
+            let call = self
                 .links
-                .call(from, LinkFrameKind::Probe, self.stream, question);
-            let answer = timeout(PROBE_TIMEOUT, asking).await.ok()?.ok()?;
-            let (memory, rest) = postcard::take_from_bytes(&answer).ok()?;
+                .call(from, LinkFrameKind::Probe, self.stream, body);
+            let reply = timeout(PROBE_TIMEOUT, call).await.ok()?.ok()?;
+            let (summary, rest) = postcard::take_from_bytes(&reply).ok()?;
             // Older releases omit the following fields.
-            let (company, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+            let (info, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
             let (members, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-            let lives = postcard::from_bytes(rest).unwrap_or_default();
+            let incarnations = postcard::from_bytes(rest).unwrap_or_default();
             Some(ProbeReply {
                 from,
-                log: memory,
-                info: company,
+                log: summary,
+                info,
                 members,
-                incarnations: lives,
+                incarnations,
             })
         });
-        let answers = futures::future::join_all(asking).await;
-        answers.into_iter().flatten().collect()
+        let replies = futures::future::join_all(calls).await;
+        replies.into_iter().flatten().collect()
     }
 
     /// Returns whether this member may vote for a candidate whose log ends at `last`. If it is
@@ -458,11 +466,11 @@ impl<M: SnapshotMachine> GroupState<M> {
         if !self.bootstrap.is_behind() {
             return false;
         }
-        let Some(memories) = self.probe_all().await else {
+        let Some(summaries) = self.probe_all().await else {
             return false;
         };
-        let votes = memories.iter().filter_map(|memory| memory.vote);
-        memories.iter().all(|memory| memory.last <= last)
+        let votes = summaries.iter().filter_map(|summary| summary.vote);
+        summaries.iter().all(|summary| summary.last <= last)
             && !has_moved_on(votes.chain(self.log.vote()), last, &self.members())
     }
 
@@ -482,21 +490,21 @@ impl<M: SnapshotMachine> GroupState<M> {
             *self.bootstrap.approved_leader.lock() = Some(vote);
             return true;
         }
-        let memories = self.probe_all().await;
-        let may =
-            memories.is_some_and(|memories| memories.iter().all(|known| known.vote <= Some(vote)));
-        if may {
+        let summaries = self.probe_all().await;
+        let is_approved = summaries
+            .is_some_and(|summaries| summaries.iter().all(|known| known.vote <= Some(vote)));
+        if is_approved {
             *self.bootstrap.approved_leader.lock() = Some(vote);
         }
-        may
+        is_approved
     }
 
     /// Returns whether the leader with this vote has announced that this node is not a member.
     fn is_non_member_for(&self, vote: Vote) -> bool {
-        let shown = self.non_member.leader(vote.leader_id().get_term());
-        shown.is_some_and(|shown| {
-            vote.leader_id().voted_for() == Some(shown.leader.0)
-                && !shown.members.contains(&self.links.node().0)
+        let announced = self.non_member.leader(vote.leader_id().get_term());
+        announced.is_some_and(|announced| {
+            vote.leader_id().voted_for() == Some(announced.leader.0)
+                && !announced.members.contains(&self.links.node().0)
         })
     }
 
@@ -514,23 +522,23 @@ impl<M: SnapshotMachine> GroupState<M> {
             // This node was the only initial member.
             others.extend(self.links.other_nodes());
         }
-        let mut answers = self.probe(others.iter().copied(), &[]).await;
-        if knows_no_members || answers.len() < others.len() {
+        let mut replies = self.probe(others.iter().copied(), &[]).await;
+        if knows_no_members || replies.len() < others.len() {
             // The membership may have changed since it was configured or backed up.
-            let named = answers
+            let named = replies
                 .iter()
-                .flat_map(|answer| &answer.members)
+                .flat_map(|reply| &reply.members)
                 .copied()
                 .map(NodeId);
             let further =
                 Vec::from_iter(named.filter(|node| *node != here && others.insert(*node)));
-            answers.extend(self.probe(further.into_iter(), &[]).await);
+            replies.extend(self.probe(further.into_iter(), &[]).await);
         }
-        let all = !others.is_empty() && answers.len() == others.len();
+        let all = !others.is_empty() && replies.len() == others.len();
         // A removed member may never reply, and the entry that removes it is not accepted until
         // this check passes.
-        let all = all || all_members_replied(&answers, here);
-        all.then(|| answers.into_iter().map(|answer| answer.log).collect())
+        let all = all || all_members_replied(&replies, here);
+        all.then(|| replies.into_iter().map(|reply| reply.log).collect())
     }
 
     /// Checks whether a member that was elected while behind has caught up. No other leader will
@@ -564,15 +572,15 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 }
 
-fn encode_blank_probe(life: u64) -> Vec<u8> {
-    [&[FROM_BLANK][..], &life.to_le_bytes()].concat()
+fn encode_blank_probe(incarnation: u64) -> Vec<u8> {
+    [&[FROM_BLANK][..], &incarnation.to_le_bytes()].concat()
 }
 
 /// Returns the sender's incarnation, or `None` if the probe is not from a blank member.
-fn decode_blank_probe(question: &[u8]) -> Option<u64> {
-    let (&first, life) = question.split_first()?;
-    (first == FROM_BLANK).then(|| match life.first_chunk() {
-        Some(life) => u64::from_le_bytes(*life),
+fn decode_blank_probe(probe: &[u8]) -> Option<u64> {
+    let (&first, incarnation) = probe.split_first()?;
+    (first == FROM_BLANK).then(|| match incarnation.first_chunk() {
+        Some(incarnation) => u64::from_le_bytes(*incarnation),
         None => UNKNOWN_INCARNATION,
     })
 }
@@ -593,13 +601,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_that_were_all_replaced_do_not_begin_a_second_history() {
+    fn replaced_members_detect_a_later_leader_that_they_do_not_know() {
         let last = Some(LogId::new(super::super::types::LeaderId::new(3, 1), 10));
         let moved_on = |vote| has_moved_on([vote].into_iter(), last, &[1, 2, 3].into());
         assert!(moved_on(Vote::new_committed(4, 5)));
         assert!(!moved_on(Vote::new_committed(4, 2)), "a member has led");
         assert!(!moved_on(Vote::new_committed(3, 5)), "it has left since");
-        assert!(!moved_on(Vote::new(4, 5)), "it has only asked");
+        assert!(!moved_on(Vote::new(4, 5)), "it was only a candidate");
     }
 
     fn leader_heartbeat(term: u64, committed_in_term: u64) -> AppendEntriesRequest<TypeConfig> {
@@ -613,8 +621,8 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_member_is_not_waited_for_once_all_others_say_that_it_is_none() {
-        let said = |from, members: &[u64]| ProbeReply {
+    fn unresponsive_node_is_not_awaited_once_no_reply_lists_it_as_a_member() {
+        let reply_from = |from, members: &[u64]| ProbeReply {
             from: NodeId(from),
             log: LogSummary {
                 last: None,
@@ -624,16 +632,19 @@ mod tests {
             incarnations: BTreeMap::new(),
             members: members.iter().copied().collect(),
         };
-        let with = |other| all_members_replied(&[said(1, &[1, 3, 4]), other], NodeId(4));
-        assert!(with(said(3, &[1, 3, 4])));
-        assert!(!with(said(3, &[1, 2, 3, 4])));
-        assert!(!with(said(3, &[])));
-        assert!(!all_members_replied(&[said(1, &[1, 3, 4])], NodeId(4)));
+        let with = |other| all_members_replied(&[reply_from(1, &[1, 3, 4]), other], NodeId(4));
+        assert!(with(reply_from(3, &[1, 3, 4])));
+        assert!(!with(reply_from(3, &[1, 2, 3, 4])));
+        assert!(!with(reply_from(3, &[])));
+        assert!(!all_members_replied(
+            &[reply_from(1, &[1, 3, 4])],
+            NodeId(4)
+        ));
         assert!(!all_members_replied(&[], NodeId(4)));
     }
 
     #[test]
-    fn a_member_that_others_gave_their_vote_has_lived_before() {
+    fn vote_for_a_node_or_an_elected_leader_shows_history() {
         let voted = LogSummary {
             last: Some(LogId::new(LeaderId::new(0, 0), 0)),
             vote: Some(Vote::new(3, 1)),
@@ -648,47 +659,45 @@ mod tests {
     }
 
     #[test]
-    fn a_member_takes_part_at_once_where_the_others_began_with_it_as_it_is() {
+    fn probe_reply_confirms_only_the_initial_incarnation() {
         let (early, late) = (NodeId(1), NodeId(3));
-        let newcomer = || Bootstrap::new(true, false, &[]);
-        let (member, latecomer) = (newcomer(), newcomer());
-        let question = encode_blank_probe(latecomer.incarnation);
-        let asked = |question: &[u8]| member.handle_probe(late, question).initialized_with_sender;
-        assert!(!asked(&question), "nothing has begun");
-        assert!(member.missing(&BTreeSet::from([late])).is_empty());
-        assert!(asked(&question));
+        let blank_member = || Bootstrap::new(true, false, &[]);
+        let (member, late_member) = (blank_member(), blank_member());
+        let probe = encode_blank_probe(late_member.incarnation);
+        let was_initialized_with =
+            |probe: &[u8]| member.handle_probe(late, probe).initialized_with_sender;
         assert!(
-            !asked(&encode_blank_probe(newcomer().incarnation)),
+            !was_initialized_with(&probe),
+            "the group is not initialized"
+        );
+        assert!(member.missing(&BTreeSet::from([late])).is_empty());
+        assert!(was_initialized_with(&probe));
+        assert!(
+            !was_initialized_with(&encode_blank_probe(blank_member().incarnation)),
             "its disk was lost since"
         );
         assert!(
-            !asked(&[FROM_BLANK]),
-            "one of the release before says no life"
+            !was_initialized_with(&[FROM_BLANK]),
+            "an older release sends no incarnation"
         );
-        assert!(
-            !asked(&[]),
-            "one that remembers something asks for no such thing"
-        );
-        assert!(
-            !member
-                .handle_probe(early, &question)
-                .initialized_with_sender
-        );
+        assert!(!was_initialized_with(&[]), "the sender is not blank");
+        assert!(!member.handle_probe(early, &probe).initialized_with_sender);
     }
 
     #[test]
-    fn a_member_that_was_blank_in_two_lives_may_have_forgotten_the_beginning() {
+    fn member_seen_blank_in_two_incarnations_is_confirmed_in_neither() {
         let member = Bootstrap::new(true, false, &[]);
-        let ask = |life| member.handle_probe(NodeId(3), &encode_blank_probe(life));
-        ask(7);
-        ask(8);
+        let probe_as =
+            |incarnation| member.handle_probe(NodeId(3), &encode_blank_probe(incarnation));
+        probe_as(7);
+        probe_as(8);
         assert!(member.missing(&BTreeSet::from([NodeId(3)])).is_empty());
-        assert!(!ask(7).initialized_with_sender);
-        assert!(!ask(8).initialized_with_sender);
+        assert!(!probe_as(7).initialized_with_sender);
+        assert!(!probe_as(8).initialized_with_sender);
     }
 
     #[test]
-    fn a_leader_that_has_committed_nothing_of_its_own_says_not_how_far_the_group_is() {
+    fn commit_index_counts_only_if_it_is_of_the_leaders_term() {
         assert_eq!(current_commit_index(&leader_heartbeat(5, 4)), None);
         assert_eq!(current_commit_index(&leader_heartbeat(5, 5)), Some(7));
     }

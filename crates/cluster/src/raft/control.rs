@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_control_record_comes_back_as_it_went() {
+    fn control_record_round_trips() {
         let records = [
             ControlRecord::Vote(Vote::new_committed(3, 2)),
             ControlRecord::Leader {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_another_version_is_a_fault() {
+    fn control_record_of_an_unknown_version_is_an_error() {
         let mut bytes = write(&ControlRecord::Truncate { from: 9 })
             .unwrap()
             .to_vec();

@@ -116,30 +116,30 @@ pub(super) async fn run_election_timer<M: SnapshotMachine>(
     };
     let mut since = Instant::now();
     let mut wait = timeout.after_pre_vote();
-    let mut look = Instant::now();
+    let mut next_poll = Instant::now();
     loop {
         // Wake at the exact timeout too, or members that started together would pre-vote on the
         // same tick.
-        sleep_until(look.min(since + wait)).await;
+        sleep_until(next_poll.min(since + wait)).await;
         let Some(shared) = group.upgrade() else {
             return;
         };
         shared.resolve_tail_if_removed(&raft).await;
         shared.check_caught_up_as_leader().await;
-        look = shared.links.next_tick(POLL_EVERY);
+        next_poll = shared.links.next_tick(POLL_EVERY);
         let (leads, membership) = {
             let metrics = metrics.borrow();
             let membership = Arc::clone(&metrics.membership_config);
             (metrics.state == ServerState::Leader, membership)
         };
         let voter_sets = membership.membership().get_joint_config();
-        let heard = shared.last_contact.get().filter(|heard| *heard > since);
+        let contact = shared.last_contact.get().filter(|contact| *contact > since);
         let is_voter = voter_sets
             .iter()
             .any(|voters| voters.contains(&shared.links.node().0));
-        if leads || heard.is_some() || !is_voter {
-            since = heard.unwrap_or_else(Instant::now);
-            wait = match leads && heard.is_none() {
+        if leads || contact.is_some() || !is_voter {
+            since = contact.unwrap_or_else(Instant::now);
+            wait = match leads && contact.is_none() {
                 true => timeout.after_leading(),
                 false => timeout.after_leader_contact(),
             };
@@ -151,12 +151,12 @@ pub(super) async fn run_election_timer<M: SnapshotMachine>(
         since = Instant::now();
         let (last, vote) = (shared.log.last_log_id(), shared.log.vote());
         // Its log may lack the entry that removed it from the group.
-        let wanted = shared.members().contains(&shared.links.node().0)
+        let should_campaign = shared.members().contains(&shared.links.node().0)
             && shared.may_vote_for(last).await
             && shared.pre_vote(voter_sets, times).await
             // It may have voted for another candidate meanwhile, whom an election would depose.
             && shared.log.vote() == vote;
-        wait = match wanted {
+        wait = match should_campaign {
             true => {
                 if raft.trigger().elect().await.is_err() {
                     return;
@@ -183,29 +183,29 @@ impl<M: SnapshotMachine> GroupState<M> {
     async fn pre_vote(self: &Arc<Self>, voter_sets: &[BTreeSet<u64>], times: RaftTimeouts) -> bool {
         let here = self.links.node();
         let voters: BTreeSet<u64> = voter_sets.iter().flatten().copied().collect();
-        let Ok(question) = encoding::encode(&self.log.last_log_id()) else {
+        let Ok(request) = encoding::encode(&self.log.last_log_id()) else {
             return false;
         };
-        let question: Arc<[u8]> = question.into();
+        let request: Arc<[u8]> = request.into();
         let time_limit = Duration::from_millis(times.election_ms_min);
-        let (answers, mut coming) = mpsc::channel(voters.len().max(1));
+        let (replies, mut received) = mpsc::channel(voters.len().max(1));
         for node in voters.iter().copied().map(NodeId).filter(|n| *n != here) {
-            let (this, question, answers) = (Arc::clone(self), question.clone(), answers.clone());
+            let (this, request, replies) = (Arc::clone(self), request.clone(), replies.clone());
             self.links.runtime().spawn(async move {
-                let asking = this
+                let call = this
                     .links
-                    .call(node, LinkFrameKind::PreVote, this.stream, &question);
-                let answer = timeout(time_limit, asking).await;
-                let yes = matches!(answer, Ok(Ok(answer)) if answer.first() == Some(&1));
+                    .call(node, LinkFrameKind::PreVote, this.stream, &request);
+                let reply = timeout(time_limit, call).await;
+                let is_granted = matches!(reply, Ok(Ok(reply)) if reply.first() == Some(&1));
                 // The receiver is gone if enough others have replied.
-                let _ = answers.send((node, yes)).await;
+                let _ = replies.send((node, is_granted)).await;
             });
         }
-        drop(answers);
+        drop(replies);
         let mut granted = BTreeSet::from([here.0]);
         while !is_quorum(voter_sets, &granted) {
-            match coming.recv().await {
-                Some((node, yes)) => granted.extend(yes.then_some(node.0)),
+            match received.recv().await {
+                Some((node, is_granted)) => granted.extend(is_granted.then_some(node.0)),
                 None => return false,
             }
         }
@@ -216,9 +216,9 @@ impl<M: SnapshotMachine> GroupState<M> {
     pub(super) fn would_vote_for(&self, last: Option<LogId>) -> bool {
         let leads = self.leading_term().is_some() && self.has_lease();
         let lease = Duration::from_millis(self.lease_ms);
-        let heard = self.last_contact.get();
-        let hears = heard.is_some_and(|heard| heard.elapsed() <= lease);
-        !leads && !hears && last >= self.log.last_log_id()
+        let contact = self.last_contact.get();
+        let has_leader = contact.is_some_and(|contact| contact.elapsed() <= lease);
+        !leads && !has_leader && last >= self.log.last_log_id()
     }
 }
 

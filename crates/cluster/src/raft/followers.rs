@@ -23,8 +23,8 @@ pub(super) struct FollowerAcks(Arc<Mutex<BTreeMap<u64, (u64, Instant)>>>);
 
 impl FollowerAcks {
     pub(super) fn accepted(&self, member: u64, term: u64, sent_at: Instant) {
-        let mut seen = self.0.lock();
-        let last = seen.entry(member).or_insert((term, sent_at));
+        let mut acks = self.0.lock();
+        let last = acks.entry(member).or_insert((term, sent_at));
         *last = (term, sent_at).max(*last);
     }
 
@@ -36,10 +36,10 @@ impl FollowerAcks {
         (leader, term): (u64, u64),
         lease: Duration,
     ) -> bool {
-        let seen = self.0.lock();
+        let acks = self.0.lock();
         let follows = |member: &&u64| {
             let is_fresh = |(own, at): &(u64, Instant)| *own == term && at.elapsed() < lease;
-            **member == leader || seen.get(member).is_some_and(is_fresh)
+            **member == leader || acks.get(member).is_some_and(is_fresh)
         };
         voters.iter().filter(follows).count() * 2 > voters.len()
     }

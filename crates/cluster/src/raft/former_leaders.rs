@@ -57,8 +57,8 @@ impl FormerLeaders {
         let is_over = |node: &NodeId, until: &mut Instant| {
             *until <= now && !self.transferring.contains_key(node)
         };
-        let silent = self.replaced.extract_if(.., is_over);
-        silent.map(|(node, _)| node).collect()
+        let expired = self.replaced.extract_if(.., is_over);
+        expired.map(|(node, _)| node).collect()
     }
 }
 
@@ -67,15 +67,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_that_handed_over_may_be_silent_for_longer_than_one_that_was_voted_out() {
+    fn transferring_leader_is_awaited_longer_than_a_deposed_one() {
         let (mut former, now) = (FormerLeaders::default(), Instant::now());
-        let [parted, voted_out, next] = [1, 2, 3].map(NodeId);
-        former.on_transfer_notice(parted, now);
-        former.on_leader_change(Some(parted), Some(voted_out), now);
+        let [transferring, voted_out, next] = [1, 2, 3].map(NodeId);
+        former.on_transfer_notice(transferring, now);
+        former.on_leader_change(Some(transferring), Some(voted_out), now);
         former.on_leader_change(Some(voted_out), Some(next), now);
         former.on_outcome(voted_out, now + SILENCE_MAX);
         assert_eq!(former.take_expired(now + SILENCE_MAX), []);
         assert_eq!(former.take_expired(now + 2 * SILENCE_MAX), [voted_out]);
-        assert_eq!(former.take_expired(now + TRANSFER_TIME_MAX), [parted]);
+        assert_eq!(former.take_expired(now + TRANSFER_TIME_MAX), [transferring]);
     }
 }

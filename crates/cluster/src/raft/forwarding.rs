@@ -98,11 +98,11 @@ impl<M: SnapshotMachine> GroupState<M> {
         if self.is_transferring() || !self.forwarded.lock().is_empty() {
             return Err(batch);
         }
-        let source = Proposer::Local {
+        let proposer = Proposer::Local {
             payload: batch.payload.clone(),
             contexts: batch.contexts,
         };
-        let pending = PendingProposal::new(self.this.clone(), source);
+        let pending = PendingProposal::new(self.this.clone(), proposer);
         self.send_to_raft(ProposerRequest::Propose(Command {
             payload: batch.payload,
             proposal: Some(Arc::new(pending)),
@@ -117,8 +117,8 @@ impl<M: SnapshotMachine> GroupState<M> {
         batch: Batch<M::Context>,
     ) -> Result<(), Batch<M::Context>> {
         let mut forwarded = self.forwarded.lock();
-        let unanswered = forwarded.last_key_value();
-        if unanswered
+        let last_sent = forwarded.last_key_value();
+        if last_sent
             .is_some_and(|(last, sent)| (sent.to, sent.term) != (to, term) || *last > number)
         {
             return Err(batch);
@@ -174,8 +174,8 @@ impl<M: SnapshotMachine> GroupState<M> {
             contexts,
             logged: true,
         };
-        let place = held.partition_point(|own| own.number < number);
-        held.insert(place, HeldBatch { number, batch });
+        let position = held.partition_point(|own| own.number < number);
+        held.insert(position, HeldBatch { number, batch });
         drop(held);
         // Until the new term is known, the batch would only be sent to the same node again.
         if self.leadership().is_some_and(|(_, now)| now != term) {
@@ -220,8 +220,8 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Abandons the batches at former leaders whose deadline has passed.
     pub(super) fn abandon_at_former_leaders(&self) {
-        let silent = self.former_leaders.lock().take_expired(Instant::now());
-        for node in silent {
+        let expired = self.former_leaders.lock().take_expired(Instant::now());
+        for node in expired {
             self.abandon_forwarded(Some(node));
         }
     }

@@ -264,7 +264,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 fn following() -> Vec<u8> {
     let (first, second, replaced) = (id(1, 2, 1), id(1, 2, 2), id(2, 3, 2));
     let removal = change(id(2, 3, 3), members(&[2, 3]));
-    let shown = Announcement {
+    let announcement = Announcement {
         term: 2,
         members: BTreeSet::from([2, 3]),
     };
@@ -285,7 +285,7 @@ fn following() -> Vec<u8> {
         step(
             3,
             LinkFrameKind::LeaderAnnouncement,
-            &(shown, Some(id(2, 3, 3)).to_form()),
+            &(announcement, Some(id(2, 3, 3)).to_form()),
         ),
         step(3, LinkFrameKind::Outcome, &1_u8),
     ]

@@ -61,14 +61,14 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         machine: Arc<M>,
         links: &Arc<Links>,
         disk: Arc<dyn LogDisk>,
-        notes: Arc<dyn LogObserver>,
+        observer: Arc<dyn LogObserver>,
         times: RaftTimeouts,
-        beginning: StartMode<'_>,
+        mode: StartMode<'_>,
     ) -> Result<Arc<Self>, String> {
         let here = [links.node()];
-        let (members, after) = match beginning {
+        let (members, prerequisite) = match mode {
             StartMode::WithMembers(members) => (members, None),
-            StartMode::IfInitialMember(founding, members) => (members, Some(founding.clone())),
+            StartMode::IfInitialMember(flag, members) => (members, Some(flag.clone())),
             StartMode::ForceNewCluster => (&here[..], None),
         };
         let stream = replayed.stream();
@@ -76,17 +76,17 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         let is_restored = replayed.is_restored;
         let mut state = replayed.into_state();
         state.resign(links.node());
-        let log = RaftLog::new(stream, state, disk, notes);
+        let log = RaftLog::new(stream, state, disk, observer);
         if is_restored {
             let logged = log.set_behind(true).await;
             logged.map_err(|error| error.to_string())?;
         }
-        if let StartMode::ForceNewCluster = beginning {
-            let alone = force_new_cluster::become_only_member(&log, links.node(), 0).await;
-            alone.map_err(|error| error.to_string())?;
+        if let StartMode::ForceNewCluster = mode {
+            let forced = force_new_cluster::become_only_member(&log, links.node(), 0).await;
+            forced.map_err(|error| error.to_string())?;
         }
-        let remembers_nothing = log.is_blank() && !log.is_behind();
-        let bootstrap = Bootstrap::new(remembers_nothing, log.is_behind(), members);
+        let is_blank = log.is_blank() && !log.is_behind();
+        let bootstrap = Bootstrap::new(is_blank, log.is_behind(), members);
         let shared = Arc::new_cyclic(|this| GroupState {
             this: Weak::clone(this),
             stream,
@@ -124,8 +124,8 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         let raft = shared.start(times, None).await?;
         let inbound: Weak<GroupState<M>> = Arc::downgrade(&shared);
         links.register(stream, inbound);
-        if remembers_nothing {
-            tokio::spawn(Arc::clone(&shared).run_bootstrap(raft, members.to_vec(), after));
+        if is_blank {
+            tokio::spawn(Arc::clone(&shared).run_bootstrap(raft, members.to_vec(), prerequisite));
         } else if !shared.bootstrap.is_behind() {
             shared.initialize(&raft, members).await?;
         }

@@ -69,8 +69,8 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
 }
 
 impl<M: SnapshotMachine> GroupState<M> {
-    pub(super) fn reply<T: Serialize>(&self, to: NodeId, number: u64, answer: &T) {
-        match postcard::to_stdvec(answer) {
+    pub(super) fn reply<T: Serialize>(&self, to: NodeId, number: u64, reply: &T) {
+        match postcard::to_stdvec(reply) {
             Ok(body) => {
                 self.links
                     .send(to, LinkFrameKind::Reply, self.stream, number, &body);
@@ -107,17 +107,22 @@ impl<M: SnapshotMachine> GroupState<M> {
             }
             let committed = bootstrap::current_commit_index(&request);
             request.leader_commit = validation::commit_of(&request, |index| self.log.log_id(index));
-            let answer = raft.append_entries(request).await;
-            if matches!(&answer, Ok(answer) if !matches!(answer, AppendEntriesResponse::HigherVote(_))) {
+            let reply = raft.append_entries(request).await;
+            if matches!(&reply, Ok(reply) if !matches!(reply, AppendEntriesResponse::HigherVote(_)))
+            {
                 self.last_contact.record();
                 self.check_caught_up(committed).await;
             }
-            self.reply(from, frame.number, &answer.map_err(|_| GroupStopped).to_form());
+            self.reply(
+                from,
+                frame.number,
+                &reply.map_err(|_| GroupStopped).to_form(),
+            );
         });
     }
 
     fn on_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let (request, leave) = match transfer::read_vote(&frame.body) {
+        let (request, permit_term) = match transfer::read_vote(&frame.body) {
             Ok(read) => read,
             Err(error) => return log_decode_error(from, &error),
         };
@@ -129,24 +134,24 @@ impl<M: SnapshotMachine> GroupState<M> {
             if !self.may_vote_for(request.last_log_id).await {
                 return;
             }
-            if let Some(leave) = leave {
-                self.accept_permit(&raft, &request, leave).await;
+            if let Some(permit_term) = permit_term {
+                self.accept_permit(&raft, &request, permit_term).await;
             }
-            let answer = raft.vote(request).await;
-            if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
+            let reply = raft.vote(request).await;
+            if reply.as_ref().is_ok_and(|reply| reply.vote_granted) {
                 self.last_contact.record();
             }
             self.reply(
                 from,
                 frame.number,
-                &answer.map_err(|_| GroupStopped).to_form(),
+                &reply.map_err(|_| GroupStopped).to_form(),
             );
         });
     }
 
     fn on_snapshot(self: Arc<Self>, from: NodeId, frame: Frame) {
         let key = (from, frame.number);
-        let kept = match postcard::from_bytes(&frame.body) {
+        let stored = match postcard::from_bytes(&frame.body) {
             Ok(SnapshotPiece::Begin { vote, meta }) => self.machine.scratch().map(|scratch| {
                 let chunks = Spool::new(scratch);
                 self.incoming_snapshots
@@ -158,29 +163,29 @@ impl<M: SnapshotMachine> GroupState<M> {
             Ok(SnapshotPiece::End { chunks }) => return self.on_snapshot_end(key, chunks),
             Err(error) => return log_decode_error(from, &error),
         };
-        if let Err(error) = kept {
+        if let Err(error) = stored {
             tracing::error!(stream = %self.stream, %error, "failed to store an incoming snapshot");
         }
     }
 
     fn on_snapshot_end(self: Arc<Self>, (from, number): (NodeId, u64), chunks: u64) {
-        let parts = match self.incoming_snapshots.end((from, number), chunks) {
-            SnapshotEnd::Complete(parts) => parts,
+        let received = match self.incoming_snapshots.end((from, number), chunks) {
+            SnapshotEnd::Complete(received) => received,
             SnapshotEnd::BeingInstalled => return,
             SnapshotEnd::Rejected => {
                 return self.reply(from, number, &None::<Vote>.to_form());
             }
         };
         self.links.runtime().clone().spawn(async move {
-            let answer = self.install(from, *parts).await;
-            self.reply(from, number, &answer.to_form());
+            let reply = self.install(from, *received).await;
+            self.reply(from, number, &reply.to_form());
             self.incoming_snapshots.installed();
         });
     }
 
     /// Installs a snapshot. Returns this member's vote, or `None` if it refuses the snapshot.
-    async fn install(&self, from: NodeId, parts: ReceivedSnapshot) -> Option<Vote> {
-        let ReceivedSnapshot { vote, meta, chunks } = parts;
+    async fn install(&self, from: NodeId, received: ReceivedSnapshot) -> Option<Vote> {
+        let ReceivedSnapshot { vote, meta, chunks } = received;
         let raft = self.raft()?;
         if let Err(error) = validation::check_snapshot(vote, &meta, self.links.node()) {
             self.log_invalid(from, error);
@@ -211,18 +216,18 @@ impl<M: SnapshotMachine> GroupState<M> {
         tracing::info!(stream = %self.stream, chunks = chunks.len(), from = from.0,
             "installing a snapshot from another member");
         let snapshot = Box::new(SnapshotContent::Received(chunks));
-        let answer = raft
+        let reply = raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await;
         self.last_contact.record();
-        answer.ok().map(|answer| answer.vote)
+        reply.ok().map(|reply| reply.vote)
     }
 
     /// Handles a batch that another node forwarded to this one as the leader.
     fn on_propose(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let mut asked = self.deferred_proposals.lock();
+        let mut deferred = self.deferred_proposals.lock();
         match self.is_transferring() {
-            true => asked.push((from, frame)),
+            true => deferred.push((from, frame)),
             false => self.propose_for(from, &frame),
         }
     }
@@ -243,8 +248,8 @@ impl<M: SnapshotMachine> GroupState<M> {
             self.log_invalid(from, error);
             return self.send_outcome(from, number, &ProposalOutcome::Refused);
         }
-        let source = Proposer::Remote { node: from, number };
-        let pending = PendingProposal::new(self.this.clone(), source);
+        let proposer = Proposer::Remote { node: from, number };
+        let pending = PendingProposal::new(self.this.clone(), proposer);
         let payload = Bytes::copy_from_slice(batch);
         self.send_to_raft(ProposerRequest::Propose(Command {
             payload,
@@ -265,12 +270,12 @@ impl<M: SnapshotMachine> GroupState<M> {
             return;
         };
         match outcome {
-            ProposalOutcome::Committed(answer) => {
+            ProposalOutcome::Committed(result) => {
                 self.in_flight.fetch_sub(1, Ordering::AcqRel);
                 let ForwardedBatch {
                     payload, contexts, ..
                 } = forwarded;
-                self.machine.committed_remotely(payload, contexts, answer);
+                self.machine.committed_remotely(payload, contexts, result);
                 self.notify_observer();
             }
             ProposalOutcome::Refused | ProposalOutcome::NotLeader => {
@@ -282,13 +287,13 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     fn on_leader_announcement(&self, from: NodeId, frame: &Frame) {
         match postcard::take_from_bytes::<Announcement>(&frame.body) {
-            Ok((shown, rest)) => {
-                if let Err(error) = validation::check_term(shown.term) {
+            Ok((announcement, rest)) => {
+                if let Err(error) = validation::check_term(announcement.term) {
                     return self.log_invalid(from, error);
                 }
                 let committed = encoding::decode(rest).unwrap_or_default();
-                self.depose_stale_leader(from, &shown);
-                self.non_member.record(from, shown, committed);
+                self.depose_stale_leader(from, &announcement);
+                self.non_member.record(from, announcement, committed);
             }
             Err(error) => log_decode_error(from, &error),
         }
@@ -298,14 +303,14 @@ impl<M: SnapshotMachine> GroupState<M> {
         match encoding::decode(&frame.body) {
             Ok(last) => {
                 self.links.runtime().clone().spawn(async move {
-                    let yes = self.would_vote_for(last) && self.may_vote_for(last).await;
-                    let answer = [u8::from(yes)];
+                    let is_granted = self.would_vote_for(last) && self.may_vote_for(last).await;
+                    let reply = [u8::from(is_granted)];
                     self.links.send(
                         from,
                         LinkFrameKind::Reply,
                         self.stream,
                         frame.number,
-                        &answer,
+                        &reply,
                     );
                 });
             }

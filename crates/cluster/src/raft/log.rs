@@ -53,12 +53,12 @@ impl RaftLog {
         stream: StreamId,
         state: RaftLogState,
         disk: Arc<dyn LogDisk>,
-        notes: Arc<dyn LogObserver>,
+        observer: Arc<dyn LogObserver>,
     ) -> Self {
         Self(Arc::new(LogInner {
             stream,
             disk,
-            observer: notes,
+            observer,
             state: Mutex::new(state),
             overflow: Overflow::default(),
             applied: OnceLock::new(),
@@ -239,16 +239,16 @@ impl RaftLog {
         state: &mut RaftLogState,
         record: &ControlRecord,
         entry_index: Option<u64>,
-        then: LogDone,
+        on_durable: LogDone,
     ) -> io::Result<()> {
         let bytes = control::write(record).map_err(io::Error::other)?;
         state.control_index += 1;
-        let notes = Arc::clone(&self.0.observer);
+        let observer = Arc::clone(&self.0.observer);
         let done: LogDone = Box::new(move |result| {
             if let Ok(Some(at)) = &result {
-                notes.durable(*at, entry_index.map(|index| index + 1));
+                observer.durable(*at, entry_index.map(|index| index + 1));
             }
-            then(result);
+            on_durable(result);
         });
         let stream = control_stream(self.0.stream);
         self.0.disk.append(stream, state.control_index, bytes, done);
@@ -274,12 +274,12 @@ impl RaftLog {
         self.0.stream
     }
 
-    /// Appends one entry; `then` is called when it is durable.
+    /// Appends one entry; `on_durable` is called when it is durable.
     fn append_entry(
         &self,
         state: &mut RaftLogState,
         entry: Entry,
-        then: LogDone,
+        on_durable: LogDone,
     ) -> io::Result<()> {
         let log_id = entry.log_id;
         match &entry.payload {
@@ -296,21 +296,21 @@ impl RaftLog {
                     if let Ok(Some(at)) = &result {
                         this.on_batch_durable(log_id, *at);
                     }
-                    then(result);
+                    on_durable(result);
                 });
                 let index = log_id.index + 1;
                 self.0.disk.append(self.0.stream, index, payload, done);
             }
             EntryPayload::Blank => {
                 let record = ControlRecord::Blank { log_id };
-                self.append_control(state, &record, Some(log_id.index), then)?;
+                self.append_control(state, &record, Some(log_id.index), on_durable)?;
             }
             EntryPayload::Membership(membership) => {
                 let record = ControlRecord::Members {
                     log_id,
                     membership: membership.clone(),
                 };
-                self.append_control(state, &record, Some(log_id.index), then)?;
+                self.append_control(state, &record, Some(log_id.index), on_durable)?;
             }
         }
         if !state.put(entry, None) {
@@ -325,8 +325,8 @@ impl RaftLog {
     fn on_batch_durable(&self, log_id: LogId, at: Position) {
         let mut state = self.0.state.lock();
         let first = state.first_index();
-        let place = log_id.index.checked_sub(first);
-        if let Some(logged) = place.and_then(|place| state.entries.get_mut(place as usize))
+        let offset = log_id.index.checked_sub(first);
+        if let Some(logged) = offset.and_then(|offset| state.entries.get_mut(offset as usize))
             && logged.entry.log_id == log_id
         {
             logged.at = Some(at);
@@ -359,11 +359,11 @@ impl RaftLog {
         wanted
             .take_while(|entry| range.contains(&entry.log_id.index))
             .take_while(|entry| {
-                let room = bytes < bytes_max;
+                let fits = bytes < bytes_max;
                 if let EntryPayload::Normal(command) = &entry.payload {
                     bytes += command.payload.len();
                 }
-                room
+                fits
             })
             .cloned()
             .collect()

@@ -104,7 +104,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         // openraft's own wait uses `replication_lag_threshold`, which is unlimited here.
         let added = raft.add_learner(node, EmptyNode {}, false).await;
         let wanted = Some(added.map_err(|error| error.to_string())?.log_id);
-        let has = || {
+        let matched = || {
             *raft
                 .data_metrics()
                 .borrow()
@@ -113,11 +113,11 @@ impl<M: SnapshotMachine> GroupState<M> {
                 .get(&node)?
         };
         let end = Instant::now() + CATCH_UP_TIME_MAX;
-        while has() < wanted {
-            let goes_on = self.leading_term().is_some()
+        while matched() < wanted {
+            let may_continue = self.leading_term().is_some()
                 && self.links.is_up(NodeId(node))
                 && !self.removal_waits.load(Ordering::Acquire);
-            if !goes_on || Instant::now() >= end {
+            if !may_continue || Instant::now() >= end {
                 return Ok(false);
             }
             sleep(CATCH_UP_POLL).await;

@@ -116,18 +116,18 @@ impl MemberClient {
     async fn call<A: Encoded>(
         &self,
         kind: LinkFrameKind,
-        question: Result<Vec<u8>, postcard::Error>,
+        request: Result<Vec<u8>, postcard::Error>,
     ) -> Result<A, CallError<openraft::error::Infallible>> {
-        let body = question.map_err(|error| NetworkError::new(&error))?;
-        let answer = self.links.call(self.to, kind, self.stream, &body).await;
-        self.read(&answer.map_err(|error| NotReachable::new(&error))?)
+        let body = request.map_err(|error| NetworkError::new(&error))?;
+        let reply = self.links.call(self.to, kind, self.stream, &body).await;
+        self.read(&reply.map_err(|error| NotReachable::new(&error))?)
     }
 
     #[allow(clippy::result_large_err, reason = "openraft's own type")]
-    fn read<A: Encoded>(&self, answer: &[u8]) -> Result<A, CallError<openraft::error::Infallible>> {
-        let answer: Result<A, GroupStopped> =
-            encoding::decode(answer).map_err(|error| NetworkError::new(&error))?;
-        answer.map_err(|error| NetworkError::new(&error).into())
+    fn read<A: Encoded>(&self, reply: &[u8]) -> Result<A, CallError<openraft::error::Infallible>> {
+        let reply: Result<A, GroupStopped> =
+            encoding::decode(reply).map_err(|error| NetworkError::new(&error))?;
+        reply.map_err(|error| NetworkError::new(&error).into())
     }
 
     /// Logs an invalid reply. openraft waits before it calls an unreachable member again.
@@ -213,7 +213,7 @@ impl MemberClient {
         };
         let unreachable = |error: crate::links::Unreachable| NotReachable::new(&error);
         let mut transfer = self.retention.begin(self.to, meta.last_log_id);
-        let (call, mut answer) = self.links.register_call(self.to).map_err(unreachable)?;
+        let (call, mut reply) = self.links.register_call(self.to).map_err(unreachable)?;
         self.send_piece(call.0, &SnapshotPiece::Begin { vote, meta })
             .await?;
         let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
@@ -232,18 +232,17 @@ impl MemberClient {
         let read = reading.await.map_err(|error| NetworkError::new(&error))?;
         read.map_err(|why| NetworkError::new(&std::io::Error::other(why)))?;
         transfer.on_all_sent();
-        let answer = loop {
+        let reply = loop {
             self.send_piece(call.0, &SnapshotPiece::End { chunks: number })
                 .await?;
-            if let Ok(answer) = tokio::time::timeout(RESEND_END_EVERY, &mut answer).await {
-                break answer.map_err(|error| NetworkError::new(&error))?;
+            if let Ok(reply) = tokio::time::timeout(RESEND_END_EVERY, &mut reply).await {
+                break reply.map_err(|error| NetworkError::new(&error))?;
             }
         };
-        let answer: Option<Vote> =
-            encoding::decode(&answer).map_err(|error| NetworkError::new(&error))?;
-        let answer =
-            answer.ok_or_else(|| NotReachable::new(&crate::links::Unreachable(self.to)))?;
-        let vote = validation::replied_vote(answer, vote).map_err(|error| self.invalid(error))?;
+        let reply: Option<Vote> =
+            encoding::decode(&reply).map_err(|error| NetworkError::new(&error))?;
+        let reply = reply.ok_or_else(|| NotReachable::new(&crate::links::Unreachable(self.to)))?;
+        let vote = validation::replied_vote(reply, vote).map_err(|error| self.invalid(error))?;
         transfer.on_installed();
         Ok(SnapshotResponse { vote })
     }
@@ -252,8 +251,8 @@ impl MemberClient {
 /// Waits for the reply to the call in `slot`, and takes the call. If the wait is cancelled, the call
 /// stays.
 async fn reply_to(slot: &mut Option<InflightAppend>) -> Option<(InflightAppend, Bytes)> {
-    let answer = (&mut slot.as_mut()?.reply).await;
-    slot.take().zip(answer.ok())
+    let reply = (&mut slot.as_mut()?.reply).await;
+    slot.take().zip(reply.ok())
 }
 
 type StreamError = StreamingError<TypeConfig, Fatal<u64>>;
@@ -282,24 +281,24 @@ impl RaftNetwork<TypeConfig> for MemberClient {
             true => reply_to(&mut self.heartbeat).await,
             false => self.reply_to_entries(&request).await,
         };
-        let (call, answer) = replied.ok_or_else(unreachable)?;
-        let answer = validation::append_reply(self.read(&answer)?, &request);
-        let answer = call.interpret(answer.map_err(|error| self.invalid(error))?, &request);
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+        let (call, reply) = replied.ok_or_else(unreachable)?;
+        let reply = validation::append_reply(self.read(&reply)?, &request);
+        let reply = call.interpret(reply.map_err(|error| self.invalid(error))?, &request);
+        if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
             let term = request.vote.leader_id().get_term();
             self.followers.accepted(self.to.0, term, call.since);
         }
-        if matches!(answer, AppendEntriesResponse::Success) {
+        if matches!(reply, AppendEntriesResponse::Success) {
             self.commit_notices.record_success(&request, call.since);
         }
-        let matched = match &answer {
+        let matched = match &reply {
             AppendEntriesResponse::Success => last_of(&request),
             AppendEntriesResponse::PartialSuccess(last) => *last,
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => None,
         };
         self.retention
             .on_acknowledged(to, matched, request.leader_commit);
-        Ok(answer)
+        Ok(reply)
     }
 
     async fn vote(
@@ -309,18 +308,18 @@ impl RaftNetwork<TypeConfig> for MemberClient {
     ) -> Result<VoteResponse<u64>, CallError<openraft::error::Infallible>> {
         let term = request.vote.leader_id().get_term();
         self.transfer_permit.wait_until_may_ask(self.to, term).await;
-        let answer: VoteResponse<u64> = self
+        let reply: VoteResponse<u64> = self
             .call(
                 LinkFrameKind::Vote,
                 self.transfer_permit.write_vote(&request),
             )
             .await?;
-        let vote = validation::replied_vote(answer.vote, request.vote)
+        let vote = validation::replied_vote(reply.vote, request.vote)
             .map_err(|error| self.invalid(error))?;
-        if answer.vote_granted && vote == request.vote {
+        if reply.vote_granted && vote == request.vote {
             self.transfer_permit.record_vote(self.to, term);
         }
-        Ok(VoteResponse { vote, ..answer })
+        Ok(VoteResponse { vote, ..reply })
     }
 
     async fn full_snapshot(

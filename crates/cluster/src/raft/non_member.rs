@@ -55,17 +55,22 @@ struct ReceivedAnnouncement {
 }
 
 impl NonMemberView {
-    pub(super) fn record(&self, leader: NodeId, shown: Announcement, committed: Option<LogId>) {
-        let mut heard = self.0.lock();
+    pub(super) fn record(
+        &self,
+        leader: NodeId,
+        announcement: Announcement,
+        committed: Option<LogId>,
+    ) {
+        let mut received = self.0.lock();
         // Ignore a deposed leader that does not know yet that it was replaced.
-        if heard
+        if received
             .as_ref()
-            .is_none_or(|last| last.announcement.term <= shown.term)
+            .is_none_or(|last| last.announcement.term <= announcement.term)
         {
             let at = Instant::now();
-            *heard = Some(ReceivedAnnouncement {
+            *received = Some(ReceivedAnnouncement {
                 leader,
-                announcement: shown,
+                announcement,
                 committed,
                 at,
             });
@@ -75,30 +80,32 @@ impl NonMemberView {
     /// Returns the leader that recently announced, in this term or a later one, that this node is
     /// not a member. A removed node may never have received the entry that removed it.
     pub(super) fn leader(&self, term: u64) -> Option<AnnouncedLeader> {
-        let heard = self.0.lock();
-        let believed = heard.as_ref().filter(|heard| {
-            heard.at.elapsed() < ANNOUNCEMENT_TTL && heard.announcement.term >= term
+        let received = self.0.lock();
+        let valid = received.as_ref().filter(|received| {
+            received.at.elapsed() < ANNOUNCEMENT_TTL && received.announcement.term >= term
         });
-        believed.map(|heard| AnnouncedLeader {
-            leader: heard.leader,
-            committed: heard.committed,
-            term: heard.announcement.term,
-            members: heard.announcement.members.clone(),
+        valid.map(|received| AnnouncedLeader {
+            leader: received.leader,
+            committed: received.committed,
+            term: received.announcement.term,
+            members: received.announcement.members.clone(),
         })
     }
 
     /// Returns the term of the last announcement, or 0. One of a lower term would be ignored.
     pub(super) fn last_term(&self) -> u64 {
-        let heard = self.0.lock();
-        heard.as_ref().map_or(0, |heard| heard.announcement.term)
+        let received = self.0.lock();
+        received
+            .as_ref()
+            .map_or(0, |received| received.announcement.term)
     }
 
     /// Returns the members in the last announcement, however old it is.
     pub(super) fn last_members(&self) -> BTreeSet<u64> {
-        let heard = self.0.lock();
-        heard
-            .as_ref()
-            .map_or_else(BTreeSet::new, |heard| heard.announcement.members.clone())
+        let received = self.0.lock();
+        received.as_ref().map_or_else(BTreeSet::new, |received| {
+            received.announcement.members.clone()
+        })
     }
 }
 
@@ -112,17 +119,17 @@ impl<M: SnapshotMachine> GroupState<M> {
         if applied >= self.log.last_index() {
             return;
         }
-        let Some(shown) = self.non_member.leader(self.term()) else {
+        let Some(announced) = self.non_member.leader(self.term()) else {
             return;
         };
         let heartbeat = async |prev_log_id| {
-            let vote = Vote::new_committed(shown.term, shown.leader.0);
-            let committed = shown.committed.min(self.log.last_log_id());
+            let vote = Vote::new_committed(announced.term, announced.leader.0);
+            let committed = announced.committed.min(self.log.last_log_id());
             let request = forged::heartbeat(vote, prev_log_id, committed);
             raft.append_entries(request).await.is_ok()
         };
         // A learner is not a member either, but it receives Raft messages.
-        let is_left_alone = || {
+        let has_no_contact = || {
             self.last_contact
                 .get()
                 .is_none_or(|at| at.elapsed() > NO_CONTACT_AFTER)
@@ -133,7 +140,10 @@ impl<M: SnapshotMachine> GroupState<M> {
         };
         // Check this first. openraft relies on all entries that it accepted from this leader, and
         // only committed ones are safe from truncation.
-        if shown.committed < self.log.last_log_id() || !heartbeat(None).await || !is_left_alone() {
+        if announced.committed < self.log.last_log_id()
+            || !heartbeat(None).await
+            || !has_no_contact()
+        {
             return;
         }
         if !self.bootstrap.is_behind() {
@@ -162,9 +172,9 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// missed their removal may have raised their terms in elections among themselves. They then
     /// reject the leader, which never asks for their term. A vote request for a nonexistent node in
     /// this term makes it step down, so that the next leader has a higher term.
-    pub(super) fn depose_stale_leader(&self, leader: NodeId, shown: &Announcement) {
+    pub(super) fn depose_stale_leader(&self, leader: NodeId, announcement: &Announcement) {
         let term = self.term();
-        if shown.term < term
+        if announcement.term < term
             && let Ok(body) = encoding::encode(&forged::step_down_request(term))
         {
             self.links.send(
@@ -183,18 +193,18 @@ impl<M: SnapshotMachine> GroupState<M> {
             return;
         };
         let members = self.members();
-        let outside: Vec<NodeId> = self
+        let non_members: Vec<NodeId> = self
             .links
             .other_nodes()
             .into_iter()
             .filter(|node| !members.contains(&node.0))
             .collect();
-        if outside.is_empty() {
+        if non_members.is_empty() {
             return;
         }
         let committed = self.applied_in(term).to_form();
         if let Ok(body) = postcard::to_stdvec(&(Announcement { term, members }, committed)) {
-            for node in outside {
+            for node in non_members {
                 // An unreachable node gets the next announcement.
                 let _ = self.links.send(
                     node,
@@ -218,19 +228,19 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_of_the_latest_term_is_believed() {
-        let outside = NonMemberView::default();
-        outside.record(NodeId(1), announcement(4), None);
-        outside.record(NodeId(2), announcement(3), None);
-        let believed = outside.leader(4).expect("it was shown");
-        assert_eq!((believed.leader, believed.members.len()), (NodeId(1), 3));
+    fn announcement_of_the_latest_term_wins() {
+        let view = NonMemberView::default();
+        view.record(NodeId(1), announcement(4), None);
+        view.record(NodeId(2), announcement(3), None);
+        let announced = view.leader(4).expect("it was announced");
+        assert_eq!((announced.leader, announced.members.len()), (NodeId(1), 3));
     }
 
     #[test]
-    fn a_leader_of_a_term_that_is_over_is_not_believed() {
-        let outside = NonMemberView::default();
-        outside.record(NodeId(1), announcement(4), None);
-        assert_eq!(outside.leader(5), None);
-        assert_eq!(outside.last_members().len(), 3);
+    fn announcement_of_an_earlier_term_names_no_leader() {
+        let view = NonMemberView::default();
+        view.record(NodeId(1), announcement(4), None);
+        assert_eq!(view.leader(5), None);
+        assert_eq!(view.last_members().len(), 3);
     }
 }

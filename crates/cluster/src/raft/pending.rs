@@ -26,10 +26,10 @@ pub(super) struct PendingProposal<M: SnapshotMachine> {
 }
 
 impl<M: SnapshotMachine> PendingProposal<M> {
-    pub(super) fn new(group: Weak<GroupState<M>>, source: Proposer<M::Context>) -> Self {
+    pub(super) fn new(group: Weak<GroupState<M>>, proposer: Proposer<M::Context>) -> Self {
         Self {
             group,
-            proposer: Mutex::new(Some(source)),
+            proposer: Mutex::new(Some(proposer)),
         }
     }
 
@@ -42,8 +42,8 @@ impl<M: SnapshotMachine> PendingProposal<M> {
 impl<M: SnapshotMachine> Drop for PendingProposal<M> {
     /// Refuses the proposal if its entry was removed from the log unapplied, or never appended.
     fn drop(&mut self) {
-        if let (Some(group), Some(source)) = (self.group.upgrade(), self.take()) {
-            group.refuse(source, Abandoned::LeadershipLost);
+        if let (Some(group), Some(proposer)) = (self.group.upgrade(), self.take()) {
+            group.refuse(proposer, Abandoned::LeadershipLost);
         }
     }
 }
@@ -65,10 +65,10 @@ impl ProposalOutcome {
     fn write(&self) -> Vec<u8> {
         match self {
             Self::Refused => vec![0],
-            Self::Committed(answer) => {
-                let mut out = Vec::with_capacity(1 + answer.len());
+            Self::Committed(result) => {
+                let mut out = Vec::with_capacity(1 + result.len());
                 out.push(1);
-                out.extend_from_slice(answer);
+                out.extend_from_slice(result);
                 out
             }
             Self::NotLeader => vec![OUTCOME_NOT_LEADER],
@@ -86,8 +86,8 @@ impl ProposalOutcome {
 
 impl<M: SnapshotMachine> GroupState<M> {
     /// Reports to its proposer that a proposal has failed.
-    pub(super) fn refuse(&self, source: Proposer<M::Context>, why: Abandoned) {
-        match source {
+    pub(super) fn refuse(&self, proposer: Proposer<M::Context>, why: Abandoned) {
+        match proposer {
             Proposer::Local { payload, contexts } => {
                 self.in_flight.fetch_sub(1, Ordering::AcqRel);
                 self.machine.abandon(payload, contexts, why);

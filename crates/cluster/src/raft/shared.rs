@@ -196,8 +196,8 @@ impl<M: SnapshotMachine> GroupState<M> {
         let Some(raft) = self.raft.get() else {
             return false;
         };
-        let silent_ms = raft.data_metrics().borrow().millis_since_quorum_ack;
-        silent_ms.is_none_or(|ms| ms < self.lease_ms)
+        let since_ack_ms = raft.data_metrics().borrow().millis_since_quorum_ack;
+        since_ack_ms.is_none_or(|ms| ms < self.lease_ms)
     }
 
     /// As `has_lease`, but exact at the time of the call. See `followers`.
@@ -232,9 +232,9 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
     }
 
-    pub(super) fn send_to_raft(&self, step: ProposerRequest) {
+    pub(super) fn send_to_raft(&self, request: ProposerRequest) {
         if let Some(proposals) = self.proposals.get()
-            && let Err(unsent) = proposals.send(step)
+            && let Err(unsent) = proposals.send(request)
         {
             // Dropping it notifies its proposer, which must not happen under the caller's locks.
             self.links.runtime().spawn(async move { drop(unsent) });
@@ -254,19 +254,23 @@ impl<M: SnapshotMachine> GroupState<M> {
         };
         let metrics = raft.server_metrics();
         let own = Arc::clone(&metrics.borrow().membership_config);
-        let known: BTreeSet<u64> = own.membership().voter_ids().collect();
+        let voters: BTreeSet<u64> = own.membership().voter_ids().collect();
         // Use the announcement only if it is not older than the log: this node may have been added
         // since.
-        if let Some(believed) = self.non_member.leader(self.term())
-            && believed
+        if let Some(announced) = self.non_member.leader(self.term())
+            && announced
                 .committed
                 .is_none_or(|last| Some(last) >= *own.log_id())
         {
-            return believed.members;
+            return announced.members;
         }
         match self.non_member.last_members() {
-            shown if !shown.is_empty() && !known.contains(&self.links.node().0) => shown,
-            _ => known,
+            last_announced
+                if !last_announced.is_empty() && !voters.contains(&self.links.node().0) =>
+            {
+                last_announced
+            }
+            _ => voters,
         }
     }
 }

@@ -85,12 +85,12 @@ struct ReceiveState {
 }
 
 impl IncomingSnapshots {
-    pub(super) fn begin(&self, key: SnapshotKey, parts: ReceivedSnapshot) {
+    pub(super) fn begin(&self, key: SnapshotKey, snapshot: ReceivedSnapshot) {
         // A sender that starts again has abandoned its earlier snapshot.
         self.forget(key.0);
         let mut state = self.0.lock();
         if state.receiving.len() < INCOMING_SNAPSHOTS_MAX {
-            state.receiving.insert(key, parts);
+            state.receiving.insert(key, snapshot);
         }
     }
 
@@ -98,11 +98,11 @@ impl IncomingSnapshots {
     /// snapshot. So does a write error.
     pub(super) fn chunk(&self, key: SnapshotKey, number: u64, chunk: &[u8]) -> io::Result<()> {
         let mut state = self.0.lock();
-        if let Some(mut parts) = state.receiving.remove(&key)
-            && parts.chunks.len() == number
+        if let Some(mut snapshot) = state.receiving.remove(&key)
+            && snapshot.chunks.len() == number
         {
-            parts.chunks.push(chunk)?;
-            state.receiving.insert(key, parts);
+            snapshot.chunks.push(chunk)?;
+            state.receiving.insert(key, snapshot);
         }
         Ok(())
     }
@@ -111,9 +111,9 @@ impl IncomingSnapshots {
         let mut state = self.0.lock();
         match (state.receiving.remove(&key), state.installing) {
             (_, Some(own)) if own == key => SnapshotEnd::BeingInstalled,
-            (Some(parts), None) if parts.chunks.len() == chunks => {
+            (Some(snapshot), None) if snapshot.chunks.len() == chunks => {
                 state.installing = Some(key);
-                SnapshotEnd::Complete(Box::new(parts))
+                SnapshotEnd::Complete(Box::new(snapshot))
             }
             _ => SnapshotEnd::Rejected,
         }

@@ -139,10 +139,10 @@ impl Survey {
         };
         report.as_ref().is_none_or(|own| {
             // A member that is behind votes only if all members reply to it. See `bootstrap`.
-            let waits_for_ever = own.is_behind
+            let never_votes = own.is_behind
                 && self.names_removed_node(candidate)
                 && (own.voter_sets.is_empty() || self.names_removed_node(own));
-            own.last <= candidate.last && !waits_for_ever
+            own.last <= candidate.last && !never_votes
         })
     }
 
@@ -159,14 +159,14 @@ fn is_majority(voters: &BTreeSet<u64>, votes: impl Fn(&u64) -> bool) -> bool {
 impl<M: SnapshotMachine> GroupState<M> {
     /// Asks these nodes and this one. All other nodes count as removed.
     pub(super) async fn survey(&self, others: &[NodeId]) -> Survey {
-        let mut asking = Vec::new();
+        let mut calls = Vec::new();
         for node in others.iter().copied().chain([self.links.node()]) {
-            asking.push(async move {
+            calls.push(async move {
                 let report = timeout(REPLY_TIMEOUT, self.report_of(node)).await;
                 (node.0, report.ok().flatten())
             });
         }
-        let reports = futures::future::join_all(asking).await;
+        let reports = futures::future::join_all(calls).await;
         Survey {
             reports: reports.into_iter().collect(),
             members: self.members(),
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_left_alone_while_any_node_can_be_elected() {
+    fn majority_is_not_lost_while_any_node_can_be_elected() {
         // Only a learner has the entry that would add node 5.
         let (old, new): (&[u64], &[u64]) = (&[1, 2, 4], &[1, 2, 4, 5]);
         let reports = [report(8, &[old]), report(8, &[old]), report(9, &[old, new])];
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_with_a_lease_is_left_alone() {
+    fn majority_is_not_lost_while_a_leader_has_a_lease() {
         let leader = |voters: &[u64]| ReplicaReport {
             has_lease: true,
             ..report(9, &[voters])

@@ -23,12 +23,12 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 /// Submits commands to openraft in the order in which they were proposed.
 pub(super) async fn propose_in_order(
     raft: Raft,
-    mut steps: mpsc::UnboundedReceiver<ProposerRequest>,
+    mut requests: mpsc::UnboundedReceiver<ProposerRequest>,
 ) {
     // Keep the receivers, because openraft logs a complaint when one was dropped.
-    let mut answers = VecDeque::new();
-    while let Some(step) = steps.recv().await {
-        let command = match step {
+    let mut responses = VecDeque::new();
+    while let Some(request) = requests.recv().await {
+        let command = match request {
             ProposerRequest::Propose(command) => command,
             ProposerRequest::Barrier(taken) => {
                 // This request is queued after the batches. An error means that the group has
@@ -40,13 +40,13 @@ pub(super) async fn propose_in_order(
         };
         // On failure the command is dropped, which notifies its proposer.
         match raft.client_write_ff(command).await {
-            Ok(answer) => answers.push_back(answer),
+            Ok(response) => responses.push_back(response),
             Err(error) => tracing::debug!(%error, "dropped a batch: the replica group has stopped"),
         }
-        while let Some(front) = answers.front_mut()
+        while let Some(front) = responses.front_mut()
             && !matches!(front.try_recv(), Err(TryRecvError::Empty))
         {
-            answers.pop_front();
+            responses.pop_front();
         }
     }
 }

@@ -191,9 +191,9 @@ impl<M: SnapshotMachine> GroupState<M> {
         {
             // Clear the flag and propose the deferred batches under one lock, so that they keep
             // their order.
-            let mut asked = self.deferred_proposals.lock();
+            let mut deferred = self.deferred_proposals.lock();
             self.transferring.store(false, Ordering::Release);
-            for (from, frame) in asked.drain(..) {
+            for (from, frame) in deferred.drain(..) {
                 self.propose_for(from, &frame);
             }
         }
@@ -371,15 +371,18 @@ mod tests {
     }
 
     #[test]
-    fn a_permit_is_shown_in_the_election_that_it_was_given_for() {
+    fn vote_request_carries_the_permit_only_in_its_election() {
         let permit = permit(None);
-        let shown = |term| {
+        let round_trip = |term| {
             let request = VoteRequest::new(Vote::new(term, 2), None);
             let body = permit.write_vote(&request).expect("it can be written");
             read_vote(&body).expect("it can be read")
         };
-        assert_eq!(shown(5), (VoteRequest::new(Vote::new(5, 2), None), Some(4)));
-        assert_eq!(shown(6).1, None);
+        assert_eq!(
+            round_trip(5),
+            (VoteRequest::new(Vote::new(5, 2), None), Some(4))
+        );
+        assert_eq!(round_trip(6).1, None);
     }
 
     #[test]

@@ -27,20 +27,20 @@ use crate::links::{Links, PeerStatus};
 const FRAME_BYTES_MAX: usize = 576 << 20;
 const READ_BYTES: usize = 256 << 10;
 
-pub(super) async fn listen(links: Weak<Links>, terms: LinkConfig, peers: Arc<Peers>) {
+pub(super) async fn listen(links: Weak<Links>, config: LinkConfig, peers: Arc<Peers>) {
     let streams = Arc::new(IncomingStreams::default());
     let unanswered = Arc::new(UnansweredHandshakes::default());
     loop {
         if links.strong_count() == 0 {
             return;
         }
-        match time::timeout(Duration::from_secs(1), terms.network.accept()).await {
+        match time::timeout(Duration::from_secs(1), config.network.accept()).await {
             Ok(Ok((stream, address))) => {
-                let (links, terms) = (links.clone(), terms.clone());
+                let (links, config) = (links.clone(), config.clone());
                 let (peers, streams) = (Arc::clone(&peers), Arc::clone(&streams));
                 let unanswered = Arc::clone(&unanswered);
                 tokio::spawn(async move {
-                    match serve(links, stream, &terms, &peers, &streams).await {
+                    match serve(links, stream, &config, &peers, &streams).await {
                         Err(LinkError::Unanswered) => unanswered.report(address),
                         // The dialer gave up, or only checked that the port is open.
                         Err(LinkError::Io(error))
@@ -72,7 +72,7 @@ pub(super) async fn listen(links: Weak<Links>, terms: LinkConfig, peers: Arc<Pee
 async fn serve(
     links: Weak<Links>,
     stream: Securing<'static>,
-    terms: &LinkConfig,
+    config: &LinkConfig,
     peers: &Peers,
     streams: &IncomingStreams,
 ) -> Result<(), LinkError> {
@@ -80,10 +80,10 @@ async fn serve(
     let accepting = async {
         let mut stream = stream.await?;
         let (from, version) =
-            handshake::accept(&mut stream, terms.me, &terms.secret, VERSIONS).await?;
-        terms.identity.admit_version(version)?;
+            handshake::accept(&mut stream, config.me, &config.secret, VERSIONS).await?;
+        config.identity.admit_version(version)?;
         let role = HandshakeRole::Acceptor(from);
-        let claim = identity_exchange::exchange(&mut stream, &terms.identity, role).await?;
+        let claim = identity_exchange::exchange(&mut stream, &config.identity, role).await?;
         Ok((stream, from, claim))
     };
     let (mut stream, from, claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
@@ -117,13 +117,13 @@ async fn serve(
                 drop(links);
                 let peer = peers.get(to).filter(|_| known == PeerStatus::Member);
                 let peer = peer.ok_or(LinkError::NoRelay)?;
-                return relay::forward(stream, &buffer, from, &peer, terms).await;
+                return relay::forward(stream, &buffer, from, &peer, config).await;
             }
             frames.push(frame);
         }
-        let mut is_heard = true;
+        let mut is_newest = true;
         links.run_turn(&mut || {
-            is_heard = frames.drain(..).all(|frame| {
+            is_newest = frames.drain(..).all(|frame| {
                 let incoming = incoming.get_or_insert_with(|| streams.begin(&links, from, number));
                 incoming.if_newest(|| match known {
                     _ if frame.is_empty() => {}
@@ -134,7 +134,7 @@ async fn serve(
                 })
             });
         });
-        if !is_heard {
+        if !is_newest {
             return Ok(());
         }
         // Reply to any data, not only to heartbeats, because a busy link sends none.
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_is_put_together_around_others_and_has_a_limit() {
+    fn frame_is_reassembled_around_urgent_frames_and_has_a_size_limit() {
         let (mut buffer, mut pieces) = (BytesMut::new(), BytesMut::new());
         for (flags, text) in [
             (MORE_PIECES, "la"),

@@ -22,28 +22,28 @@ const REDIAL_AFTER_MAX: Duration = Duration::from_secs(1);
 pub(super) async fn maintain_link(
     links: Weak<Links>,
     peer: Arc<Peer>,
-    terms: LinkConfig,
+    config: LinkConfig,
     others: Arc<Peers>,
 ) {
     let mut pause = REDIAL_AFTER_MIN;
-    let mut told = String::new();
+    let mut last_logged = String::new();
     let mut next = None;
     while !peer.is_closed() && links.strong_count() > 0 {
-        let way = match next.take() {
+        let path = match next.take() {
             Some(stream) => Ok(LinkPath::Direct(stream)),
-            None => relay::connect(&peer, &terms, &others).await,
+            None => relay::connect(&peer, &config, &others).await,
         };
-        match way {
+        match path {
             // The first frame on this stream would end the link of the `Peer` that replaced this
             // one.
             Ok(_) if peer.is_closed() => return,
-            Ok(way) => {
-                told.clear();
+            Ok(path) => {
+                last_logged.clear();
                 pause = REDIAL_AFTER_MIN;
-                let through = way.relay_node().map(|node| node.0);
+                let through = path.relay_node().map(|node| node.0);
                 let (node, address) = (peer.node.0, &peer.address);
                 tracing::info!(node, address, through, "cluster link is up");
-                next = write_link(&links, &peer, way, &terms).await;
+                next = write_link(&links, &peer, path, &config).await;
                 tracing::warn!(node, address, through, "cluster link is down");
                 if next.is_some() {
                     continue;
@@ -51,14 +51,14 @@ pub(super) async fn maintain_link(
             }
             Err(error) => {
                 let why = error.to_string();
-                if why != told {
+                if why != last_logged {
                     tracing::warn!(
                         node = peer.node.0,
                         address = peer.address,
                         why,
                         "failed to connect to cluster node"
                     );
-                    told = why;
+                    last_logged = why;
                 }
             }
         }
@@ -73,25 +73,25 @@ pub(super) async fn maintain_link(
 async fn write_link(
     links: &Weak<Links>,
     peer: &Arc<Peer>,
-    way: LinkPath,
-    terms: &LinkConfig,
+    path: LinkPath,
+    config: &LinkConfig,
 ) -> Option<Box<dyn LinkStream>> {
-    let is_relayed = way.relay_node().is_some();
+    let is_relayed = path.relay_node().is_some();
     peer.is_relayed.store(is_relayed, Ordering::Release);
     peer.set_up(true);
     if let Some(links) = links.upgrade() {
         links.went_up(peer.node);
     }
-    let (mut read, mut write) = tokio::io::split(way.into_stream());
+    let (mut read, mut write) = tokio::io::split(path.into_stream());
     let echo = async {
-        let mut beat = [0; 1];
+        let mut byte = [0; 1];
         let mut is_ignored = false;
         loop {
-            match time::timeout(SILENCE_MAX, read.read(&mut beat)).await {
+            match time::timeout(SILENCE_MAX, read.read(&mut byte)).await {
                 Ok(Ok(count)) if count > 0 => *peer.echoed_at.lock() = Instant::now(),
                 _ => return,
             }
-            let why = match beat[0] {
+            let why = match byte[0] {
                 ECHO_UNKNOWN => "this node has not been admitted to its cluster yet",
                 ECHO_REMOVED => "this node was removed from its cluster",
                 _ => {
@@ -135,9 +135,9 @@ async fn write_link(
             }
         }
     };
-    let straight = async {
+    let direct = async {
         match is_relayed {
-            true => relay::await_direct(peer, terms).await,
+            true => relay::await_direct(peer, config).await,
             false => std::future::pending().await,
         }
     };
@@ -145,7 +145,7 @@ async fn write_link(
         () = echo => None,
         () = peer.flooded.notified() => None,
         () = writing => None,
-        stream = straight => Some(stream),
+        stream = direct => Some(stream),
     };
     peer.set_up(false);
     if let Some(links) = links.upgrade() {

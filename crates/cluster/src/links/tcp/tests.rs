@@ -60,9 +60,10 @@ async fn node(number: u64) -> io::Result<Node> {
 }
 
 #[tokio::test]
-async fn a_node_that_keeps_silent_and_has_no_relay_is_dialled_again() -> io::Result<()> {
-    let (here, silent) = (node(1).await?, TcpListener::bind("127.0.0.1:0").await?);
-    here.transport
+async fn unresponsive_node_without_a_relay_is_dialled_again() -> io::Result<()> {
+    let (local, silent) = (node(1).await?, TcpListener::bind("127.0.0.1:0").await?);
+    local
+        .transport
         .set_peer(NodeId(2), &silent.local_addr()?.to_string());
     let _first = silent.accept().await?;
     time::timeout(4 * HANDSHAKE_TIME_MAX, silent.accept()).await??;
@@ -70,22 +71,22 @@ async fn a_node_that_keeps_silent_and_has_no_relay_is_dialled_again() -> io::Res
 }
 
 #[tokio::test]
-async fn a_silent_relay_does_not_keep_the_next_one_from_being_asked() -> Result<(), LinkError> {
-    let (here, there) = (node(1).await?, node(2).await?);
-    let (terms, relays) = (&here.transport.config, Peers::default());
+async fn unresponsive_relay_does_not_block_the_next_relay() -> Result<(), LinkError> {
+    let (local, remote) = (node(1).await?, node(2).await?);
+    let (config, relays) = (&local.transport.config, Peers::default());
     let mut silent = Vec::new();
     for number in [2, 3] {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let mut relay = Peer::new(NodeId(2), there.address.clone());
-        relay.dial(terms).await?;
+        let mut relay = Peer::new(NodeId(2), remote.address.clone());
+        relay.dial(config).await?;
         relay.set_up(true);
         relay.address = listener.local_addr()?.to_string();
         relays.0.write().insert(NodeId(number), Arc::new(relay));
         silent.push(listener);
     }
     // Another node answers at its address, so the direct connection fails at once.
-    let target = Peer::new(NodeId(4), there.address.clone());
-    let mut connecting = std::pin::pin!(crate::links::relay::connect(&target, terms, &relays));
+    let target = Peer::new(NodeId(4), remote.address.clone());
+    let mut connecting = std::pin::pin!(crate::links::relay::connect(&target, config, &relays));
     let both = async { tokio::try_join!(silent[0].accept(), silent[1].accept()) };
     let ((one, _), (other, _)) = tokio::select! {
         both = both => both?,
@@ -113,55 +114,57 @@ impl Service for RecordingService {
     }
 }
 
-async fn send_message(stream: &mut Box<dyn LinkStream>, word: &str) -> io::Result<()> {
-    let frame = Frame::write(LinkFrameKind::Message, StreamId(0), 0, word.as_bytes());
+async fn send_message(stream: &mut Box<dyn LinkStream>, text: &str) -> io::Result<()> {
+    let frame = Frame::write(LinkFrameKind::Message, StreamId(0), 0, text.as_bytes());
     let length = (frame.len() as u32).to_le_bytes();
     stream.write_all(&[&length, &frame[..]].concat()).await
 }
 
 #[tokio::test]
-async fn what_comes_late_on_a_way_that_was_left_does_not_pass_the_new_one() -> Result<(), LinkError>
-{
-    let (here, there) = (node(1).await?, node(2).await?);
-    let (hearing, mut heard) = mpsc::unbounded_channel();
-    let service: Arc<dyn Service> = Arc::new(RecordingService(hearing));
-    here.links.serve(Arc::downgrade(&service));
-    let (peer, terms) = (Peer::new(NodeId(1), here.address), &there.transport.config);
-    let mut used = peer.dial(terms).await?;
-    let unused = peer.dial(terms).await?;
-    let mut new = peer.dial(terms).await?;
-    let mut words = Vec::new();
+async fn late_frame_on_a_replaced_stream_is_dropped() -> Result<(), LinkError> {
+    let (local, remote) = (node(1).await?, node(2).await?);
+    let (sender, mut received) = mpsc::unbounded_channel();
+    let service: Arc<dyn Service> = Arc::new(RecordingService(sender));
+    local.links.serve(Arc::downgrade(&service));
+    let (peer, config) = (
+        Peer::new(NodeId(1), local.address),
+        &remote.transport.config,
+    );
+    let mut used = peer.dial(config).await?;
+    let unused = peer.dial(config).await?;
+    let mut new = peer.dial(config).await?;
+    let mut texts = Vec::new();
 
     send_message(&mut used, "first").await?;
-    words.extend(heard.recv().await);
+    texts.extend(received.recv().await);
     send_message(&mut new, "second").await?;
-    words.extend(heard.recv().await);
+    texts.extend(received.recv().await);
     for mut old in [used, unused] {
         send_message(&mut old, "late").await?;
         old.shutdown().await?;
         old.read_to_end(&mut Vec::new()).await?;
     }
     send_message(&mut new, "third").await?;
-    while words.last().is_some_and(|word| word != "third") {
-        words.extend(heard.recv().await);
+    while texts.last().is_some_and(|text| text != "third") {
+        texts.extend(received.recv().await);
     }
-    assert_eq!(words, ["first", "down", "second", "third"]);
+    assert_eq!(texts, ["first", "down", "second", "third"]);
     Ok(())
 }
 
 #[tokio::test]
-async fn what_was_asked_while_the_other_node_had_no_way_back_is_given_up() -> io::Result<()> {
-    let (here, there) = (node(1).await?, node(2).await?);
+async fn calls_fail_if_the_peer_had_no_link_to_reply_on() -> io::Result<()> {
+    let (local, remote) = (node(1).await?, node(2).await?);
     let group = Arc::new(DownCounter::default());
     let inbound: Weak<dyn GroupHandler> =
         Arc::downgrade(&(Arc::clone(&group) as Arc<dyn GroupHandler>));
-    here.links.register(StreamId(1), inbound);
-    there.transport.set_peer(NodeId(1), &here.address);
+    local.links.register(StreamId(1), inbound);
+    remote.transport.set_peer(NodeId(1), &local.address);
     group.wait_for(1).await;
     // The incoming stream ends and begins again. Both events fail the pending calls.
-    there.transport.remove_peer(NodeId(1));
+    remote.transport.remove_peer(NodeId(1));
     group.wait_for(2).await;
-    there.transport.set_peer(NodeId(1), &here.address);
+    remote.transport.set_peer(NodeId(1), &local.address);
     group.wait_for(3).await;
     Ok(())
 }
@@ -179,12 +182,12 @@ impl GroupHandler for RecordingGroup {
 
 #[tokio::test]
 async fn a_vote_overtakes_a_large_frame_which_arrives_once_and_in_order() -> io::Result<()> {
-    let (here, there) = (node(1).await?, node(2).await?);
+    let (local, remote) = (node(1).await?, node(2).await?);
     let (sender, mut received) = mpsc::unbounded_channel();
     let group: Arc<dyn GroupHandler> = Arc::new(RecordingGroup(sender));
-    there.links.register(StreamId(1), Arc::downgrade(&group));
-    here.transport.set_peer(NodeId(2), &there.address);
-    while !here.links.is_up(NodeId(2)) {
+    remote.links.register(StreamId(1), Arc::downgrade(&group));
+    local.transport.set_peer(NodeId(2), &remote.address);
+    while !local.links.is_up(NodeId(2)) {
         time::sleep(Duration::from_millis(1)).await;
     }
     let large = Vec::from_iter((0..1_000_000_u32).map(|at| (at % 251) as u8));
@@ -194,7 +197,7 @@ async fn a_vote_overtakes_a_large_frame_which_arrives_once_and_in_order() -> io:
         (LinkFrameKind::Propose, 2, &large[..9]),
         (LinkFrameKind::Vote, 3, &large[..9]),
     ] {
-        assert!(here.links.send(NodeId(2), kind, StreamId(1), number, body));
+        assert!(local.links.send(NodeId(2), kind, StreamId(1), number, body));
     }
     let mut frames = Vec::new();
     while frames.len() < 3 {

@@ -8,7 +8,7 @@ fn mutated_frames_never_panic_a_member() {
 }
 
 #[test]
-fn a_member_drops_invalid_messages_and_goes_on() {
+fn member_drops_invalid_messages_and_keeps_running() {
     let (start, first) = (id(0, 0, 0), id(1, 2, 1));
     let oversized = [vec![2, LinkFrameKind::Propose as u8, 200], vec![0; 200]].concat();
     let invalid = [

@@ -95,7 +95,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             let is_last = entries.peek().is_none();
             let is_early = self.parallel_writes().begin(&state, &entry);
             // The journal reports in order, so the last record's callback covers all before it.
-            let then: LogDone = match callback.take_if(|_| is_last && !is_early) {
+            let done: LogDone = match callback.take_if(|_| is_last && !is_early) {
                 Some(callback) => Box::new(move |result| {
                     callback.log_io_completed(result.map(|_| ()));
                 }),
@@ -105,7 +105,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
                 }
                 None => Box::new(|_| {}),
             };
-            self.append_entry(&mut state, entry, then)
+            self.append_entry(&mut state, entry, done)
                 .map_err(|error| StorageIOError::write_logs(&error))?;
         }
         let void = mem::take(&mut state.discarded);

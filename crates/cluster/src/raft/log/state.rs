@@ -77,13 +77,13 @@ impl RaftLogState {
     /// would leave a gap.
     pub(crate) fn put(&mut self, entry: Entry, at: Option<Position>) -> bool {
         let first = self.first_index();
-        let Some(place) = entry.log_id.index.checked_sub(first) else {
+        let Some(offset) = entry.log_id.index.checked_sub(first) else {
             return false;
         };
-        if place as usize > self.entries.len() {
+        if offset as usize > self.entries.len() {
             return false;
         }
-        self.discarded.extend(self.entries.drain(place as usize..));
+        self.discarded.extend(self.entries.drain(offset as usize..));
         self.entries.push_back(LoggedEntry { entry, at });
         true
     }
@@ -96,9 +96,9 @@ impl RaftLogState {
     }
 
     /// Removes the entries up to this one, and keeps the membership as of that entry.
-    pub(crate) fn purge(&mut self, upto: LogId) {
+    pub(crate) fn purge(&mut self, up_to: LogId) {
         while let Some(logged) = self.entries.front()
-            && logged.entry.log_id.index <= upto.index
+            && logged.entry.log_id.index <= up_to.index
         {
             if let EntryPayload::Membership(members) = &logged.entry.payload {
                 let log_id = Some(logged.entry.log_id);
@@ -107,8 +107,8 @@ impl RaftLogState {
             }
             self.discarded.extend(self.entries.pop_front());
         }
-        if self.purged.is_none_or(|purged| purged.index < upto.index) {
-            self.purged = Some(upto);
+        if self.purged.is_none_or(|purged| purged.index < up_to.index) {
+            self.purged = Some(up_to);
         }
     }
 

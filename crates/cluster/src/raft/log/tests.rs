@@ -30,7 +30,7 @@ fn voted(vote: Vote) -> RaftLogState {
 }
 
 #[test]
-fn a_member_that_led_when_it_stopped_does_not_lead_on() {
+fn restarted_leader_resigns() {
     let mut state = voted(Vote::new_committed(3, 1));
     state.resign(NodeId(1));
     assert_eq!(state.vote, Some(Vote::new(3, 1)));
@@ -49,7 +49,7 @@ fn members(index: u64, nodes: [u64; 3]) -> StoredMembership {
 }
 
 #[test]
-fn the_members_of_an_installed_state_are_saved_and_older_ones_do_not_replace_them() {
+fn members_of_an_installed_snapshot_are_saved_and_not_replaced_by_older_ones() {
     let mut state = voted(Vote::new(3, 1));
     assert_eq!(state.save(None).membership, StoredMembership::default());
     state.note_members(members(7, [1, 2, 3]));
@@ -94,7 +94,7 @@ async fn the_commit_index_advances_before_entries_are_applied() {
 
 /// The record of an installed snapshot may be recycled with its file as soon as it is written.
 #[test]
-fn what_is_saved_while_an_installed_state_is_noted_stands_for_that_state() {
+fn checkpoint_covers_a_snapshot_whose_record_is_not_durable_yet() {
     let disk = Arc::new(Unsynced);
     let log = RaftLog::new(
         StreamId(1),
@@ -103,17 +103,17 @@ fn what_is_saved_while_an_installed_state_is_noted_stands_for_that_state() {
         disk.clone(),
     );
     let installed = LogId::new(LeaderId::new(2, 2), 40);
-    let noting = std::pin::pin!(log.installed(installed, members(7, [1, 2, 3])));
+    let recording = std::pin::pin!(log.installed(installed, members(7, [1, 2, 3])));
     let waker = std::task::Waker::noop();
-    let noted = noting.poll(&mut std::task::Context::from_waker(waker));
-    assert!(noted.is_pending());
+    let recorded = recording.poll(&mut std::task::Context::from_waker(waker));
+    assert!(recorded.is_pending());
     let saved = log.0.state.lock().save(Some(5));
     assert_eq!(saved.covered, Some(installed));
     assert_eq!(saved.membership, members(7, [1, 2, 3]));
 }
 
 #[test]
-fn nothing_vouches_for_a_state_that_has_arrived_until_it_is_installed() {
+fn log_covers_a_received_snapshot_only_once_it_is_installed() {
     for is_installed in [true, false] {
         let disk = Arc::new(Unsynced);
         let log = RaftLog::new(StreamId(1), voted(Vote::new(3, 1)), disk.clone(), disk);

@@ -50,27 +50,27 @@ impl InflightAppend {
     /// new call.
     pub(in crate::raft) fn resume_or_start(
         request: &Request,
-        under_way: Option<Self>,
+        in_flight: Option<Self>,
         links: &Arc<Links>,
         to: NodeId,
     ) -> Result<Self, Unreachable> {
         let (now, previous, last) = (Instant::now(), request.prev_log_id, last_of(request));
-        let serves = |own: &Self| {
+        let is_reusable = |own: &Self| {
             own.previous == previous
                 && own.last <= last
                 && now < own.awaited_at + UNAWAITED_TIME_MAX
                 && own.breaks == links.breaks()
         };
-        if let Some(own) = under_way.filter(serves) {
+        if let Some(own) = in_flight.filter(is_reusable) {
             return Ok(Self {
                 awaited_at: now,
                 ..own
             });
         }
-        let (call, answer) = links.register_call(to)?;
+        let (call, reply) = links.register_call(to)?;
         Ok(Self {
             call,
-            reply: answer,
+            reply,
             since: now,
             previous,
             last,
@@ -95,14 +95,14 @@ impl InflightAppend {
     /// answered.
     pub(in crate::raft) fn interpret(
         &self,
-        answer: AppendEntriesResponse<u64>,
+        reply: AppendEntriesResponse<u64>,
         request: &Request,
     ) -> AppendEntriesResponse<u64> {
-        match answer {
+        match reply {
             AppendEntriesResponse::Success if self.last < last_of(request) => {
                 AppendEntriesResponse::PartialSuccess(self.last)
             }
-            answer => answer,
+            reply => reply,
         }
     }
 }
