@@ -33,7 +33,8 @@ impl FollowerAcks {
     pub(super) fn has_quorum(
         &self,
         voters: &BTreeSet<u64>,
-        (leader, term): (u64, u64),
+        leader: u64,
+        term: u64,
         lease: Duration,
     ) -> bool {
         let acks = self.0.lock();
@@ -53,10 +54,10 @@ mod tests {
     fn only_voters_count_in_their_term_and_within_the_lease() {
         let (followers, voters) = (FollowerAcks::default(), BTreeSet::from([1, 2, 3]));
         followers.accepted(4, 7, Instant::now());
-        assert!(!followers.has_quorum(&voters, (1, 7), Duration::MAX));
+        assert!(!followers.has_quorum(&voters, 1, 7, Duration::MAX));
         followers.accepted(2, 7, Instant::now());
-        assert!(followers.has_quorum(&voters, (1, 7), Duration::MAX));
-        assert!(!followers.has_quorum(&voters, (1, 8), Duration::MAX));
-        assert!(!followers.has_quorum(&voters, (1, 7), Duration::ZERO));
+        assert!(followers.has_quorum(&voters, 1, 7, Duration::MAX));
+        assert!(!followers.has_quorum(&voters, 1, 8, Duration::MAX));
+        assert!(!followers.has_quorum(&voters, 1, 7, Duration::ZERO));
     }
 }

@@ -93,7 +93,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             return Err(batch);
         };
         if leader != self.links.node() {
-            return self.forward((leader, term), number, batch);
+            return self.forward(leader, term, number, batch);
         }
         if self.is_transferring() || !self.forwarded.lock().is_empty() {
             return Err(batch);
@@ -112,7 +112,8 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     fn forward(
         &self,
-        (to, term): (NodeId, u64),
+        to: NodeId,
+        term: u64,
         number: u64,
         batch: Batch<M::Context>,
     ) -> Result<(), Batch<M::Context>> {

@@ -160,7 +160,9 @@ impl<M: SnapshotMachine> GroupState<M> {
             Ok(SnapshotPiece::Chunk { number, bytes }) => {
                 self.incoming_snapshots.chunk(key, number, &bytes)
             }
-            Ok(SnapshotPiece::End { chunks }) => return self.on_snapshot_end(key, chunks),
+            Ok(SnapshotPiece::End { chunks }) => {
+                return self.on_snapshot_end(from, frame.number, chunks);
+            }
             Err(error) => return log_decode_error(from, &error),
         };
         if let Err(error) = stored {
@@ -168,7 +170,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
     }
 
-    fn on_snapshot_end(self: Arc<Self>, (from, number): (NodeId, u64), chunks: u64) {
+    fn on_snapshot_end(self: Arc<Self>, from: NodeId, number: u64, chunks: u64) {
         let received = match self.incoming_snapshots.end((from, number), chunks) {
             SnapshotEnd::Complete(received) => received,
             SnapshotEnd::BeingInstalled => return,

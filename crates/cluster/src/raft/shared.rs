@@ -206,13 +206,10 @@ impl<M: SnapshotMachine> GroupState<M> {
             return false;
         };
         let members = Arc::clone(&raft.server_metrics().borrow().membership_config);
-        let (leader, lease) = (
-            (self.links.node().0, term),
-            Duration::from_millis(self.lease_ms),
-        );
+        let (leader, lease) = (self.links.node().0, Duration::from_millis(self.lease_ms));
         // During a membership change, both voter sets need a majority.
         let mut sets = members.membership().get_joint_config().iter();
-        sets.all(|voters| self.followers.has_quorum(voters, leader, lease))
+        sets.all(|voters| self.followers.has_quorum(voters, leader, term, lease))
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
