@@ -20,13 +20,13 @@
 //! called the *machine index*.
 
 mod adapter;
+mod announcement;
 mod bootstrap;
 mod control;
 mod conversion;
 mod divergence;
 mod election;
 mod encoding;
-mod followers;
 mod force_new_cluster;
 mod former_leaders;
 mod forwarding;
@@ -34,6 +34,8 @@ mod forwarding;
 pub mod fuzz;
 mod group;
 mod inbound;
+mod latest;
+mod lease;
 mod log;
 mod log_retention;
 mod membership;
@@ -45,9 +47,11 @@ mod replay;
 mod restart;
 mod shared;
 mod snapshot_receive;
+mod spool;
 mod survey;
 mod tasks;
 mod transfer;
+mod transfer_state;
 mod types;
 mod validation;
 mod workarounds;

@@ -17,11 +17,12 @@ use openraft::{Config, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOErr
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::forwarding::PendingProposal;
 use super::log::RaftLog;
 use super::network::Network;
-use super::pending::{PendingProposal, ProposalOutcome, Proposer};
-use super::shared::GroupState;
-use super::snapshot_receive::Spool;
+use super::pending::{ProposalOutcome, Proposer};
+use super::shared::{AppliedSender, GroupState, MachineRole};
+use super::spool::Spool;
 use super::types::{
     Command, Entry, LogId, Raft, SnapshotContent, SnapshotMeta, SnapshotSource, StorageError,
     StoredMembership, TypeConfig,
@@ -35,9 +36,6 @@ const LOCAL_WRITE_POLL: Duration = Duration::from_millis(1);
 /// How long a member waits while `StateMachine::awaits_dependencies` is true.
 const DEPENDENCIES_TIMEOUT: Duration = Duration::from_secs(5);
 const DEPENDENCIES_POLL: Duration = Duration::from_millis(5);
-
-/// Publishes the last applied entry.
-pub(super) type AppliedSender = watch::Sender<Option<LogId>>;
 
 /// The state machine that openraft drives. It tracks the last applied entry and the membership.
 pub(super) struct Adapter {
@@ -70,14 +68,6 @@ pub(super) trait Applier: SnapshotSource {
     /// Replaces the machine's state by a snapshot. Blocks.
     fn install(&self, index: u64, chunks: Spool) -> Result<(), String>;
     fn set_applied_index(&self, index: u64);
-}
-
-/// The role that the state machine was last given.
-#[derive(Debug, Default)]
-pub(super) struct MachineRole {
-    pub(super) leading: bool,
-    /// The latest term in which this node was the leader and an entry of that term was applied.
-    pub(super) own_term: u64,
 }
 
 impl<M: SnapshotMachine> GroupState<M> {
@@ -117,7 +107,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         self.update_machine_role(&mut role);
         let mut proposer = None;
         if let Some(command) = command {
-            proposer = take_source::<M>(&command);
+            proposer = take_proposer::<M>(&command);
             self.apply_batch(id, command, &role, &mut proposer);
         }
         drop(role);

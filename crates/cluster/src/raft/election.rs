@@ -15,7 +15,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::ServerState;
-use parking_lot::Mutex;
 use rand::RngExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -33,21 +32,6 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The timeout doubles after each failed election, at most this many times, in case a disk needs
 /// longer to sync a vote than an election lasts.
 const BACKOFF_DOUBLINGS_MAX: u32 = 4;
-
-/// When this member last had contact with a leader.
-#[derive(Default)]
-pub(super) struct LastContact(Mutex<Option<Instant>>);
-
-impl LastContact {
-    /// Records a message from a leader, or a vote that this member granted.
-    pub(super) fn record(&self) {
-        *self.0.lock() = Some(Instant::now());
-    }
-
-    pub(super) fn get(&self) -> Option<Instant> {
-        *self.0.lock()
-    }
-}
 
 /// Draws a new random timeout for each wait.
 struct ElectionTimeout {

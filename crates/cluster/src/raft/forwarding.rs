@@ -16,60 +16,48 @@
 //! (`links::incoming`).
 
 use std::ops::RangeBounds;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
-use tokio::sync::oneshot;
+use bytes::{Buf, Bytes};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::pending::{PendingProposal, Proposer};
+use super::pending::{ForwardedBatch, HeldBatch, ProposalOutcome, Proposer, ProposerRequest};
 use super::shared::GroupState;
 use super::types::Command;
+use super::validation;
 use crate::group::{Batch, NodeId};
 use crate::links::{Frame, LinkFrameKind};
 use crate::machine::{Abandoned, SnapshotMachine};
 
-/// A batch that waits for a leader.
-pub(super) struct HeldBatch<C> {
-    number: u64,
-    pub(super) batch: Batch<C>,
+/// A proposal that ends exactly once: it is applied, refused, or dropped with the group.
+pub(super) struct PendingProposal<M: SnapshotMachine> {
+    group: Weak<GroupState<M>>,
+    proposer: Mutex<Option<Proposer<M::Context>>>,
 }
 
-/// A batch that was sent to the leader and awaits its outcome.
-pub(super) struct ForwardedBatch<C> {
-    pub(super) payload: Bytes,
-    pub(super) contexts: Vec<C>,
-    to: NodeId,
-    term: u64,
-    pub(super) since: Instant,
-}
+impl<M: SnapshotMachine> PendingProposal<M> {
+    pub(super) fn new(group: Weak<GroupState<M>>, proposer: Proposer<M::Context>) -> Self {
+        Self {
+            group,
+            proposer: Mutex::new(Some(proposer)),
+        }
+    }
 
-impl<C> From<ForwardedBatch<C>> for Proposer<C> {
-    fn from(
-        ForwardedBatch {
-            payload, contexts, ..
-        }: ForwardedBatch<C>,
-    ) -> Self {
-        Self::Local { payload, contexts }
+    /// Takes the proposer. The caller must then report the outcome to it.
+    pub(super) fn take(&self) -> Option<Proposer<M::Context>> {
+        self.proposer.lock().take()
     }
 }
 
-impl<C> From<Batch<C>> for Proposer<C> {
-    fn from(
-        Batch {
-            payload, contexts, ..
-        }: Batch<C>,
-    ) -> Self {
-        Self::Local { payload, contexts }
+impl<M: SnapshotMachine> Drop for PendingProposal<M> {
+    /// Refuses the proposal if its entry was removed from the log unapplied, or never appended.
+    fn drop(&mut self) {
+        if let (Some(group), Some(proposer)) = (self.group.upgrade(), self.take()) {
+            group.refuse(proposer, Abandoned::LeadershipLost);
+        }
     }
-}
-
-/// A request to the task that submits proposals to openraft in order.
-pub(super) enum ProposerRequest {
-    Propose(Command),
-    /// Signals when all earlier proposals are in the log.
-    Barrier(oneshot::Sender<()>),
 }
 
 impl<M: SnapshotMachine> GroupState<M> {
@@ -235,5 +223,51 @@ impl<M: SnapshotMachine> GroupState<M> {
         for batch in lost {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
         }
+    }
+
+    /// Proposes another node's batch, or replies that this node is not the leader.
+    pub(super) fn propose_for(&self, from: NodeId, frame: &Frame) {
+        let number = frame.number;
+        let (mut batch, leading) = (&frame.body[..], self.leading_term());
+        // A batch for an earlier term may have been abandoned, and later batches may have been
+        // committed by another leader since.
+        let is_stale =
+            frame.kind == LinkFrameKind::ProposeInTerm && batch.try_get_u64_le().ok() != leading;
+        if leading.is_none() || is_stale {
+            // The sender may know the new leader by now.
+            return self.send_outcome(from, number, &ProposalOutcome::NotLeader);
+        }
+        if let Err(error) = validation::check_size(batch, self.log.disk().record_bytes_max()) {
+            self.log_invalid(from, error);
+            return self.send_outcome(from, number, &ProposalOutcome::Refused);
+        }
+        let proposer = Proposer::Remote { node: from, number };
+        let pending = PendingProposal::new(self.this.clone(), proposer);
+        let payload = Bytes::copy_from_slice(batch);
+        self.send_to_raft(ProposerRequest::Propose(Command {
+            payload,
+            proposal: Some(Arc::new(pending)),
+        }));
+    }
+
+    /// Reports to its proposer that a proposal has failed.
+    pub(super) fn refuse(&self, proposer: Proposer<M::Context>, why: Abandoned) {
+        match proposer {
+            Proposer::Local { payload, contexts } => {
+                self.in_flight.fetch_sub(1, Ordering::AcqRel);
+                self.machine.abandon(payload, contexts, why);
+                self.notify_observer();
+            }
+            Proposer::Remote { node, number } => {
+                self.send_outcome(node, number, &ProposalOutcome::Refused)
+            }
+        }
+    }
+
+    /// Sends another node the outcome of its batch.
+    pub(super) fn send_outcome(&self, node: NodeId, number: u64, outcome: &ProposalOutcome) {
+        let body = outcome.write();
+        self.links
+            .send(node, LinkFrameKind::Outcome, self.stream, number, &body);
     }
 }

@@ -23,10 +23,10 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use storage::{FileId, Position, StreamId};
 
+use super::announcement::Announcement;
 use super::control::{self, ControlRecord};
 use super::encoding::Encoded;
 use super::network::SnapshotPiece;
-use super::non_member::Announcement;
 use super::types::{
     Command, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };

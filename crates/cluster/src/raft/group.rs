@@ -9,21 +9,20 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
 
+use super::announcement::NonMemberView;
 use super::bootstrap::{Bootstrap, InitialMemberFlag};
-use super::election::LastContact;
-use super::followers::FollowerAcks;
 use super::force_new_cluster;
-use super::forwarding::HeldBatch;
+use super::latest::Latest;
+use super::lease::{FollowerAcks, LastContact};
 use super::log::{LogDisk, LogObserver, RaftLog};
 use super::log_retention::LogRetention;
-use super::non_member::NonMemberView;
 use super::options::{RaftTimeouts, StartMode};
+use super::pending::HeldBatch;
 use super::replay::ReplayedLog;
-use super::restart::Latest;
 use super::shared::GroupState;
 use super::snapshot_receive::IncomingSnapshots;
 use super::survey::{Survey, SurveyResult};
-use super::transfer::TransferPermit;
+use super::transfer_state::TransferPermit;
 use crate::group::{
     AppliedObserver, Batch, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
     ReplicaGroup, Role,

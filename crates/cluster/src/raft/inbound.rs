@@ -3,23 +3,22 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::{Buf, Bytes};
 use openraft::Snapshot;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::announcement::Announcement;
 use super::bootstrap;
 use super::encoding::{self, Encoded, GroupStopped};
-use super::forwarding::{ForwardedBatch, ProposerRequest};
 use super::network::SnapshotPiece;
-use super::non_member::Announcement;
-use super::pending::{PendingProposal, ProposalOutcome, Proposer};
+use super::pending::{ForwardedBatch, ProposalOutcome};
 use super::shared::GroupState;
-use super::snapshot_receive::{ReceivedSnapshot, SnapshotEnd, Spool};
+use super::snapshot_receive::{ReceivedSnapshot, SnapshotEnd};
+use super::spool::Spool;
 use super::survey::SURVEY_PROBE;
-use super::transfer;
-use super::types::{Command, SnapshotContent, TypeConfig, Vote};
+use super::transfer_state;
+use super::types::{SnapshotContent, TypeConfig, Vote};
 use super::validation;
 use super::workarounds::forged;
 use crate::group::NodeId;
@@ -122,7 +121,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     fn on_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let (request, permit_term) = match transfer::read_vote(&frame.body) {
+        let (request, permit_term) = match transfer_state::read_vote(&frame.body) {
             Ok(read) => read,
             Err(error) => return log_decode_error(from, &error),
         };
@@ -232,31 +231,6 @@ impl<M: SnapshotMachine> GroupState<M> {
             true => deferred.push((from, frame)),
             false => self.propose_for(from, &frame),
         }
-    }
-
-    /// Proposes another node's batch, or replies that this node is not the leader.
-    pub(super) fn propose_for(&self, from: NodeId, frame: &Frame) {
-        let number = frame.number;
-        let (mut batch, leading) = (&frame.body[..], self.leading_term());
-        // A batch for an earlier term may have been abandoned, and later batches may have been
-        // committed by another leader since.
-        let is_stale =
-            frame.kind == LinkFrameKind::ProposeInTerm && batch.try_get_u64_le().ok() != leading;
-        if leading.is_none() || is_stale {
-            // The sender may know the new leader by now.
-            return self.send_outcome(from, number, &ProposalOutcome::NotLeader);
-        }
-        if let Err(error) = validation::check_size(batch, self.log.disk().record_bytes_max()) {
-            self.log_invalid(from, error);
-            return self.send_outcome(from, number, &ProposalOutcome::Refused);
-        }
-        let proposer = Proposer::Remote { node: from, number };
-        let pending = PendingProposal::new(self.this.clone(), proposer);
-        let payload = Bytes::copy_from_slice(batch);
-        self.send_to_raft(ProposerRequest::Propose(Command {
-            payload,
-            proposal: Some(Arc::new(pending)),
-        }));
     }
 
     fn on_outcome(self: Arc<Self>, from: NodeId, frame: &Frame) {

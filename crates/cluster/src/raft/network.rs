@@ -19,10 +19,10 @@ use storage::StreamId;
 use tokio::sync::mpsc;
 
 use super::encoding::{self, Encoded, GroupStopped};
-use super::followers::FollowerAcks;
+use super::lease::FollowerAcks;
 use super::log::RaftLog;
 use super::log_retention::LogRetention;
-use super::transfer::TransferPermit;
+use super::transfer_state::TransferPermit;
 use super::types::{SnapshotContent, SnapshotMeta, TypeConfig, Vote};
 use super::validation::{self, InvalidMessage};
 use super::workarounds::commit_notice::CommitNotices;

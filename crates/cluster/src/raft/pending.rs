@@ -1,15 +1,12 @@
-//! Tracks who proposed a batch until its entry is applied or refused, and reports the outcome.
-
-use std::sync::Weak;
-use std::sync::atomic::Ordering;
+//! The forms that a batch takes until its entry is applied or refused, and its outcome.
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use super::shared::GroupState;
-use crate::group::NodeId;
-use crate::links::{LinkFrameKind, OUTCOME_NOT_LEADER};
-use crate::machine::{Abandoned, SnapshotMachine};
+use super::types::Command;
+use crate::group::{Batch, NodeId};
+use crate::links::OUTCOME_NOT_LEADER;
 
 /// Who awaits the outcome of a proposal.
 pub(super) enum Proposer<C> {
@@ -19,33 +16,46 @@ pub(super) enum Proposer<C> {
     Remote { node: NodeId, number: u64 },
 }
 
-/// A proposal that ends exactly once: it is applied, refused, or dropped with the group.
-pub(super) struct PendingProposal<M: SnapshotMachine> {
-    group: Weak<GroupState<M>>,
-    proposer: Mutex<Option<Proposer<M::Context>>>,
+/// A batch that waits for a leader.
+pub(super) struct HeldBatch<C> {
+    pub(super) number: u64,
+    pub(super) batch: Batch<C>,
 }
 
-impl<M: SnapshotMachine> PendingProposal<M> {
-    pub(super) fn new(group: Weak<GroupState<M>>, proposer: Proposer<M::Context>) -> Self {
-        Self {
-            group,
-            proposer: Mutex::new(Some(proposer)),
-        }
-    }
+/// A batch that was sent to the leader and awaits its outcome.
+pub(super) struct ForwardedBatch<C> {
+    pub(super) payload: Bytes,
+    pub(super) contexts: Vec<C>,
+    pub(super) to: NodeId,
+    pub(super) term: u64,
+    pub(super) since: Instant,
+}
 
-    /// Takes the proposer. The caller must then report the outcome to it.
-    pub(super) fn take(&self) -> Option<Proposer<M::Context>> {
-        self.proposer.lock().take()
+impl<C> From<ForwardedBatch<C>> for Proposer<C> {
+    fn from(
+        ForwardedBatch {
+            payload, contexts, ..
+        }: ForwardedBatch<C>,
+    ) -> Self {
+        Self::Local { payload, contexts }
     }
 }
 
-impl<M: SnapshotMachine> Drop for PendingProposal<M> {
-    /// Refuses the proposal if its entry was removed from the log unapplied, or never appended.
-    fn drop(&mut self) {
-        if let (Some(group), Some(proposer)) = (self.group.upgrade(), self.take()) {
-            group.refuse(proposer, Abandoned::LeadershipLost);
-        }
+impl<C> From<Batch<C>> for Proposer<C> {
+    fn from(
+        Batch {
+            payload, contexts, ..
+        }: Batch<C>,
+    ) -> Self {
+        Self::Local { payload, contexts }
     }
+}
+
+/// A request to the task that submits proposals to openraft in order.
+pub(super) enum ProposerRequest {
+    Propose(Command),
+    /// Signals when all earlier proposals are in the log.
+    Barrier(oneshot::Sender<()>),
 }
 
 /// The leader's reply to a forwarded batch.
@@ -62,7 +72,7 @@ pub(super) enum ProposalOutcome {
 }
 
 impl ProposalOutcome {
-    fn write(&self) -> Vec<u8> {
+    pub(super) fn write(&self) -> Vec<u8> {
         match self {
             Self::Refused => vec![0],
             Self::Committed(result) => {
@@ -81,28 +91,5 @@ impl ProposalOutcome {
             Some(&OUTCOME_NOT_LEADER) => Self::NotLeader,
             _ => Self::Refused,
         }
-    }
-}
-
-impl<M: SnapshotMachine> GroupState<M> {
-    /// Reports to its proposer that a proposal has failed.
-    pub(super) fn refuse(&self, proposer: Proposer<M::Context>, why: Abandoned) {
-        match proposer {
-            Proposer::Local { payload, contexts } => {
-                self.in_flight.fetch_sub(1, Ordering::AcqRel);
-                self.machine.abandon(payload, contexts, why);
-                self.notify_observer();
-            }
-            Proposer::Remote { node, number } => {
-                self.send_outcome(node, number, &ProposalOutcome::Refused)
-            }
-        }
-    }
-
-    /// Sends another node the outcome of its batch.
-    pub(super) fn send_outcome(&self, node: NodeId, number: u64, outcome: &ProposalOutcome) {
-        let body = outcome.write();
-        self.links
-            .send(node, LinkFrameKind::Outcome, self.stream, number, &body);
     }
 }

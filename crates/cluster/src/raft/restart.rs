@@ -5,53 +5,15 @@
 //! the state machine and the batches in flight stay as they are.
 
 use std::mem;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
-
-use super::adapter::AppliedSender;
 use super::force_new_cluster;
-use super::options::RaftTimeouts;
 use super::shared::GroupState;
 use crate::machine::SnapshotMachine;
 
 const STOP_POLL: Duration = Duration::from_millis(5);
-
-/// A value that each restart replaces, and that is read without a lock. Earlier values are kept
-/// until the group is dropped.
-pub(super) struct Latest<T>(OnceLock<Box<(T, Latest<T>)>>);
-
-impl<T> Latest<T> {
-    pub(super) fn new() -> Self {
-        Self(OnceLock::new())
-    }
-
-    pub(super) fn get(&self) -> Option<&T> {
-        let (value, later) = &**self.0.get()?;
-        later.get().or(Some(value))
-    }
-
-    pub(super) fn set(&self, value: T) {
-        let mut entry = Box::new((value, Self::new()));
-        let mut slot = self;
-        while let Err(refused) = slot.0.set(entry) {
-            entry = refused;
-            slot = slot.0.get().map_or(slot, |taken| &taken.1);
-        }
-    }
-}
-
-/// What a restart needs of the running instance of openraft.
-#[derive(Default)]
-pub(super) struct Instance {
-    pub(super) times: RaftTimeouts,
-    /// Weak, because the log relies on the channel closing when the state machine fails.
-    pub(super) applied: Weak<AppliedSender>,
-    /// The tasks that watch this instance. They would report its stop as a failure.
-    pub(super) tasks: Vec<JoinHandle<()>>,
-}
 
 impl<M: SnapshotMachine> GroupState<M> {
     /// Makes this node the only member, in a term far above `known_term`. A failure stops the node,
@@ -93,20 +55,5 @@ impl<M: SnapshotMachine> GroupState<M> {
             raft.shutdown().await.map_err(|error| error.to_string())?;
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_value_that_was_set_last_is_read() {
-        let latest = Latest::new();
-        assert_eq!(latest.get(), None);
-        for value in 1..=3 {
-            latest.set(value);
-            assert_eq!(latest.get(), Some(&value));
-        }
     }
 }

@@ -1,32 +1,29 @@
 //! The state of a replica group on this node, shared by its handle, its tasks and its links.
 //!
-//! This file starts openraft and answers queries about the term, the leader and the members.
+//! This file answers queries about the term, the leader and the members.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::{Config, ServerState, SnapshotPolicy};
+use openraft::ServerState;
 use parking_lot::{Mutex, RwLock};
 use storage::StreamId;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
 
-use super::adapter::{Adapter, AppliedSender, MachineRole};
+use super::announcement::{AnnouncedLeader, NonMemberView};
 use super::bootstrap::Bootstrap;
-use super::election::{self, LastContact};
-use super::followers::FollowerAcks;
 use super::former_leaders::FormerLeaders;
-use super::forwarding::{ForwardedBatch, HeldBatch, ProposerRequest};
+use super::latest::Latest;
+use super::lease::{FollowerAcks, LastContact};
 use super::log::RaftLog;
 use super::log_retention::LogRetention;
-use super::network::Network;
-use super::non_member::{AnnouncedLeader, NonMemberView};
 use super::options::RaftTimeouts;
-use super::restart::{Instance, Latest};
+use super::pending::{ForwardedBatch, HeldBatch, ProposerRequest};
 use super::snapshot_receive::IncomingSnapshots;
-use super::tasks::{propose_in_order, watch_leader};
-use super::transfer::TransferPermit;
+use super::transfer_state::TransferPermit;
 use super::types::{LogId, Raft};
 use crate::group::{AppliedObserver, NodeId};
 use crate::links::{Frame, Links};
@@ -82,66 +79,28 @@ pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) observer: RwLock<Option<Weak<dyn AppliedObserver>>>,
 }
 
-impl<M: SnapshotMachine> GroupState<M> {
-    /// Starts openraft. `resumed` comes from the previous instance, if this is a `restart`.
-    pub(super) async fn start(
-        self: &Arc<Self>,
-        times: RaftTimeouts,
-        resumed: Option<Arc<AppliedSender>>,
-    ) -> Result<Raft, String> {
-        let config = Config {
-            cluster_name: format!("group-{}", self.stream.0),
-            heartbeat_interval: times.heartbeat_ms,
-            // openraft's random timeout is unused, because `election` starts the elections. It
-            // still uses the minimum as the timeout of a vote request and the maximum as the leader
-            // lease.
-            enable_elect: false,
-            election_timeout_min: times.election_ms_max - 1,
-            election_timeout_max: times.election_ms_max,
-            install_snapshot_timeout: 60_000,
-            snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: 0,
-            // A member gets entries instead of a snapshot as long as the log has them.
-            replication_lag_threshold: u64::MAX,
-            ..Config::default()
-        };
-        let config = config.validate().map_err(|error| error.to_string())?;
-        let network = Network {
-            links: Arc::clone(&self.links),
-            stream: self.stream,
-            log: self.log.clone(),
-            commit_notice_delay: Duration::from_millis(times.commit_notice_delay_ms),
-            transfer_permit: self.transfer_permit.clone(),
-            followers: self.followers.clone(),
-            retention: self.retention.clone(),
-        };
-        let adapter = match resumed {
-            Some(applied) => Adapter::resume(self.clone(), applied),
-            None => Adapter::new(self.clone()),
-        };
-        let applied = Arc::downgrade(&adapter.applied);
-        let raft = adapter
-            .start_raft(self.links.node(), config, network)
-            .await
-            .map_err(|error| error.to_string())?;
-        let (sender, receiver) = mpsc::unbounded_channel();
-        self.raft.set(raft.clone());
-        self.proposals.set(sender);
-        tokio::spawn(propose_in_order(raft.clone(), receiver));
-        let watcher = tokio::spawn(watch_leader(Arc::downgrade(self), raft.clone()));
-        let timer = tokio::spawn(election::run_election_timer(
-            Arc::downgrade(self),
-            raft.clone(),
-            times,
-        ));
-        *self.instance.lock() = Instance {
-            times,
-            applied,
-            tasks: vec![watcher, timer],
-        };
-        Ok(raft)
-    }
+/// The role that the state machine was last given.
+#[derive(Debug, Default)]
+pub(super) struct MachineRole {
+    pub(super) leading: bool,
+    /// The latest term in which this node was the leader and an entry of that term was applied.
+    pub(super) own_term: u64,
+}
 
+/// Publishes the last applied entry.
+pub(super) type AppliedSender = watch::Sender<Option<LogId>>;
+
+/// What a restart needs of the running instance of openraft.
+#[derive(Default)]
+pub(super) struct Instance {
+    pub(super) times: RaftTimeouts,
+    /// Weak, because the log relies on the channel closing when the state machine fails.
+    pub(super) applied: Weak<AppliedSender>,
+    /// The tasks that watch this instance. They would report its stop as a failure.
+    pub(super) tasks: Vec<JoinHandle<()>>,
+}
+
+impl<M: SnapshotMachine> GroupState<M> {
     pub(super) async fn initialize(&self, raft: &Raft, members: &[NodeId]) -> Result<(), String> {
         let here = self.links.node();
         if !members.contains(&here) || self.log.last_index() > 0 {
@@ -200,7 +159,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         since_ack_ms.is_none_or(|ms| ms < self.lease_ms)
     }
 
-    /// As `has_lease`, but exact at the time of the call. See `followers`.
+    /// As `has_lease`, but exact at the time of the call. See `lease`.
     pub(super) fn has_lease_now(&self) -> bool {
         let (Some(raft), Some(term)) = (self.raft.get(), self.leading_term()) else {
             return false;

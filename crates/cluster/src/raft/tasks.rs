@@ -1,17 +1,22 @@
-//! Two background tasks of a replica group: one submits proposals to openraft in order, the other
-//! reacts to changes of the leader.
+//! Starts openraft and the background tasks of a replica group. Two of them are in this file: one
+//! submits proposals to openraft in order, the other reacts to changes of the leader.
 
 use std::collections::VecDeque;
-use std::sync::Weak;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use openraft::{Config, SnapshotPolicy};
 use tokio::sync::mpsc;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
-use super::forwarding::ProposerRequest;
-use super::shared::GroupState;
+use super::adapter::Adapter;
+use super::election;
+use super::network::Network;
+use super::options::RaftTimeouts;
+use super::pending::ProposerRequest;
+use super::shared::{AppliedSender, GroupState, Instance};
 use super::types::Raft;
 use crate::machine::SnapshotMachine;
 
@@ -20,11 +25,69 @@ const OUTCOME_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a group checks for changes that cause no notification.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
+impl<M: SnapshotMachine> GroupState<M> {
+    /// Starts openraft. `resumed` comes from the previous instance, if this is a `restart`.
+    pub(super) async fn start(
+        self: &Arc<Self>,
+        times: RaftTimeouts,
+        resumed: Option<Arc<AppliedSender>>,
+    ) -> Result<Raft, String> {
+        let config = Config {
+            cluster_name: format!("group-{}", self.stream.0),
+            heartbeat_interval: times.heartbeat_ms,
+            // openraft's random timeout is unused, because `election` starts the elections. It
+            // still uses the minimum as the timeout of a vote request and the maximum as the leader
+            // lease.
+            enable_elect: false,
+            election_timeout_min: times.election_ms_max - 1,
+            election_timeout_max: times.election_ms_max,
+            install_snapshot_timeout: 60_000,
+            snapshot_policy: SnapshotPolicy::Never,
+            max_in_snapshot_log_to_keep: 0,
+            // A member gets entries instead of a snapshot as long as the log has them.
+            replication_lag_threshold: u64::MAX,
+            ..Config::default()
+        };
+        let config = config.validate().map_err(|error| error.to_string())?;
+        let network = Network {
+            links: Arc::clone(&self.links),
+            stream: self.stream,
+            log: self.log.clone(),
+            commit_notice_delay: Duration::from_millis(times.commit_notice_delay_ms),
+            transfer_permit: self.transfer_permit.clone(),
+            followers: self.followers.clone(),
+            retention: self.retention.clone(),
+        };
+        let adapter = match resumed {
+            Some(applied) => Adapter::resume(self.clone(), applied),
+            None => Adapter::new(self.clone()),
+        };
+        let applied = Arc::downgrade(&adapter.applied);
+        let raft = adapter
+            .start_raft(self.links.node(), config, network)
+            .await
+            .map_err(|error| error.to_string())?;
+        let (sender, receiver) = mpsc::unbounded_channel();
+        self.raft.set(raft.clone());
+        self.proposals.set(sender);
+        tokio::spawn(propose_in_order(raft.clone(), receiver));
+        let watcher = tokio::spawn(watch_leader(Arc::downgrade(self), raft.clone()));
+        let timer = tokio::spawn(election::run_election_timer(
+            Arc::downgrade(self),
+            raft.clone(),
+            times,
+        ));
+        *self.instance.lock() = Instance {
+            times,
+            applied,
+            tasks: vec![watcher, timer],
+        };
+        Ok(raft)
+    }
+}
+
 /// Submits commands to openraft in the order in which they were proposed.
-pub(super) async fn propose_in_order(
-    raft: Raft,
-    mut requests: mpsc::UnboundedReceiver<ProposerRequest>,
-) {
+async fn propose_in_order(raft: Raft, mut requests: mpsc::UnboundedReceiver<ProposerRequest>) {
     // Keep the receivers, because openraft logs a complaint when one was dropped.
     let mut responses = VecDeque::new();
     while let Some(request) = requests.recv().await {
@@ -52,7 +115,7 @@ pub(super) async fn propose_in_order(
 }
 
 /// Reacts to leader changes and runs the group's periodic work, until the group stops.
-pub(super) async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft) {
+async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft) {
     let mut metrics = raft.server_metrics();
     let mut last_leader = None;
     loop {

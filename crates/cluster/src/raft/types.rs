@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::spool::Spool;
 use crate::group::NodeId;
 
 openraft::declare_raft_types!(
@@ -52,7 +53,7 @@ pub(crate) enum SnapshotContent {
     /// Outgoing: it is read from the state machine when it is sent.
     Live(Arc<dyn SnapshotSource>),
     /// Incoming: it has been received completely.
-    Received(super::snapshot_receive::Spool),
+    Received(Spool),
 }
 
 /// A state machine from which a snapshot can be read.

@@ -14,7 +14,7 @@ use openraft::{LogState, RaftLogReader};
 use super::*;
 use crate::raft::ReplayedLog;
 use crate::raft::adapter::{Adapter, Applier};
-use crate::raft::snapshot_receive::Spool;
+use crate::raft::spool::Spool;
 use crate::raft::types::{Command, LeaderId, SnapshotSource, TypeConfig};
 
 /// A disk on which every record becomes durable at once.

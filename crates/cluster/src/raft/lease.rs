@@ -1,4 +1,5 @@
-//! The leader lease: tracks when each follower last acknowledged this leader.
+//! The leader lease: tracks when a follower last heard from a leader, and when each follower last
+//! acknowledged this leader.
 //!
 //! A follower does not vote for another candidate within the lease time after it has received a
 //! request from its leader, except during a leadership transfer. So while a majority has
@@ -15,6 +16,21 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+/// When this member last had contact with a leader.
+#[derive(Default)]
+pub(super) struct LastContact(Mutex<Option<Instant>>);
+
+impl LastContact {
+    /// Records a message from a leader, or a vote that this member granted.
+    pub(super) fn record(&self) {
+        *self.0.lock() = Some(Instant::now());
+    }
+
+    pub(super) fn get(&self) -> Option<Instant> {
+        *self.0.lock()
+    }
+}
 
 /// For each member, the term and send time of the last request that it acknowledged. Bounded by the
 /// number of nodes.
