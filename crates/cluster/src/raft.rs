@@ -1,20 +1,27 @@
 //! Replica groups with several members: [`RaftGroup`] implements `ReplicaGroup` with openraft. No
 //! openraft type is visible outside this module.
 //!
+//! Each module uses only those after it, except that `log` and `workarounds` use each other.
+//!
 //! | Modules | Subject |
 //! |---|---|
-//! | `group`, `shared`, `tasks` | The handle, the shared state and the background tasks |
-//! | `log`, `log_retention`, `control`, `replay` | The log in memory and in the journal, its purging and its recovery |
+//! | `group`, `inbound` | The handle, and the frames from other nodes |
+//! | `restart`, `tasks` | Starting openraft and the background tasks, and continuing a running group alone |
+//! | `transfer` | Leadership transfer |
 //! | `adapter` | Applying entries, and telling the state machine its role |
-//! | `forwarding`, `pending`, `former_leaders` | Getting batches to the leader in order |
-//! | `network`, `inbound`, `snapshot_receive` | Sending and receiving Raft messages |
-//! | `types`, `encoding` | openraft's types, and their bytes in frames and control records |
-//! | `election`, `followers`, `transfer` | Pre-vote, the leader lease and leadership transfer |
-//! | `bootstrap`, `membership`, `non_member` | Members with an empty log, and changes of membership |
-//! | `validation`, `divergence` | Protection against invalid messages and diverged histories |
+//! | `forwarding`, `divergence` | Getting batches to the leader in order; protection against diverged histories |
+//! | `shared` | `GroupState`: the state machine, the batches in flight, and the parts below |
+//! | `network`, `snapshot_receive` | Sending Raft messages; receiving snapshots |
+//! | `election`, `options` | The election timer with pre-vote; timeouts and start modes |
+//! | `non_member`, `survey`, `membership` | Nodes that are not members; finding a lost majority; changes of membership |
+//! | `bootstrap`, `log_retention` | Members with an empty log; purging the log |
+//! | `replica` | `Replica`: the log, the links and openraft, which all modules above share |
+//! | `transfer_state`, `lease`, `announcement`, `pending`, `former_leaders`, `latest` | State that needs no other part of the group |
+//! | `validation` | Protection against invalid messages |
 //! | `force_new_cluster`, `conversion` | Making one node the only member |
-//! | `survey`, `restart` | Finding that a running group has lost its majority, and continuing it |
+//! | `replay`, `log` | The log in memory and in the journal, and its recovery |
 //! | `workarounds` | The forged messages and early reports that openraft is given |
+//! | `control`, `encoding`, `types`, `spool` | openraft's types, and their bytes in frames and control records |
 //!
 //! openraft numbers entries from 0. State machines and the journal number them from 1, which is
 //! called the *machine index*.
@@ -44,6 +51,7 @@ mod non_member;
 mod options;
 mod pending;
 mod replay;
+mod replica;
 mod restart;
 mod shared;
 mod snapshot_receive;

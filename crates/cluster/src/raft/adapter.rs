@@ -75,14 +75,14 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// this leader's term is applied, because then all earlier entries are. It steps down when the
     /// lease expires, because another leader may have been elected.
     pub(super) fn update_machine_role(&self, role: &mut MachineRole) {
-        let leads = self.leading_term() == Some(role.own_term) && self.has_lease();
+        let leads = self.replica.leading_term() == Some(role.own_term) && self.replica.has_lease();
         if leads == role.leading || leads && !self.machine.is_ready_to_lead() {
             return;
         }
         role.leading = leads;
         if !leads {
             // If it leads again in this term, the cause is a fault and not the transfer.
-            self.transfer_permit.expire(role.own_term);
+            self.transfer.permit().expire(role.own_term);
         }
         // Set first, so that any thread that sees `leading` as false also sees this.
         self.stepping_down.store(!leads, Ordering::Release);
@@ -101,7 +101,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         applied: &watch::Sender<Option<LogId>>,
     ) {
         let mut role = self.machine_role.lock();
-        if NodeId(id.leader_id.node_id) == self.links.node() {
+        if NodeId(id.leader_id.node_id) == self.replica.node() {
             role.own_term = id.leader_id.term;
         }
         self.update_machine_role(&mut role);
@@ -133,7 +133,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         let entry = CommittedEntry {
             index: log_id.index + 1,
             payload: command.payload,
-            at: self.log.position(log_id.index),
+            at: self.replica.log.position(log_id.index),
             leading: role.leading && log_id.leader_id.term == role.own_term,
             forwarded: matches!(proposer, Some(Proposer::Remote { .. })),
         };
@@ -147,21 +147,24 @@ impl<M: SnapshotMachine> GroupState<M> {
 
 impl<M: SnapshotMachine> Applier for GroupState<M> {
     fn log(&self) -> &RaftLog {
-        &self.log
+        &self.replica.log
     }
 
     fn checkpointed(&self) -> (Option<LogId>, StoredMembership) {
-        self.log.covered(self.covered.load(Ordering::Acquire))
+        self.replica
+            .log
+            .covered(self.replica.covered.load(Ordering::Acquire))
     }
 
     fn awaits_dependencies(&self) -> bool {
         self.machine
-            .awaits_dependencies(self.leading_term().is_some())
+            .awaits_dependencies(self.replica.leading_term().is_some())
     }
 
     fn apply(&self, id: LogId, command: Option<Command>, applied: &watch::Sender<Option<LogId>>) {
         let mut command = command;
-        self.links
+        self.replica
+            .links
             .run_turn(&mut || self.apply_entry(id, command.take(), applied));
     }
 
@@ -171,7 +174,7 @@ impl<M: SnapshotMachine> Applier for GroupState<M> {
     }
 
     fn set_applied_index(&self, index: u64) {
-        self.applied_index.store(index, Ordering::Release);
+        self.replica.applied_index.store(index, Ordering::Release);
     }
 }
 

@@ -48,12 +48,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::encoding;
-use super::shared::GroupState;
+use super::replica::Replica;
 use super::types::{LogId, Raft, TypeConfig, Vote};
 use crate::group::NodeId;
 use crate::links::{Frame, LinkFrameKind};
-use crate::machine::SnapshotMachine;
 
 /// The first byte of a probe from a blank member; one that is catching up sends an empty probe. The
 /// sender's incarnation follows, except from older releases.
@@ -78,7 +76,7 @@ pub struct InitialMemberFlag(Arc<SetOnce<bool>>);
 
 /// A member's last entry and vote, as it reports them to a probe.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct LogSummary {
+struct LogSummary {
     #[serde(with = "encoding")]
     last: Option<LogId>,
     #[serde(with = "encoding")]
@@ -156,51 +154,24 @@ enum Participation {
     Behind = 2,
 }
 
-pub(super) struct Bootstrap {
-    participation: AtomicU8,
-    since: Instant,
-    /// The initial members from the configuration, because an empty log names none.
-    configured_members: BTreeSet<NodeId>,
-    /// The leader that this member may follow while it is behind, because no member knew a later
-    /// one.
-    approved_leader: Mutex<Option<Vote>>,
+/// What this member knows of its own incarnation and those of the others.
+struct Incarnations {
     /// Distinguishes this start from an earlier one whose disk was lost.
-    incarnation: u64,
+    own: u64,
     /// The members that were seen blank, with their incarnations.
     blank: Mutex<BTreeMap<NodeId, u64>>,
     /// The incarnations with which the group was initialized, by this member or by the one that it
     /// learned them from.
-    initial_incarnations: OnceLock<BTreeMap<NodeId, u64>>,
-    pub(super) initial_member: InitialMemberFlag,
-    /// Whether this member must no longer initialize the group with the configured members.
-    pub(super) is_stopped: AtomicBool,
+    initial: OnceLock<BTreeMap<NodeId, u64>>,
 }
 
-impl Bootstrap {
-    pub(super) fn new(is_blank: bool, behind: bool, configured_members: &[NodeId]) -> Self {
-        let participation = match (behind, is_blank) {
-            (true, _) => Participation::Behind,
-            (false, true) => Participation::Probing,
-            (false, false) => Participation::Full,
-        };
+impl Incarnations {
+    fn new() -> Self {
         Self {
-            participation: AtomicU8::new(participation as u8),
-            since: Instant::now(),
-            configured_members: configured_members.iter().copied().collect(),
-            approved_leader: Mutex::default(),
-            incarnation: rand::random_range(UNKNOWN_INCARNATION + 1..=u64::MAX),
+            own: rand::random_range(UNKNOWN_INCARNATION + 1..=u64::MAX),
             blank: Mutex::default(),
-            initial_incarnations: OnceLock::new(),
-            is_stopped: AtomicBool::new(false),
-            initial_member: InitialMemberFlag(Arc::new(SetOnce::new_with(
-                (participation != Participation::Probing)
-                    .then_some(participation == Participation::Full),
-            ))),
+            initial: OnceLock::new(),
         }
-    }
-
-    pub(super) fn may_vote(&self) -> bool {
-        self.participation.load(Ordering::Acquire) == Participation::Full as u8
     }
 
     /// Records a probe from another member, and returns the incarnation data for the reply.
@@ -209,12 +180,9 @@ impl Bootstrap {
         if let Some(incarnation) = sender {
             self.record_blank(from, incarnation);
         }
-        let known = self
-            .initial_incarnations
-            .get()
-            .and_then(|initial| initial.get(&from));
+        let known = self.initial.get().and_then(|initial| initial.get(&from));
         IncarnationInfo {
-            incarnation: self.incarnation,
+            incarnation: self.own,
             initialized_with_sender: known
                 .is_some_and(|known| *known != UNKNOWN_INCARNATION && sender == Some(*known)),
         }
@@ -236,9 +204,66 @@ impl Bootstrap {
         let mut missing = others.clone();
         missing.retain(|node| !blank.contains_key(node));
         if missing.is_empty() {
-            self.initial_incarnations.get_or_init(|| blank.clone());
+            self.initial.get_or_init(|| blank.clone());
         }
         missing
+    }
+}
+
+/// Decides whether this member may initialize its group, vote, and follow a leader.
+pub(super) struct Bootstrap {
+    replica: Arc<Replica>,
+    participation: AtomicU8,
+    since: Instant,
+    /// The initial members from the configuration, because an empty log names none.
+    configured_members: BTreeSet<NodeId>,
+    /// The leader that this member may follow while it is behind, because no member knew a later
+    /// one.
+    approved_leader: Mutex<Option<Vote>>,
+    incarnations: Incarnations,
+    initial_member: InitialMemberFlag,
+    /// Whether this member must no longer initialize the group with the configured members.
+    is_stopped: AtomicBool,
+}
+
+impl Bootstrap {
+    pub(super) fn new(
+        replica: Arc<Replica>,
+        is_blank: bool,
+        behind: bool,
+        configured_members: &[NodeId],
+    ) -> Self {
+        let participation = match (behind, is_blank) {
+            (true, _) => Participation::Behind,
+            (false, true) => Participation::Probing,
+            (false, false) => Participation::Full,
+        };
+        Self {
+            replica,
+            participation: AtomicU8::new(participation as u8),
+            since: Instant::now(),
+            configured_members: configured_members.iter().copied().collect(),
+            approved_leader: Mutex::default(),
+            incarnations: Incarnations::new(),
+            is_stopped: AtomicBool::new(false),
+            initial_member: InitialMemberFlag(Arc::new(SetOnce::new_with(
+                (participation != Participation::Probing)
+                    .then_some(participation == Participation::Full),
+            ))),
+        }
+    }
+
+    pub(super) fn initial_member(&self) -> &InitialMemberFlag {
+        &self.initial_member
+    }
+
+    /// See `RaftGroup::stop_initializing`.
+    pub(super) fn stop_initializing(&self) {
+        self.is_stopped.store(true, Ordering::Release);
+    }
+
+    pub(super) fn may_vote(&self) -> bool {
+        self.participation.load(Ordering::Acquire) == Participation::Full as u8
     }
 
     pub(super) fn is_behind(&self) -> bool {
@@ -259,12 +284,10 @@ impl Bootstrap {
             .0
             .set(participation == Participation::Full);
     }
-}
 
-impl<M: SnapshotMachine> GroupState<M> {
     /// Finds out whether this blank member is starting a new group or returning to an existing one,
     /// and sets its participation accordingly.
-    pub(super) async fn run_bootstrap(
+    pub(super) async fn run(
         self: Arc<Self>,
         raft: Raft,
         members: Vec<NodeId>,
@@ -273,30 +296,30 @@ impl<M: SnapshotMachine> GroupState<M> {
         let others: BTreeSet<NodeId> = members
             .iter()
             .copied()
-            .filter(|node| *node != self.links.node())
+            .filter(|node| *node != self.replica.node())
             .collect();
-        let may_initialize = members.contains(&self.links.node())
+        let may_initialize = members.contains(&self.replica.node())
             && self.may_initialize(others.is_empty(), prerequisite).await;
-        if !may_initialize && !self.closed.load(Ordering::Acquire) {
+        if !may_initialize && !self.replica.is_closed() {
             return self
                 .mark_behind("this node is not an initial member of the replica group")
                 .await;
         }
         let mut has_warned = false;
-        while !self.closed.load(Ordering::Acquire) {
-            if self.bootstrap.is_stopped.load(Ordering::Acquire) {
+        while !self.replica.is_closed() {
+            if self.is_stopped.load(Ordering::Acquire) {
                 return self
                     .mark_behind("this member waits for the replica group to be founded")
                     .await;
             }
-            let probe = encode_blank_probe(self.bootstrap.incarnation);
+            let probe = encode_blank_probe(self.incarnations.own);
             let replies = self.probe(others.iter().copied(), &probe).await;
-            let here = self.links.node();
+            let here = self.replica.node();
             let initialized = replies
                 .iter()
                 .find(|reply| reply.info.initialized_with_sender);
             let mut summaries = replies.iter().map(|reply| reply.log);
-            let has_history = self.non_member.leader(0).is_some()
+            let has_history = self.replica.non_member.leader(0).is_some()
                 || summaries.any(|summary| summary.shows_history_of(here));
             if initialized.is_none() && has_history {
                 self.mark_behind(
@@ -306,7 +329,7 @@ impl<M: SnapshotMachine> GroupState<M> {
                 return;
             }
             for reply in &replies {
-                self.bootstrap
+                self.incarnations
                     .record_blank(reply.from, reply.info.incarnation);
             }
             if let Some(ProbeReply { incarnations, .. }) = initialized {
@@ -314,25 +337,25 @@ impl<M: SnapshotMachine> GroupState<M> {
                 let incarnations = incarnations
                     .iter()
                     .map(|(node, incarnation)| (NodeId(*node), *incarnation));
-                self.bootstrap
-                    .initial_incarnations
+                self.incarnations
+                    .initial
                     .get_or_init(|| incarnations.collect());
                 // The current or future leader has the first entries, so there is nothing to
                 // initialize.
-                self.bootstrap.set(Participation::Full);
+                self.set(Participation::Full);
                 return;
             }
-            let missing = self.bootstrap.missing(&others);
+            let missing = self.incarnations.missing(&others);
             if missing.is_empty() {
-                if let Err(error) = self.initialize(&raft, &members).await {
-                    tracing::warn!(stream = %self.stream, error, "failed to initialize a replica group");
+                if let Err(error) = self.replica.initialize(&raft, &members).await {
+                    tracing::warn!(stream = %self.replica.stream, error, "failed to initialize a replica group");
                 }
-                self.bootstrap.set(Participation::Full);
+                self.set(Participation::Full);
                 return;
             }
-            if !has_warned && self.bootstrap.since.elapsed() > WARN_AFTER {
+            if !has_warned && self.since.elapsed() > WARN_AFTER {
                 has_warned = true;
-                tracing::warn!(stream = %self.stream, ?missing,
+                tracing::warn!(stream = %self.replica.stream, ?missing,
                     "waiting for all initial members to connect before starting a replica group \
                      for the first time");
             }
@@ -355,14 +378,14 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
         // There is no other member to probe, but the group may have grown since it was created
         // here.
-        while !self.closed.load(Ordering::Acquire) {
+        while !self.replica.is_closed() {
             sleep(LISTEN_FOR).await;
-            let others = self.links.other_nodes();
+            let others = self.replica.links.other_nodes();
             let replies = self.probe(others.iter().copied(), &[]).await;
-            if self.bootstrap.is_stopped.load(Ordering::Acquire)
+            if self.is_stopped.load(Ordering::Acquire)
                 || replies
                     .iter()
-                    .any(|reply| reply.log.shows_history_of(self.links.node()))
+                    .any(|reply| reply.log.shows_history_of(self.replica.node()))
             {
                 break;
             }
@@ -376,10 +399,10 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Initializes the group with this node as its only member, unless a node has an entry of it.
     pub(super) async fn found(&self, others: &[NodeId]) -> Result<(), String> {
-        let Some(raft) = self.raft() else {
+        let Some(raft) = self.replica.raft() else {
             return Ok(());
         };
-        if !self.bootstrap.is_behind() || !self.log.is_blank() {
+        if !self.is_behind() || !self.replica.log.is_blank() {
             return Ok(());
         }
         let replies = self.probe(others.iter().copied(), &[]).await;
@@ -389,56 +412,51 @@ impl<M: SnapshotMachine> GroupState<M> {
         if replies.len() < others.len() {
             return Err("not all nodes replied".to_owned());
         }
-        let logged = self.log.set_behind(false).await;
+        let logged = self.replica.log.set_behind(false).await;
         logged.map_err(|error| error.to_string())?;
-        self.initialize(&raft, &[self.links.node()]).await?;
-        self.bootstrap.set(Participation::Full);
+        self.replica
+            .initialize(&raft, &[self.replica.node()])
+            .await?;
+        self.set(Participation::Full);
         Ok(())
     }
 
     pub(super) async fn mark_behind(&self, why: &str) {
-        self.bootstrap.set(Participation::Behind);
-        tracing::info!(stream = %self.stream, "{why}; it will not vote until it has caught up");
-        if let Err(error) = self.log.set_behind(true).await {
-            tracing::error!(stream = %self.stream, %error, "failed to record that this member is behind");
+        self.set(Participation::Behind);
+        tracing::info!(stream = %self.replica.stream, "{why}; it will not vote until it has caught up");
+        if let Err(error) = self.replica.log.set_behind(true).await {
+            tracing::error!(stream = %self.replica.stream, %error, "failed to record that this member is behind");
         }
     }
 
     /// Replies to a probe from another member.
     pub(super) fn on_probe(&self, from: NodeId, frame: &Frame) {
         let summary = LogSummary {
-            last: self.log.last_log_id(),
-            vote: self.log.vote(),
+            last: self.replica.log.last_log_id(),
+            vote: self.replica.log.vote(),
         };
-        let is_unknown = decode_blank_probe(&frame.body).is_some()
-            && !self.bootstrap.configured_members.contains(&from);
+        let is_unknown =
+            decode_blank_probe(&frame.body).is_some() && !self.configured_members.contains(&from);
         if is_unknown && !summary.shows_history_of(from) {
             // A reply would let it initialize a group with this node, which is not configured for
             // that.
             return;
         }
-        let info = self.bootstrap.handle_probe(from, &frame.body);
-        let incarnations = self
-            .bootstrap
-            .initial_incarnations
-            .get()
-            .into_iter()
-            .flatten();
+        let info = self.incarnations.handle_probe(from, &frame.body);
+        let incarnations = self.incarnations.initial.get().into_iter().flatten();
         let incarnations =
             BTreeMap::from_iter(incarnations.map(|(node, incarnation)| (node.0, *incarnation)));
-        self.reply(
+        self.replica.reply(
             from,
             frame.number,
-            &(summary, info, self.members(), incarnations),
+            &(summary, info, self.replica.members(), incarnations),
         );
     }
 
     /// Probes these members and returns the replies that arrive in time.
     async fn probe(&self, nodes: impl Iterator<Item = NodeId>, body: &[u8]) -> Vec<ProbeReply> {
         let calls = nodes.map(|from| async move {
-            let call = self
-                .links
-                .call(from, LinkFrameKind::Probe, self.stream, body);
+            let call = self.replica.call(from, LinkFrameKind::Probe, body);
             let reply = timeout(PROBE_TIMEOUT, call).await.ok()?.ok()?;
             let (summary, rest) = postcard::take_from_bytes(&reply).ok()?;
             // Older releases omit the following fields.
@@ -460,10 +478,10 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Returns whether this member may vote for a candidate whose log ends at `last`. If it is
     /// behind, it may only if all other members reply and none has a newer log.
     pub(super) async fn may_vote_for(&self, last: Option<LogId>) -> bool {
-        if self.bootstrap.may_vote() {
+        if self.may_vote() {
             return true;
         }
-        if !self.bootstrap.is_behind() {
+        if !self.is_behind() {
             return false;
         }
         let Some(summaries) = self.probe_all().await else {
@@ -471,56 +489,65 @@ impl<M: SnapshotMachine> GroupState<M> {
         };
         let votes = summaries.iter().filter_map(|summary| summary.vote);
         summaries.iter().all(|summary| summary.last <= last)
-            && !has_moved_on(votes.chain(self.log.vote()), last, &self.members())
+            && !has_moved_on(
+                votes.chain(self.replica.log.vote()),
+                last,
+                &self.replica.members(),
+            )
+    }
+
+    /// Returns whether this member may vote for itself.
+    pub(super) async fn may_campaign(&self) -> bool {
+        self.may_vote_for(self.replica.log.last_log_id()).await
     }
 
     /// Returns whether this member may accept and acknowledge entries from the leader with this
     /// vote. Its acknowledgement counts towards the majority.
     pub(super) async fn may_follow(&self, vote: Vote) -> bool {
-        if self.bootstrap.may_vote() || *self.bootstrap.approved_leader.lock() == Some(vote) {
+        if self.may_vote() || *self.approved_leader.lock() == Some(vote) {
             return true;
         }
-        if !self.bootstrap.is_behind() {
+        if !self.is_behind() {
             // The `behind` mark is not logged yet. After a crash, the accepted entries would look
             // like its complete history.
             return false;
         }
         if self.is_non_member_for(vote) {
             // It is not a member, so any vote that it has forgotten did not count.
-            *self.bootstrap.approved_leader.lock() = Some(vote);
+            *self.approved_leader.lock() = Some(vote);
             return true;
         }
         let summaries = self.probe_all().await;
         let is_approved = summaries
             .is_some_and(|summaries| summaries.iter().all(|known| known.vote <= Some(vote)));
         if is_approved {
-            *self.bootstrap.approved_leader.lock() = Some(vote);
+            *self.approved_leader.lock() = Some(vote);
         }
         is_approved
     }
 
     /// Returns whether the leader with this vote has announced that this node is not a member.
     fn is_non_member_for(&self, vote: Vote) -> bool {
-        let announced = self.non_member.leader(vote.leader_id().get_term());
+        let announced = self.replica.non_member.leader(vote.leader_id().get_term());
         announced.is_some_and(|announced| {
             vote.leader_id().voted_for() == Some(announced.leader.0)
-                && !announced.members.contains(&self.links.node().0)
+                && !announced.members.contains(&self.replica.node().0)
         })
     }
 
     /// Probes all other members. Returns `None` if one of them does not reply.
     async fn probe_all(&self) -> Option<Vec<LogSummary>> {
-        let here = self.links.node();
-        let mut others: BTreeSet<NodeId> = self.members().into_iter().map(NodeId).collect();
+        let here = self.replica.node();
+        let mut others: BTreeSet<NodeId> = self.replica.members().into_iter().map(NodeId).collect();
         let knows_no_members = others.is_empty();
         if knows_no_members {
             // The log lacks even the first entry, and there may be no leader to send it.
-            others.clone_from(&self.bootstrap.configured_members);
+            others.clone_from(&self.configured_members);
         }
         others.remove(&here);
         if others.is_empty() {
             // This node was the only initial member.
-            others.extend(self.links.other_nodes());
+            others.extend(self.replica.links.other_nodes());
         }
         let mut replies = self.probe(others.iter().copied(), &[]).await;
         if knows_no_members || replies.len() < others.len() {
@@ -544,29 +571,29 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Checks whether a member that was elected while behind has caught up. No other leader will
     /// send it a commit index.
     pub(super) async fn check_caught_up_as_leader(&self) {
-        if self.bootstrap.is_behind() {
-            let applied = self.leading_term().and_then(|term| self.applied_in(term));
+        if self.is_behind() {
+            let applied = self
+                .replica
+                .leading_term()
+                .and_then(|term| self.replica.applied_in(term));
             self.check_caught_up(applied.map(|last| last.index)).await;
         }
     }
 
     /// Removes the `behind` mark if the log is applied up to the leader's commit index.
     pub(super) async fn check_caught_up(&self, commit_index: Option<u64>) {
-        let applied = self.applied_index.load(Ordering::Acquire);
+        let applied = self.replica.applied_index();
         let has_all = commit_index.is_some_and(|index| applied > index);
-        if !self.bootstrap.is_behind()
-            || !has_all
-            || self.bootstrap.since.elapsed() < STALE_MESSAGE_TIME_MAX
-        {
+        if !self.is_behind() || !has_all || self.since.elapsed() < STALE_MESSAGE_TIME_MAX {
             return;
         }
-        match self.log.set_behind(false).await {
+        match self.replica.log.set_behind(false).await {
             Ok(()) => {
-                tracing::info!(stream = %self.stream, "this member has caught up and can vote");
-                self.bootstrap.set(Participation::Full);
+                tracing::info!(stream = %self.replica.stream, "this member has caught up and can vote");
+                self.set(Participation::Full);
             }
             Err(error) => {
-                tracing::error!(stream = %self.stream, %error, "failed to record that this member has caught up");
+                tracing::error!(stream = %self.replica.stream, %error, "failed to record that this member has caught up");
             }
         }
     }
@@ -661,9 +688,8 @@ mod tests {
     #[test]
     fn probe_reply_confirms_only_the_initial_incarnation() {
         let (early, late) = (NodeId(1), NodeId(3));
-        let blank_member = || Bootstrap::new(true, false, &[]);
-        let (member, late_member) = (blank_member(), blank_member());
-        let probe = encode_blank_probe(late_member.incarnation);
+        let (member, late_member) = (Incarnations::new(), Incarnations::new());
+        let probe = encode_blank_probe(late_member.own);
         let was_initialized_with =
             |probe: &[u8]| member.handle_probe(late, probe).initialized_with_sender;
         assert!(
@@ -673,7 +699,7 @@ mod tests {
         assert!(member.missing(&BTreeSet::from([late])).is_empty());
         assert!(was_initialized_with(&probe));
         assert!(
-            !was_initialized_with(&encode_blank_probe(blank_member().incarnation)),
+            !was_initialized_with(&encode_blank_probe(Incarnations::new().own)),
             "its disk was lost since"
         );
         assert!(
@@ -686,7 +712,7 @@ mod tests {
 
     #[test]
     fn member_seen_blank_in_two_incarnations_is_confirmed_in_neither() {
-        let member = Bootstrap::new(true, false, &[]);
+        let member = Incarnations::new();
         let probe_as =
             |incarnation| member.handle_probe(NodeId(3), &encode_blank_probe(incarnation));
         probe_as(7);

@@ -39,17 +39,17 @@ impl<M: SnapshotMachine> GroupState<M> {
     ) -> bool {
         // Read before the vote, so that the vote is at least that of the leader that committed the
         // entry. A deposed leader may well have other entries, and openraft refuses it.
-        let Some(committed) = self.log.committed() else {
+        let Some(committed) = self.replica.log.committed() else {
             return false;
         };
         let conflicts =
-            |theirs: LogId| excludes(theirs, committed, || self.log.log_id(theirs.index));
-        if self.log.vote() > Some(vote) || !entries.any(conflicts) {
+            |theirs: LogId| excludes(theirs, committed, || self.replica.log.log_id(theirs.index));
+        if self.replica.log.vote() > Some(vote) || !entries.any(conflicts) {
             return false;
         }
         self.machine.fail(&format!(
             "{DIVERGED}: node {} leads stream {} without entry {committed}, which this node holds as committed",
-            leader.0, self.stream
+            leader.0, self.replica.stream
         ));
         true
     }

@@ -19,13 +19,14 @@ use rand::RngExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::bootstrap::Bootstrap;
 use super::encoding;
+use super::non_member;
 use super::options::RaftTimeouts;
-use super::shared::GroupState;
+use super::replica::Replica;
 use super::types::{LogId, Raft};
 use crate::group::NodeId;
 use crate::links::LinkFrameKind;
-use crate::machine::SnapshotMachine;
 
 /// How often the timer checks for leader contact and for its timeout.
 const POLL_EVERY: Duration = Duration::from_millis(50);
@@ -87,71 +88,6 @@ impl ElectionTimeout {
     }
 }
 
-/// Starts elections when they are due, until the group is dropped.
-pub(super) async fn run_election_timer<M: SnapshotMachine>(
-    group: Weak<GroupState<M>>,
-    raft: Raft,
-    times: RaftTimeouts,
-) {
-    let metrics = raft.server_metrics();
-    let mut timeout = ElectionTimeout {
-        times,
-        failed_elections: 0,
-    };
-    let mut since = Instant::now();
-    let mut wait = timeout.after_pre_vote();
-    let mut next_poll = Instant::now();
-    loop {
-        // Wake at the exact timeout too, or members that started together would pre-vote on the
-        // same tick.
-        sleep_until(next_poll.min(since + wait)).await;
-        let Some(shared) = group.upgrade() else {
-            return;
-        };
-        shared.resolve_tail_if_removed(&raft).await;
-        shared.check_caught_up_as_leader().await;
-        next_poll = shared.links.next_tick(POLL_EVERY);
-        let (leads, membership) = {
-            let metrics = metrics.borrow();
-            let membership = Arc::clone(&metrics.membership_config);
-            (metrics.state == ServerState::Leader, membership)
-        };
-        let voter_sets = membership.membership().get_joint_config();
-        let contact = shared.last_contact.get().filter(|contact| *contact > since);
-        let is_voter = voter_sets
-            .iter()
-            .any(|voters| voters.contains(&shared.links.node().0));
-        if leads || contact.is_some() || !is_voter {
-            since = contact.unwrap_or_else(Instant::now);
-            wait = match leads && contact.is_none() {
-                true => timeout.after_leading(),
-                false => timeout.after_leader_contact(),
-            };
-            continue;
-        }
-        if since.elapsed() < wait {
-            continue;
-        }
-        since = Instant::now();
-        let (last, vote) = (shared.log.last_log_id(), shared.log.vote());
-        // Its log may lack the entry that removed it from the group.
-        let should_campaign = shared.members().contains(&shared.links.node().0)
-            && shared.may_vote_for(last).await
-            && shared.pre_vote(voter_sets, times).await
-            // It may have voted for another candidate meanwhile, whom an election would depose.
-            && shared.log.vote() == vote;
-        wait = match should_campaign {
-            true => {
-                if raft.trigger().elect().await.is_err() {
-                    return;
-                }
-                timeout.after_election()
-            }
-            false => timeout.after_pre_vote(),
-        };
-    }
-}
-
 /// Returns whether the nodes are a majority of each voter set. A joint consensus has two sets.
 ///
 /// A majority of all voters together is not enough. Members that have one could never win, and their
@@ -162,12 +98,87 @@ fn is_quorum(voter_sets: &[BTreeSet<u64>], nodes: &BTreeSet<u64>) -> bool {
         .all(|voters| voters.intersection(nodes).count() * 2 > voters.len())
 }
 
-impl<M: SnapshotMachine> GroupState<M> {
+/// Starts this member's elections, and decides on the pre-votes of others.
+pub(super) struct Election {
+    replica: Arc<Replica>,
+    bootstrap: Arc<Bootstrap>,
+}
+
+impl Election {
+    pub(super) fn new(replica: Arc<Replica>, bootstrap: Arc<Bootstrap>) -> Self {
+        Self { replica, bootstrap }
+    }
+
+    /// Starts elections when they are due, until the group is dropped.
+    pub(super) async fn run_timer(election: Weak<Self>, raft: Raft, times: RaftTimeouts) {
+        let metrics = raft.server_metrics();
+        let mut timeout = ElectionTimeout {
+            times,
+            failed_elections: 0,
+        };
+        let mut since = Instant::now();
+        let mut wait = timeout.after_pre_vote();
+        let mut next_poll = Instant::now();
+        loop {
+            // Wake at the exact timeout too, or members that started together would pre-vote on the
+            // same tick.
+            sleep_until(next_poll.min(since + wait)).await;
+            let Some(election) = election.upgrade() else {
+                return;
+            };
+            let Self { replica, bootstrap } = &*election;
+            non_member::resolve_tail_if_removed(replica, bootstrap, &raft).await;
+            bootstrap.check_caught_up_as_leader().await;
+            next_poll = replica.links.next_tick(POLL_EVERY);
+            let (leads, membership) = {
+                let metrics = metrics.borrow();
+                let membership = Arc::clone(&metrics.membership_config);
+                (metrics.state == ServerState::Leader, membership)
+            };
+            let voter_sets = membership.membership().get_joint_config();
+            let contact = replica
+                .last_contact
+                .get()
+                .filter(|contact| *contact > since);
+            let is_voter = voter_sets
+                .iter()
+                .any(|voters| voters.contains(&replica.node().0));
+            if leads || contact.is_some() || !is_voter {
+                since = contact.unwrap_or_else(Instant::now);
+                wait = match leads && contact.is_none() {
+                    true => timeout.after_leading(),
+                    false => timeout.after_leader_contact(),
+                };
+                continue;
+            }
+            if since.elapsed() < wait {
+                continue;
+            }
+            since = Instant::now();
+            let (last, vote) = (replica.log.last_log_id(), replica.log.vote());
+            // Its log may lack the entry that removed it from the group.
+            let should_campaign = replica.members().contains(&replica.node().0)
+                && bootstrap.may_vote_for(last).await
+                && election.pre_vote(voter_sets, times).await
+                // It may have voted for another candidate meanwhile, whom an election would depose.
+                && replica.log.vote() == vote;
+            wait = match should_campaign {
+                true => {
+                    if raft.trigger().elect().await.is_err() {
+                        return;
+                    }
+                    timeout.after_election()
+                }
+                false => timeout.after_pre_vote(),
+            };
+        }
+    }
+
     /// Runs a pre-vote. Returns whether this member would win an election.
     async fn pre_vote(self: &Arc<Self>, voter_sets: &[BTreeSet<u64>], times: RaftTimeouts) -> bool {
-        let here = self.links.node();
+        let here = self.replica.node();
         let voters: BTreeSet<u64> = voter_sets.iter().flatten().copied().collect();
-        let Ok(request) = encoding::encode(&self.log.last_log_id()) else {
+        let Ok(request) = encoding::encode(&self.replica.log.last_log_id()) else {
             return false;
         };
         let request: Arc<[u8]> = request.into();
@@ -175,10 +186,8 @@ impl<M: SnapshotMachine> GroupState<M> {
         let (replies, mut received) = mpsc::channel(voters.len().max(1));
         for node in voters.iter().copied().map(NodeId).filter(|n| *n != here) {
             let (this, request, replies) = (Arc::clone(self), request.clone(), replies.clone());
-            self.links.runtime().spawn(async move {
-                let call = this
-                    .links
-                    .call(node, LinkFrameKind::PreVote, this.stream, &request);
+            self.replica.links.runtime().spawn(async move {
+                let call = this.replica.call(node, LinkFrameKind::PreVote, &request);
                 let reply = timeout(time_limit, call).await;
                 let is_granted = matches!(reply, Ok(Ok(reply)) if reply.first() == Some(&1));
                 // The receiver is gone if enough others have replied.
@@ -197,12 +206,16 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     /// Returns whether this member grants a pre-vote to one whose log ends at `last`.
-    pub(super) fn would_vote_for(&self, last: Option<LogId>) -> bool {
-        let leads = self.leading_term().is_some() && self.has_lease();
-        let lease = Duration::from_millis(self.lease_ms);
-        let contact = self.last_contact.get();
+    pub(super) async fn grants_pre_vote(&self, last: Option<LogId>) -> bool {
+        self.would_vote_for(last) && self.bootstrap.may_vote_for(last).await
+    }
+
+    fn would_vote_for(&self, last: Option<LogId>) -> bool {
+        let leads = self.replica.leading_term().is_some() && self.replica.has_lease();
+        let lease = Duration::from_millis(self.replica.lease_ms);
+        let contact = self.replica.last_contact.get();
         let has_leader = contact.is_some_and(|contact| contact.elapsed() <= lease);
-        !leads && !has_leader && last >= self.log.last_log_id()
+        !leads && !has_leader && last >= self.replica.log.last_log_id()
     }
 }
 

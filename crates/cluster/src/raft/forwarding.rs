@@ -65,7 +65,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     pub(super) fn submit(&self, batch: Batch<M::Context>) {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
         let mut held = self.held.lock();
-        let number = self.links.next_call_id();
+        let number = self.replica.links.next_call_id();
         let routed = match held.is_empty() {
             true => self.route(number, batch),
             false => Err(batch),
@@ -77,13 +77,13 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Proposes or forwards a batch. Returns it if no leader can take it now.
     fn route(&self, number: u64, batch: Batch<M::Context>) -> Result<(), Batch<M::Context>> {
-        let Some((leader, term)) = self.leadership() else {
+        let Some((leader, term)) = self.replica.leadership() else {
             return Err(batch);
         };
-        if leader != self.links.node() {
+        if leader != self.replica.node() {
             return self.forward(leader, term, number, batch);
         }
-        if self.is_transferring() || !self.forwarded.lock().is_empty() {
+        if self.transfer.is_in_progress() || !self.forwarded.lock().is_empty() {
             return Err(batch);
         }
         let proposer = Proposer::Local {
@@ -112,11 +112,12 @@ impl<M: SnapshotMachine> GroupState<M> {
         {
             return Err(batch);
         }
-        let mut frame = Frame::begin_chunks(LinkFrameKind::ProposeInTerm, self.stream, number);
+        let mut frame =
+            Frame::begin_chunks(LinkFrameKind::ProposeInTerm, self.replica.stream, number);
         frame.copy(&term.to_le_bytes());
         frame.share(&batch.payload);
         // Send under the lock, so that the batch is in the table when its outcome arrives.
-        if !self.links.send_parts(to, frame.into_parts()) {
+        if !self.replica.links.send_parts(to, frame.into_parts()) {
             return Err(batch);
         }
         let Batch {
@@ -167,7 +168,11 @@ impl<M: SnapshotMachine> GroupState<M> {
         held.insert(position, HeldBatch { number, batch });
         drop(held);
         // Until the new term is known, the batch would only be sent to the same node again.
-        if self.leadership().is_some_and(|(_, now)| now != term) {
+        if self
+            .replica
+            .leadership()
+            .is_some_and(|(_, now)| now != term)
+        {
             self.release_held();
         }
     }
@@ -193,7 +198,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         let overtaken: Vec<_> = held.drain(..end).collect();
         drop(held);
         if !overtaken.is_empty() {
-            tracing::warn!(stream = %self.stream, batches = overtaken.len(), "dropped pending batches to preserve order: the leader accepted later ones");
+            tracing::warn!(stream = %self.replica.stream, batches = overtaken.len(), "dropped pending batches to preserve order: the leader accepted later ones");
         }
         for HeldBatch { batch, .. } in overtaken {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
@@ -218,7 +223,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     pub(super) fn abandon_where(&self, which: impl Fn(&ForwardedBatch<M::Context>) -> bool) {
         let lost = self.take_forwarded(.., which);
         if !lost.is_empty() {
-            tracing::warn!(stream = %self.stream, batches = lost.len(), "dropped pending batches: the leader did not respond");
+            tracing::warn!(stream = %self.replica.stream, batches = lost.len(), "dropped pending batches: the leader did not respond");
         }
         for batch in lost {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
@@ -228,7 +233,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Proposes another node's batch, or replies that this node is not the leader.
     pub(super) fn propose_for(&self, from: NodeId, frame: &Frame) {
         let number = frame.number;
-        let (mut batch, leading) = (&frame.body[..], self.leading_term());
+        let (mut batch, leading) = (&frame.body[..], self.replica.leading_term());
         // A batch for an earlier term may have been abandoned, and later batches may have been
         // committed by another leader since.
         let is_stale =
@@ -237,8 +242,10 @@ impl<M: SnapshotMachine> GroupState<M> {
             // The sender may know the new leader by now.
             return self.send_outcome(from, number, &ProposalOutcome::NotLeader);
         }
-        if let Err(error) = validation::check_size(batch, self.log.disk().record_bytes_max()) {
-            self.log_invalid(from, error);
+        if let Err(error) =
+            validation::check_size(batch, self.replica.log.disk().record_bytes_max())
+        {
+            validation::log_invalid(self.replica.stream, from, error);
             return self.send_outcome(from, number, &ProposalOutcome::Refused);
         }
         let proposer = Proposer::Remote { node: from, number };
@@ -267,7 +274,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Sends another node the outcome of its batch.
     pub(super) fn send_outcome(&self, node: NodeId, number: u64, outcome: &ProposalOutcome) {
         let body = outcome.write();
-        self.links
-            .send(node, LinkFrameKind::Outcome, self.stream, number, &body);
+        self.replica
+            .send(node, LinkFrameKind::Outcome, number, &body);
     }
 }

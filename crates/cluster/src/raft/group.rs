@@ -9,20 +9,21 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
 
-use super::announcement::NonMemberView;
 use super::bootstrap::{Bootstrap, InitialMemberFlag};
+use super::election::Election;
 use super::force_new_cluster;
 use super::latest::Latest;
-use super::lease::{FollowerAcks, LastContact};
 use super::log::{LogDisk, LogObserver, RaftLog};
 use super::log_retention::LogRetention;
+use super::membership::MemberChanges;
 use super::options::{RaftTimeouts, StartMode};
 use super::pending::HeldBatch;
 use super::replay::ReplayedLog;
+use super::replica::Replica;
 use super::shared::GroupState;
 use super::snapshot_receive::IncomingSnapshots;
-use super::survey::{Survey, SurveyResult};
-use super::transfer_state::TransferPermit;
+use super::survey::{self, Survey, SurveyResult};
+use super::transfer_state::TransferState;
 use crate::group::{
     AppliedObserver, Batch, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
     ReplicaGroup, Role,
@@ -44,7 +45,7 @@ pub struct RaftGroup<M: SnapshotMachine> {
 impl<M: SnapshotMachine> fmt::Debug for RaftGroup<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RaftGroup")
-            .field("stream", &self.shared.stream)
+            .field("stream", &self.replica().stream)
             .finish_non_exhaustive()
     }
 }
@@ -85,35 +86,34 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             forced.map_err(|error| error.to_string())?;
         }
         let is_blank = log.is_blank() && !log.is_behind();
-        let bootstrap = Bootstrap::new(is_blank, log.is_behind(), members);
+        let is_behind = log.is_behind();
+        let replica = Arc::new(Replica::new(
+            Arc::clone(links),
+            log,
+            times.election_ms_max,
+            covered,
+        ));
+        let bootstrap = Arc::new(Bootstrap::new(
+            Arc::clone(&replica),
+            is_blank,
+            is_behind,
+            members,
+        ));
         let shared = Arc::new_cyclic(|this| GroupState {
             this: Weak::clone(this),
-            stream,
             machine,
-            links: Arc::clone(links),
-            log,
-            changing_log: tokio::sync::Mutex::default(),
-            raft: Latest::new(),
+            election: Arc::new(Election::new(Arc::clone(&replica), Arc::clone(&bootstrap))),
+            transfer: TransferState::default(),
+            member_changes: Arc::new(MemberChanges::new(Arc::clone(&replica))),
+            replica,
+            bootstrap,
             instance: Mutex::default(),
             proposals: Latest::new(),
             machine_role: Mutex::default(),
             leading: AtomicBool::new(false),
             stepping_down: AtomicBool::new(false),
-            lease_ms: times.election_ms_max,
-            last_contact: LastContact::default(),
-            non_member: NonMemberView::default(),
-            bootstrap,
-            closed: AtomicBool::new(false),
-            transferring: AtomicBool::new(false),
-            transfer_permit: TransferPermit::default(),
-            followers: FollowerAcks::default(),
-            changing_members: AtomicBool::new(false),
-            removal_waits: AtomicBool::new(false),
             in_flight: AtomicUsize::new(0),
-            applied_index: AtomicU64::new(covered),
-            covered: AtomicU64::new(covered),
             held: Mutex::default(),
-            deferred_proposals: Mutex::default(),
             forwarded: Mutex::default(),
             former_leaders: Mutex::default(),
             incoming_snapshots: IncomingSnapshots::default(),
@@ -124,15 +124,19 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         let inbound: Weak<GroupState<M>> = Arc::downgrade(&shared);
         links.register(stream, inbound);
         if is_blank {
-            tokio::spawn(Arc::clone(&shared).run_bootstrap(raft, members.to_vec(), prerequisite));
+            tokio::spawn(Arc::clone(&shared.bootstrap).run(raft, members.to_vec(), prerequisite));
         } else if !shared.bootstrap.is_behind() {
-            shared.initialize(&raft, members).await?;
+            shared.replica.initialize(&raft, members).await?;
         }
-        let proposal_bytes_max = AtomicU64::new(shared.log.disk().record_bytes_max());
+        let proposal_bytes_max = AtomicU64::new(shared.replica.log.disk().record_bytes_max());
         Ok(Arc::new(Self {
             shared,
             proposal_bytes_max,
         }))
+    }
+
+    fn replica(&self) -> &Replica {
+        &self.shared.replica
     }
 
     /// Refuses this node's own batches above this size. Those of other nodes are limited only by
@@ -144,21 +148,20 @@ impl<M: SnapshotMachine> RaftGroup<M> {
 
     /// Returns whether this node is an initial member, for [`StartMode::IfInitialMember`].
     pub fn initial_member(&self) -> &InitialMemberFlag {
-        &self.shared.bootstrap.initial_member
+        self.shared.bootstrap.initial_member()
     }
 
     /// Returns whether this node has finished its part in initializing the group. Until then the
     /// group needs every one of its members.
     pub fn is_initialized(&self) -> bool {
         let bootstrap = &self.shared.bootstrap;
-        bootstrap.is_behind() || bootstrap.may_vote() && self.shared.log.last_index() > 0
+        bootstrap.is_behind() || bootstrap.may_vote() && self.replica().log.last_index() > 0
     }
 
     /// Gives up initializing the group with the members that it was opened with, if this node is
     /// still trying to. The node then waits for a leader, or for [`RaftGroup::found`].
     pub fn stop_initializing(&self) {
-        let bootstrap = &self.shared.bootstrap;
-        bootstrap.is_stopped.store(true, Ordering::Release);
+        self.shared.bootstrap.stop_initializing();
     }
 
     /// Creates the group with this node as its only member. Does nothing if this node or one of
@@ -167,19 +170,19 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     /// # Errors
     /// A node did not reply, or the log could not be written.
     pub async fn found(&self, others: &[NodeId]) -> Result<(), String> {
-        self.shared.found(others).await
+        self.shared.bootstrap.found(others).await
     }
 
     /// Asks this node and `others` what they have of the group. All other nodes count as removed.
     pub async fn survey(&self, others: &[NodeId]) -> Survey {
-        self.shared.survey(others).await
+        survey::run(self.replica(), &self.shared.bootstrap, others).await
     }
 
     /// Makes this node the only member if the survey found the majority lost and this node's log the
     /// newest. Entries that only removed nodes had are lost. Those nodes must never return, and no
     /// other node may call this from the start of the survey until this returns.
     pub async fn continue_alone(&self, survey: &Survey) {
-        let best = self.shared.links.node();
+        let best = self.replica().node();
         if survey.result() == (SurveyResult::MajorityLost { best }) {
             self.shared.restart_alone(survey.highest_term()).await;
         }
@@ -193,22 +196,25 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     /// Writes the Raft state that must outlive the journal files with entries up to `flushed`.
     /// Returns the index of the last control record that it includes.
     pub fn checkpoint(&self, flushed: u64, out: &mut Vec<u8>) -> Option<u64> {
-        let applied = self.shared.applied_index.load(Ordering::Acquire);
-        self.shared.log.save(flushed.min(applied), out)
+        let applied = self.replica().applied_index();
+        self.replica().log.save(flushed.min(applied), out)
     }
 
     /// Returns whether the state machine has applied the log up to this index, or to its end if it
     /// is shorter. Uncommitted entries may have been truncated.
     pub fn has_applied(&self, index: u64) -> bool {
-        let applied = self.shared.applied_index.load(Ordering::Acquire);
-        applied >= index.min(self.shared.log.last_index())
+        let applied = self.replica().applied_index();
+        applied >= index.min(self.replica().log.last_index())
     }
 
     /// Purges the log up to `flushed`. Call it when the state machine's checkpoints up to there are
     /// durable. Entries that a member needs after its snapshot are written to scratch storage
     /// instead, which blocks.
     pub fn compact_log(&self, flushed: u64) {
-        self.shared.compact_log(flushed);
+        let shared = &self.shared;
+        shared
+            .retention
+            .compact_log(&shared.replica, &*shared.machine, flushed);
     }
 
     /// Returns whether this node is the leader and its state machine has been told so.
@@ -219,15 +225,17 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     /// Returns whether this node is the leader and a majority has acknowledged it within the lease,
     /// so that no other node can be.
     pub fn has_quorum_lease(&self) -> bool {
-        self.is_leading() && !self.shared.is_transferring() && self.shared.has_lease_now()
+        self.is_leading()
+            && !self.shared.transfer.is_in_progress()
+            && self.replica().has_lease_now()
     }
 
     /// Returns the members, if this node is certainly the leader and no change of them is
     /// uncommitted. The members in [`ReplicaGroup::status`] can be outdated or be revoked.
     pub fn committed_members(&self) -> Option<Vec<NodeId>> {
-        let metrics = self.shared.raft()?.server_metrics();
+        let metrics = self.replica().raft()?.server_metrics();
         let stored = Arc::clone(&metrics.borrow().membership_config);
-        let applied = self.shared.applied_index.load(Ordering::Acquire);
+        let applied = self.replica().applied_index();
         let is_applied = stored.log_id().is_some_and(|id| id.index < applied);
         match &stored.membership().get_joint_config()[..] {
             [voters] if is_applied && self.has_quorum_lease() => {
@@ -240,8 +248,8 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     /// Returns whether this node is the leader because the previous one chose it as its successor,
     /// or because its own transfer failed, and has not stepped down since.
     pub fn leads_by_transfer(&self) -> bool {
-        let term = self.shared.leading_term();
-        term.is_some_and(|term| self.shared.transfer_permit.is_for(term))
+        let term = self.replica().leading_term();
+        term.is_some_and(|term| self.shared.transfer.permit().is_for(term))
     }
 
     /// Returns the leader, as far as this node knows. Returns `None` while the local state machine
@@ -250,13 +258,13 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     pub fn leader(&self) -> Option<NodeId> {
         match self.shared.stepping_down.load(Ordering::Acquire) {
             true => None,
-            false => self.shared.leader(),
+            false => self.replica().leader(),
         }
     }
 
     /// Returns a future that completes when the leader or the membership changes.
     pub fn watch(&self) -> Option<impl Future<Output = ()> + Send + use<M>> {
-        let mut metrics = self.shared.raft()?.server_metrics();
+        let mut metrics = self.replica().raft()?.server_metrics();
         metrics.mark_unchanged();
         Some(async move {
             // An error means that the group has stopped, which the caller sees when it checks the
@@ -267,12 +275,12 @@ impl<M: SnapshotMachine> RaftGroup<M> {
 
     /// Stops Raft on this node and abandons the batches in flight.
     pub async fn shutdown(&self) {
-        self.shared.log.note_committed();
-        self.shared.closed.store(true, Ordering::Release);
-        if let Some(raft) = self.shared.raft()
+        self.replica().log.note_committed();
+        self.replica().closed.store(true, Ordering::Release);
+        if let Some(raft) = self.replica().raft()
             && let Err(error) = raft.shutdown().await
         {
-            tracing::warn!(stream = %self.shared.stream, %error, "failed to stop a replica group cleanly");
+            tracing::warn!(stream = %self.replica().stream, %error, "failed to stop a replica group cleanly");
         }
         self.shared.abandon_forwarded(None);
         let held: Vec<_> = self.shared.held.lock().drain(..).collect();
@@ -296,7 +304,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
             });
         }
         self.shared.submit(batch);
-        Ok(self.shared.log.last_index() + 1)
+        Ok(self.replica().log.last_index() + 1)
     }
 
     fn in_flight(&self) -> usize {
@@ -308,34 +316,34 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
     }
 
     fn has_capacity(&self) -> bool {
-        self.shared.log.disk().has_capacity() && self.shared.held.lock().is_empty()
+        self.replica().log.disk().has_capacity() && self.shared.held.lock().is_empty()
     }
 
     fn status(&self) -> GroupStatus {
-        let leader = self.shared.leader();
+        let leader = self.replica().leader();
         let role = match leader {
             Some(_) if self.is_leading() => Role::Leader,
-            Some(leader) if leader != self.shared.links.node() => Role::Follower,
+            Some(leader) if leader != self.replica().node() => Role::Follower,
             _ => Role::Leaderless,
         };
         GroupStatus {
             role,
             leader,
-            term: self.shared.term(),
+            term: self.replica().term(),
             votes: self.shared.bootstrap.may_vote(),
-            members: self.shared.members().into_iter().map(NodeId).collect(),
-            last_index: self.shared.log.last_index(),
-            applied_index: self.shared.applied_index.load(Ordering::Acquire),
+            members: self.replica().members().into_iter().map(NodeId).collect(),
+            last_index: self.replica().log.last_index(),
+            applied_index: self.replica().applied_index(),
         }
     }
 
     fn commit_index(&self) -> u64 {
-        let applied = self.shared.applied_index.load(Ordering::Acquire);
-        applied.max(self.shared.log.commit_index())
+        let applied = self.replica().applied_index();
+        applied.max(self.replica().log.commit_index())
     }
 
     fn change_members(&self, change: MemberChange) -> Result<(), MemberError> {
-        let mut members = self.shared.members();
+        let mut members = self.replica().members();
         match change {
             MemberChange::Add(node) if !members.insert(node.0) => {
                 return Err(MemberError::AlreadyMember(node));
@@ -348,38 +356,30 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
             }
             _ => {}
         }
-        match self.shared.leader() {
-            Some(leader) if leader != self.shared.links.node() => {
+        match self.replica().leader() {
+            Some(leader) if leader != self.replica().node() => {
                 // The leader looks up only this node in the set, which may otherwise be out of date.
                 let (MemberChange::Add(node) | MemberChange::Remove(node)) = change;
                 if let Ok(body) = postcard::to_stdvec(&(&members, node.0)) {
-                    let stream = self.shared.stream;
-                    self.shared
-                        .links
-                        .send(leader, LinkFrameKind::Members, stream, 0, &body);
+                    self.replica()
+                        .send(leader, LinkFrameKind::Members, 0, &body);
                 }
             }
-            _ => self.shared.set_members(members),
+            _ => self.shared.member_changes.set_members(members),
         }
         Ok(())
     }
 
     fn transfer_leader(&self, to: NodeId) -> Result<(), MemberError> {
-        if !self.shared.members().contains(&to.0) {
+        if !self.replica().members().contains(&to.0) {
             return Err(MemberError::NotAMember(to));
         }
-        let links = &self.shared.links;
-        match self.shared.leader() {
-            Some(leader) if leader != links.node() => {
+        match self.replica().leader() {
+            Some(leader) if leader != self.replica().node() => {
                 if let Ok(body) = postcard::to_stdvec(&to.0) {
                     // A failed send is treated like a leader that ignores the request.
-                    links.send(
-                        leader,
-                        LinkFrameKind::TransferRequest,
-                        self.shared.stream,
-                        0,
-                        &body,
-                    );
+                    self.replica()
+                        .send(leader, LinkFrameKind::TransferRequest, 0, &body);
                 }
             }
             _ => Arc::clone(&self.shared).start_transfer(to),

@@ -17,7 +17,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::shared::GroupState;
+use super::replica::Replica;
 use super::types::LogId;
 use crate::group::NodeId;
 use crate::machine::SnapshotMachine;
@@ -86,6 +86,56 @@ impl LogRetention {
         }
     }
 
+    /// See `RaftGroup::compact_log`.
+    pub(super) fn compact_log(
+        &self,
+        replica: &Replica,
+        machine: &impl SnapshotMachine,
+        flushed: u64,
+    ) {
+        let covered = flushed.min(replica.applied_index());
+        self.0.lock().covered = covered;
+        if self.is_needed() && self.keep_entries(replica, machine, covered) {
+            return;
+        }
+        if replica.covered.fetch_max(covered, Ordering::AcqRel) < covered {
+            purge_log(replica);
+        }
+    }
+
+    /// Frees the overflow file once no member needs it. An idle group is not compacted again.
+    pub(super) fn release_overflow(&self, replica: &Replica) {
+        if replica.log.overflow_bytes() > 0 && !self.is_needed() {
+            purge_log(replica);
+        }
+    }
+
+    /// Keeps the entries up to this machine index. Returns false if they are given up.
+    fn keep_entries(
+        &self,
+        replica: &Replica,
+        machine: &impl SnapshotMachine,
+        covered: u64,
+    ) -> bool {
+        let (in_file, in_memory) = (replica.log.overflow_bytes(), replica.log.bytes() as u64);
+        let moved = if in_file + in_memory < machine.scratch_bytes_free() {
+            replica.log.move_to_overflow(covered, || machine.scratch())
+        } else {
+            Err(io::ErrorKind::StorageFull.into())
+        };
+        let Err(error) = moved else {
+            return true;
+        };
+        if in_file == 0 && in_memory < KEPT_IN_MEMORY_BYTES_MAX {
+            return true;
+        }
+        self.0.lock().members.clear();
+        tracing::warn!(stream = %replica.stream, bytes = in_file + in_memory, %error,
+            "cannot keep the log for a member that is catching up, so it will get another snapshot; \
+             free disk space on this node, or reduce the load");
+        false
+    }
+
     fn is_needed(&self) -> bool {
         let (mut state, now) = (self.0.lock(), Instant::now());
         state.members.retain(|_, catch_up| now < catch_up.deadline);
@@ -132,57 +182,14 @@ impl Drop for SnapshotTransfer {
     }
 }
 
-impl<M: SnapshotMachine> GroupState<M> {
-    /// See `RaftGroup::compact_log`.
-    pub(super) fn compact_log(&self, flushed: u64) {
-        let covered = flushed.min(self.applied_index.load(Ordering::Acquire));
-        self.retention.0.lock().covered = covered;
-        if self.retention.is_needed() && self.keep_entries(covered) {
-            return;
+/// Makes openraft purge the entries that are covered or in the overflow file.
+fn purge_log(replica: &Replica) {
+    let Some(raft) = replica.raft() else {
+        return;
+    };
+    replica.links.runtime().spawn(async move {
+        if let Err(error) = raft.trigger().snapshot().await {
+            tracing::debug!(%error, "skipped log truncation: the replica group is stopping");
         }
-        if self.covered.fetch_max(covered, Ordering::AcqRel) < covered {
-            self.purge_log();
-        }
-    }
-
-    /// Frees the overflow file once no member needs it. An idle group is not compacted again.
-    pub(super) fn release_overflow(&self) {
-        if self.log.overflow_bytes() > 0 && !self.retention.is_needed() {
-            self.purge_log();
-        }
-    }
-
-    /// Keeps the entries up to this machine index. Returns false if they are given up.
-    fn keep_entries(&self, covered: u64) -> bool {
-        let (in_file, in_memory) = (self.log.overflow_bytes(), self.log.bytes() as u64);
-        let moved = if in_file + in_memory < self.machine.scratch_bytes_free() {
-            self.log
-                .move_to_overflow(covered, || self.machine.scratch())
-        } else {
-            Err(io::ErrorKind::StorageFull.into())
-        };
-        let Err(error) = moved else {
-            return true;
-        };
-        if in_file == 0 && in_memory < KEPT_IN_MEMORY_BYTES_MAX {
-            return true;
-        }
-        self.retention.0.lock().members.clear();
-        tracing::warn!(stream = %self.stream, bytes = in_file + in_memory, %error,
-            "cannot keep the log for a member that is catching up, so it will get another snapshot; \
-             free disk space on this node, or reduce the load");
-        false
-    }
-
-    /// Makes openraft purge the entries that are covered or in the overflow file.
-    fn purge_log(&self) {
-        let Some(raft) = self.raft() else {
-            return;
-        };
-        self.links.runtime().spawn(async move {
-            if let Err(error) = raft.trigger().snapshot().await {
-                tracing::debug!(%error, "skipped log truncation: the replica group is stopping");
-            }
-        });
-    }
+    });
 }

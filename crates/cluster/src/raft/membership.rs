@@ -5,46 +5,75 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::{ChangeMembers, EmptyNode};
 use tokio::time::{Instant, sleep};
 
-use super::shared::GroupState;
+use super::replica::Replica;
 use super::types::Raft;
 use crate::group::NodeId;
-use crate::machine::SnapshotMachine;
 
 /// How long a new member may take to catch up before the change is given up.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3_600);
 const CATCH_UP_POLL: Duration = Duration::from_millis(10);
 
-impl<M: SnapshotMachine> GroupState<M> {
+/// Returns the target of a joint consensus. A new leader completes one that an earlier leader began
+/// and did not finish.
+pub(super) fn unfinished_change(raft: &Raft) -> Option<BTreeSet<u64>> {
+    let members = Arc::clone(&raft.server_metrics().borrow().membership_config);
+    match &members.membership().get_joint_config()[..] {
+        [_, next] => Some(next.clone()),
+        _ => None,
+    }
+}
+
+/// Runs the membership changes of a group.
+pub(super) struct MemberChanges {
+    replica: Arc<Replica>,
+    /// Whether a change is in progress. Only one runs at a time.
+    in_progress: AtomicBool,
+    /// Whether a removal was requested during that change. It aborts the wait for a new member to
+    /// catch up.
+    removal_waits: AtomicBool,
+}
+
+impl MemberChanges {
+    pub(super) fn new(replica: Arc<Replica>) -> Self {
+        Self {
+            replica,
+            in_progress: AtomicBool::new(false),
+            removal_waits: AtomicBool::new(false),
+        }
+    }
+
     /// Starts a change to these voters, unless a change is in progress. Only the leader can do
     /// this.
     pub(super) fn set_members(self: &Arc<Self>, members: BTreeSet<u64>) {
-        let (Some(raft), this) = (self.raft(), Arc::clone(self)) else {
+        let (Some(raft), this) = (self.replica.raft(), Arc::clone(self)) else {
             return;
         };
-        if self.changing_members.swap(true, Ordering::AcqRel) {
-            self.removal_waits
-                .fetch_or(!members.is_superset(&self.members()), Ordering::AcqRel);
+        if self.in_progress.swap(true, Ordering::AcqRel) {
+            self.removal_waits.fetch_or(
+                !members.is_superset(&self.replica.members()),
+                Ordering::AcqRel,
+            );
             return;
         }
         self.removal_waits.store(false, Ordering::Release);
-        self.links.runtime().spawn(async move {
+        self.replica.links.runtime().spawn(async move {
             if let Err(error) = this.replace_members(&raft, members).await {
-                tracing::warn!(stream = %this.stream, error, "failed to change the members of a replica group");
+                tracing::warn!(stream = %this.replica.stream, error, "failed to change the members of a replica group");
             }
-            this.changing_members.store(false, Ordering::Release);
+            this.in_progress.store(false, Ordering::Release);
         });
     }
 
     /// Adds or removes one node, depending on whether it is in `wanted`. The other members do not
     /// change.
     pub(super) fn set_member(self: &Arc<Self>, node: u64, wanted: &BTreeSet<u64>) {
-        let mut members = self.members();
+        let mut members = self.replica.members();
         let changes = match wanted.contains(&node) {
             true => members.insert(node),
             false => members.remove(&node),
@@ -54,22 +83,12 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
     }
 
-    /// Completes a joint consensus that an earlier leader began and did not finish.
-    pub(super) fn finish_change(self: &Arc<Self>, raft: &Raft) {
-        let members = Arc::clone(&raft.server_metrics().borrow().membership_config);
-        if let [_, next] = &members.membership().get_joint_config()[..]
-            && self.leading.load(Ordering::Acquire)
-        {
-            self.set_members(next.clone());
-        }
-    }
-
     async fn replace_members(&self, raft: &Raft, members: BTreeSet<u64>) -> Result<(), String> {
         let change = async |change| {
             let changed = raft.change_membership(change, false).await;
             changed.map(drop).map_err(|error| error.to_string())
         };
-        for node in members.difference(&self.members()) {
+        for node in members.difference(&self.replica.members()) {
             self.check_change(raft, &members).await?;
             if !self.catch_up_learner(raft, *node).await? {
                 change(ChangeMembers::RemoveNodes([*node].into())).await?;
@@ -88,7 +107,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             membership.get_joint_config().clone()
         });
         let sets = current.await.map_err(|error| error.to_string())?;
-        if !sets.iter().any(|set| set.contains(&self.links.node().0)) {
+        if !sets.iter().any(|set| set.contains(&self.replica.node().0)) {
             return Err("this node is no longer a member".to_owned());
         }
         // Going from one joint consensus to another could remove this node halfway.
@@ -114,8 +133,8 @@ impl<M: SnapshotMachine> GroupState<M> {
         };
         let end = Instant::now() + CATCH_UP_TIME_MAX;
         while matched() < wanted {
-            let may_continue = self.leading_term().is_some()
-                && self.links.is_up(NodeId(node))
+            let may_continue = self.replica.leading_term().is_some()
+                && self.replica.links.is_up(NodeId(node))
                 && !self.removal_waits.load(Ordering::Acquire);
             if !may_continue || Instant::now() >= end {
                 return Ok(false);

@@ -4,127 +4,118 @@
 //! the term, the members and the commit index. The node uses that to forward batches and, if it was
 //! removed from the group, to resolve the last entries of its log.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::announcement::Announcement;
+use super::bootstrap::Bootstrap;
 use super::encoding::{self, Encoded};
-use super::shared::GroupState;
+use super::replica::Replica;
 use super::types::{Raft, Vote};
 use super::workarounds::forged;
 use crate::group::NodeId;
 use crate::links::LinkFrameKind;
-use crate::machine::SnapshotMachine;
 
 /// Longer than `ANNOUNCEMENT_TTL`. So a node that has a valid announcement, and has had no Raft
 /// message for this long, has not become a member since.
 const NO_CONTACT_AFTER: Duration = Duration::from_secs(3);
 
-impl<M: SnapshotMachine> GroupState<M> {
-    /// Resolves the unapplied entries of a removed member. openraft no longer tells it whether they
-    /// were committed, and their journal file cannot be recycled until they are applied. It applies
-    /// those that it knows to be committed and drops the rest, since the members have all committed
-    /// entries. It then counts as behind, and does not vote until it has caught up again.
-    pub(super) async fn resolve_tail_if_removed(&self, raft: &Raft) {
-        let applied = self.applied_index.load(Ordering::Acquire);
-        if applied >= self.log.last_index() {
-            return;
-        }
-        let Some(announced) = self.non_member.leader(self.term()) else {
-            return;
-        };
-        let heartbeat = async |prev_log_id| {
-            let vote = Vote::new_committed(announced.term, announced.leader.0);
-            let committed = announced.committed.min(self.log.last_log_id());
-            let request = forged::heartbeat(vote, prev_log_id, committed);
-            raft.append_entries(request).await.is_ok()
-        };
-        // A learner is not a member either, but it receives Raft messages.
-        let has_no_contact = || {
-            self.last_contact
-                .get()
-                .is_none_or(|at| at.elapsed() > NO_CONTACT_AFTER)
-        };
-        // The lock is taken while a snapshot is being installed, which resolves the entries too.
-        let Ok(_changing) = self.changing_log.try_lock() else {
-            return;
-        };
-        // Check this first. openraft relies on all entries that it accepted from this leader, and
-        // only committed ones are safe from truncation.
-        if announced.committed < self.log.last_log_id()
-            || !heartbeat(None).await
-            || !has_no_contact()
-        {
-            return;
-        }
-        if !self.bootstrap.is_behind() {
-            // This takes a while, so the next poll checks the conditions again.
-            return self.mark_behind("this member was removed").await;
-        }
-        // Committed entries must be applied before the log is truncated. After a restart, openraft
-        // also counts the membership before the last as committed: the last could not have been
-        // proposed otherwise.
-        let committed = raft.with_raft_state(|state| {
-            let membership = *state.membership_state.committed().log_id();
-            state.committed.max(membership)
-        });
-        let Ok(committed) = committed.await else {
-            return;
-        };
-        if committed.is_some_and(|id| id.index >= applied) {
-            heartbeat(committed).await;
-            return;
-        }
-        // This truncates the unapplied entries.
-        heartbeat(Some(forged::unmatched_log_id(applied))).await;
+/// Resolves the unapplied entries of a removed member. openraft no longer tells it whether they
+/// were committed, and their journal file cannot be recycled until they are applied. It applies
+/// those that it knows to be committed and drops the rest, since the members have all committed
+/// entries. It then counts as behind, and does not vote until it has caught up again.
+pub(super) async fn resolve_tail_if_removed(replica: &Replica, bootstrap: &Bootstrap, raft: &Raft) {
+    let applied = replica.applied_index();
+    if applied >= replica.log.last_index() {
+        return;
     }
-
-    /// Forces a new term if the announcing leader's term is lower than this node's. Members that
-    /// missed their removal may have raised their terms in elections among themselves. They then
-    /// reject the leader, which never asks for their term. A vote request for a nonexistent node in
-    /// this term makes it step down, so that the next leader has a higher term.
-    pub(super) fn depose_stale_leader(&self, leader: NodeId, announcement: &Announcement) {
-        let term = self.term();
-        if announcement.term < term
-            && let Ok(body) = encoding::encode(&forged::step_down_request(term))
-        {
-            self.links.send(
-                leader,
-                LinkFrameKind::Vote,
-                self.stream,
-                self.links.next_call_id(),
-                &body,
-            );
-        }
+    let Some(announced) = replica.non_member.leader(replica.term()) else {
+        return;
+    };
+    let heartbeat = async |prev_log_id| {
+        let vote = Vote::new_committed(announced.term, announced.leader.0);
+        let committed = announced.committed.min(replica.log.last_log_id());
+        let request = forged::heartbeat(vote, prev_log_id, committed);
+        raft.append_entries(request).await.is_ok()
+    };
+    // A learner is not a member either, but it receives Raft messages.
+    let has_no_contact = || {
+        replica
+            .last_contact
+            .get()
+            .is_none_or(|at| at.elapsed() > NO_CONTACT_AFTER)
+    };
+    // The lock is taken while a snapshot is being installed, which resolves the entries too.
+    let Ok(_changing) = replica.changing_log.try_lock() else {
+        return;
+    };
+    // Check this first. openraft relies on all entries that it accepted from this leader, and
+    // only committed ones are safe from truncation.
+    if announced.committed < replica.log.last_log_id()
+        || !heartbeat(None).await
+        || !has_no_contact()
+    {
+        return;
     }
+    if !bootstrap.is_behind() {
+        // This takes a while, so the next poll checks the conditions again.
+        return bootstrap.mark_behind("this member was removed").await;
+    }
+    // Committed entries must be applied before the log is truncated. After a restart, openraft
+    // also counts the membership before the last as committed: the last could not have been
+    // proposed otherwise.
+    let committed = raft.with_raft_state(|state| {
+        let membership = *state.membership_state.committed().log_id();
+        state.committed.max(membership)
+    });
+    let Ok(committed) = committed.await else {
+        return;
+    };
+    if committed.is_some_and(|id| id.index >= applied) {
+        heartbeat(committed).await;
+        return;
+    }
+    // This truncates the unapplied entries.
+    heartbeat(Some(forged::unmatched_log_id(applied))).await;
+}
 
-    /// If this node is the leader, sends an announcement to the nodes that are not members.
-    pub(super) fn announce_to_non_members(&self) {
-        let Some(term) = self.leading_term() else {
-            return;
-        };
-        let members = self.members();
-        let non_members: Vec<NodeId> = self
-            .links
-            .other_nodes()
-            .into_iter()
-            .filter(|node| !members.contains(&node.0))
-            .collect();
-        if non_members.is_empty() {
-            return;
-        }
-        let committed = self.applied_in(term).to_form();
-        if let Ok(body) = postcard::to_stdvec(&(Announcement { term, members }, committed)) {
-            for node in non_members {
-                // An unreachable node gets the next announcement.
-                let _ = self.links.send(
-                    node,
-                    LinkFrameKind::LeaderAnnouncement,
-                    self.stream,
-                    0,
-                    &body,
-                );
-            }
+/// Forces a new term if the announcing leader's term is lower than this node's. Members that
+/// missed their removal may have raised their terms in elections among themselves. They then
+/// reject the leader, which never asks for their term. A vote request for a nonexistent node in
+/// this term makes it step down, so that the next leader has a higher term.
+pub(super) fn depose_stale_leader(replica: &Replica, leader: NodeId, announcement: &Announcement) {
+    let term = replica.term();
+    if announcement.term < term
+        && let Ok(body) = encoding::encode(&forged::step_down_request(term))
+    {
+        replica.send(
+            leader,
+            LinkFrameKind::Vote,
+            replica.links.next_call_id(),
+            &body,
+        );
+    }
+}
+
+/// If this node is the leader, sends an announcement to the nodes that are not members.
+pub(super) fn announce(replica: &Replica) {
+    let Some(term) = replica.leading_term() else {
+        return;
+    };
+    let members = replica.members();
+    let non_members: Vec<NodeId> = replica
+        .links
+        .other_nodes()
+        .into_iter()
+        .filter(|node| !members.contains(&node.0))
+        .collect();
+    if non_members.is_empty() {
+        return;
+    }
+    let committed = replica.applied_in(term).to_form();
+    if let Ok(body) = postcard::to_stdvec(&(Announcement { term, members }, committed)) {
+        for node in non_members {
+            // An unreachable node gets the next announcement.
+            replica.send(node, LinkFrameKind::LeaderAnnouncement, 0, &body);
         }
     }
 }

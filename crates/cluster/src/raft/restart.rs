@@ -6,7 +6,6 @@
 
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::force_new_cluster;
@@ -19,11 +18,11 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Makes this node the only member, in a term far above `known_term`. A failure stops the node,
     /// because the group no longer runs.
     pub(super) async fn restart_alone(self: &Arc<Self>, known_term: u64) {
-        let _changing = self.changing_log.lock().await;
+        let _changing = self.replica.changing_log.lock().await;
         if let Err(error) = self.replace_instance(known_term).await
-            && !self.closed.load(Ordering::Acquire)
+            && !self.replica.is_closed()
         {
-            let stream = self.stream;
+            let stream = self.replica.stream;
             let why = format!("failed to recover the replica group of stream {stream}: {error}");
             tracing::error!("{why}");
             self.machine.fail(&why);
@@ -32,7 +31,7 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     async fn replace_instance(self: &Arc<Self>, known_term: u64) -> Result<(), String> {
         let instance = mem::take(&mut *self.instance.lock());
-        let (Some(raft), Some(applied)) = (self.raft(), instance.applied.upgrade()) else {
+        let (Some(raft), Some(applied)) = (self.replica.raft(), instance.applied.upgrade()) else {
             return Err("the group has stopped".to_owned());
         };
         for task in instance.tasks {
@@ -45,12 +44,13 @@ impl<M: SnapshotMachine> GroupState<M> {
         while Arc::strong_count(&applied) > 1 {
             tokio::time::sleep(STOP_POLL).await;
         }
-        let node = self.links.node();
-        let logged = force_new_cluster::become_only_member(&self.log, node, known_term).await;
+        let node = self.replica.node();
+        let logged =
+            force_new_cluster::become_only_member(&self.replica.log, node, known_term).await;
         logged.map_err(|error| error.to_string())?;
         self.bootstrap.allow_voting();
         let raft = self.start(instance.times, Some(applied)).await?;
-        if self.closed.load(Ordering::Acquire) {
+        if self.replica.is_closed() {
             // The node has begun to stop, and may have stopped only the previous instance.
             raft.shutdown().await.map_err(|error| error.to_string())?;
         }

@@ -6,18 +6,17 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::encoding;
-use super::shared::GroupState;
+use super::bootstrap::Bootstrap;
+use super::replica::Replica;
 use super::types::LogId;
+use super::validation;
 use crate::group::NodeId;
 use crate::links::{Capability, LinkFrameKind};
-use crate::machine::SnapshotMachine;
 
 /// The body of a probe that asks for a [`ReplicaReport`].
 pub(super) const SURVEY_PROBE: [u8; 1] = [2];
@@ -25,7 +24,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What one node has of a group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct ReplicaReport {
+pub(super) struct ReplicaReport {
     #[serde(with = "encoding")]
     last: Option<LogId>,
     /// The highest term that it has voted in or heard of.
@@ -156,67 +155,62 @@ fn is_majority(voters: &BTreeSet<u64>, votes: impl Fn(&u64) -> bool) -> bool {
     voters.iter().copied().filter(votes).count() * 2 > voters.len()
 }
 
-impl<M: SnapshotMachine> GroupState<M> {
-    /// Asks these nodes and this one. All other nodes count as removed.
-    pub(super) async fn survey(&self, others: &[NodeId]) -> Survey {
-        let mut calls = Vec::new();
-        for node in others.iter().copied().chain([self.links.node()]) {
-            calls.push(async move {
-                let report = timeout(REPLY_TIMEOUT, self.report_of(node)).await;
-                (node.0, report.ok().flatten())
-            });
-        }
-        let reports = futures::future::join_all(calls).await;
-        Survey {
-            reports: reports.into_iter().collect(),
-            members: self.members(),
-        }
-    }
-
-    async fn report_of(&self, node: NodeId) -> Option<ReplicaReport> {
-        if node == self.links.node() {
-            return self.own_report().await;
-        }
-        if !self.links.supports(node, Capability::GroupRecovery) {
-            return None;
-        }
-        let kind = LinkFrameKind::Probe;
-        let reply = self.links.call(node, kind, self.stream, &SURVEY_PROBE);
-        let reply = reply.await.ok()?;
-        let report: Option<ReplicaReport> = postcard::from_bytes(&reply).ok()?;
-        report.filter(|report| super::validation::check_term(report.term).is_ok())
-    }
-
-    pub(super) fn on_survey_probe(self: Arc<Self>, from: NodeId, number: u64) {
-        self.links.runtime().clone().spawn(async move {
-            let report = self.own_report().await;
-            self.reply(from, number, &report);
+/// Asks these nodes and this one. All other nodes count as removed.
+pub(super) async fn run(replica: &Replica, bootstrap: &Bootstrap, others: &[NodeId]) -> Survey {
+    let mut calls = Vec::new();
+    for node in others.iter().copied().chain([replica.node()]) {
+        calls.push(async move {
+            let report = timeout(REPLY_TIMEOUT, report_of(replica, bootstrap, node)).await;
+            (node.0, report.ok().flatten())
         });
     }
-
-    /// Returns `None` while openraft is stopped, or this node may still initialize the group.
-    async fn own_report(&self) -> Option<ReplicaReport> {
-        let is_behind = self.bootstrap.is_behind();
-        if !is_behind && !self.bootstrap.may_vote() {
-            return None;
-        }
-        let (raft, last) = (self.raft()?, self.log.last_log_id());
-        let voter_sets = raft.with_raft_state(|state| {
-            let membership = state.membership_state.effective().membership();
-            membership.get_joint_config().clone()
-        });
-        let mut voter_sets = voter_sets.await.ok()?;
-        voter_sets.retain(|set| !set.is_empty());
-        let voted_in = self.log.vote().map_or(0, |vote| vote.leader_id.term);
-        Some(ReplicaReport {
-            last,
-            term: voted_in.max(self.non_member.last_term()),
-            voter_sets,
-            is_behind,
-            is_leader: self.leading_term().is_some(),
-            has_lease: self.has_lease_now(),
-        })
+    let reports = futures::future::join_all(calls).await;
+    Survey {
+        reports: reports.into_iter().collect(),
+        members: replica.members(),
     }
+}
+
+async fn report_of(
+    replica: &Replica,
+    bootstrap: &Bootstrap,
+    node: NodeId,
+) -> Option<ReplicaReport> {
+    if node == replica.node() {
+        return own_report(replica, bootstrap).await;
+    }
+    if !replica.links.supports(node, Capability::GroupRecovery) {
+        return None;
+    }
+    let kind = LinkFrameKind::Probe;
+    let reply = replica.call(node, kind, &SURVEY_PROBE);
+    let reply = reply.await.ok()?;
+    let report: Option<ReplicaReport> = postcard::from_bytes(&reply).ok()?;
+    report.filter(|report| validation::check_term(report.term).is_ok())
+}
+
+/// Returns `None` while openraft is stopped, or this node may still initialize the group.
+pub(super) async fn own_report(replica: &Replica, bootstrap: &Bootstrap) -> Option<ReplicaReport> {
+    let is_behind = bootstrap.is_behind();
+    if !is_behind && !bootstrap.may_vote() {
+        return None;
+    }
+    let (raft, last) = (replica.raft()?, replica.log.last_log_id());
+    let voter_sets = raft.with_raft_state(|state| {
+        let membership = state.membership_state.effective().membership();
+        membership.get_joint_config().clone()
+    });
+    let mut voter_sets = voter_sets.await.ok()?;
+    voter_sets.retain(|set| !set.is_empty());
+    let voted_in = replica.log.vote().map_or(0, |vote| vote.leader_id.term);
+    Some(ReplicaReport {
+        last,
+        term: voted_in.max(replica.non_member.last_term()),
+        voter_sets,
+        is_behind,
+        is_leader: replica.leading_term().is_some(),
+        has_lease: replica.has_lease_now(),
+    })
 }
 
 #[cfg(test)]

@@ -12,8 +12,10 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
 use super::adapter::Adapter;
-use super::election;
+use super::election::Election;
+use super::membership;
 use super::network::Network;
+use super::non_member;
 use super::options::RaftTimeouts;
 use super::pending::ProposerRequest;
 use super::shared::{AppliedSender, GroupState, Instance};
@@ -33,7 +35,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         resumed: Option<Arc<AppliedSender>>,
     ) -> Result<Raft, String> {
         let config = Config {
-            cluster_name: format!("group-{}", self.stream.0),
+            cluster_name: format!("group-{}", self.replica.stream.0),
             heartbeat_interval: times.heartbeat_ms,
             // openraft's random timeout is unused, because `election` starts the elections. It
             // still uses the minimum as the timeout of a vote request and the maximum as the leader
@@ -50,12 +52,12 @@ impl<M: SnapshotMachine> GroupState<M> {
         };
         let config = config.validate().map_err(|error| error.to_string())?;
         let network = Network {
-            links: Arc::clone(&self.links),
-            stream: self.stream,
-            log: self.log.clone(),
+            links: Arc::clone(&self.replica.links),
+            stream: self.replica.stream,
+            log: self.replica.log.clone(),
             commit_notice_delay: Duration::from_millis(times.commit_notice_delay_ms),
-            transfer_permit: self.transfer_permit.clone(),
-            followers: self.followers.clone(),
+            transfer_permit: self.transfer.permit().clone(),
+            followers: self.replica.followers.clone(),
             retention: self.retention.clone(),
         };
         let adapter = match resumed {
@@ -64,16 +66,16 @@ impl<M: SnapshotMachine> GroupState<M> {
         };
         let applied = Arc::downgrade(&adapter.applied);
         let raft = adapter
-            .start_raft(self.links.node(), config, network)
+            .start_raft(self.replica.node(), config, network)
             .await
             .map_err(|error| error.to_string())?;
         let (sender, receiver) = mpsc::unbounded_channel();
-        self.raft.set(raft.clone());
+        self.replica.raft.set(raft.clone());
         self.proposals.set(sender);
         tokio::spawn(propose_in_order(raft.clone(), receiver));
         let watcher = tokio::spawn(watch_leader(Arc::downgrade(self), raft.clone()));
-        let timer = tokio::spawn(election::run_election_timer(
-            Arc::downgrade(self),
+        let timer = tokio::spawn(Election::run_timer(
+            Arc::downgrade(&self.election),
             raft.clone(),
             times,
         ));
@@ -123,28 +125,32 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
         let Some(shared) = group.upgrade() else {
             return;
         };
-        let leader = shared.leader();
-        shared.announce_to_non_members();
+        let leader = shared.replica.leader();
+        non_member::announce(&shared.replica);
         shared.update_machine_role(&mut shared.machine_role.lock());
         if leader != last_leader {
-            tracing::info!(stream = %shared.stream, leader = leader.map(|node| node.0), "leader");
+            tracing::info!(stream = %shared.replica.stream, leader = leader.map(|node| node.0), "leader");
             shared
                 .former_leaders
                 .lock()
                 .on_leader_change(last_leader, leader, Instant::now());
             last_leader = leader;
         }
-        if !shared.closed.load(Ordering::Acquire) {
-            shared.log.note_committed();
+        if !shared.replica.is_closed() {
+            shared.replica.log.note_committed();
         }
-        shared.finish_change(&raft);
-        shared.release_overflow();
+        if let Some(members) = membership::unfinished_change(&raft)
+            && shared.leading.load(Ordering::Acquire)
+        {
+            shared.member_changes.set_members(members);
+        }
+        shared.retention.release_overflow(&shared.replica);
         shared.abandon_at_former_leaders();
         // The outcome may have been lost in transit.
         shared.abandon_where(|batch| batch.since.elapsed() > OUTCOME_TIMEOUT);
         shared.release_held();
         // The timer also catches links that come up later.
-        let next = shared.links.next_tick(POLL_EVERY);
+        let next = shared.replica.links.next_tick(POLL_EVERY);
         drop(shared);
         let changed = tokio::time::timeout_at(next, metrics.changed()).await;
         if let Ok(Err(_)) = changed {
@@ -152,12 +158,12 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
         }
     }
     if let Some(shared) = group.upgrade()
-        && !shared.closed.load(Ordering::Acquire)
+        && !shared.replica.is_closed()
         && let Err(why) = raft.with_raft_state(|_| ()).await
     {
         let why = format!(
             "the replica group of stream {} has stopped: {why}",
-            shared.stream
+            shared.replica.stream
         );
         tracing::error!("{why}");
         shared.machine.fail(&why);

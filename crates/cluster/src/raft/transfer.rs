@@ -44,21 +44,19 @@
 //!   the successor can prevent this.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::raft::VoteRequest;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::inbound::log_decode_error;
 use super::pending::ProposerRequest;
 use super::shared::GroupState;
-use super::transfer_state::{self, Permit};
+use super::transfer_state::Permit;
 use super::types::{LogId, Raft, Vote};
 use super::workarounds::forged;
 use crate::group::NodeId;
-use crate::links::{Frame, LinkFrameKind};
+use crate::links::LinkFrameKind;
 use crate::machine::SnapshotMachine;
 
 /// How many leases the leader waits for its successor to take over.
@@ -72,66 +70,56 @@ const MAJORITY_POLL_EVERY: Duration = Duration::from_millis(50);
 impl<M: SnapshotMachine> GroupState<M> {
     /// Starts a transfer to `to`, if this node is the leader and no transfer is in progress.
     pub(super) fn start_transfer(self: Arc<Self>, to: NodeId) {
-        let leads = self.leading_term().is_some() && to != self.links.node();
-        let Some(raft) = self.raft().filter(|_| leads) else {
+        let leads = self.replica.leading_term().is_some() && to != self.replica.node();
+        let Some(raft) = self.replica.raft().filter(|_| leads) else {
             return;
         };
-        if !self.transferring.swap(true, Ordering::AcqRel) {
-            let runtime = self.links.runtime().clone();
-            runtime.spawn(async move { self.transfer(&raft, to).await });
+        if self.transfer.try_begin() {
+            let runtime = self.replica.links.runtime().clone();
+            runtime.spawn(async move { self.run_transfer(&raft, to).await });
         }
     }
 
-    pub(super) fn is_transferring(&self) -> bool {
-        self.transferring.load(Ordering::Acquire)
-    }
-
     /// Runs a transfer. Nothing is proposed meanwhile.
-    async fn transfer(&self, raft: &Raft, to: NodeId) {
-        let lease = Duration::from_millis(self.lease_ms);
+    async fn run_transfer(&self, raft: &Raft, to: NodeId) {
+        let lease = Duration::from_millis(self.replica.lease_ms);
         self.announce_transfer();
         if let Some(term) = self.send_permit(raft, to, lease).await {
             let end = Instant::now() + SUCCESSOR_LEASES_MAX * lease;
-            while self.links.is_up(to) && self.leads_in(term) && Instant::now() < end {
+            while self.replica.links.is_up(to) && self.leads_in(term) && Instant::now() < end {
                 tokio::time::sleep(POLL_EVERY).await;
             }
-            while self.leads_in(term) && !self.has_lease_now() {
+            while self.leads_in(term) && !self.replica.has_lease_now() {
                 tokio::time::sleep(MAJORITY_POLL_EVERY).await;
             }
             if self.leads_in(term) {
                 self.void_permit(raft, term).await;
             }
             // A stopped openraft still reports this node as the leader, so the flag must stay.
-            if self.closed.load(Ordering::Acquire) {
+            if self.replica.is_closed() {
                 return;
             }
         }
-        {
-            // Clear the flag and propose the deferred batches under one lock, so that they keep
-            // their order.
-            let mut deferred = self.deferred_proposals.lock();
-            self.transferring.store(false, Ordering::Release);
-            for (from, frame) in deferred.drain(..) {
-                self.propose_for(from, &frame);
-            }
-        }
+        self.transfer
+            .end(|from, frame| self.propose_for(from, frame));
         self.release_held();
     }
 
     /// Returns whether the group runs and this node is its leader in this term.
     fn leads_in(&self, term: u64) -> bool {
-        self.leading_term() == Some(term) && !self.closed.load(Ordering::Acquire)
+        self.replica.leading_term() == Some(term) && !self.replica.is_closed()
     }
 
     /// Ends the term in which this node gave a permit, and campaigns with that permit. Returns only
     /// when this node no longer leads in that term.
     async fn void_permit(&self, raft: &Raft, term: u64) {
-        let may_campaign = self.may_vote_for(self.log.last_log_id()).await;
-        let _changing = self.changing_log.lock().await;
+        let may_campaign = self.bootstrap.may_campaign().await;
+        let _changing = self.replica.changing_log.lock().await;
         // The successor's vote request may have arrived by now.
-        let is_unused = self.log.vote() == Some(Vote::new_committed(term, self.links.node().0));
+        let is_unused =
+            self.replica.log.vote() == Some(Vote::new_committed(term, self.replica.node().0));
         if is_unused {
-            tracing::warn!(stream = %self.stream, "leadership transfer failed: the successor did not take over; starting a new term");
+            tracing::warn!(stream = %self.replica.stream, "leadership transfer failed: the successor did not take over; starting a new term");
             // openraft starts no election on a leader. A vote for nobody makes it step down, and
             // outvotes every candidate of the successor's term.
             self.adopt_vote(raft, forged::vote_for_nobody(term + 1))
@@ -143,28 +131,23 @@ impl<M: SnapshotMachine> GroupState<M> {
         // The state machine must step down however soon the election ends.
         self.update_machine_role(&mut self.machine_role.lock());
         if is_unused && may_campaign {
-            let permit = Permit {
-                given_in: term,
-                election: term + 2,
-                awaited: None,
-            };
-            self.campaign(raft, permit).await;
+            self.campaign(raft, Permit::for_leader(term)).await;
         }
     }
 
     /// Starts an election with a permit. The caller holds `changing_log`.
     async fn campaign(&self, raft: &Raft, permit: Permit) {
-        self.transfer_permit.set(permit);
+        self.transfer.permit().set(permit);
         if let Err(error) = raft.trigger().elect().await {
-            tracing::warn!(stream = %self.stream, %error, "failed to start a leader election");
+            tracing::warn!(stream = %self.replica.stream, %error, "failed to start a leader election");
         }
     }
 
     /// Notifies all nodes, because non-members forward batches too.
     fn announce_transfer(&self) {
-        for node in self.links.other_nodes() {
-            self.links
-                .send(node, LinkFrameKind::TransferNotice, self.stream, 0, &[]);
+        for node in self.replica.links.other_nodes() {
+            self.replica
+                .send(node, LinkFrameKind::TransferNotice, 0, &[]);
         }
     }
 
@@ -172,10 +155,9 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// may have been sent.
     async fn send_permit(&self, raft: &Raft, to: NodeId, timeout: Duration) -> Option<u64> {
         let has_all = self.await_replicated(raft, to, timeout).await;
-        let term = self.leading_term().filter(|_| has_all)?;
+        let term = self.replica.leading_term().filter(|_| has_all)?;
         let body = postcard::to_stdvec(&(term, true)).ok()?;
-        self.links
-            .send(to, LinkFrameKind::TimeoutNow, self.stream, 0, &body);
+        self.replica.send(to, LinkFrameKind::TimeoutNow, 0, &body);
         Some(term)
     }
 
@@ -184,18 +166,17 @@ impl<M: SnapshotMachine> GroupState<M> {
     async fn await_replicated(&self, raft: &Raft, member: NodeId, timeout: Duration) -> bool {
         let end = Instant::now() + timeout;
         let (taken, all_taken) = oneshot::channel();
-        // Wait for threads that saw `transferring` as false and are still proposing under these
-        // locks.
+        // Wait for threads that saw no transfer in progress and are still proposing.
         drop(self.held.lock());
-        drop(self.deferred_proposals.lock());
+        self.transfer.wait_for_proposer();
         self.send_to_raft(ProposerRequest::Barrier(taken));
         if !matches!(timeout_at(end, all_taken).await, Ok(Ok(()))) {
             return false;
         }
-        let last = self.log.last_log_id();
+        let last = self.replica.log.last_log_id();
         // The member's acknowledgements count only once this node has written the entries, which
         // on a slow disk can take longer than `timeout`.
-        let own_writes = self.log.parallel_writes();
+        let own_writes = self.replica.log.parallel_writes();
         let written = own_writes.wait_until_written(last.map_or(0, |id| id.index));
         let written_by = Instant::now() + OWN_WRITES_LEASES_MAX * timeout;
         if timeout_at(written_by, written).await.is_err() {
@@ -217,49 +198,38 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     /// Starts an election at the leader's request, unless the permit's term is over.
-    pub(super) fn on_timeout_now(self: Arc<Self>, from: NodeId, frame: &Frame) {
-        let Some(raft) = self.raft() else { return };
-        let (term, is_final) = match transfer_state::read_timeout_now(&frame.body) {
-            Ok(read) => read,
-            Err(error) => return log_decode_error(from, &error),
+    pub(super) fn obey_timeout_now(
+        self: Arc<Self>,
+        from: NodeId,
+        term: Option<u64>,
+        is_final: bool,
+    ) {
+        let Some(raft) = self.replica.raft() else {
+            return;
         };
-        self.links.runtime().clone().spawn(async move {
-            if !self.may_vote_for(self.log.last_log_id()).await {
+        self.replica.links.runtime().clone().spawn(async move {
+            if !self.bootstrap.may_campaign().await {
                 return;
             }
-            let _changing = self.changing_log.lock().await;
+            let _changing = self.replica.changing_log.lock().await;
             // Unlike the log's vote, this includes an election that was triggered a moment ago.
             let Ok(vote) = raft.with_raft_state(|state| *state.vote_ref()).await else {
                 return;
             };
-            let given_in = term.unwrap_or(vote.leader_id.term);
-            if vote != Vote::new_committed(given_in, from.0) {
-                return;
+            if let Some(permit) = Permit::for_successor(vote, from, term, is_final) {
+                self.campaign(&raft, permit).await;
             }
-            let permit = Permit {
-                given_in,
-                election: given_in + 1,
-                awaited: (!is_final).then_some(from),
-            };
-            self.campaign(&raft, permit).await;
         });
-    }
-
-    pub(super) fn on_transfer_request(self: Arc<Self>, from: NodeId, frame: &Frame) {
-        match postcard::from_bytes(&frame.body) {
-            Ok(to) => self.start_transfer(NodeId(to)),
-            Err(error) => log_decode_error(from, &error),
-        }
     }
 
     /// Accepts a candidate's vote although the leader's lease has not expired, which openraft would
     /// refuse. The permit must name this member's current term, and the candidate's log must be at
     /// least as new as its own.
     pub(super) async fn accept_permit(&self, raft: &Raft, request: &VoteRequest<u64>, term: u64) {
-        let _changing = self.changing_log.lock().await;
-        let vote = self.log.vote();
+        let _changing = self.replica.changing_log.lock().await;
+        let vote = self.replica.log.vote();
         let follows = vote.is_some_and(|vote| vote.leader_id().get_term() == term);
-        if follows && request.last_log_id >= self.log.last_log_id() {
+        if follows && request.last_log_id >= self.replica.log.last_log_id() {
             self.adopt_vote(raft, request.vote).await;
         }
     }
@@ -267,7 +237,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Makes openraft adopt a vote that is higher than its own, regardless of the lease.
     async fn adopt_vote(&self, raft: &Raft, vote: Vote) {
         if let Err(error) = raft.append_entries(forged::vote_adoption(vote)).await {
-            tracing::warn!(stream = %self.stream, %error, "failed to release the previous leader's lease during a leadership transfer");
+            tracing::warn!(stream = %self.replica.stream, %error, "failed to release the previous leader's lease during a leadership transfer");
         }
     }
 }

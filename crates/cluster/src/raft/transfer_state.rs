@@ -2,21 +2,109 @@
 //! the protocol.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::raft::VoteRequest;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::encoding::{self, Encoded};
+use super::types::Vote;
 use crate::group::NodeId;
+use crate::links::Frame;
+
+/// The state of the transfers that this node starts or is the successor in.
+#[derive(Default)]
+pub(super) struct TransferState {
+    /// Whether a transfer is in progress. Nothing is proposed meanwhile. Once a permit is sent, this
+    /// stays set until the term is over.
+    in_progress: AtomicBool,
+    /// Batches that other nodes forwarded during a transfer. Bounded by their proposers.
+    deferred: Mutex<Vec<(NodeId, Frame)>>,
+    permit: TransferPermit,
+}
+
+impl TransferState {
+    /// Begins a transfer. Returns false if one is in progress.
+    pub(super) fn try_begin(&self) -> bool {
+        !self.in_progress.swap(true, Ordering::AcqRel)
+    }
+
+    pub(super) fn is_in_progress(&self) -> bool {
+        self.in_progress.load(Ordering::Acquire)
+    }
+
+    /// Proposes a batch that another node forwarded, or defers it until the transfer ends.
+    pub(super) fn propose_or_defer(
+        &self,
+        from: NodeId,
+        frame: Frame,
+        propose: impl FnOnce(&Frame),
+    ) {
+        let mut deferred = self.deferred.lock();
+        if self.is_in_progress() {
+            deferred.push((from, frame));
+        } else {
+            propose(&frame);
+        }
+    }
+
+    /// Waits for a thread that is in `propose_or_defer`.
+    pub(super) fn wait_for_proposer(&self) {
+        drop(self.deferred.lock());
+    }
+
+    /// Ends the transfer and proposes the deferred batches, under one lock so that they keep their
+    /// order.
+    pub(super) fn end(&self, propose: impl Fn(NodeId, &Frame)) {
+        let mut deferred = self.deferred.lock();
+        self.in_progress.store(false, Ordering::Release);
+        for (from, frame) in deferred.drain(..) {
+            propose(from, &frame);
+        }
+    }
+
+    pub(super) fn permit(&self) -> &TransferPermit {
+        &self.permit
+    }
+}
 
 #[derive(Clone, Copy)]
 pub(super) struct Permit {
     /// The term whose leader gave the permit.
-    pub(super) given_in: u64,
+    given_in: u64,
     /// The term of the election that it is used for.
-    pub(super) election: u64,
+    election: u64,
     /// The leader that gave a permit that is not final, until it has voted in that election.
-    pub(super) awaited: Option<NodeId>,
+    awaited: Option<NodeId>,
+}
+
+impl Permit {
+    /// Returns the permit that `TimeoutNow` from `leader` gives to a member with this vote, or
+    /// `None` if the member no longer follows that leader in the permit's term.
+    pub(super) fn for_successor(
+        vote: Vote,
+        leader: NodeId,
+        term: Option<u64>,
+        is_final: bool,
+    ) -> Option<Self> {
+        let given_in = term.unwrap_or(vote.leader_id.term);
+        (vote == Vote::new_committed(given_in, leader.0)).then(|| Self {
+            given_in,
+            election: given_in + 1,
+            awaited: (!is_final).then_some(leader),
+        })
+    }
+
+    /// Returns the permit with which the leader of this term campaigns after a failed transfer. It
+    /// skips the term in which its successor would campaign.
+    pub(super) fn for_leader(term: u64) -> Self {
+        Self {
+            given_in: term,
+            election: term + 2,
+            awaited: None,
+        }
+    }
 }
 
 /// The permit of the last election that this member started with one.

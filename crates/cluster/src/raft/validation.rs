@@ -6,13 +6,13 @@
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{EmptyNode, EntryPayload, Membership};
+use storage::StreamId;
 
-use super::shared::GroupState;
+use super::log::RaftLog;
 use super::types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
 use super::workarounds::forged;
 use super::workarounds::inflight_append::last_of;
 use crate::group::NodeId;
-use crate::machine::SnapshotMachine;
 
 /// The highest term or log index that a peer may name. Adding to it cannot overflow.
 const NUMBER_MAX: u64 = 1 << 62;
@@ -173,61 +173,59 @@ pub(super) fn commit_of(request: &Append, own: impl FnOnce(u64) -> Option<LogId>
     found.filter(|id| *id == commit)
 }
 
-impl<M: SnapshotMachine> GroupState<M> {
-    pub(super) fn log_invalid(&self, from: NodeId, error: InvalidMessage) {
-        tracing::error!(stream = %self.stream, node = from.0, %error, "dropped an invalid Raft message from another node");
-    }
+pub(super) fn log_invalid(stream: StreamId, from: NodeId, error: InvalidMessage) {
+    tracing::error!(%stream, node = from.0, %error, "dropped an invalid Raft message from another node");
+}
 
-    /// Checks that a leader's log ids replace nothing that openraft counts as committed. That can
-    /// be more than `divergence` knows of, which goes by the applied entries.
-    pub(super) async fn check_history(
-        &self,
-        raft: &Raft,
-        ids: &[LogId],
-    ) -> Result<(), InvalidMessage> {
-        let last = self.log.last_log_id();
-        let differs = |id: &LogId| {
-            last.is_some_and(|last| id.index <= last.index && *id != last)
-                && self.log.log_id(id.index) != Some(*id)
-        };
-        // The usual request only extends the log, and need not wait for openraft's state.
-        if !ids.iter().any(differs) {
-            return Ok(());
-        }
-        let committed = raft.with_raft_state(|state| {
-            let membership = *state.membership_state.committed().log_id();
-            state.committed.max(membership)
-        });
-        let Ok(Some(committed)) = committed.await else {
-            return Ok(());
-        };
-        let fits = |id: &LogId| {
-            let is_replaced = self.log.log_id(id.index).is_some_and(|own| own != *id);
-            can_share_log(*id, committed) && !(is_replaced && id.index <= committed.index)
-        };
-        require(ids.iter().all(fits), InvalidMessage::Committed(committed))
+/// Checks that a leader's log ids replace nothing that openraft counts as committed. That can
+/// be more than `divergence` knows of, which goes by the applied entries.
+pub(super) async fn check_history(
+    log: &RaftLog,
+    raft: &Raft,
+    ids: &[LogId],
+) -> Result<(), InvalidMessage> {
+    let last = log.last_log_id();
+    let differs = |id: &LogId| {
+        last.is_some_and(|last| id.index <= last.index && *id != last)
+            && log.log_id(id.index) != Some(*id)
+    };
+    // The usual request only extends the log, and need not wait for openraft's state.
+    if !ids.iter().any(differs) {
+        return Ok(());
     }
+    let committed = raft.with_raft_state(|state| {
+        let membership = *state.membership_state.committed().log_id();
+        state.committed.max(membership)
+    });
+    let Ok(Some(committed)) = committed.await else {
+        return Ok(());
+    };
+    let fits = |id: &LogId| {
+        let is_replaced = log.log_id(id.index).is_some_and(|own| own != *id);
+        can_share_log(*id, committed) && !(is_replaced && id.index <= committed.index)
+    };
+    require(ids.iter().all(fits), InvalidMessage::Committed(committed))
+}
 
-    /// As `check_history`, for the last entry and the membership of a snapshot.
-    pub(super) async fn check_snapshot_history(
-        &self,
-        raft: &Raft,
-        meta: &SnapshotMeta,
-    ) -> Result<(), InvalidMessage> {
-        let Some(end) = meta.last_log_id else {
-            return Ok(());
-        };
-        let last = self.log.last_log_id().filter(|last| last.index < end.index);
-        let before = last.or_else(|| self.log.log_id(end.index.checked_sub(1)?));
-        require(before < Some(end), InvalidMessage::Order)?;
-        self.check_history(raft, &[end]).await?;
-        let own = raft.with_raft_state(|state| state.membership_state.committed().clone());
-        let theirs = &meta.last_membership;
-        let differs = own.await.is_ok_and(|own| {
-            own.log_id() == theirs.log_id() && own.membership() != theirs.membership()
-        });
-        require(!differs, InvalidMessage::OtherMembers)
-    }
+/// As `check_history`, for the last entry and the membership of a snapshot.
+pub(super) async fn check_snapshot_history(
+    log: &RaftLog,
+    raft: &Raft,
+    meta: &SnapshotMeta,
+) -> Result<(), InvalidMessage> {
+    let Some(end) = meta.last_log_id else {
+        return Ok(());
+    };
+    let last = log.last_log_id().filter(|last| last.index < end.index);
+    let before = last.or_else(|| log.log_id(end.index.checked_sub(1)?));
+    require(before < Some(end), InvalidMessage::Order)?;
+    check_history(log, raft, &[end]).await?;
+    let own = raft.with_raft_state(|state| state.membership_state.committed().clone());
+    let theirs = &meta.last_membership;
+    let differs = own.await.is_ok_and(|own| {
+        own.log_id() == theirs.log_id() && own.membership() != theirs.membership()
+    });
+    require(!differs, InvalidMessage::OtherMembers)
 }
 
 #[cfg(test)]

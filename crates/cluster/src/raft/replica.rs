@@ -1,0 +1,204 @@
+//! [`Replica`], which every part of a replica group uses: the log, the links and openraft. It
+//! answers queries about the term, the leader and the members, and knows no state machine.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::ServerState;
+use serde::Serialize;
+use storage::StreamId;
+
+use super::announcement::{AnnouncedLeader, NonMemberView};
+use super::latest::Latest;
+use super::lease::{FollowerAcks, LastContact};
+use super::log::RaftLog;
+use super::types::{LogId, Raft};
+use crate::group::NodeId;
+use crate::links::{LinkFrameKind, Links, Unreachable};
+
+pub(super) struct Replica {
+    pub(super) stream: StreamId,
+    pub(super) links: Arc<Links>,
+    pub(super) log: RaftLog,
+    /// Held from the validation of a leader's request until openraft has handled it, so that the
+    /// log does not change in between. `transfer` holds it from checking the vote to changing it.
+    pub(super) changing_log: tokio::sync::Mutex<()>,
+    pub(super) raft: Latest<Raft>,
+    /// The leader lease. After this long without replies from a majority, another member may be the
+    /// leader.
+    pub(super) lease_ms: u64,
+    pub(super) last_contact: LastContact,
+    pub(super) non_member: NonMemberView,
+    pub(super) followers: FollowerAcks,
+    pub(super) closed: AtomicBool,
+    pub(super) applied_index: AtomicU64,
+    /// The machine index that the state machine's checkpoints cover.
+    pub(super) covered: AtomicU64,
+}
+
+impl Replica {
+    pub(super) fn new(links: Arc<Links>, log: RaftLog, lease_ms: u64, covered: u64) -> Self {
+        Self {
+            stream: log.stream(),
+            links,
+            log,
+            changing_log: tokio::sync::Mutex::default(),
+            raft: Latest::new(),
+            lease_ms,
+            last_contact: LastContact::default(),
+            non_member: NonMemberView::default(),
+            followers: FollowerAcks::default(),
+            closed: AtomicBool::new(false),
+            applied_index: AtomicU64::new(covered),
+            covered: AtomicU64::new(covered),
+        }
+    }
+
+    pub(super) fn node(&self) -> NodeId {
+        self.links.node()
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn applied_index(&self) -> u64 {
+        self.applied_index.load(Ordering::Acquire)
+    }
+
+    /// Sends a frame of this group. It is lost if the link is down.
+    pub(super) fn send(&self, to: NodeId, kind: LinkFrameKind, number: u64, body: &[u8]) {
+        self.links.send(to, kind, self.stream, number, body);
+    }
+
+    /// Sends a request of this group and waits for the reply.
+    pub(super) async fn call(
+        &self,
+        to: NodeId,
+        kind: LinkFrameKind,
+        body: &[u8],
+    ) -> Result<Bytes, Unreachable> {
+        self.links.call(to, kind, self.stream, body).await
+    }
+
+    pub(super) fn reply<T: Serialize>(&self, to: NodeId, number: u64, reply: &T) {
+        match postcard::to_stdvec(reply) {
+            Ok(body) => self.send(to, LinkFrameKind::Reply, number, &body),
+            Err(error) => tracing::error!(%error, "failed to encode a reply to another node"),
+        }
+    }
+
+    pub(super) async fn initialize(&self, raft: &Raft, members: &[NodeId]) -> Result<(), String> {
+        let here = self.node();
+        if !members.contains(&here) || self.log.last_index() > 0 {
+            return Ok(());
+        }
+        let members: BTreeSet<u64> = members.iter().map(|node| node.0).collect();
+        match raft.initialize(members).await {
+            Ok(()) => Ok(()),
+            // Another member initialized the group first, and its entries have already arrived.
+            Err(error) if self.log.last_index() > 0 => {
+                tracing::debug!(%error, "replica group was already initialized by another node");
+                Ok(())
+            }
+            Err(error) => match raft.is_initialized().await {
+                Ok(true) => Ok(()),
+                // A candidate asked for a vote first, and will send its entries.
+                _ if raft.metrics().borrow().current_term > 0 => Ok(()),
+                _ => Err(error.to_string()),
+            },
+        }
+    }
+
+    pub(super) fn raft(&self) -> Option<Raft> {
+        self.raft.get().cloned()
+    }
+
+    /// Returns the term in which this node is the leader, according to openraft.
+    pub(super) fn leading_term(&self) -> Option<u64> {
+        let metrics = self.raft.get()?.server_metrics();
+        let metrics = metrics.borrow();
+        (metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id().get_term())
+    }
+
+    pub(super) fn term(&self) -> u64 {
+        let Some(raft) = self.raft.get() else {
+            return 0;
+        };
+        let metrics = raft.server_metrics();
+        metrics.borrow().vote.leader_id().get_term()
+    }
+
+    /// Returns the last applied entry if it is of this term. Then everything that earlier terms
+    /// committed is applied too.
+    pub(super) fn applied_in(&self, term: u64) -> Option<LogId> {
+        let applied = self.raft.get()?.data_metrics().borrow().last_applied;
+        applied.filter(|last| last.leader_id.term == term)
+    }
+
+    /// Returns whether a majority has replied to this leader within the lease, according to
+    /// openraft's metrics. The others elect no leader before the lease expires.
+    pub(super) fn has_lease(&self) -> bool {
+        let Some(raft) = self.raft.get() else {
+            return false;
+        };
+        let since_ack_ms = raft.data_metrics().borrow().millis_since_quorum_ack;
+        since_ack_ms.is_none_or(|ms| ms < self.lease_ms)
+    }
+
+    /// As `has_lease`, but exact at the time of the call. See `lease`.
+    pub(super) fn has_lease_now(&self) -> bool {
+        let (Some(raft), Some(term)) = (self.raft.get(), self.leading_term()) else {
+            return false;
+        };
+        let members = Arc::clone(&raft.server_metrics().borrow().membership_config);
+        let (leader, lease) = (self.node().0, Duration::from_millis(self.lease_ms));
+        // During a membership change, both voter sets need a majority.
+        let mut sets = members.membership().get_joint_config().iter();
+        sets.all(|voters| self.followers.has_quorum(voters, leader, term, lease))
+    }
+
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        self.leadership().map(|(leader, _)| leader)
+    }
+
+    /// Returns the leader and its term.
+    pub(super) fn leadership(&self) -> Option<(NodeId, u64)> {
+        let metrics = self.raft.get()?.server_metrics();
+        let (leader, term) = {
+            let metrics = metrics.borrow();
+            (metrics.current_leader, metrics.vote.leader_id().get_term())
+        };
+        match self.non_member.leader(term) {
+            Some(AnnouncedLeader { leader, term, .. }) => Some((leader, term)),
+            None => leader.map(|leader| (NodeId(leader), term)),
+        }
+    }
+
+    pub(super) fn members(&self) -> BTreeSet<u64> {
+        let Some(raft) = self.raft.get() else {
+            return BTreeSet::new();
+        };
+        let metrics = raft.server_metrics();
+        let own = Arc::clone(&metrics.borrow().membership_config);
+        let voters: BTreeSet<u64> = own.membership().voter_ids().collect();
+        // Use the announcement only if it is not older than the log: this node may have been added
+        // since.
+        if let Some(announced) = self.non_member.leader(self.term())
+            && announced
+                .committed
+                .is_none_or(|last| Some(last) >= *own.log_id())
+        {
+            return announced.members;
+        }
+        match self.non_member.last_members() {
+            last_announced if !last_announced.is_empty() && !voters.contains(&self.node().0) => {
+                last_announced
+            }
+            _ => voters,
+        }
+    }
+}
