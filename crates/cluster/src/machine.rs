@@ -68,7 +68,7 @@ pub trait StateMachine: Send + Sync + 'static {
     fn abandon(&self, payload: Bytes, contexts: Vec<Self::Context>, why: Abandoned);
 
     /// Reports that a batch which was proposed here was committed by a leader on another node.
-    /// `answer` is the result of that leader's `apply`. The call may come before or after the entry
+    /// `result` is the result of that leader's `apply`. The call may come before or after the entry
     /// is applied here.
     fn committed_remotely(&self, payload: Bytes, contexts: Vec<Self::Context>, result: Bytes) {
         let _ = (payload, contexts, result);

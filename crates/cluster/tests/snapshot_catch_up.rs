@@ -262,7 +262,7 @@ impl Group {
         }
     }
 
-    /// Keeps up the load until `holds`, and returns the most bytes that the leader kept meanwhile.
+    /// Keeps up the load until `condition`, and returns the most bytes that the leader kept meanwhile.
     async fn load_until(
         &self,
         what: &str,

@@ -65,7 +65,7 @@ impl IncomingStreams {
 }
 
 impl IncomingStream {
-    /// Runs `hear` unless a newer stream has begun, and keeps one from beginning meanwhile. Returns
+    /// Runs `receive` unless a newer stream has begun, and keeps one from beginning meanwhile. Returns
     /// whether it ran.
     pub(super) fn if_newest(&self, receive: impl FnOnce()) -> bool {
         let newest = self.newest.lock();

@@ -15,7 +15,7 @@ use super::workarounds::forged;
 use crate::group::NodeId;
 use crate::links::LinkFrameKind;
 
-/// Longer than `ANNOUNCEMENT_TTL`. So a node that has a valid announcement, and has had no Raft
+/// Longer than an announcement is valid. So a node that has a valid one, and has had no Raft
 /// message for this long, has not become a member since.
 const NO_CONTACT_AFTER: Duration = Duration::from_secs(3);
 
