@@ -74,13 +74,13 @@ pub(crate) struct BulkReader {
 }
 
 impl BulkReader {
-    /// Updates the state after a read was handled. `goes_on` returns whether more bytes have
+    /// Updates the state after a read was handled. `has_more_input` returns whether more bytes have
     /// arrived since that read.
     pub(crate) fn record_read(
         &mut self,
         now: Instant,
         read: PublishRead,
-        goes_on: impl FnOnce() -> bool,
+        has_more_input: impl FnOnce() -> bool,
     ) {
         self.window = self.window.max(read.unconfirmed);
         if self.window < WINDOW_MIN || self.is_backing_off(now) {
@@ -89,23 +89,23 @@ impl BulkReader {
         let wanted = self.batch_bytes_for(read);
         self.mode = match self.mode {
             ReadMode::Bulk {
-                batch_bytes: portion_bytes,
-                wasted_waits: in_vain,
+                batch_bytes,
+                wasted_waits,
             } => {
-                let in_vain = match read.bytes {
-                    bytes if bytes >= portion_bytes => in_vain,
-                    bytes if bytes >= portion_bytes / SMALL_READ_DIVISOR && goes_on() => 0,
-                    _ => in_vain + 1,
+                let wasted_waits = match read.bytes {
+                    bytes if bytes >= batch_bytes => wasted_waits,
+                    bytes if bytes >= batch_bytes / SMALL_READ_DIVISOR && has_more_input() => 0,
+                    _ => wasted_waits + 1,
                 };
-                if in_vain >= WASTED_WAITS_MAX {
+                if wasted_waits >= WASTED_WAITS_MAX {
                     return self.leave_bulk_mode(now);
                 }
                 // Ignore small changes of the batch size, because each change costs system calls.
-                let is_near = portion_bytes.abs_diff(wanted) < portion_bytes / SMALL_READ_DIVISOR;
-                let portion_bytes = if is_near { portion_bytes } else { wanted };
+                let is_near = batch_bytes.abs_diff(wanted) < batch_bytes / SMALL_READ_DIVISOR;
+                let batch_bytes = if is_near { batch_bytes } else { wanted };
                 ReadMode::Bulk {
-                    batch_bytes: portion_bytes,
-                    wasted_waits: in_vain,
+                    batch_bytes,
+                    wasted_waits,
                 }
             }
             ReadMode::Measuring { since, bytes } if now - since <= BATCH_TIME_MAX => {
@@ -149,10 +149,7 @@ impl BulkReader {
     /// Returns how many bytes the next read should wait for, or `None` outside bulk mode.
     pub(crate) fn batch_bytes(&self) -> Option<usize> {
         match self.mode {
-            ReadMode::Bulk {
-                batch_bytes: portion_bytes,
-                ..
-            } => Some(portion_bytes),
+            ReadMode::Bulk { batch_bytes, .. } => Some(batch_bytes),
             ReadMode::Normal | ReadMode::Measuring { .. } => None,
         }
     }
@@ -171,17 +168,17 @@ mod tests {
     }
 
     impl Client {
-        fn new(apart_us: u64, window: u64) -> Self {
+        fn new(interval_us: u64, window: u64) -> Self {
             Self {
                 bulk_reader: BulkReader::default(),
                 now: Instant::now(),
-                interval: Duration::from_micros(apart_us),
+                interval: Duration::from_micros(interval_us),
                 window,
             }
         }
 
         /// Sends a thousand publishes. Returns whether the last ones waited in an incomplete batch.
-        fn publish_burst(&mut self, goes_on: bool) -> bool {
+        fn publish_burst(&mut self, has_more_input: bool) -> bool {
             let (mut left, mut waited) = (1_000, false);
             while left > 0 {
                 let wanted = self
@@ -197,27 +194,28 @@ mod tests {
                     unconfirmed: self.window,
                     is_streaming: true,
                 };
-                self.bulk_reader.record_read(self.now, read, || goes_on);
+                self.bulk_reader
+                    .record_read(self.now, read, || has_more_input);
             }
             waited
         }
     }
 
     #[test]
-    fn only_who_is_fast_and_far_ahead_is_read_in_parts_of_its_window() {
-        for (apart_us, window, portion_bytes) in
+    fn only_fast_publishers_with_a_large_confirm_window_are_read_in_bulk() {
+        for (interval_us, window, batch_bytes) in
             [(5, 900, Some(36_000)), (5, 100, None), (20, 900, None)]
         {
-            let mut client = Client::new(apart_us, window);
+            let mut client = Client::new(interval_us, window);
             for _ in 0..100 {
                 client.publish_burst(true);
-                assert_eq!(client.bulk_reader.batch_bytes(), portion_bytes);
+                assert_eq!(client.bulk_reader.batch_bytes(), batch_bytes);
             }
         }
     }
 
     #[test]
-    fn who_waits_for_all_its_confirms_again_and_again_is_seldom_kept_waiting() {
+    fn publisher_that_waits_for_all_confirms_is_seldom_delayed() {
         let mut client = Client::new(5, 1_000);
         let waits = (0..1_000).filter(|_| client.publish_burst(false)).count();
         assert!((1..100).contains(&waits), "{waits}");

@@ -68,9 +68,9 @@ impl PendingFlows {
     /// was outstanding.
     pub(crate) fn record_matching_reply(&mut self, active: bool) -> bool {
         let count = self.counter(active);
-        let was_asked = *count > 0;
+        let was_pending = *count > 0;
         *count = count.saturating_sub(1);
-        was_asked
+        was_pending
     }
 
     fn counter(&mut self, active: bool) -> &mut u32 {

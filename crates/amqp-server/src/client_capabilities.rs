@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn php_amqplib_is_known_for_its_echo() {
+    fn php_amqplib_is_recognized_as_echoing_channel_flow() {
         assert!(ClientCapabilities::of(&properties(Value::Bool(true))).echoes_flow);
         assert!(!ClientCapabilities::of(&Table::new()).echoes_flow);
     }

@@ -257,11 +257,11 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
             if let Err(end) = outcome {
                 return end;
             }
-            let gate = self.read_state();
-            if gate != ReadState::Reading {
+            let read_state = self.read_state();
+            if read_state != ReadState::Reading {
                 self.update_bulk_mode(None);
             }
-            outcome = match self.wait(gate, &mut control).await {
+            outcome = match self.wait(read_state, &mut control).await {
                 ConnectionEvent::Control(ControlEvent::Shutdown) => {
                     Err(close_for_refusal(&Refusal::Shutdown))
                 }
@@ -271,11 +271,11 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
                 ConnectionEvent::Control(ControlEvent::Signal(signal)) => {
                     Box::pin(self.handler.handle_signal(signal)).await
                 }
-                ConnectionEvent::Control(ControlEvent::Tick) => self.tick(gate),
+                ConnectionEvent::Control(ControlEvent::Tick) => self.tick(read_state),
                 ConnectionEvent::StallCheck(is_within_frame) => {
                     self.stall_timer
                         .start_if_needed(self.handler.has_partial_message());
-                    let is_blocked = gate != ReadState::Reading || self.handler.is_blocked();
+                    let is_blocked = read_state != ReadState::Reading || self.handler.is_blocked();
                     self.handler.check_progress(is_within_frame || is_blocked)
                 }
                 ConnectionEvent::CloseFinished(outcome) => outcome,
@@ -332,39 +332,41 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
     /// Handles every complete frame in the read buffer, then lets the touched channels do their
     /// end-of-turn work. Also returns the argument for [`OpenConnection::update_bulk_mode`].
     async fn handle_input(&mut self) -> (Result<(), CloseReason>, Option<PublishRead>) {
-        let said = self.outbox.append_count();
+        let append_count = self.outbox.append_count();
         let (used, outcome) = self.handler.handle_frames(self.input.bytes()).await;
         self.input.consume(used);
         let has_partial_frame = !self.input.bytes().is_empty();
         self.stall_timer
             .record_read(self.handler.has_partial_message(), has_partial_frame);
-        let pays = self
-            .read_delay
-            .record_read(used, self.handler.publishes(), said);
+        let is_streaming =
+            self.read_delay
+                .record_read(used, self.handler.publishes(), append_count);
         let can_wait = self.handler.can_delay_read();
-        let poured = (can_wait && !self.session.has_consumed()).then(|| PublishRead {
+        let publish_read = (can_wait && !self.session.has_consumed()).then(|| PublishRead {
             bytes: used,
-            is_streaming: pays,
+            is_streaming,
             publishes: self.handler.publishes(),
             unconfirmed: self.handler.unconfirmed(),
         });
         self.handler.end_turn();
         self.read_delay
-            .end_turn(pays && can_wait, self.outbox.append_count());
-        (outcome, poured)
+            .end_turn(is_streaming && can_wait, self.outbox.append_count());
+        (outcome, publish_read)
     }
 
-    /// Updates bulk mode and the low-water mark. `poured` describes a read of publishes, and is
+    /// Updates bulk mode and the low-water mark. `publish_read` describes a read of publishes, and is
     /// `None` if the client did anything else or is not being read.
-    fn update_bulk_mode(&mut self, poured: Option<PublishRead>) {
+    fn update_bulk_mode(&mut self, publish_read: Option<PublishRead>) {
         let before = self.bulk_reader.batch_bytes();
-        let goes_on = || {
+        let has_more_input = || {
             self.low_water
                 .as_ref()
                 .is_some_and(LowWaterGuard::has_unread)
         };
-        match poured {
-            Some(read) => self.bulk_reader.record_read(Instant::now(), read, goes_on),
+        match publish_read {
+            Some(read) => self
+                .bulk_reader
+                .record_read(Instant::now(), read, has_more_input),
             None => self.bulk_reader.leave_bulk_mode(Instant::now()),
         }
         if self.bulk_reader.batch_bytes() != before {
@@ -404,14 +406,18 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
         ReadState::Reading
     }
 
-    async fn wait(&mut self, gate: ReadState, control: &mut ControlEvents) -> ConnectionEvent {
+    async fn wait(
+        &mut self,
+        read_state: ReadState,
+        control: &mut ControlEvents,
+    ) -> ConnectionEvent {
         let Self {
             reader,
             input,
             handler,
             session,
             outbox,
-            read_delay: pace,
+            read_delay,
             low_water,
             write_stall,
             stall_timer,
@@ -428,19 +434,19 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
                         Ok(count) => return count,
                         Err(_) => *low_water = None,
                     }
-                } else if let Some(said) = pace.delay_until() {
+                } else if let Some(append_count) = read_delay.delay_until() {
                     // The socket is read whether or not this times out.
-                    let _ = tokio::time::timeout(READ_DELAY_MAX, outbox.wait_for_append(said)).await;
+                    let _ = tokio::time::timeout(READ_DELAY_MAX, outbox.wait_for_append(append_count)).await;
                 }
-                read(input, reader, gate).await
-            }, if gate.allows_read() => ConnectionEvent::Read(count),
-            event = end_of_pause(gate, session, outbox, *write_stall) => event,
+                read(input, reader, read_state).await
+            }, if read_state.allows_read() => ConnectionEvent::Read(count),
+            event = end_of_pause(read_state, session, outbox, *write_stall) => event,
         }
     }
 
-    fn tick(&mut self, gate: ReadState) -> Result<(), CloseReason> {
+    fn tick(&mut self, read_state: ReadState) -> Result<(), CloseReason> {
         // A client that was told to stop publishing may stop its heartbeats as well.
-        let reading = gate == ReadState::Reading && !self.handler.is_blocked();
+        let reading = read_state == ReadState::Reading && !self.handler.is_blocked();
         if self.input.release_if_idle() {
             self.handler.release_memory();
         }
@@ -515,8 +521,9 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
     async fn await_close_ok(&mut self) {
         let limit = linger::close_ok_timeout(self.heartbeat_s);
         let decoder = self.handler.decoder();
-        let word = linger::until_close_ok(&mut self.reader, &mut self.input, &decoder, limit).await;
-        if word == CloseReply::Close && !self.handler.has_unstored_publishes() {
+        let reply =
+            linger::until_close_ok(&mut self.reader, &mut self.input, &decoder, limit).await;
+        if reply == CloseReply::Close && !self.handler.has_unstored_publishes() {
             self.outbox.reply(0, &reply::connection_close_ok());
         }
     }
@@ -552,12 +559,12 @@ impl<R> Drop for OpenConnection<R> {
 
 /// Waits until the condition that limits reading may have ended.
 async fn end_of_pause(
-    gate: ReadState,
+    read_state: ReadState,
     session: &Session,
     outbox: &FrameOutbox,
     write_stall: Option<(Instant, u64)>,
 ) -> ConnectionEvent {
-    match gate {
+    match read_state {
         ReadState::Reading => pending().await,
         ReadState::WriteBacklog => session.wait_for_backlog().await,
         ReadState::PublishesParked => session.wait_until_unblocked().await,
@@ -584,9 +591,9 @@ async fn end_of_pause(
 async fn read<R: AsyncRead + Unpin>(
     input: &mut ReadBuffer,
     reader: &mut R,
-    gate: ReadState,
+    read_state: ReadState,
 ) -> io::Result<usize> {
-    if gate != ReadState::Reading {
+    if read_state != ReadState::Reading {
         tokio::time::sleep(PARKED_READ_INTERVAL).await;
         return input.fill_at_most(reader, PARKED_READ_BYTES_MAX).await;
     }

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listeners_share_the_limit_and_a_closed_connection_frees_its_place() {
+    fn listeners_share_the_connection_limit_and_a_close_frees_a_slot() {
         let plain = ConnectionCount::default();
         let tls = plain.clone();
         let first = plain.acquire(1).unwrap();

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn line_ends_are_taken_out_of_names() {
+    fn line_breaks_are_stripped_from_names() {
         assert_eq!(strip_line_breaks("cr\r\nlf"), "crlf");
         assert!(matches!(strip_line_breaks("plain"), Cow::Borrowed("plain")));
     }

@@ -227,8 +227,8 @@ impl FrameHandler {
     ) -> Result<FrameOutcome<'a>, FrameFailure> {
         match self.channels.slot(frame.channel) {
             Some(ChannelSlot::Open(open)) => {
-                let out_of_turn = open.assembly.as_ref().map(Assembly::unexpected_frame_error);
-                match out_of_turn {
+                let unexpected = open.assembly.as_ref().map(Assembly::unexpected_frame_error);
+                match unexpected {
                     None => {}
                     // amqp: a peer may close a channel at any time.
                     // rabbitmq: closes the connection instead, which is a known bug.

@@ -106,16 +106,16 @@ where
     W: AsyncWrite + Unpin,
 {
     let mut wire = HandshakeTransport::new(reader, writer, context.options.accepts_tokens);
-    let talk = async {
+    let exchange = async {
         let greeted = AwaitHeader.header(&mut wire, context).await?;
         let known = greeted.start_ok(&mut wire, endpoint, context).await?;
         let tuned = known.tune_ok(&mut wire).await?;
         tuned.open(&mut wire, endpoint, context).await
     };
-    let talk = tokio::time::timeout(context.options.handshake_timeout, talk);
+    let exchange = tokio::time::timeout(context.options.handshake_timeout, exchange);
     let outcome = tokio::select! {
         () = shutdown.cancelled() => Err(HandshakeError::Shutdown),
-        outcome = talk => outcome.unwrap_or(Err(HandshakeError::TimedOut)),
+        outcome = exchange => outcome.unwrap_or(Err(HandshakeError::TimedOut)),
     };
     match outcome {
         Ok(ready) => Ok(ready.into_result(wire)),
@@ -262,12 +262,12 @@ impl AwaitTuneOk {
         wire: &mut HandshakeTransport<impl AsyncRead + Unpin, impl AsyncWrite + Unpin>,
     ) -> Result<AwaitOpen, HandshakeError> {
         let (method, _) = wire.read_method().await?;
-        let connection::AMQPMethod::TuneOk(answer) = method else {
+        let connection::AMQPMethod::TuneOk(tune_ok) = method else {
             return Err(unexpected(&method, "tuning"));
         };
         let tuned = self
             .offer
-            .negotiate(&answer)
+            .negotiate(&tune_ok)
             .map_err(|error| HandshakeError::Tune(Close::tune(&error)))?;
         wire.decoder = FrameDecoder::new(tuned.frame_max);
         Ok(AwaitOpen {

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_start_the_count_afresh() {
+    fn any_input_resets_the_heartbeat_timeout() {
         let mut watch = HeartbeatMonitor::new(1);
         for _ in 0..10 {
             assert_eq!(watch.check(true), PeerLiveness::Alive);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_is_not_read_is_not_judged() {
+    fn heartbeat_timeout_is_suspended_while_the_peer_is_not_read() {
         let mut watch = HeartbeatMonitor::new(1);
         for _ in 0..10 {
             assert_eq!(watch.check(false), PeerLiveness::Alive);

@@ -66,10 +66,10 @@ pub(crate) async fn until_close_ok<R: AsyncRead + Unpin>(
         loop {
             while let Ok(Some((frame, used))) = decoder.next(input.bytes()) {
                 let is_method = frame.kind == FrameKind::Method && frame.channel == 0;
-                let said = is_method.then(|| MethodId::of(frame.payload));
+                let method_id = is_method.then(|| MethodId::of(frame.payload));
                 has_messages |= matches!(frame.kind, FrameKind::Header | FrameKind::Body);
                 input.consume(used);
-                match said {
+                match method_id {
                     Some(CONNECTION_CLOSE_OK) => return CloseReply::CloseOk,
                     Some(CONNECTION_CLOSE) if has_messages => {
                         return CloseReply::CloseAfterMessages;

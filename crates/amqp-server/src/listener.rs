@@ -328,19 +328,20 @@ async fn serve_encrypted(
 }
 
 fn client_tls(accepted: &TlsConnection, login_from: CertificateName) -> ClientTls {
-    let shown = accepted.certificate.as_ref();
+    let presented = accepted.certificate.as_ref();
     ClientTls {
         details: TlsDetails {
             protocol: accepted.protocol.clone(),
             cipher_suite: accepted.cipher_suite.clone(),
-            subject: shown.map(|certificate| certificate.subject.clone()),
-            issuer: shown.map(|certificate| certificate.issuer.clone()),
-            validity: shown.map(|certificate| certificate.validity.clone()),
-            serial_number: shown.map(|certificate| certificate.serial_number.clone()),
+            subject: presented.map(|certificate| certificate.subject.clone()),
+            issuer: presented.map(|certificate| certificate.issuer.clone()),
+            validity: presented.map(|certificate| certificate.validity.clone()),
+            serial_number: presented.map(|certificate| certificate.serial_number.clone()),
         },
-        has_certificate: shown.is_some(),
-        certificate_name: shown.and_then(|certificate| certificate.name(login_from)),
-        legacy_certificate_name: shown.and_then(|certificate| certificate.legacy_name(login_from)),
+        has_certificate: presented.is_some(),
+        certificate_name: presented.and_then(|certificate| certificate.name(login_from)),
+        legacy_certificate_name: presented
+            .and_then(|certificate| certificate.legacy_name(login_from)),
     }
 }
 

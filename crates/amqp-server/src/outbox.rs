@@ -75,7 +75,7 @@ struct OutboxState {
     written_total: u64,
     writes: u64,
     /// Whether the outbox has reached `OUTBOX_HIGH_WATER`, so the broker must be notified when it drains.
-    over_mark: bool,
+    over_high_water: bool,
     /// Whether a final close frame was appended. Later pushes from the broker are dropped.
     sealed: bool,
     /// Whether appending has ended. The writer task exits once everything is written.
@@ -161,7 +161,7 @@ impl FrameOutbox {
             .store(self.append_count() + 1, Ordering::Release);
         let is_awaited = std::mem::take(&mut state.is_reader_waiting);
         let bytes = state.unwritten_bytes();
-        state.over_mark |= bytes >= OUTBOX_HIGH_WATER;
+        state.over_high_water |= bytes >= OUTBOX_HIGH_WATER;
         let waiting = state.buffer.remaining();
         drop(state);
         if is_awaited {
@@ -268,9 +268,9 @@ impl FrameOutbox {
         state.written_total += count as u64;
         state.writes += 1;
         let bytes = state.unwritten_bytes();
-        let drained = state.over_mark && bytes < OUTBOX_HIGH_WATER / 2;
+        let drained = state.over_high_water && bytes < OUTBOX_HIGH_WATER / 2;
         if drained {
-            state.over_mark = false;
+            state.over_high_water = false;
         }
         drop(state);
         if bytes < OUTBOX_PAUSE_BYTES / 2 {
@@ -320,20 +320,20 @@ impl FrameOutbox {
         ))
     }
 
-    /// Waits until the number of appends exceeds `than`. The socket's low-water mark is raised
+    /// Waits until the number of appends exceeds `known_count`. The socket's low-water mark is raised
     /// meanwhile, so that small input causes no wake-ups.
-    pub(crate) async fn wait_for_append(&self, than: u64) {
+    pub(crate) async fn wait_for_append(&self, known_count: u64) {
         let _low_water = self.low_water(READ_DELAY_LOW_WATER_BYTES);
         loop {
-            let spoke = self.appended.notified();
+            let appended = self.appended.notified();
             {
                 let mut state = self.state.lock();
-                if self.append_count() != than {
+                if self.append_count() != known_count {
                     return;
                 }
                 state.is_reader_waiting = true;
             }
-            spoke.await;
+            appended.await;
         }
     }
 
@@ -363,7 +363,7 @@ impl InlineFlush for FrameOutbox {
         let mut state = self.state.lock();
         // Bytes that the writer task has taken must go first. It checks the outbox again
         // afterwards. Only the writer task notifies the broker.
-        let may_write = state.in_flight == 0 && !state.over_mark && !state.is_watched;
+        let may_write = state.in_flight == 0 && !state.over_high_water && !state.is_watched;
         if let Some(socket) = socket.filter(|_| may_write) {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let count = state.buffer.chunks_vectored(&mut slices);

@@ -39,8 +39,8 @@ pub(crate) fn encode_get_ok(
     if !is_shared(message) {
         return encoder.get_ok(buffer.inline(), channel, get_ok, content(message));
     }
-    let (small, place) = buffer.splicing(message.owner, message.body);
-    encoder.get_ok_spliced(small, channel, get_ok, by_reference(message), place);
+    let (small, on_splice) = buffer.splicing(message.owner, message.body);
+    encoder.get_ok_spliced(small, channel, get_ok, by_reference(message), on_splice);
 }
 
 /// Appends one item. For a delivery, also consumes and appends the leading items of `rest` that can
@@ -117,10 +117,10 @@ fn encode_deliver(
     rest: &mut &[Outgoing<'_>],
 ) {
     if is_shared(first) {
-        let (small, place) = buffer.splicing(first.owner, first.body);
-        return encoder.deliver_spliced(small, channel, deliver, by_reference(first), place);
+        let (small, on_splice) = buffer.splicing(first.owner, first.body);
+        return encoder.deliver_spliced(small, channel, deliver, by_reference(first), on_splice);
     }
-    let row = encoder.deliver_first(buffer.inline(), channel, deliver, content(first));
+    let frame_run = encoder.deliver_first(buffer.inline(), channel, deliver, content(first));
     // The broker passes equal names as the same slice, so comparing pointers is enough. A false
     // mismatch only starts a new run.
     while let [
@@ -138,7 +138,7 @@ fn encode_deliver(
         && *redelivered == deliver.redelivered
         && !is_shared(message)
     {
-        encoder.deliver_next(buffer.inline(), &row, *delivery_tag, content(message));
+        encoder.deliver_next(buffer.inline(), &frame_run, *delivery_tag, content(message));
         *rest = behind;
     }
 }
@@ -160,8 +160,8 @@ fn encode_return(
         encoder.return_(buffer.inline(), channel, &returned, content(message));
         return;
     }
-    let (small, place) = buffer.splicing(message.owner, message.body);
-    encoder.return_spliced(small, channel, &returned, by_reference(message), place);
+    let (small, on_splice) = buffer.splicing(message.owner, message.body);
+    encoder.return_spliced(small, channel, &returned, by_reference(message), on_splice);
 }
 
 /// Returns whether the body is sent by reference. It must lie inside its owner's buffer, because

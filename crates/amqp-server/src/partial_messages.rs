@@ -103,9 +103,9 @@ impl PartialMessages {
     }
 
     /// Runs one progress check. Returns a channel whose message has not grown for too many checks.
-    pub(crate) fn find_stalled(&mut self, is_excused: bool) -> Option<u16> {
+    pub(crate) fn find_stalled(&mut self, is_exempt: bool) -> Option<u16> {
         self.messages.iter_mut().find_map(|(channel, message)| {
-            message.idle_checks = if is_excused {
+            message.idle_checks = if is_exempt {
                 0
             } else {
                 message.idle_checks + 1

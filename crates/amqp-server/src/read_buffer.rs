@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn reads_grow_with_what_comes_and_stay_bounded() {
+    async fn read_size_grows_with_the_input_and_stays_bounded() {
         let source = vec![7_u8; 3 << 20];
         let mut reader = &source[..];
         let mut input = ReadBuffer::default();
@@ -171,19 +171,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_quiet_input_waits_without_memory_and_goes_on_where_it_was() {
+    async fn idle_input_frees_its_buffer_and_resumes_where_it_was() {
         let (mut reader, mut writer) = tokio::io::duplex(64);
         let mut input = ReadBuffer::default();
-        for word in [&b"first"[..], b"second"] {
+        for data in [&b"first"[..], b"second"] {
             input.release_if_idle();
             let waited = tokio::time::timeout(Duration::ZERO, input.fill(&mut reader)).await;
             assert!(waited.is_err(), "nothing is there");
             assert_eq!(input.bytes.capacity(), 0);
-            assert!(word.len() <= IDLE_BYTES_MAX);
-            writer.write_all(word).await.unwrap();
-            assert_eq!(input.fill(&mut reader).await.unwrap(), word.len());
-            assert_eq!(input.bytes(), word);
-            input.consume(word.len());
+            assert!(data.len() <= IDLE_BYTES_MAX);
+            writer.write_all(data).await.unwrap();
+            assert_eq!(input.fill(&mut reader).await.unwrap(), data.len());
+            assert_eq!(input.bytes(), data);
+            input.consume(data.len());
         }
     }
 }

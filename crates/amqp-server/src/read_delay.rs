@@ -33,10 +33,10 @@ pub(crate) struct ReadDelay {
 }
 
 impl ReadDelay {
-    /// Records a read of `bytes` bytes that contained `publishes` publishes. `said` is the outbox's
+    /// Records a read of `bytes` bytes that contained `publishes` publishes. `append_count` is the outbox's
     /// append count before the turn. Returns whether delaying the next read would pay off.
-    pub(crate) fn record_read(&mut self, bytes: usize, publishes: u32, said: u64) -> bool {
-        if said != self.append_count {
+    pub(crate) fn record_read(&mut self, bytes: usize, publishes: u32, append_count: u64) -> bool {
+        if append_count != self.append_count {
             (self.publishes, self.small_reads) = (0, 0);
         }
         self.publishes = self.publishes.saturating_add(publishes);
@@ -44,15 +44,15 @@ impl ReadDelay {
             .small_reads
             .saturating_add((publishes < STREAMING_PUBLISHES_MIN).into());
         // After a delay, a read is large only because of the delay, so it counts as small writes.
-        let in_pieces = self.is_delaying || self.small_reads >= STREAMING_SMALL_READS_MIN;
-        self.publishes >= STREAMING_PUBLISHES_MIN && in_pieces && bytes < LARGE_READ_BYTES
+        let has_small_reads = self.is_delaying || self.small_reads >= STREAMING_SMALL_READS_MIN;
+        self.publishes >= STREAMING_PUBLISHES_MIN && has_small_reads && bytes < LARGE_READ_BYTES
     }
 
     /// Records whether to delay the next read, and the outbox's append count at the end of the
     /// turn.
-    pub(crate) fn end_turn(&mut self, rests: bool, said: u64) {
-        self.is_delaying = rests;
-        self.append_count = said;
+    pub(crate) fn end_turn(&mut self, is_delaying: bool, append_count: u64) {
+        self.is_delaying = is_delaying;
+        self.append_count = append_count;
     }
 
     /// If the next read is to be delayed, returns the append count that the outbox must exceed to
@@ -67,30 +67,30 @@ mod tests {
     use super::*;
 
     /// Simulates a read of 100-byte publishes. Returns whether the next read is delayed.
-    fn read(pace: &mut ReadDelay, publishes: u32, said: u64) -> bool {
-        let rests = pace.record_read(publishes as usize * 100, publishes, said);
-        pace.end_turn(rests, said);
-        rests
+    fn read(read_delay: &mut ReadDelay, publishes: u32, append_count: u64) -> bool {
+        let is_delaying = read_delay.record_read(publishes as usize * 100, publishes, append_count);
+        read_delay.end_turn(is_delaying, append_count);
+        is_delaying
     }
 
     #[test]
-    fn many_small_reads_without_an_answer_are_haste_and_heaps_after_a_rest_go_on_being_it() {
-        let mut pace = ReadDelay::default();
-        assert!((0..15).all(|_| !read(&mut pace, 1, 0)));
-        assert!(read(&mut pace, 1, 0));
+    fn many_small_reads_without_a_reply_start_the_read_delay_and_batches_keep_it() {
+        let mut read_delay = ReadDelay::default();
+        assert!((0..15).all(|_| !read(&mut read_delay, 1, 0)));
+        assert!(read(&mut read_delay, 1, 0));
         // The read was delayed until the broker sent something, and many publishes had accumulated.
-        assert!(read(&mut pace, 40, 1));
-        assert!(read(&mut pace, 40, 2));
+        assert!(read(&mut read_delay, 40, 1));
+        assert!(read(&mut read_delay, 40, 2));
         // Few publishes arrived during the delay.
-        assert!(!read(&mut pace, 3, 3));
-        assert!(!read(&mut pace, 1, 4));
+        assert!(!read(&mut read_delay, 3, 3));
+        assert!(!read(&mut read_delay, 1, 4));
     }
 
     #[test]
-    fn who_is_answered_often_or_says_much_at_once_is_never_kept_waiting() {
-        let mut pace = ReadDelay::default();
-        assert!((1..50).all(|said| !read(&mut pace, 5, said)));
-        assert!((0..50).all(|_| !read(&mut pace, 100, 50)));
-        assert!((0..50).all(|_| !pace.record_read(LARGE_READ_BYTES, 1, 50)));
+    fn frequent_replies_or_large_reads_cause_no_read_delay() {
+        let mut read_delay = ReadDelay::default();
+        assert!((1..50).all(|append_count| !read(&mut read_delay, 5, append_count)));
+        assert!((0..50).all(|_| !read(&mut read_delay, 100, 50)));
+        assert!((0..50).all(|_| !read_delay.record_read(LARGE_READ_BYTES, 1, 50)));
     }
 }

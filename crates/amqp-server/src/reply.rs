@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_failures_are_not_explained_to_clients() {
+    fn internal_errors_are_not_explained_to_clients() {
         let refusal = Refusal::Broken {
             what: "index 7 points nowhere".into(),
         };
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_of_the_protocol_have_their_codes_and_words() {
+    fn protocol_errors_have_their_reply_codes_and_texts() {
         let cases: [(ProtocolError, u16, &str); 9] = [
             (
                 ProtocolError::ContentWithoutPublish,

@@ -43,12 +43,12 @@ impl WriteBuffer {
             shared_bytes: large_bytes,
             ..
         } = self;
-        let place = move |splice: Splice| {
+        let on_splice = move |splice: Splice| {
             let piece = owner.slice_ref(&body[splice.body]);
             *large_bytes += piece.len();
             large.push((splice.at, piece));
         };
-        (small, place)
+        (small, on_splice)
     }
 
     /// Empties the buffer and keeps a bounded capacity.
@@ -89,10 +89,10 @@ impl Buf for WriteBuffer {
             if slice.is_empty() {
                 return true;
             }
-            let Some(place) = slices.get_mut(count) else {
+            let Some(on_splice) = slices.get_mut(count) else {
                 return false;
             };
-            *place = IoSlice::new(slice);
+            *on_splice = IoSlice::new(slice);
             count += 1;
             true
         };
@@ -138,8 +138,8 @@ mod tests {
 
     fn share(buffer: &mut WriteBuffer, body: &'static [u8]) {
         let owner = Bytes::from_static(body);
-        let (small, mut place) = buffer.splicing(&owner, &owner);
-        place(Splice {
+        let (small, mut on_splice) = buffer.splicing(&owner, &owner);
+        on_splice(Splice {
             at: small.len(),
             body: 0..owner.len(),
         });
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_kept_whatever_a_write_takes() {
+    fn order_is_kept_across_partial_writes() {
         for step in 1..30 {
             let (mut buffer, expected) = filled();
             let mut seen = Vec::new();
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn vectored_slices_tell_the_same_bytes() {
+    fn vectored_slices_hold_the_same_bytes() {
         for skipped in 0..27 {
             let (mut buffer, expected) = filled();
             buffer.advance(skipped);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn few_slices_take_the_beginning() {
+    fn too_few_slices_cover_the_start_of_the_buffer() {
         let (buffer, _) = filled();
         let mut slices = [IoSlice::new(&[]); 2];
         assert_eq!(buffer.chunks_vectored(&mut slices), 2);

@@ -69,7 +69,8 @@ impl<'a> ContentHeader<'a> {
     pub fn body_size_if_same_properties(payload: &[u8], properties: Properties<'_>) -> Option<u64> {
         let mut reader = Reader::new(payload);
         let (class_id, weight, body_size) = (reader.u16()?, reader.u16()?, reader.u64()?);
-        let is_it = class_id == BASIC_CLASS_ID && weight == 0 && reader.rest() == properties.raw();
-        is_it.then_some(body_size)
+        let matches =
+            class_id == BASIC_CLASS_ID && weight == 0 && reader.rest() == properties.raw();
+        matches.then_some(body_size)
     }
 }

@@ -88,8 +88,8 @@ impl FrameDecoder {
         channel: u16,
     ) -> Option<(&'a [u8], &'a [u8])> {
         let (head, rest) = RawFrameHeader::read(buffer)?;
-        let is_it = head.type_octet == kind as u8 && head.channel == channel;
-        if !is_it || kind == FrameKind::Heartbeat || head.size > self.payload_bytes_max() {
+        let matches = head.type_octet == kind as u8 && head.channel == channel;
+        if !matches || kind == FrameKind::Heartbeat || head.size > self.payload_bytes_max() {
             return None;
         }
         let (payload, behind) = rest.split_at_checked(usize::try_from(head.size).ok()?)?;
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_cut_and_what_follows_is_left() {
+    fn decoder_takes_one_frame_and_leaves_the_rest() {
         let mut bytes = frame(3, 7, b"body");
         bytes.extend_from_slice(b"rest");
         let (cut, consumed) = DECODER.next(&bytes).expect("no fault").expect("whole");
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_types_and_frames_without_room_for_ids_are_unknown_frames() {
+    fn unknown_types_and_frames_too_short_for_ids_are_unknown_frames() {
         let text = r#"type 9, all octets = <<"abc">>: unknown_frame"#;
         assert_eq!(fault(&frame(9, 1, b"abc")), (501, text.to_owned()));
         let text = "type 1, all octets = <<0,60>>: unknown_frame";

@@ -185,7 +185,7 @@ impl FrameEncoder {
         self.put_content(out, channel, content);
     }
 
-    /// Like [`FrameEncoder::deliver`], but does not copy the body. Calls `place` for each part of
+    /// Like [`FrameEncoder::deliver`], but does not copy the body. Calls `on_splice` for each part of
     /// the body, in order.
     pub fn deliver_spliced<S: AsRef<[u8]>>(
         &self,
@@ -193,10 +193,10 @@ impl FrameEncoder {
         channel: u16,
         deliver: &BasicDeliver<S>,
         content: ContentByReference<'_>,
-        place: impl FnMut(Splice),
+        on_splice: impl FnMut(Splice),
     ) {
         deliver.put(out, channel);
-        self.splice_content(out, channel, content, place);
+        self.splice_content(out, channel, content, on_splice);
     }
 
     /// Like [`FrameEncoder::get_ok`], but does not copy the body.
@@ -206,10 +206,10 @@ impl FrameEncoder {
         channel: u16,
         get_ok: &BasicGetOk<S>,
         content: ContentByReference<'_>,
-        place: impl FnMut(Splice),
+        on_splice: impl FnMut(Splice),
     ) {
         get_ok.put(out, channel);
-        self.splice_content(out, channel, content, place);
+        self.splice_content(out, channel, content, on_splice);
     }
 
     /// Like [`FrameEncoder::return_`], but does not copy the body.
@@ -219,10 +219,10 @@ impl FrameEncoder {
         channel: u16,
         returned: &BasicReturn<S>,
         content: ContentByReference<'_>,
-        place: impl FnMut(Splice),
+        on_splice: impl FnMut(Splice),
     ) {
         returned.put(out, channel);
-        self.splice_content(out, channel, content, place);
+        self.splice_content(out, channel, content, on_splice);
     }
 
     /// Like [`FrameEncoder::publish`], but does not copy the body.
@@ -232,10 +232,10 @@ impl FrameEncoder {
         channel: u16,
         publish: &BasicPublish<S>,
         content: ContentByReference<'_>,
-        place: impl FnMut(Splice),
+        on_splice: impl FnMut(Splice),
     ) {
         publish.put(out, channel);
-        self.splice_content(out, channel, content, place);
+        self.splice_content(out, channel, content, on_splice);
     }
 
     // rabbitmq: a header frame is never split, even if it exceeds the negotiated size. An empty
@@ -258,7 +258,7 @@ impl FrameEncoder {
         out: &mut Vec<u8>,
         channel: u16,
         content: ContentByReference<'_>,
-        mut place: impl FnMut(Splice),
+        mut on_splice: impl FnMut(Splice),
     ) {
         put_content_header(out, channel, content.properties, content.body_bytes);
         let mut start = 0;
@@ -267,7 +267,7 @@ impl FrameEncoder {
                 .saturating_add(self.body_bytes_max)
                 .min(content.body_bytes);
             put_frame_header(out, FrameKind::Body, channel, end - start);
-            place(Splice {
+            on_splice(Splice {
                 at: out.len(),
                 body: start..end,
             });
@@ -313,9 +313,9 @@ pub fn encode_method(out: &mut Vec<u8>, channel: u16, call: &AMQPClass) {
 pub fn encode_method_with_table(out: &mut Vec<u8>, channel: u16, call: &AMQPClass, table: &Table) {
     let bare = encode_payload(call);
     match table_range(&bare) {
-        Some(place) => {
-            let (before, rest) = bare.split_at(METHOD_IDS_BYTES + place.start);
-            let behind = rest.get(place.len()..).unwrap_or_default();
+        Some(on_splice) => {
+            let (before, rest) = bare.split_at(METHOD_IDS_BYTES + on_splice.start);
+            let behind = rest.get(on_splice.len()..).unwrap_or_default();
             let mut payload = before.to_vec();
             table.encode_prefixed(&mut payload);
             payload.extend_from_slice(behind);

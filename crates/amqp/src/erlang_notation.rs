@@ -78,8 +78,8 @@ fn push_quoted(text: &mut String, characters: impl Iterator<Item = char>) {
 fn push_numbers(text: &mut String, octets: &[u8]) {
     let indent = text.chars().count();
     let mut column = indent;
-    for (place, octet) in octets.iter().enumerate() {
-        let comma = if place.saturating_add(1) < octets.len() {
+    for (index, octet) in octets.iter().enumerate() {
+        let comma = if index.saturating_add(1) < octets.len() {
             ","
         } else {
             ""
@@ -145,15 +145,15 @@ mod tests {
     #[test]
     fn long_lists_break_where_erlang_breaks_them() {
         let numbers = |n| vec!["128"; n].join(",");
-        let shown = |octets: &[u8]| {
+        let format = |octets: &[u8]| {
             let mut text = "first 16 octets = ".to_owned();
             push_binary(&mut text, octets);
             text
         };
         let on_one_line = format!("first 16 octets = <<{}>>", numbers(15));
-        assert_eq!(shown(&[128; 15]), on_one_line);
+        assert_eq!(format(&[128; 15]), on_one_line);
         let indent = " ".repeat(20);
         let on_two = format!("first 16 octets = <<{},\n{indent}128,128>>", numbers(14));
-        assert_eq!(shown(&[128; 16]), on_two);
+        assert_eq!(format(&[128; 16]), on_two);
     }
 }

@@ -75,13 +75,13 @@ pub struct Snippet {
 impl Snippet {
     pub(crate) fn of(payload: &[u8]) -> Self {
         let mut octets = [0; SNIPPET_BYTES_MAX];
-        let shown = payload.len().min(SNIPPET_BYTES_MAX);
-        for (place, octet) in octets.iter_mut().zip(payload) {
-            *place = *octet;
+        let length = payload.len().min(SNIPPET_BYTES_MAX);
+        for (slot, octet) in octets.iter_mut().zip(payload) {
+            *slot = *octet;
         }
         Self {
             octets,
-            length: shown,
+            length,
             is_truncated: payload.len() > SNIPPET_BYTES_MAX,
         }
     }
@@ -101,13 +101,13 @@ impl fmt::Debug for Snippet {
 }
 
 /// Formats `type 1, all octets = <<…>>` or `type 1, first 16 octets = <<…>>`.
-fn shown(type_octet: &u8, snippet: &Snippet) -> String {
-    let how_many = if snippet.is_truncated {
+fn describe(type_octet: &u8, snippet: &Snippet) -> String {
+    let quantifier = if snippet.is_truncated {
         "first 16"
     } else {
         "all"
     };
-    let mut text = format!("type {type_octet}, {how_many} octets = ");
+    let mut text = format!("type {type_octet}, {quantifier} octets = ");
     push_binary(&mut text, snippet.octets());
     text
 }
@@ -129,7 +129,7 @@ pub enum FrameError {
         max: u32,
     },
     /// The octet after the payload is not [`FRAME_END`].
-    #[error("{}: {{invalid_frame_end_marker,{end_octet}}}", shown(.type_octet, .snippet))]
+    #[error("{}: {{invalid_frame_end_marker,{end_octet}}}", describe(.type_octet, .snippet))]
     InvalidEnd {
         /// The frame's type as sent.
         type_octet: u8,
@@ -140,7 +140,7 @@ pub enum FrameError {
     },
     /// The frame has an unknown type, is a heartbeat with a payload, or is a method or header frame
     /// that is too short for its ids.
-    #[error("{}: unknown_frame", shown(.type_octet, .snippet))]
+    #[error("{}: unknown_frame", describe(.type_octet, .snippet))]
     Unknown {
         /// The frame's type as sent.
         type_octet: u8,
@@ -149,7 +149,7 @@ pub enum FrameError {
     },
     /// A well-formed frame on the wrong channel: a heartbeat on a channel other than 0, or content
     /// on channel 0.
-    #[error("{}", shown(.type_octet, .snippet))]
+    #[error("{}", describe(.type_octet, .snippet))]
     Unexpected {
         /// The frame's type.
         type_octet: u8,

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_place_of_the_table_is_found() {
+    fn layout_locates_the_field_table() {
         let Layout::Known(slots) = Layout::of(10, 11) else {
             panic!("start-ok is known")
         };

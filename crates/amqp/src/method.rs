@@ -256,12 +256,12 @@ fn decode_other<'a>(class: u16, method: u16, payload: &[u8]) -> Result<Method<'a
     };
     let malformed = MethodError::Malformed { class, method };
     let arguments = payload.get(METHOD_IDS_BYTES..).unwrap_or_default();
-    let place = Layout::validate(slots, arguments).map_err(|misfit| match misfit {
+    let table_range = Layout::validate(slots, arguments).map_err(|error| match error {
         LayoutError::Length => malformed,
         LayoutError::NotUtf8 => MethodError::NotUtf8 { class, method },
     })?;
-    let (table, bare) = match place {
-        Some(place) => take_table(payload, place).ok_or(malformed)?,
+    let (table, bare) = match table_range {
+        Some(table_range) => take_table(payload, table_range).ok_or(malformed)?,
         None => (Table::new(), Cow::Borrowed(payload)),
     };
     match parse_class(bare.as_ref()) {
@@ -275,18 +275,18 @@ fn has_too_deep_table(class: u16, method: u16, arguments: &[u8]) -> bool {
     let Layout::Known(slots) = Layout::of(class, method) else {
         return false;
     };
-    let Ok(Some(place)) = Layout::validate(slots, arguments) else {
+    let Ok(Some(table_range)) = Layout::validate(slots, arguments) else {
         return false;
     };
-    let table = arguments.get(place).unwrap_or_default();
+    let table = arguments.get(table_range).unwrap_or_default();
     matches!(Table::decode_prefixed(table), Err(TableError::TooDeep))
 }
 
-/// Decodes the table in the range `place` of the arguments. Also returns a copy of the payload with
+/// Decodes the table in the range `table_range` of the arguments. Also returns a copy of the payload with
 /// an empty table in that position.
-fn take_table(payload: &[u8], place: Range<usize>) -> Option<(Table, Cow<'_, [u8]>)> {
+fn take_table(payload: &[u8], table_range: Range<usize>) -> Option<(Table, Cow<'_, [u8]>)> {
     const NO_ENTRIES: [u8; 4] = [0; 4];
-    let (before, rest) = payload.split_at_checked(METHOD_IDS_BYTES + place.start)?;
+    let (before, rest) = payload.split_at_checked(METHOD_IDS_BYTES + table_range.start)?;
     let (table, consumed) = Table::decode_prefixed(rest).ok()?;
     let behind = rest.get(consumed..)?;
     Some((table, Cow::Owned([before, &NO_ENTRIES, behind].concat())))

@@ -375,8 +375,8 @@ impl Iterator for Fields {
 
     #[inline]
     fn next(&mut self) -> Option<Field> {
-        let place = usize::try_from(self.flags.leading_zeros()).ok()?;
-        let field = *Field::ALL.get(place)?;
+        let index = usize::try_from(self.flags.leading_zeros()).ok()?;
+        let field = *Field::ALL.get(index)?;
         self.flags &= !field.flag();
         Some(field)
     }

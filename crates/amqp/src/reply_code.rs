@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_never_splits_a_character() {
+    fn truncation_never_splits_a_character() {
         for shift in 0..4 {
             let explanation = format!("{}{}", "x".repeat(shift), "€".repeat(200));
             let cut = reply_text(ReplyCode::NotAllowed, &explanation);

@@ -175,12 +175,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_refused_with_an_example() {
-        let fault = "[1]".parse::<JsonTable>().unwrap_err();
-        assert!(fault.to_string().contains("x-max-length"), "{fault}");
-        let fault = r#"{"n":18446744073709551615}"#.parse::<JsonTable>();
+    fn json_that_is_not_an_object_is_refused_with_an_example() {
+        let error = "[1]".parse::<JsonTable>().unwrap_err();
+        assert!(error.to_string().contains("x-max-length"), "{error}");
+        let error = r#"{"n":18446744073709551615}"#.parse::<JsonTable>();
         let number = "18446744073709551615".to_owned();
-        assert_eq!(fault.unwrap_err(), ArgumentError::Number(number));
+        assert_eq!(error.unwrap_err(), ArgumentError::Number(number));
     }
 
     #[test]
@@ -201,9 +201,9 @@ mod tests {
 
     #[test]
     fn unknown_and_impossible_properties_are_named() {
-        let fault = |text: &str| text.parse::<Property>().unwrap_err().to_string();
-        assert!(fault("priority").contains("name=value"));
-        assert!(fault("colour=red").contains("\"colour\""));
-        assert!(fault("priority=300").contains("\"300\""));
+        let error = |text: &str| text.parse::<Property>().unwrap_err().to_string();
+        assert!(error("priority").contains("name=value"));
+        assert!(error("colour=red").contains("\"colour\""));
+        assert!(error("priority=300").contains("\"300\""));
     }
 }

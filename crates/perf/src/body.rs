@@ -309,12 +309,12 @@ mod tests {
         assert_eq!("16".parse(), Ok(BodySizes::RoundRobin(vec![16])));
         assert_eq!("1, 2,3".parse(), Ok(BodySizes::RoundRobin(vec![1, 2, 3])));
         assert_eq!("1..9".parse(), Ok(BodySizes::Range { low: 1, high: 9 }));
-        let fault = |text: &str| text.parse::<BodySizes>().unwrap_err();
-        assert_eq!(fault("1k"), SizeError::Number("1k".to_owned()));
-        assert_eq!(fault("9..1"), SizeError::EmptyRange { low: 9, high: 1 });
-        assert_eq!(fault("999999999"), SizeError::TooLarge(999_999_999));
+        let error = |text: &str| text.parse::<BodySizes>().unwrap_err();
+        assert_eq!(error("1k"), SizeError::Number("1k".to_owned()));
+        assert_eq!(error("9..1"), SizeError::EmptyRange { low: 9, high: 1 });
+        assert_eq!(error("999999999"), SizeError::TooLarge(999_999_999));
         let too_many = vec!["1"; SIZES_MAX + 1].join(",");
-        assert_eq!(fault(&too_many), SizeError::TooMany(SIZES_MAX + 1));
+        assert_eq!(error(&too_many), SizeError::TooMany(SIZES_MAX + 1));
     }
 
     #[test]

@@ -52,20 +52,20 @@ impl ChurnPlan {
     }
 
     /// Starts one task for each worker.
-    pub(crate) fn start(self, orders: &watch::Receiver<Directives>) -> WorkerPool {
+    pub(crate) fn start(self, directives: &watch::Receiver<Directives>) -> WorkerPool {
         let plan = Arc::new(self);
         let mut tasks = JoinSet::new();
-        let mut lives = Vec::new();
+        let mut live_counts = Vec::new();
         for worker in 0..plan.quotas.len() {
             let live = Arc::new(LiveCounts::default());
-            lives.push(Arc::clone(&live));
-            let (plan, orders) = (Arc::clone(&plan), orders.clone());
+            live_counts.push(Arc::clone(&live));
+            let (plan, directives) = (Arc::clone(&plan), directives.clone());
             tasks.spawn(async move {
                 let mut worker = ChurnWorker {
                     stats: ConnectionStats::for_connections(plan.quotas.len()),
                     plan,
                     number: worker,
-                    directives: orders,
+                    directives,
                     live,
                 };
                 let error = worker.run().await.err();
@@ -79,7 +79,7 @@ impl ChurnPlan {
                 }
             });
         }
-        WorkerPool::of_tasks(tasks, lives)
+        WorkerPool::of_tasks(tasks, live_counts)
     }
 }
 
@@ -95,7 +95,7 @@ impl ChurnWorker {
     async fn run(&mut self) -> Result<(), ClientError> {
         let begun = self
             .directives
-            .wait_for(|orders| orders.publish != Directive::Wait);
+            .wait_for(|directives| directives.publish != Directive::Wait);
         if begun.await.is_err() {
             return Ok(());
         }
@@ -110,9 +110,9 @@ impl ChurnWorker {
     }
 
     fn should_continue(&self) -> bool {
-        let orders = *self.directives.borrow();
+        let directives = *self.directives.borrow();
         let rounds_left = self.plan.quotas[self.number] != Some(self.stats.counts.churned);
-        rounds_left && !orders.abandon && orders.publish != Directive::Stop
+        rounds_left && !directives.abandon && directives.publish != Directive::Stop
     }
 
     async fn connect_rounds(&mut self) -> Result<(), ClientError> {

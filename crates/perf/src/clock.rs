@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_alarm_rings_at_its_moment_and_can_be_set_again() {
+    async fn timer_expires_at_its_deadline_and_can_be_set_again() {
         let mut alarm = PreciseTimer::new().unwrap();
         for wait_ns in [300 * NS_PER_US, 0, 2 * NS_PER_MS] {
             let at_ns = now_ns() + wait_ns;

@@ -157,8 +157,8 @@ async fn compare_one(
                 "{name} {} {round}/{}  ",
                 target.name, options.rounds
             ));
-            let mark = random.next_u64();
-            let spec = scenario.run_spec(target, client.clone(), options.broker.threads, mark);
+            let suffix = random.next_u64();
+            let spec = scenario.run_spec(target, client.clone(), options.broker.threads, suffix);
             let ran = run(&spec, interrupt, progress).await;
             result.record_round(ran, progress);
             pause(options.pause).await;

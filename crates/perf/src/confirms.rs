@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn confirms_of_nothing_or_of_the_same_again_are_faults() {
+    fn unknown_and_duplicate_confirms_are_errors() {
         let mut confirms = window_with(10, 2);
         let never = ConfirmError::NeverPublished {
             tag: 3,
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_confirm_that_stays_away_stops_the_channel_before_its_slot_is_reused() {
+    fn missing_confirm_stops_the_channel_before_its_slot_is_reused() {
         let mut confirms = ConfirmWindow::new(1_024);
         let mut published = 0;
         while confirms.has_capacity() {

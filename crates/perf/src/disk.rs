@@ -181,12 +181,12 @@ async fn measure_one(
 ) -> DiskRecord {
     let target = &options.targets[number];
     progress.label(format!("{} {}  ", scenario.name, target.name));
-    let mark = Random::from_time().next_u64();
+    let suffix = Random::from_time().next_u64();
     let spec = scenario.run_spec(
         target,
         options.broker.client(),
         options.broker.threads,
-        mark,
+        suffix,
     );
     let bound = Bound {
         fixed_bytes: options.journal_bytes + u64::from(spec.load.queues) * options.segment_bytes,
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_was_never_looked_at_has_not_kept_to_the_bound() {
+    fn run_without_samples_does_not_pass_the_bound() {
         assert!(record(Vec::new(), true).violates_bound());
     }
 

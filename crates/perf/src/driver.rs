@@ -69,7 +69,7 @@ impl Driver {
         connection: Connection,
         roles: Vec<Role>,
         write_batch: u32,
-        orders: watch::Receiver<Directives>,
+        directives_receiver: watch::Receiver<Directives>,
         tally: ConnectionStats,
         live: Arc<LiveCounts>,
     ) -> Self {
@@ -78,15 +78,15 @@ impl Driver {
             interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
             interval
         });
-        let orders_in_force = *orders.borrow();
+        let directives = *directives_receiver.borrow();
         Self {
             connection,
             roles,
             first: 0,
             write_batch: write_batch.max(1),
             blocked: false,
-            directives_receiver: orders,
-            directives: orders_in_force,
+            directives_receiver,
+            directives,
             stats: tally,
             live,
             timer: None,
@@ -181,18 +181,18 @@ impl Driver {
             connection,
             timer: alarm,
             heartbeat,
-            directives_receiver: orders,
-            directives: orders_in_force,
+            directives_receiver,
+            directives,
             ..
         } = self;
         let alarm = alarm.as_mut().filter(|_| wake_ns.is_some());
         tokio::select! {
             biased;
             woken = poll_fn(wake_up(connection, may_read, alarm, heartbeat.as_mut())) => woken,
-            changed = orders.changed() => {
-                *orders_in_force = *orders.borrow_and_update();
+            changed = directives_receiver.changed() => {
+                *directives = *directives_receiver.borrow_and_update();
                 // If the sender is gone, the run is over.
-                orders_in_force.abandon |= changed.is_err();
+                directives.abandon |= changed.is_err();
                 Ok(WakeReason::Directives)
             }
         }
@@ -244,9 +244,13 @@ fn wake_up<'a>(
             return Poll::Ready(moved.map(|()| WakeReason::Io));
         }
         if let Some(alarm) = &mut alarm
-            && let Poll::Ready(rung) = alarm.poll_expired(cx)
+            && let Poll::Ready(expired) = alarm.poll_expired(cx)
         {
-            return Poll::Ready(rung.map(|()| WakeReason::Timer).map_err(ClientError::from));
+            return Poll::Ready(
+                expired
+                    .map(|()| WakeReason::Timer)
+                    .map_err(ClientError::from),
+            );
         }
         if let Some(heartbeat) = &mut heartbeat
             && heartbeat.poll_tick(cx).is_ready()

@@ -112,14 +112,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_that_had_no_room_count_as_well() {
+    fn events_lost_from_the_ring_buffer_are_counted() {
         let stats = "entries: 6\noverrun: 40\ncommit overrun: 7\nbytes: 1\ndropped events: 100\n";
         assert_eq!(events(stats), 146);
         assert_eq!(events(""), 0);
     }
 
     #[test]
-    fn the_syncs_of_this_process_are_counted_where_the_kernel_tells_them() {
+    fn syncs_of_this_process_are_counted_where_the_kernel_reports_them() {
         let counter = match SyncCounter::start(&[std::process::id()]) {
             Ok(counter) => counter,
             // Tracing is not available everywhere. The error must then say so.
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_not_there_is_a_reason() {
+    fn missing_process_is_reported_as_the_reason() {
         assert!(SyncCounter::start(&[u32::MAX]).is_err());
     }
 }

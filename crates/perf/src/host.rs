@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_machine_is_read_from_what_the_kernel_writes() {
+    fn host_is_described_from_proc_files() {
         assert_eq!(
             cpu_model("processor\t: 0\nmodel name\t: Fast CPU\nmodel name\t: x"),
             "Fast CPU"

@@ -73,8 +73,8 @@ fn main() -> ExitCode {
             Ok(ExitCode::SUCCESS)
         }
     };
-    outcome.unwrap_or_else(|fault| {
-        eprintln!("sluicemq-perf: {fault}");
+    outcome.unwrap_or_else(|error| {
+        eprintln!("sluicemq-perf: {error}");
         ExitCode::from(EXIT_ERROR)
     })
 }

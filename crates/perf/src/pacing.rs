@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn high_rates_sleep_for_bundles() {
+    fn high_rates_sleep_once_per_batch() {
         let mut pacing = Pacing::new(0, 10_000_000.0);
         assert!(pacing.take(0).is_some());
         assert_eq!(pacing.wake_ns(10), 10 + SLEEP_NS_MIN);

@@ -90,7 +90,7 @@ struct RunController<'a> {
 /// Steps the run until all workers have finished.
 pub(crate) async fn run(
     workers: WorkerPool,
-    orders: watch::Sender<Directives>,
+    directives: watch::Sender<Directives>,
     schedule: Schedule,
     watched: &MonitoredBroker,
     interrupt: &mut Interrupt,
@@ -100,10 +100,10 @@ pub(crate) async fn run(
     let broker = sample(watched);
     let tool = process::sample_self().ok();
     let copies = schedule.copies;
-    let mut course = RunController {
+    let mut controller = RunController {
         copies,
         workers,
-        directives: orders,
+        directives,
         state_machine: PhaseMachine::new(schedule, start_ns),
         monitored: watched,
         progress,
@@ -122,8 +122,8 @@ pub(crate) async fn run(
         },
         last_second: (start_ns, Counts::default(), broker),
     };
-    course.run_to_end(interrupt).await;
-    course.record
+    controller.run_to_end(interrupt).await;
+    controller.record
 }
 
 impl RunController<'_> {
@@ -168,7 +168,8 @@ impl RunController<'_> {
         if let Some(error) = outcome.error.take() {
             // Abort the run: the other connections would wait forever for this one.
             self.record.error.get_or_insert(error);
-            self.directives.send_modify(|orders| orders.abandon = true);
+            self.directives
+                .send_modify(|directives| directives.abandon = true);
         }
         self.record.outcomes.push(outcome);
     }
@@ -177,9 +178,9 @@ impl RunController<'_> {
         let now_ns = now_ns();
         let counts = self.workers.counts();
         let before = *self.directives.borrow();
-        let mut orders = self.state_machine.step(now_ns, &counts);
-        orders.abandon |= self.record.error.is_some();
-        if orders != before {
+        let mut directives = self.state_machine.step(now_ns, &counts);
+        directives.abandon |= self.record.error.is_some();
+        if directives != before {
             if before.publish == Directive::Wait {
                 self.record.publish_began_ns = now_ns;
                 self.last_second = (now_ns, counts, sample(self.monitored));
@@ -187,7 +188,7 @@ impl RunController<'_> {
             if before.consume == Directive::Wait {
                 self.record.consume_began_ns = now_ns;
             }
-            self.directives.send_replace(orders);
+            self.directives.send_replace(directives);
         }
         if now_ns.saturating_sub(self.last_second.0) >= NS_PER_SECOND {
             self.sample_second(now_ns, counts);

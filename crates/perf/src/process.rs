@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_counts_the_blocks_of_all_files_below_it() {
+    fn directory_size_counts_the_blocks_of_all_files_below_it() {
         let dir = std::env::temp_dir().join(format!("sluicemq-perf-{}", std::process::id()));
         let inner = dir.join("inner");
         fs::create_dir_all(&inner).unwrap();

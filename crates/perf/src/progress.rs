@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_what_happens_and_leaves_out_what_does_not() {
+    fn progress_line_omits_idle_counters() {
         let counts = Counts {
             published: 10,
             ..Counts::default()
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn confirms_holds_and_the_broker_are_told_when_there_are_any() {
+    fn progress_line_shows_confirms_holds_and_the_broker_if_present() {
         let counts = Counts {
             published: 10,
             confirmed: 7,

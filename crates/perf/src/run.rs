@@ -90,8 +90,8 @@ pub(crate) async fn run(
     let disk_bytes = data_dir_bytes(&spec.monitored);
     let cleaned = clean_up(spec, &topology).await;
     let ran = ran?;
-    if let Err(fault) = cleaned {
-        progress.print_message(&format!("failed to clean up: {fault}"));
+    if let Err(error) = cleaned {
+        progress.print_message(&format!("failed to clean up: {error}"));
     }
     let broker = BrokerMetrics {
         uris: spec.endpoints.iter().map(Endpoint::to_string).collect(),
@@ -140,13 +140,13 @@ async fn run_churn(
     interrupt: &mut Interrupt,
     progress: &mut Progress,
 ) -> FinishedRun {
-    let (orders, listeners) = watch::channel(Directives::wait());
+    let (directives, listeners) = watch::channel(Directives::wait());
     let workers = churn.start(&listeners);
     let connections = workers.size();
     let schedule = Schedule::of(&spec.load, connections, 0, 1);
     let record = phases::run(
         workers,
-        orders,
+        directives,
         schedule,
         &spec.monitored,
         interrupt,
@@ -166,11 +166,11 @@ async fn run_messages(
     interrupt: &mut Interrupt,
     progress: &mut Progress,
 ) -> Result<FinishedRun, RunError> {
-    let ledgers = Arc::new(QueueTrackers::new(&plan.shares));
-    let (orders, listeners) = watch::channel(Directives::wait());
-    let materials = worker_config(spec, plan, &ledgers)?;
+    let trackers = Arc::new(QueueTrackers::new(&plan.shares));
+    let (directives, listeners) = watch::channel(Directives::wait());
+    let config = worker_config(spec, plan, &trackers)?;
     let workers = tokio::select! {
-        assembled = WorkerPool::connect(Arc::new(materials), &listeners) => assembled?,
+        assembled = WorkerPool::connect(Arc::new(config), &listeners) => assembled?,
         () = interrupt.wait() => return Err(RunError::Interrupted),
     };
     let connections = workers.size();
@@ -178,7 +178,7 @@ async fn run_messages(
     let schedule = Schedule::of(&spec.load, producers, consumers, plan.copies);
     let mut record = phases::run(
         workers,
-        orders,
+        directives,
         schedule,
         &spec.monitored,
         interrupt,
@@ -186,7 +186,7 @@ async fn run_messages(
     )
     .await;
     let findings = if unverifiable(&spec.load).is_none() {
-        ledgers.findings(&published(&mut record, producers))
+        trackers.findings(&published(&mut record, producers))
     } else {
         Findings::default()
     };
@@ -200,7 +200,7 @@ async fn run_messages(
 fn worker_config(
     spec: &RunSpec,
     plan: &Plan,
-    ledgers: &Arc<QueueTrackers>,
+    trackers: &Arc<QueueTrackers>,
 ) -> Result<WorkerConfig, RunError> {
     let load = &spec.load;
     let mut random = Random::from_time();
@@ -219,7 +219,7 @@ fn worker_config(
         filler,
         properties,
         varying,
-        observer: Arc::clone(ledgers) as Arc<dyn crate::verify::DeliveryObserver>,
+        observer: Arc::clone(trackers) as Arc<dyn crate::verify::DeliveryObserver>,
     })
 }
 
@@ -230,8 +230,8 @@ fn published(record: &mut RunRecord, producers: usize) -> Vec<PublishedMessages>
         .collect();
     for outcome in &mut record.outcomes {
         for its in &mut outcome.published {
-            if let Some(place) = published.get_mut(usize::from(its.producer)) {
-                *place = std::mem::take(&mut its.published);
+            if let Some(slot) = published.get_mut(usize::from(its.producer)) {
+                *slot = std::mem::take(&mut its.published);
             }
         }
     }

@@ -305,7 +305,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// Returns the specification of one run against a target. `mark` must be unique to the run. It
+    /// Returns the specification of one run against a target. `suffix` must be unique to the run. It
     /// is appended to the queue and exchange names, so that leftovers of earlier runs are not
     /// reused.
     pub(crate) fn run_spec(
@@ -313,13 +313,13 @@ impl Scenario {
         target: &Target,
         client: ClientOptions,
         threads: u32,
-        mark: u64,
+        suffix: u64,
     ) -> RunSpec {
         let mut load = self.load.clone();
-        load.queue = format!("{}-{mark:016x}", load.queue);
+        load.queue = format!("{}-{suffix:016x}", load.queue);
         load.exchange = load
             .exchange
-            .map(|exchange| format!("{exchange}-{mark:016x}"));
+            .map(|exchange| format!("{exchange}-{suffix:016x}"));
         RunSpec {
             endpoints: target.endpoints(self.needs_tls),
             client,
@@ -452,7 +452,7 @@ mod tests {
     fn every_built_in_scenario_can_be_run_and_has_its_own_name() {
         for known in BUILT_IN {
             let found = Scenario::find(known.name);
-            let found = found.unwrap_or_else(|fault| panic!("{fault}"));
+            let found = found.unwrap_or_else(|error| panic!("{error}"));
             assert_eq!(found.about, known.about);
         }
         let mut names: Vec<&str> = BUILT_IN.iter().map(|known| known.name).collect();
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scaled_scenario_says_so_and_has_at_least_one_message() {
+    fn scaled_scenario_is_labelled_and_has_at_least_one_message() {
         let scaled = parse("--messages 10 --time 4").unwrap().scaled(0.25);
         assert_eq!(
             (scaled.load.messages, scaled.load.time),
@@ -542,12 +542,12 @@ mod tests {
     }
 
     #[test]
-    fn bad_scenarios_are_named_with_their_fault() {
-        let fault = |text| parse(text).unwrap_err().to_string();
-        assert!(fault("--size 16").contains("would never end"));
-        assert!(fault("--time 1 --colour red").contains("--colour"));
-        assert!(fault("--queue 'a --time 1").contains("quote"));
-        assert!(fault("--time 1 --rate 0").contains("--rate"));
+    fn invalid_scenarios_are_named_with_their_error() {
+        let error = |text| parse(text).unwrap_err().to_string();
+        assert!(error("--size 16").contains("would never end"));
+        assert!(error("--time 1 --colour red").contains("--colour"));
+        assert!(error("--queue 'a --time 1").contains("quote"));
+        assert!(error("--time 1 --rate 0").contains("--rate"));
         let unknown = Scenario::find("no-such-scenario").unwrap_err();
         assert!(unknown.to_string().contains("no-such-scenario"));
     }

@@ -123,14 +123,14 @@ pub(crate) async fn soak(
     let mut random = Random::from_time();
     let seed = options.seed.unwrap_or_else(|| random.next_u64() >> 16);
     // The run id must be unique even if the seed repeats an earlier test.
-    let mark = RunId::random(&mut random);
+    let run_id = RunId::random(&mut random);
     let client = options.broker.client();
     let mut control = ControlConnection::open(&options.uris[0], &client).await?;
     let identity = control.server().clone();
     let name = |number: u32| {
         format!(
             "sluicemq-perf-soak-{:08x}-{number}",
-            queue_name_suffix(seed, mark)
+            queue_name_suffix(seed, run_id)
         )
     };
     let queues: Vec<String> = (1..=options.queues).map(name).collect();
@@ -138,11 +138,11 @@ pub(crate) async fn soak(
         control.ensure_queue(queue, &declaration(options)).await?;
     }
     control.close().await;
-    let stage = Arc::new(SoakContext {
+    let context = Arc::new(SoakContext {
         endpoints: options.uris.clone(),
         client,
         queues,
-        run_id: mark,
+        run_id,
         filler: Filler::new(BODY_BYTES_MAX, None),
         properties: property_block(true, &[], None).unwrap_or_default(),
         rate: options.rate.max(0.001),
@@ -150,18 +150,18 @@ pub(crate) async fn soak(
         totals: Mutex::default(),
     });
     let began_ns = now_ns();
-    run_actors(options, &stage, seed, interrupt, progress).await;
-    final_drain(options, &stage, interrupt, progress).await;
-    let report = report(options, &stage, seed, began_ns, identity, machine);
+    run_actors(options, &context, seed, interrupt, progress).await;
+    final_drain(options, &context, interrupt, progress).await;
+    let report = report(options, &context, seed, began_ns, identity, machine);
     if !options.keep {
-        clean_up(&stage, progress).await;
+        clean_up(&context, progress).await;
     }
     Ok(report)
 }
 
-fn queue_name_suffix(seed: u64, mark: RunId) -> u32 {
+fn queue_name_suffix(seed: u64, run_id: RunId) -> u32 {
     let identity = crate::body::MessageId {
-        run_id: mark,
+        run_id,
         producer: 0,
         sequence: 0,
     };
@@ -183,7 +183,7 @@ fn declaration(options: &SoakOptions) -> QueueDeclaration {
 
 async fn run_actors(
     options: &SoakOptions,
-    stage: &Arc<SoakContext>,
+    context: &Arc<SoakContext>,
     seed: u64,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
@@ -194,7 +194,7 @@ async fn run_actors(
     for producer in 0..options.producers as u16 {
         let random = Random::seeded(choices.next_u64());
         actors.spawn(actor::produce(
-            Arc::clone(stage),
+            Arc::clone(context),
             producer,
             random,
             listener.clone(),
@@ -203,7 +203,7 @@ async fn run_actors(
     for number in 0..options.consumers as usize {
         let random = Random::seeded(choices.next_u64());
         actors.spawn(actor::consume(
-            Arc::clone(stage),
+            Arc::clone(context),
             number,
             random,
             listener.clone(),
@@ -214,7 +214,7 @@ async fn run_actors(
     while now_ns() < end_ns && !interrupt.was_received() {
         tokio::select! {
             () = interrupt.wait() => {}
-            () = tokio::time::sleep(TICK) => watcher.tick(stage),
+            () = tokio::time::sleep(TICK) => watcher.tick(context),
         }
     }
     over.send_replace(true);
@@ -224,17 +224,17 @@ async fn run_actors(
 /// Consumes until every confirmed message has arrived or the idle timeout expires.
 async fn final_drain(
     options: &SoakOptions,
-    stage: &Arc<SoakContext>,
+    context: &Arc<SoakContext>,
     interrupt: &mut Interrupt,
     progress: &mut Progress,
 ) {
     let (over, listener) = watch::channel(false);
     let mut drains = JoinSet::new();
     for queue in 0..options.queues {
-        drains.spawn(actor::drain(Arc::clone(stage), queue, listener.clone()));
+        drains.spawn(actor::drain(Arc::clone(context), queue, listener.clone()));
     }
     let idle_ns_max = seconds_to_ns(options.idle);
-    let mut missing = stage.oracle.missing();
+    let mut missing = context.oracle.missing();
     progress.print_message(&format!(
         "draining; confirmed messages remaining: {missing}"
     ));
@@ -244,7 +244,7 @@ async fn final_drain(
             () = interrupt.wait() => break,
             () = tokio::time::sleep(TICK) => {}
         }
-        let now_missing = stage.oracle.missing();
+        let now_missing = context.oracle.missing();
         if now_missing != missing {
             (missing, moved_ns) = (now_missing, now_ns());
         }
@@ -257,7 +257,7 @@ async fn final_drain(
 
 fn report(
     options: &SoakOptions,
-    stage: &SoakContext,
+    context: &SoakContext,
     seed: u64,
     began_ns: u64,
     broker: ServerIdentity,
@@ -271,13 +271,13 @@ fn report(
         dropped_by_us,
         outages,
         error_messages: complaints,
-    } = stage.totals();
+    } = context.totals();
     let sample = process::sample_all(&options.broker.pids);
     let dir = options.broker.data_dir.as_ref();
     SoakReport {
         seed,
         seconds: crate::report::round(seconds_between(began_ns, now_ns()), 1),
-        judgement: stage.oracle.findings(),
+        judgement: context.oracle.findings(),
         reordered,
         corrupted: counts.corrupted,
         published: counts.published,
@@ -299,23 +299,23 @@ fn report(
     }
 }
 
-async fn clean_up(stage: &SoakContext, progress: &mut Progress) {
+async fn clean_up(context: &SoakContext, progress: &mut Progress) {
     let mut last = None;
     for _ in 0..CLEAN_UP_TRIES {
-        match delete_queues(stage).await {
+        match delete_queues(context).await {
             Ok(()) => return,
-            Err(fault) => last = Some(fault),
+            Err(error) => last = Some(error),
         }
         tokio::time::sleep(TICK * 2).await;
     }
-    if let Some(fault) = last {
-        progress.print_message(&format!("failed to clean up: {fault}"));
+    if let Some(error) = last {
+        progress.print_message(&format!("failed to clean up: {error}"));
     }
 }
 
-async fn delete_queues(stage: &SoakContext) -> Result<(), ClientError> {
-    let mut control = ControlConnection::open(&stage.endpoints[0], &stage.client).await?;
-    for queue in &stage.queues {
+async fn delete_queues(context: &SoakContext) -> Result<(), ClientError> {
+    let mut control = ControlConnection::open(&context.endpoints[0], &context.client).await?;
+    for queue in &context.queues {
         control.delete_queue(queue).await?;
     }
     control.close().await;
@@ -343,12 +343,12 @@ impl<'a> ProgressReporter<'a> {
         }
     }
 
-    fn tick(&mut self, stage: &SoakContext) {
+    fn tick(&mut self, context: &SoakContext) {
         let now_ns = now_ns();
         if now_ns.saturating_sub(self.last_ns) < NS_PER_SECOND {
             return;
         }
-        let counts = stage.totals().counts;
+        let counts = context.totals().counts;
         let per_second = |now: u64, before: u64| rate(now - before, self.last_ns, now_ns);
         let sample = process::sample_all(&self.pids);
         let second = SecondSample {

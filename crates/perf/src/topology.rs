@@ -69,8 +69,8 @@ impl ControlConnection {
 
     /// Sends a passive declare and returns whether the object exists. If it does not, the broker
     /// closes the channel, which is then reopened.
-    async fn exists(&mut self, question: &AMQPClass) -> Result<bool, ClientError> {
-        match self.connection.call(CHANNEL, question).await {
+    async fn exists(&mut self, request: &AMQPClass) -> Result<bool, ClientError> {
+        match self.connection.call(CHANNEL, request).await {
             Ok(_) => Ok(true),
             Err(error) if error.is_not_found() => {
                 self.connection.open_channel(CHANNEL).await?;

@@ -99,7 +99,7 @@ pub(crate) struct Findings {
 impl QueueTrackers {
     /// Creates a tracker for each queue from its list of shares.
     pub(crate) fn new(queues: &[Vec<QueueShare>]) -> Self {
-        let ledger = |shares: &Vec<QueueShare>| {
+        let tracker = |shares: &Vec<QueueShare>| {
             let stream = |share: &QueueShare| {
                 let seen = SeenSet::default();
                 (
@@ -115,19 +115,19 @@ impl QueueTrackers {
                 ..QueueTracker::default()
             })
         };
-        Self(queues.iter().map(ledger).collect())
+        Self(queues.iter().map(tracker).collect())
     }
 
     /// Compares the consumed messages with the published ones. `published` is indexed by producer.
     pub(crate) fn findings(&self, published: &[PublishedMessages]) -> Findings {
         let mut findings = Findings::default();
         for queue in 0..self.0.len() as u32 {
-            let Some(ledger) = self.lock(queue) else {
+            let Some(tracker) = self.lock(queue) else {
                 continue;
             };
-            findings.duplicated += ledger.duplicated;
-            findings.misrouted += ledger.misrouted;
-            for stream in ledger.streams.values() {
+            findings.duplicated += tracker.duplicated;
+            findings.misrouted += tracker.misrouted;
+            for stream in tracker.streams.values() {
                 let Some(published) = published.get(usize::from(stream.share.producer)) else {
                     continue;
                 };
@@ -141,8 +141,8 @@ impl QueueTrackers {
     }
 
     fn lock(&self, queue: u32) -> Option<MutexGuard<'_, QueueTracker>> {
-        let ledger = self.0.get(queue as usize)?;
-        Some(ledger.lock().unwrap_or_else(PoisonError::into_inner))
+        let tracker = self.0.get(queue as usize)?;
+        Some(tracker.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -151,31 +151,31 @@ impl DeliveryObserver for QueueTrackers {
         let same_queue = |a: &Observation, b: &Observation| a.queue == b.queue;
         let mut fresh = 0;
         for of_queue in kept.chunk_by(same_queue) {
-            let Some(ledger) = of_queue.first().and_then(|first| self.lock(first.queue)) else {
+            let Some(tracker) = of_queue.first().and_then(|first| self.lock(first.queue)) else {
                 continue;
             };
-            fresh += record_all(ledger, of_queue);
+            fresh += record_all(tracker, of_queue);
         }
         fresh
     }
 }
 
-fn record_all(mut ledger: MutexGuard<'_, QueueTracker>, sightings: &[Observation]) -> u64 {
-    let ledger = &mut *ledger;
+fn record_all(mut tracker: MutexGuard<'_, QueueTracker>, observations: &[Observation]) -> u64 {
+    let tracker = &mut *tracker;
     let mut fresh = 0;
-    for sighting in sightings {
-        let stream = ledger.streams.get_mut(&sighting.producer);
-        let Some((stream, place)) = stream.and_then(|stream| {
-            let place = stream.share.index_of(sighting.sequence)?;
-            Some((stream, place))
+    for observation in observations {
+        let stream = tracker.streams.get_mut(&observation.producer);
+        let Some((stream, index)) = stream.and_then(|stream| {
+            let index = stream.share.index_of(observation.sequence)?;
+            Some((stream, index))
         }) else {
-            ledger.misrouted += 1;
+            tracker.misrouted += 1;
             continue;
         };
-        match stream.seen.insert(place) {
+        match stream.seen.insert(index) {
             InsertOutcome::First => fresh += 1,
-            InsertOutcome::Duplicate => ledger.duplicated += 1,
-            InsertOutcome::OutOfRange => ledger.misrouted += 1,
+            InsertOutcome::Duplicate => tracker.duplicated += 1,
+            InsertOutcome::OutOfRange => tracker.misrouted += 1,
         }
     }
     fresh
@@ -191,8 +191,8 @@ impl QueueShare {
         (sequence % self.stride == self.offset).then_some(sequence / self.stride)
     }
 
-    fn sequence_of(&self, place: u64) -> u64 {
-        place * self.stride + self.offset
+    fn sequence_of(&self, index: u64) -> u64 {
+        index * self.stride + self.offset
     }
 
     /// Returns how many of the first `count` sequence numbers belong to this share.
@@ -203,8 +203,8 @@ impl QueueShare {
 
 impl ProducerStream {
     fn find_lost(&self, queue: u32, published: &PublishedMessages, findings: &mut Findings) {
-        for place in self.seen.missing(self.share.count_within(published.count)) {
-            let sequence = self.share.sequence_of(place);
+        for index in self.seen.missing(self.share.count_within(published.count)) {
+            let sequence = self.share.sequence_of(index);
             if published.exempt.contains(sequence) {
                 continue;
             }
@@ -231,16 +231,16 @@ pub(crate) struct OrderCheck {
 
 impl OrderCheck {
     /// Records a delivery that is not marked as redelivered.
-    pub(crate) fn record(&mut self, sighting: &Observation, witness: &dyn DeliveryObserver) {
-        let key = (sighting.queue, sighting.producer);
+    pub(crate) fn record(&mut self, observation: &Observation, observer: &dyn DeliveryObserver) {
+        let key = (observation.queue, observation.producer);
         let Some(highest) = self.highest.get_mut(&key) else {
-            self.highest.insert(key, sighting.sequence);
+            self.highest.insert(key, observation.sequence);
             return;
         };
-        if sighting.sequence < *highest {
-            self.reordered += u64::from(witness.shares_channel(sighting, *highest));
+        if observation.sequence < *highest {
+            self.reordered += u64::from(observer.shares_channel(observation, *highest));
         } else {
-            *highest = sighting.sequence;
+            *highest = observation.sequence;
         }
     }
 

@@ -57,27 +57,31 @@ impl WorkerPool {
     /// # Errors
     /// Returns the first error of any connection. The other connections are dropped.
     pub(crate) async fn connect(
-        materials: Arc<WorkerConfig>,
-        orders: &watch::Receiver<Directives>,
+        config: Arc<WorkerConfig>,
+        directives: &watch::Receiver<Directives>,
     ) -> Result<Self, ClientError> {
-        let connections = connections_of(&materials.load, &materials.plan);
+        let connections = connections_of(&config.load, &config.plan);
         let count = connections.len();
-        let (ready, mut readies) = mpsc::channel(count.max(1));
-        let gate = Arc::new(Semaphore::new(CONNECTS_AT_ONCE));
-        let mut crew = Self {
+        let (ready, mut ready_receiver) = mpsc::channel(count.max(1));
+        let connect_limit = Arc::new(Semaphore::new(CONNECTS_AT_ONCE));
+        let mut pool = Self {
             tasks: JoinSet::new(),
             live: Vec::with_capacity(count),
         };
         for (number, workers) in connections.into_iter().enumerate() {
             let live = Arc::new(LiveCounts::default());
-            crew.live.push(Arc::clone(&live));
-            let place = ConnectionPlan { number, workers };
-            let materials = Arc::clone(&materials);
-            let (orders, ready, gate) = (orders.clone(), ready.clone(), Arc::clone(&gate));
-            crew.tasks.spawn(async move {
+            pool.live.push(Arc::clone(&live));
+            let connection_plan = ConnectionPlan { number, workers };
+            let config = Arc::clone(&config);
+            let (directives, ready, connect_limit) = (
+                directives.clone(),
+                ready.clone(),
+                Arc::clone(&connect_limit),
+            );
+            pool.tasks.spawn(async move {
                 let set_up = {
-                    let _turn = gate.acquire().await;
-                    set_up(&materials, &place).await
+                    let _turn = connect_limit.acquire().await;
+                    set_up(&config, &connection_plan).await
                 };
                 let tally = ConnectionStats::for_connections(count);
                 match set_up {
@@ -85,8 +89,8 @@ impl WorkerPool {
                     Ok((connection, roles)) => {
                         // The receiver is gone only if another connection has failed.
                         let _heard = ready.send(()).await;
-                        let batch = materials.load.write_batch;
-                        Driver::new(connection, roles, batch, orders, tally, live)
+                        let batch = config.load.write_batch;
+                        Driver::new(connection, roles, batch, directives, tally, live)
                             .run()
                             .await
                     }
@@ -95,11 +99,11 @@ impl WorkerPool {
         }
         for _ in 0..count {
             tokio::select! {
-                _ = readies.recv() => {}
-                Some(ended) = crew.tasks.join_next() => return Err(setup_error(ended)),
+                _ = ready_receiver.recv() => {}
+                Some(ended) = pool.tasks.join_next() => return Err(setup_error(ended)),
             }
         }
-        Ok(crew)
+        Ok(pool)
     }
 
     /// Wraps tasks that were spawned elsewhere.
@@ -149,13 +153,13 @@ fn connections_of(load: &LoadOptions, plan: &Plan) -> Vec<ConnectionRoles> {
 }
 
 async fn set_up(
-    materials: &WorkerConfig,
-    place: &ConnectionPlan,
+    config: &WorkerConfig,
+    connection_plan: &ConnectionPlan,
 ) -> Result<(Connection, Vec<Role>), ClientError> {
-    let endpoint = &materials.endpoints[place.number % materials.endpoints.len()];
-    let mut connection = Connection::open(endpoint, &materials.client).await?;
+    let endpoint = &config.endpoints[connection_plan.number % config.endpoints.len()];
+    let mut connection = Connection::open(endpoint, &config.client).await?;
     let (ConnectionRoles::Producers(numbers) | ConnectionRoles::Consumers(numbers)) =
-        &place.workers;
+        &connection_plan.workers;
     if numbers.len() > usize::from(connection.channels_max()) {
         let got = format!("a limit of {} channels", connection.channels_max());
         let expected = format!("{} channels on a connection", numbers.len());
@@ -164,14 +168,14 @@ async fn set_up(
     let mut roles = Vec::with_capacity(numbers.len());
     for (channel, number) in (1..).zip(numbers) {
         connection.open_channel(channel).await?;
-        let role = match &place.workers {
+        let role = match &connection_plan.workers {
             ConnectionRoles::Producers(_) => {
-                prepare_publishing(&mut connection, channel, &materials.load).await?;
-                publisher(materials, channel, *number, connection.frame_bytes_max)
+                prepare_publishing(&mut connection, channel, &config.load).await?;
+                publisher(config, channel, *number, connection.frame_bytes_max)
             }
             ConnectionRoles::Consumers(_) => {
-                prepare_consuming(&mut connection, channel, &materials.load).await?;
-                consumer(materials, channel, *number)
+                prepare_consuming(&mut connection, channel, &config.load).await?;
+                consumer(config, channel, *number)
             }
         };
         roles.push(role);
@@ -231,57 +235,50 @@ pub(crate) async fn set_prefetch(
     Ok(())
 }
 
-fn publisher(
-    materials: &WorkerConfig,
-    channel: u16,
-    number: usize,
-    frame_bytes_max: usize,
-) -> Role {
-    let load = &materials.load;
-    let answers = match (load.window(), load.tx) {
+fn publisher(config: &WorkerConfig, channel: u16, number: usize, frame_bytes_max: usize) -> Role {
+    let load = &config.load;
+    let confirm_mode = match (load.window(), load.tx) {
         (0, 0) => ConfirmMode::None,
         (0, size) => ConfirmMode::Transactions(Transaction::new(size)),
         (window, _) => ConfirmMode::Confirms(ConfirmWindow::new(window)),
     };
-    let producers = materials.plan.producers.len() as u64;
+    let producers = config.plan.producers.len() as u64;
     let rate_offset_ns = load.rate.map_or(0, |rate| {
         let interval_ns = NS_PER_SECOND as f64 / rate;
         (interval_ns * number as f64 / producers as f64) as u64
     });
-    let quota = load
-        .messages
-        .map(|total| materials.plan.quota(total, number));
+    let quota = load.messages.map(|total| config.plan.quota(total, number));
     let variation = (!load.vary.is_empty()).then(|| {
         // Keys and ids must also differ from those of earlier runs.
         let seed = Random::from_time().next_u64() ^ number as u64;
-        Variation::new(materials.varying.clone(), Random::seeded(seed))
+        Variation::new(config.varying.clone(), Random::seeded(seed))
     });
     Role::Publisher(Box::new(Publisher::new(PublisherPlan {
         channel,
         // The options allow no more producers than a stamp can distinguish.
         producer: number as u16,
-        run_id: materials.run_id,
+        run_id: config.run_id,
         first_sequence: 0,
         quota,
-        confirm_mode: answers,
+        confirm_mode,
         rate: load.rate,
         rate_offset_ns,
         sizes: SizeGenerator::new(load.size.clone(), Random::seeded(number as u64)),
-        filler: materials.filler.clone(),
-        targets: materials.plan.producers[number].clone(),
+        filler: config.filler.clone(),
+        targets: config.plan.producers[number].clone(),
         mandatory: load.mandatory,
-        properties: materials.properties.clone(),
+        properties: config.properties.clone(),
         variation,
         frame_bytes_max,
     })))
 }
 
-fn consumer(materials: &WorkerConfig, channel: u16, number: usize) -> Role {
-    let (load, plan) = (&materials.load, &materials.plan);
+fn consumer(config: &WorkerConfig, channel: u16, number: usize) -> Role {
+    let (load, plan) = (&config.load, &config.plan);
     let queues = plan.consumers[number]
         .iter()
         .map(|queue| (*queue, plan.queues[*queue as usize].clone()));
-    let intake = if load.poll {
+    let mode = if load.poll {
         ConsumeMode::Poll {
             pause_ns: (load.poll_pause.max(0.0) * NS_PER_MS as f64) as u64,
         }
@@ -296,9 +293,9 @@ fn consumer(materials: &WorkerConfig, channel: u16, number: usize) -> Role {
     let is_slow = (load.slow_consumers).is_none_or(|slow| from_the_end <= slow as usize);
     Role::Consumer(Box::new(Consumer::new(ConsumerPlan {
         channel,
-        run_id: materials.run_id,
+        run_id: config.run_id,
         queues: queues.collect(),
-        mode: intake,
+        mode,
         arguments: load.consumer_arguments(),
         ack_every: load.ack_every,
         requeue_every: load.requeue_every,
@@ -306,7 +303,7 @@ fn consumer(materials: &WorkerConfig, channel: u16, number: usize) -> Role {
         stuck_every: load.stuck_every,
         lag: load.lag as usize,
         service_ns: if is_slow { service_ns } else { 0 },
-        filler: load.verify.then(|| materials.filler.clone()),
-        observer: Arc::clone(&materials.observer),
+        filler: load.verify.then(|| config.filler.clone()),
+        observer: Arc::clone(&config.observer),
     })))
 }

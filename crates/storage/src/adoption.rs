@@ -35,13 +35,15 @@ pub(crate) fn adopt(
         return Ok(0);
     };
     for slice in entries.chunks(RELOCATE_BATCH_ITEMS) {
-        let place = |entry: &FooterEntry| Location {
+        let location = |entry: &FooterEntry| Location {
             segment,
             offset: entry.offset,
             len: entry.len,
         };
-        let moved: Vec<(u64, Location)> =
-            slice.iter().map(|entry| (entry.id, place(entry))).collect();
+        let moved: Vec<(u64, Location)> = slice
+            .iter()
+            .map(|entry| (entry.id, location(entry)))
+            .collect();
         let unwanted = owner.relocated(Tier::Durable, store, &moved);
         segments.release(store, &unwanted);
     }
@@ -99,7 +101,7 @@ fn live_entries(
         live.clear();
         owner.live_items(store, file, first, &mut live);
         from = live.last().and_then(|newest| newest.id.checked_add(1));
-        let placed = live.iter().filter_map(|item| {
+        let located = live.iter().filter_map(|item| {
             Some(FooterEntry {
                 id: item.id,
                 offset: item.offset?,
@@ -108,7 +110,7 @@ fn live_entries(
             })
         });
         let known = entries.len();
-        entries.extend(placed);
+        entries.extend(located);
         let added = entries.get(known..).unwrap_or_default();
         bytes += added.iter().map(FooterEntry::copied_bytes).sum::<u64>();
     }

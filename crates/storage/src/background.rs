@@ -260,9 +260,9 @@ impl Background {
     fn remove_dead(&self) -> Result<()> {
         let is_urgent =
             || self.stopping() || self.pool.is_short_of_space() || self.page_out.has_requests();
-        let mut condemned = self.pending_deletes.borrow_mut();
-        condemned.add(self.segments.take_dead(), &*self.owner);
-        let due = condemned.take_due();
+        let mut pending_deletes = self.pending_deletes.borrow_mut();
+        pending_deletes.add(self.segments.take_dead(), &*self.owner);
+        let due = pending_deletes.take_due();
         self.segments.unlist(&due)?;
         for key in due {
             self.segments.remove(key, Some(&self.pool), &is_urgent)?;

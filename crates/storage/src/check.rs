@@ -79,28 +79,28 @@ impl DirectoryReport {
     /// Returns whether the checkpoint file is undamaged. Without it, it is unknown what was
     /// deleted.
     pub fn has_checkpoints(&self) -> bool {
-        let is_of_states = |damage: &Damage| damage.path.ends_with(checkpoint::NAME);
-        !self.damage.iter().any(is_of_states)
+        let is_in_checkpoints = |damage: &Damage| damage.path.ends_with(checkpoint::NAME);
+        !self.damage.iter().any(is_in_checkpoints)
     }
 }
 
-/// Checks a data directory on the local file system, and passes everything readable to `show`. No
+/// Checks a data directory on the local file system, and passes everything readable to `visit`. No
 /// broker may be using the directory.
 ///
 /// # Errors
 /// `dir` is not a data directory, is in use, or cannot be read at all. Damage is reported in the
 /// result and is not an error.
-pub fn check(dir: &Path, show: impl FnMut(ScannedData)) -> Result<DirectoryReport> {
-    check_on(&RealDisk, dir, show)
+pub fn check(dir: &Path, visit: impl FnMut(ScannedData)) -> Result<DirectoryReport> {
+    check_on(&RealDisk, dir, visit)
 }
 
 /// As [`check`], on the given disk.
 pub fn check_on(
     disk: &dyn Disk,
     dir: &Path,
-    show: impl FnMut(ScannedData),
+    visit: impl FnMut(ScannedData),
 ) -> Result<DirectoryReport> {
-    check_parts(disk, dir, true, None, show)
+    check_parts(disk, dir, true, None, visit)
 }
 
 /// As [`check`], but reads no items, so that it is quick however large the segments are. Journal
@@ -111,9 +111,9 @@ pub fn check_on(
 pub fn check_without_items(
     dir: &Path,
     last_journal_file: Option<FileId>,
-    show: impl FnMut(ScannedData),
+    visit: impl FnMut(ScannedData),
 ) -> Result<DirectoryReport> {
-    check_parts(&RealDisk, dir, false, last_journal_file, show)
+    check_parts(&RealDisk, dir, false, last_journal_file, visit)
 }
 
 fn check_parts(
@@ -121,7 +121,7 @@ fn check_parts(
     dir: &Path,
     with_items: bool,
     last_journal_file: Option<FileId>,
-    mut show: impl FnMut(ScannedData),
+    mut visit: impl FnMut(ScannedData),
 ) -> Result<DirectoryReport> {
     let (journal_dir, segments_dir) = (dir.join(JOURNAL), dir.join(SEGMENTS));
     // Checked before locking, so that no lock file is created outside a data directory.
@@ -167,12 +167,19 @@ fn check_parts(
         segment_stores: keys.iter().map(|key| key.0).collect(),
         ..DirectoryReport::default()
     };
-    check_checkpoints(disk, dir, &mut checked, &mut show)?;
+    check_checkpoints(disk, dir, &mut checked, &mut visit)?;
     if with_items {
         let listing = stored.as_ref().map(|stored| &stored.listing);
-        check_segments(disk, &segments_dir, &keys, listing, &mut checked, &mut show)?;
+        check_segments(
+            disk,
+            &segments_dir,
+            &keys,
+            listing,
+            &mut checked,
+            &mut visit,
+        )?;
     }
-    check_journal(disk, &journal_dir, &files, &mut checked, &mut show)?;
+    check_journal(disk, &journal_dir, &files, &mut checked, &mut visit)?;
     Ok(checked)
 }
 
@@ -180,7 +187,7 @@ fn check_checkpoints(
     disk: &dyn Disk,
     dir: &Path,
     checked: &mut DirectoryReport,
-    show: &mut impl FnMut(ScannedData),
+    visit: &mut impl FnMut(ScannedData),
 ) -> Result<()> {
     let path = dir.join(checkpoint::NAME);
     let file = match disk.open(&path) {
@@ -211,7 +218,7 @@ fn check_checkpoints(
     };
     for (store, state) in states {
         checked.checkpoints += 1;
-        show(ScannedData::Checkpoint(store, state));
+        visit(ScannedData::Checkpoint(store, state));
     }
     Ok(())
 }
@@ -221,7 +228,7 @@ fn check_journal(
     dir: &Path,
     files: &[FileId],
     checked: &mut DirectoryReport,
-    show: &mut impl FnMut(ScannedData),
+    visit: &mut impl FnMut(ScannedData),
 ) -> Result<()> {
     for id in files {
         let path = journal::pool::used_path(dir, *id);
@@ -236,7 +243,7 @@ fn check_journal(
         let is_newest = files.last() == Some(id);
         journal::check::walk(&mut walk, *id, is_newest, |stream, index, payload| {
             checked.records += 1;
-            show(ScannedData::Record {
+            visit(ScannedData::Record {
                 stream,
                 index,
                 payload,
@@ -252,7 +259,7 @@ fn check_segments(
     keys: &[segment::SegmentKey],
     listing: Option<&manifest::Listing>,
     checked: &mut DirectoryReport,
-    show: &mut impl FnMut(ScannedData),
+    visit: &mut impl FnMut(ScannedData),
 ) -> Result<()> {
     for (number, key) in keys.iter().enumerate() {
         let path = dir.join(segment::file_name(*key));
@@ -275,7 +282,7 @@ fn check_segments(
         segment::check::walk(&mut walk, *key, may_be_torn, |id, attributes, bytes| {
             checked.items += 1;
             let store = key.0;
-            show(ScannedData::Item {
+            visit(ScannedData::Item {
                 store,
                 id,
                 attributes,

@@ -144,7 +144,7 @@ impl Checkpoints {
         &self,
         set: &[(StoreId, u64, &[u8])],
         streams: &[(StreamId, u64)],
-        given_up: Option<FileId>,
+        released: Option<FileId>,
     ) -> Result<()> {
         let largest = set
             .iter()
@@ -159,7 +159,7 @@ impl Checkpoints {
         }
         let mut state = self.state.lock();
         let removed = mem::take(&mut *self.removed.lock());
-        if set.is_empty() && given_up.is_none() && removed.is_empty() {
+        if set.is_empty() && released.is_none() && removed.is_empty() {
             return Ok(());
         }
         let path = self.dir.join(NAME);
@@ -181,9 +181,9 @@ impl Checkpoints {
             writer.stream(*stream, *index)?;
             entries.push(CheckpointEntry::Stream(*stream, *index));
         }
-        if let Some(given_up) = given_up {
-            writer.file(given_up)?;
-            entries.push(CheckpointEntry::File(given_up));
+        if let Some(released) = released {
+            writer.file(released)?;
+            entries.push(CheckpointEntry::File(released));
         }
         // After the checkpoints, so that a store that was removed while its checkpoint was being
         // taken stays removed.
@@ -211,12 +211,12 @@ impl Checkpoints {
             return Ok(None);
         }
         let state = self.state.lock();
-        let Some(place) = state.blobs.get(&store).copied() else {
+        let Some(location) = state.blobs.get(&store).copied() else {
             return Ok(None);
         };
-        let blob = read_blob(&*state.file, &self.dir.join(NAME), &place)?;
+        let blob = read_blob(&*state.file, &self.dir.join(NAME), &location)?;
         Ok(Some(Checkpoint {
-            covered: place.covered,
+            covered: location.covered,
             blob,
         }))
     }
@@ -227,7 +227,7 @@ impl Checkpoints {
             .lock()
             .blobs
             .get(&store)
-            .map(|place| place.covered)
+            .map(|location| location.covered)
     }
 
     /// Returns every store that has a checkpoint, in no particular order.
@@ -273,12 +273,12 @@ impl Checkpoints {
     fn rewrite(&self, state: &mut CheckpointFile) -> Result<()> {
         let old = Arc::clone(&state.file);
         let old_path = self.dir.join(NAME);
-        let mut places = HashMap::with_capacity(state.blobs.len());
+        let mut locations = HashMap::with_capacity(state.blobs.len());
         let (file, bytes) = create(&*self.disk, &self.dir, |file, path| {
             let mut writer = SetWriter::new(file, path, FILE_HEADER_BYTES);
-            for (store, place) in &state.blobs {
-                let blob = read_blob(&*old, &old_path, place)?;
-                places.insert(*store, writer.put(*store, place.covered, &blob)?);
+            for (store, location) in &state.blobs {
+                let blob = read_blob(&*old, &old_path, location)?;
+                locations.insert(*store, writer.put(*store, location.covered, &blob)?);
             }
             for (stream, index) in &state.last_indexes {
                 writer.stream(*stream, *index)?;
@@ -294,7 +294,7 @@ impl Checkpoints {
         );
         state.file = file;
         state.bytes = bytes;
-        state.blobs = places;
+        state.blobs = locations;
         Ok(())
     }
 }
@@ -302,9 +302,9 @@ impl Checkpoints {
 impl CheckpointFile {
     fn apply(&mut self, entry: CheckpointEntry) {
         let replaced = match entry {
-            CheckpointEntry::Put(store, place) => {
-                self.live_bytes += place.file_bytes();
-                self.blobs.insert(store, place)
+            CheckpointEntry::Put(store, location) => {
+                self.live_bytes += location.file_bytes();
+                self.blobs.insert(store, location)
             }
             CheckpointEntry::Remove(store) => self.blobs.remove(&store),
             CheckpointEntry::Stream(stream, index) => {
@@ -321,7 +321,7 @@ impl CheckpointFile {
                 None
             }
         };
-        self.live_bytes -= replaced.map_or(0, |place| place.file_bytes());
+        self.live_bytes -= replaced.map_or(0, |location| location.file_bytes());
     }
 }
 
@@ -390,19 +390,19 @@ fn collect_checkpoints(
     path: &Path,
     reader: SetReader<'_>,
 ) -> Result<Vec<(StoreId, Checkpoint)>> {
-    let mut places = BTreeMap::new();
+    let mut locations = BTreeMap::new();
     reader.read(|entry| match entry {
-        CheckpointEntry::Put(store, place) => {
-            places.insert(store, place);
+        CheckpointEntry::Put(store, location) => {
+            locations.insert(store, location);
         }
         CheckpointEntry::Remove(store) => {
-            places.remove(&store);
+            locations.remove(&store);
         }
         CheckpointEntry::Stream(..) | CheckpointEntry::File(_) | CheckpointEntry::Serial(_) => {}
     })?;
-    let states = places.into_iter().map(|(store, place)| {
-        let blob = read_blob(file, path, &place)?;
-        let covered = place.covered;
+    let states = locations.into_iter().map(|(store, location)| {
+        let blob = read_blob(file, path, &location)?;
+        let covered = location.covered;
         Ok((store, Checkpoint { covered, blob }))
     });
     states.collect()
@@ -414,11 +414,11 @@ fn write_sync_marker(file: &dyn DiskFile, path: &Path, end: u64) -> Result<()> {
     SetWriter::new(file, path, end).finish().map(|_| ())
 }
 
-fn read_blob(file: &dyn DiskFile, path: &Path, place: &BlobLocation) -> Result<Bytes> {
-    let mut blob = vec![0; place.len as usize];
-    let read = read_full_at(file, &mut blob, place.offset).during("read", path)?;
-    if read != blob.len() || crc32c::crc32c(&blob) != place.crc {
-        let (path, offset) = (path.to_path_buf(), place.offset);
+fn read_blob(file: &dyn DiskFile, path: &Path, location: &BlobLocation) -> Result<Bytes> {
+    let mut blob = vec![0; location.len as usize];
+    let read = read_full_at(file, &mut blob, location.offset).during("read", path)?;
+    if read != blob.len() || crc32c::crc32c(&blob) != location.crc {
+        let (path, offset) = (path.to_path_buf(), location.offset);
         return Err(StorageError::Corrupt {
             path,
             offset,

@@ -20,13 +20,13 @@ const LOCK_RETRY_EVERY: Duration = Duration::from_millis(50);
 /// reclaimed its memory, so this retries for a while.
 pub(crate) fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DiskLock>> {
     let path = dir.join(LOCK);
-    let patience_ends = Instant::now() + LOCK_TIMEOUT;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match disk.lock(&path) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             locked => return locked.during("lock", &path),
         }
-        if Instant::now() >= patience_ends {
+        if Instant::now() >= deadline {
             return Err(StorageError::Locked {
                 dir: dir.to_path_buf(),
                 lock: path,

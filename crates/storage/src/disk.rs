@@ -279,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_is_removed_gently_stays_whole_under_its_other_name() {
+    fn gradual_removal_keeps_a_hard_linked_file_intact() {
         let dir = tempfile::tempdir().unwrap();
         let (one, other) = (dir.path().join("one"), dir.path().join("other"));
         let file = RealDisk.create(&one).unwrap();
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_a_file_goes_at_once_when_it_becomes_urgent() {
+    fn gradual_removal_finishes_at_once_when_it_becomes_urgent() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("one");
         let file = RealDisk.create(&path).unwrap();

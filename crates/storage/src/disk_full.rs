@@ -94,12 +94,12 @@ impl ShortageRetry {
         call: &mut impl FnMut() -> io::Result<T>,
     ) -> io::Result<T> {
         loop {
-            let mut given_up = self.aborted.lock();
-            if !*given_up {
-                self.wake.wait_for(&mut given_up, RETRY_EVERY);
+            let mut aborted = self.aborted.lock();
+            if !*aborted {
+                self.wake.wait_for(&mut aborted, RETRY_EVERY);
             }
-            let last = *given_up;
-            drop(given_up);
+            let last = *aborted;
+            drop(aborted);
             let tried = call();
             if last || !tried.as_ref().is_err_and(is_shortage) {
                 return tried;
@@ -138,8 +138,8 @@ struct RetryOnFullFile {
 
 impl RetryOnFull {
     fn file(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
-        let room = Arc::clone(&self.retry);
-        Arc::new(RetryOnFullFile { file, retry: room })
+        let retry = Arc::clone(&self.retry);
+        Arc::new(RetryOnFullFile { file, retry })
     }
 }
 

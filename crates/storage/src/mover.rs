@@ -69,8 +69,8 @@ impl<'a> ItemMover<'a> {
                 parts,
             })
             .collect();
-        let places = self.segments.append(store, &items)?;
-        let moved = live.iter().zip(places).map(|(item, to)| MovedItem {
+        let locations = self.segments.append(store, &items)?;
+        let moved = live.iter().zip(locations).map(|(item, to)| MovedItem {
             id: item.id,
             to,
             from: None,
@@ -98,9 +98,9 @@ impl<'a> ItemMover<'a> {
         let stores: Vec<StoreId> = self.stores.iter().map(|(store, _)| *store).collect();
         self.segments.sync(&stores)?;
         for (store, moved) in self.stores.drain(..) {
-            let places: Vec<(u64, Location)> =
+            let locations: Vec<(u64, Location)> =
                 moved.iter().map(|moved| (moved.id, moved.to)).collect();
-            let mut free = self.owner.relocated(self.tier, store, &places);
+            let mut free = self.owner.relocated(self.tier, store, &locations);
             free.sort_unstable();
             // For an item that was settled meanwhile, the owner has already released the old
             // location.
@@ -124,9 +124,9 @@ impl<'a> ItemMover<'a> {
         let mut unreadable = 0;
         let mut run = None;
         for slice in victim.items.chunks(LIVENESS_BATCH_ITEMS) {
-            let mut living = slice.iter().map(|item| (item.id, item.location)).collect();
-            self.owner.retain_live(self.tier, store, &mut living);
-            unreadable += self.copy_live(store, slice, &living, &mut run)?;
+            let mut live_items = slice.iter().map(|item| (item.id, item.location)).collect();
+            self.owner.retain_live(self.tier, store, &mut live_items);
+            unreadable += self.copy_live(store, slice, &live_items, &mut run)?;
         }
         self.finish()?;
         self.segments.compacted(store, victim.segment, unreadable);
@@ -140,13 +140,13 @@ impl<'a> ItemMover<'a> {
         &mut self,
         store: StoreId,
         items: &[RecoveredItem],
-        living: &[(u64, Location)],
+        live_items: &[(u64, Location)],
         run: &mut Option<SegmentBuffer>,
     ) -> Result<usize> {
         let mut unreadable = 0;
-        let mut living = living.iter().peekable();
+        let mut live_items = live_items.iter().peekable();
         for item in items {
-            if living
+            if live_items
                 .next_if(|(_, location)| *location == item.location)
                 .is_none()
             {

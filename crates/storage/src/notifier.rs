@@ -19,19 +19,19 @@ impl Notifier {
 
     /// Blocks until the next notification. Returns at once if there was one since the last wait.
     pub(crate) fn wait(&self) {
-        let mut rung = self.notified.lock();
-        while !*rung {
-            self.wake.wait(&mut rung);
+        let mut notified = self.notified.lock();
+        while !*notified {
+            self.wake.wait(&mut notified);
         }
-        *rung = false;
+        *notified = false;
     }
 
     /// Like `wait`, but for no longer than the time given.
     pub(crate) fn wait_timeout(&self, time: Duration) {
-        let mut rung = self.notified.lock();
-        if !*rung {
-            self.wake.wait_for(&mut rung, time);
+        let mut notified = self.notified.lock();
+        if !*notified {
+            self.wake.wait_for(&mut notified, time);
         }
-        *rung = false;
+        *notified = false;
     }
 }

@@ -13,8 +13,8 @@ pub(crate) struct PageOutRequests(Mutex<BTreeMap<StoreId, u64>>);
 impl PageOutRequests {
     /// Adds a request. Of several requests for one store, the smallest `keep_bytes` applies.
     pub(crate) fn request(&self, store: StoreId, keep_bytes: u64) {
-        let mut asked = self.0.lock();
-        let kept = asked.entry(store).or_insert(keep_bytes);
+        let mut requests = self.0.lock();
+        let kept = requests.entry(store).or_insert(keep_bytes);
         *kept = keep_bytes.min(*kept);
     }
 

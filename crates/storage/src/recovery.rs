@@ -124,8 +124,12 @@ impl Recovery {
             records: 0,
         };
         // An adopted file has left no name in this directory, so its id comes from the checkpoints.
-        let given_up = self.checkpoints.last_file();
-        let last = used.iter().chain(free).copied().fold(given_up, FileId::max);
+        let last_released = self.checkpoints.last_file();
+        let last = used
+            .iter()
+            .chain(free)
+            .copied()
+            .fold(last_released, FileId::max);
         replayed.next = FileId(last.0 + 1);
         for id in used {
             let age = match Some(id) == used.last() {

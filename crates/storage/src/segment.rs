@@ -190,9 +190,9 @@ impl SegmentStore {
     /// Runs `work` while no compaction can run. Use it to append items or record locations that the
     /// owner does not report as live yet, which a compaction would treat as dead.
     pub fn without_compaction<T>(&self, work: impl FnOnce() -> T) -> T {
-        let places = self.compaction_lock.read();
+        let lock = self.compaction_lock.read();
         let done = work();
-        drop(places);
+        drop(lock);
         self.notifier.notify();
         done
     }
@@ -207,17 +207,17 @@ impl SegmentStore {
         if !writer.loaded {
             self.load_newest(store, held, writer)?;
         }
-        let mut places = Vec::with_capacity(items.len());
+        let mut locations = Vec::with_capacity(items.len());
         for item in items {
-            let place = writer.append(&self.files, store, item, self.segment_bytes)?;
-            let item_bytes = u64::from(place.len);
+            let location = writer.append(&self.files, store, item, self.segment_bytes)?;
+            let item_bytes = u64::from(location.len);
             let frame_bytes = format::item_frame_bytes(item_bytes);
             held.accounting
                 .lock()
-                .add_item(place.segment, item_bytes, frame_bytes);
-            places.push(place);
+                .add_item(location.segment, item_bytes, frame_bytes);
+            locations.push(location);
         }
-        Ok(places)
+        Ok(locations)
     }
 
     /// Makes everything appended to these stores durable.

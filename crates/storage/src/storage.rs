@@ -104,11 +104,11 @@ impl Storage {
     /// As `open`, on the given disk.
     pub fn open_on(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovery)> {
         let options = options.validated()?;
-        let room = Arc::new(ShortageRetry::default());
+        let retry = Arc::new(ShortageRetry::default());
         let plain_disk = Arc::clone(&disk);
         let disk: Arc<dyn Disk> = Arc::new(RetryOnFull {
             disk,
-            retry: Arc::clone(&room),
+            retry: Arc::clone(&retry),
         });
         disk.create_dir(dir).during("create", dir)?;
         // The parent of a relative path with one component is the working directory.
@@ -175,7 +175,7 @@ impl Storage {
             checkpoints,
             manifest,
             notifier,
-            retry: room,
+            retry,
             stop: Arc::default(),
             running: Mutex::new(None),
             lock: Mutex::new(Some(lock)),
@@ -366,11 +366,11 @@ impl Storage {
 
     /// Sets whether disk space is low. While it is, free journal files are removed instead of kept
     /// for recycling, and sealed ones are flushed without delay.
-    pub fn set_low_disk(&self, frugal: bool) -> Result<()> {
+    pub fn set_low_disk(&self, is_low: bool) -> Result<()> {
         let running = self.running.lock();
         running
             .as_ref()
-            .map_or(Ok(()), |running| running.pool.set_low_disk(frugal))
+            .map_or(Ok(()), |running| running.pool.set_low_disk(is_low))
     }
 
     /// Returns the durations of the journal's syncs; empty before it is started.
@@ -429,7 +429,7 @@ impl Drop for Storage {
 
 /// Waits until the journal thread has written all records. If it is still waiting for a file or for
 /// disk space after the timeout, that wait is aborted.
-fn wait_for_journal(running: &Running, room: &ShortageRetry) {
+fn wait_for_journal(running: &Running, retry: &ShortageRetry) {
     let timeout = running
         .background
         .as_ref()
@@ -441,7 +441,7 @@ fn wait_for_journal(running: &Running, room: &ShortageRetry) {
     }
     running.pool.stop();
     if !finished() {
-        room.abort();
+        retry.abort();
     }
 }
 

@@ -72,7 +72,7 @@ fn kept_bytes(assembly: &Assembly) -> usize {
 }
 
 #[test]
-fn a_body_in_pieces_is_put_together() {
+fn body_in_several_frames_is_reassembled() {
     let assembly = more(awaiting_header().add_header(&header(6)));
     let assembly = more(assembly.add_body(b"abc", SIZE_MAX));
     let assembly = more(assembly.add_body(b"", SIZE_MAX));
@@ -90,7 +90,7 @@ fn an_empty_body_has_no_frame() {
 }
 
 #[test]
-fn an_announced_size_keeps_nothing() {
+fn announced_body_size_allocates_nothing() {
     let assembly = more(awaiting_header().add_header(&header(MESSAGE_SIZE_CEILING)));
     let Assembly::AwaitBody { content, .. } = &assembly else {
         panic!("a body is due")
@@ -127,7 +127,7 @@ fn a_body_longer_than_announced_is_a_frame_error() {
 }
 
 #[test]
-fn frames_out_of_turn_are_unexpected() {
+fn frames_out_of_order_are_unexpected() {
     let text = "expected content header for class 60, got non content header frame instead";
     assert_eq!(
         expect_error(awaiting_header().add_body(b"abc", SIZE_MAX)),
@@ -177,19 +177,19 @@ fn parse_complete(bytes: &[u8], channel: u16, size_max: u64) -> Option<(amqp::Co
 }
 
 #[test]
-fn a_content_with_any_octet_changed_is_judged_alike_whatever_came_before() {
+fn corrupted_content_is_validated_independently_of_earlier_contents() {
     const BODY_SIZE_ENDS_AT: usize = 18;
     let bytes = content_frames(7, b"0123456789");
-    for (at, octet) in (0..bytes.len()).flat_map(|at| [0, 1, 3, 0xff].map(|octet| (at, octet))) {
+    for (at, byte) in (0..bytes.len()).flat_map(|at| [0, 1, 3, 0xff].map(|byte| (at, byte))) {
         let mut changed = bytes.clone();
-        changed[at] = octet;
+        changed[at] = byte;
         let is_in_body = (bytes.len() - 11..bytes.len() - 1).contains(&at);
-        let is_empty = (at, octet) == (BODY_SIZE_ENDS_AT, 0);
+        let is_empty = (at, byte) == (BODY_SIZE_ENDS_AT, 0);
         let is_found = parse_complete(&changed, 7, SIZE_MAX).is_some();
         assert_eq!(
             is_found,
             is_in_body || is_empty || changed == bytes,
-            "{octet} at {at}"
+            "{byte} at {at}"
         );
     }
 }

@@ -96,7 +96,7 @@ async fn get(on: &mut MethodContext<'_>, call: &basic::Get) -> MethodResult {
         on.reply(&reply::get_empty());
         return Ok(());
     };
-    let answered = message.with_view(|view| {
+    let replied = message.with_view(|view| {
         let get_ok = BasicGetOk {
             delivery_tag: message.delivery_tag,
             redelivered: message.redelivered,
@@ -106,7 +106,7 @@ async fn get(on: &mut MethodContext<'_>, call: &basic::Get) -> MethodResult {
         };
         on.outbox.get_ok(on.number, &get_ok, &view)
     });
-    let waiting_bytes = answered.ok_or_else(|| Refusal::Broken {
+    let waiting_bytes = replied.ok_or_else(|| Refusal::Broken {
         what: "failed to read a stored message".into(),
     })?;
     on.open.channel.after_get(waiting_bytes);

@@ -190,11 +190,11 @@ impl FrameHandler {
             .is_some_and(|partial| !partial.is_empty())
     }
 
-    /// Ends the connection if one of its partial messages has stalled. `is_excused` means that the
+    /// Ends the connection if one of its partial messages has stalled. `is_exempt` means that the
     /// client could not have made progress since the last check.
-    pub(crate) fn check_progress(&mut self, is_excused: bool) -> Result<(), CloseReason> {
+    pub(crate) fn check_progress(&mut self, is_exempt: bool) -> Result<(), CloseReason> {
         let partial = self.partial.as_mut();
-        let Some(channel) = partial.and_then(|partial| partial.find_stalled(is_excused)) else {
+        let Some(channel) = partial.and_then(|partial| partial.find_stalled(is_exempt)) else {
             return Ok(());
         };
         let seconds = STALL_TIME.as_secs();

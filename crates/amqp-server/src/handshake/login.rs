@@ -79,8 +79,8 @@ fn audit(
 }
 
 fn refused(why: &AuthRefusal, mechanism: &str, traits: &ClientCapabilities) -> HandshakeError {
-    let may_hear = traits.authentication_failure_close && why.is_access_refused();
-    let close = may_hear.then(|| {
+    let sends_close = traits.authentication_failure_close && why.is_access_refused();
+    let close = sends_close.then(|| {
         let refusal = Refusal::LoginRefused {
             mechanism: mechanism.into(),
         };

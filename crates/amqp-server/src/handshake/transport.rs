@@ -124,12 +124,12 @@ fn connection_method(payload: &[u8]) -> Result<(connection::AMQPMethod, Table), 
 
 /// Returns the log text for a method that cannot be decoded. It names the nesting limit if that is
 /// the cause.
-fn describe(fault: MethodError, payload: &[u8]) -> String {
-    let explanation = fault.explanation(0, payload);
-    match fault {
+fn describe(error: MethodError, payload: &[u8]) -> String {
+    let explanation = error.explanation(0, payload);
+    match error {
         MethodError::Malformed { .. } if !explanation.is_empty() => {
-            format!("{fault}: {explanation}")
+            format!("{error}: {explanation}")
         }
-        _ => fault.to_string(),
+        _ => error.to_string(),
     }
 }

@@ -46,24 +46,24 @@ impl TuneOffer {
     // rabbitmq: validate_negotiated_integer_value
     pub(super) fn negotiate(
         &self,
-        answer: &connection::TuneOk,
+        tune_ok: &connection::TuneOk,
     ) -> Result<TuneParameters, TuneError> {
         check_range(
             "frame_max",
-            answer.frame_max,
+            tune_ok.frame_max,
             FRAME_SIZE_MIN,
             self.frame_max,
         )?;
         check_range(
             "channel_max",
-            answer.channel_max.into(),
+            tune_ok.channel_max.into(),
             1,
             self.channel_max.into(),
         )?;
         Ok(TuneParameters {
-            channel_max: answer.channel_max,
-            frame_max: answer.frame_max,
-            heartbeat_s: answer.heartbeat,
+            channel_max: tune_ok.channel_max,
+            frame_max: tune_ok.frame_max,
+            heartbeat_s: tune_ok.heartbeat,
         })
     }
 }
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_within_the_offer_are_settled_as_sent() {
+    fn tune_ok_within_the_offer_is_accepted_as_sent() {
         let tuned = TuneParameters {
             channel_max: 1,
             frame_max: 4096,
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_outside_are_named() {
+    fn tune_ok_outside_the_offer_is_refused_with_a_reason() {
         for (channel_max, frame_max, text) in [
             (
                 0,

@@ -71,7 +71,7 @@ fn small_and_large_deliveries_come_out_whole_and_in_order() {
     let outbox = outbox();
     let large = Bytes::from(vec![7; 300_000]);
     let small = Bytes::from_static(b"small");
-    let alien = [9; SHARED_BODY_BYTES_MIN];
+    let unowned = [9; SHARED_BODY_BYTES_MIN];
     outbox.push(
         3,
         &[
@@ -79,7 +79,7 @@ fn small_and_large_deliveries_come_out_whole_and_in_order() {
             deliver(2, &large, &large[100..]),
             deliver(3, &small, &small),
             // A body that is not inside its owner's buffer is copied.
-            deliver(4, &small, &alien),
+            deliver(4, &small, &unowned),
             Outgoing::Ack {
                 delivery_tag: 9,
                 multiple: true,
@@ -105,7 +105,10 @@ fn small_and_large_deliveries_come_out_whole_and_in_order() {
         }
     }
     assert_eq!(tags, [1, 2, 3, 4, 9]);
-    assert_eq!(bodies, [&small[..], &large[100..], &small[..], &alien[..]]);
+    assert_eq!(
+        bodies,
+        [&small[..], &large[100..], &small[..], &unowned[..]]
+    );
 }
 
 #[test]
@@ -142,7 +145,7 @@ fn a_return_carries_the_bare_name() {
 }
 
 #[test]
-fn the_broker_hears_once_that_a_full_outbox_is_drained() {
+fn broker_is_notified_once_when_a_full_outbox_is_drained() {
     let outbox = outbox();
     let large = Bytes::from(vec![7; 600 << 10]);
     let half = outbox.push(1, &[deliver(1, &large, &large)]);
@@ -158,7 +161,7 @@ fn the_broker_hears_once_that_a_full_outbox_is_drained() {
 }
 
 #[tokio::test]
-async fn a_client_that_never_reads_is_given_up_at_the_bound() {
+async fn client_that_never_reads_is_dropped_at_the_outbox_limit() {
     let outbox = outbox();
     let large = Bytes::from(vec![7; 8 << 20]);
     for tag in 0..(OUTBOX_BYTES_MAX / large.len()) as u64 {
@@ -174,7 +177,7 @@ async fn a_client_that_never_reads_is_given_up_at_the_bound() {
 }
 
 #[test]
-fn after_the_last_words_only_replies_are_taken() {
+fn only_replies_are_accepted_after_send_close() {
     let outbox = outbox();
     let body = Bytes::from_static(b"b");
     outbox.send_close(&reply::connection_close_ok());
@@ -194,7 +197,7 @@ async fn an_ended_outbox_is_written_to_its_end() {
 }
 
 #[test]
-fn deliveries_in_a_row_are_the_bytes_that_each_would_be_by_itself() {
+fn frame_run_encodes_the_same_bytes_as_single_deliveries() {
     let owner = Bytes::from(vec![7; 2 * SHARED_BODY_BYTES_MIN]);
     let names = ["one", "another"];
     // A Gray code makes every fourth delivery differ from its predecessor in exactly one field.
@@ -214,10 +217,10 @@ fn deliveries_in_a_row_are_the_bytes_that_each_would_be_by_itself() {
         }
     };
     let items: Vec<_> = (0..64).map(item).collect();
-    let (together, apart) = (outbox(), outbox());
+    let (together, separate) = (outbox(), outbox());
     together.push(3, &items);
     for item in items {
-        apart.push(3, &[item]);
+        separate.push(3, &[item]);
     }
-    assert!(written(&together) == written(&apart));
+    assert!(written(&together) == written(&separate));
 }

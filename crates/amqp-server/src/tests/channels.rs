@@ -23,9 +23,9 @@ async fn cause_channel_error(client: &mut Client) {
 }
 
 #[tokio::test]
-async fn a_closed_channel_hears_nothing_until_close_ok() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+async fn closed_channel_ignores_frames_until_close_ok() {
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.declare(1, "q").await;
     // These frames are in flight when the channel is closed: a declaration, a complete publish and
     // half of another publish.
@@ -40,17 +40,17 @@ async fn a_closed_channel_hears_nothing_until_close_ok() {
     client.send(&rest).await;
     client.send_method(1, channel_close_ok()).await;
     client.open_channel(1).await;
-    let answer = client.get(1, "q").await;
+    let reply = client.get(1, "q").await;
     assert!(
-        matches!(answer, Received::Method(1, AMQPClass::Basic(_))),
-        "nothing arrived: {answer:?}"
+        matches!(reply, Received::Method(1, AMQPClass::Basic(_))),
+        "nothing arrived: {reply:?}"
     );
 }
 
 #[tokio::test]
-async fn other_channels_go_on_when_one_is_closed() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+async fn other_channels_keep_working_when_one_is_closed() {
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.open_channel(2).await;
     cause_channel_error(&mut client).await;
     client.declare(2, "q").await;
@@ -58,8 +58,8 @@ async fn other_channels_go_on_when_one_is_closed() {
 
 #[tokio::test]
 async fn a_channel_is_opened_again_right_after_its_close() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     let mut bytes = Vec::new();
     amqp::encode_method(&mut bytes, 1, &channel_close());
     amqp::encode_method(&mut bytes, 1, &channel_open());
@@ -76,8 +76,8 @@ async fn a_channel_is_opened_again_right_after_its_close() {
 
 #[tokio::test]
 async fn closes_that_cross_are_both_answered() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     let mut bytes = Vec::new();
     amqp::encode_method(&mut bytes, 1, &declare_passive("nope"));
     amqp::encode_method(&mut bytes, 1, &channel_close());
@@ -93,8 +93,8 @@ async fn closes_that_cross_are_both_answered() {
 
 #[tokio::test]
 async fn after_crossed_closes_a_late_close_ok_does_no_harm() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     cause_channel_error(&mut client).await;
     client.send_method(1, channel_close()).await;
     assert_eq!(
@@ -108,8 +108,8 @@ async fn after_crossed_closes_a_late_close_ok_does_no_harm() {
 
 #[tokio::test]
 async fn channel_max_counts_channels_and_not_numbers() {
-    let world = TestBroker::new().await;
-    let (mut client, _) = world.connect();
+    let fixture = TestBroker::new().await;
+    let (mut client, _) = fixture.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &capabilities())
         .await;
@@ -140,8 +140,8 @@ async fn channel_max_counts_channels_and_not_numbers() {
 
 #[tokio::test]
 async fn a_client_pauses_and_resumes_its_deliveries() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.open_channel(2).await;
     client.declare(1, "q").await;
     client.consume(1, "q", "tag").await;
@@ -159,21 +159,21 @@ async fn a_client_pauses_and_resumes_its_deliveries() {
             client.declare(2, "other").await;
         }
     }
-    let said = client.receive().await;
+    let received = client.receive().await;
     assert!(
-        matches!(said, Received::Deliver { channel: 1, .. }),
-        "{said:?}"
+        matches!(received, Received::Deliver { channel: 1, .. }),
+        "{received:?}"
     );
 }
 
 #[tokio::test]
 async fn a_client_flow_may_be_refused_as_rabbitmq_does() {
-    let world = TestBroker::with(AmqpServerOptions {
+    let fixture = TestBroker::with(AmqpServerOptions {
         obeys_client_flow: false,
         ..test_options()
     })
     .await;
-    let mut client = world.open_channel().await;
+    let mut client = fixture.open_channel().await;
     let flow = |active| AMQPClass::Channel(channel::AMQPMethod::Flow(channel::Flow { active }));
     client.send_method(1, flow(true)).await;
     let flow_ok = channel::AMQPMethod::FlowOk(channel::FlowOk { active: true });

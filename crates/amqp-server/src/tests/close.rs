@@ -19,9 +19,9 @@ fn exclusive(name: &str) -> AMQPClass {
 
 #[tokio::test]
 async fn exclusive_queues_are_gone_before_close_ok() {
-    let world = TestBroker::new().await;
-    let mut owner = world.open_channel().await;
-    let mut other = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut owner = fixture.open_channel().await;
+    let mut other = fixture.open_channel().await;
     owner.send_method(1, exclusive("mine")).await;
     owner.method(1).await;
     owner.send_method(0, connection_close()).await;
@@ -35,23 +35,23 @@ async fn exclusive_queues_are_gone_before_close_ok() {
 
 #[tokio::test]
 async fn exclusive_queues_of_a_client_that_vanished_are_deleted() {
-    let world = TestBroker::new().await;
-    let (mut owner, served) = world.connect();
+    let fixture = TestBroker::new().await;
+    let (mut owner, served) = fixture.connect();
     owner.handshake().await;
     owner.open_channel(1).await;
     owner.send_method(1, exclusive("mine")).await;
     owner.method(1).await;
     drop(owner);
     served.await.expect("the task ends by itself");
-    let mut other = world.open_channel().await;
+    let mut other = fixture.open_channel().await;
     other.send_method(1, declare_passive("mine")).await;
     assert_eq!(other.closed().await.code, 404);
 }
 
 #[tokio::test]
 async fn publishes_in_flight_count_when_the_connection_closes() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.declare(1, "q").await;
     let mut bytes = client.publish_bytes(1, "q", false, b"counts");
     amqp::encode_method(&mut bytes, 0, &connection_close());
@@ -60,18 +60,18 @@ async fn publishes_in_flight_count_when_the_connection_closes() {
         client.receive().await,
         Received::Method(0, connection_close_ok())
     );
-    let mut other = world.open_channel().await;
-    let said = other.get(1, "q").await;
+    let mut other = fixture.open_channel().await;
+    let received = other.get(1, "q").await;
     assert!(
-        matches!(&said, Received::GetOk { body, .. } if body == b"counts"),
-        "{said:?}"
+        matches!(&received, Received::GetOk { body, .. } if body == b"counts"),
+        "{received:?}"
     );
 }
 
 #[tokio::test]
 async fn connection_closes_that_cross_are_both_answered() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     let mut bytes = Vec::new();
     // A method on a channel that is not open, then more frames, then the client's own close.
     amqp::encode_method(&mut bytes, 5, &declare_queue("q"));
@@ -88,10 +88,10 @@ async fn connection_closes_that_cross_are_both_answered() {
 
 #[tokio::test]
 async fn a_crossing_close_gets_no_close_ok_after_a_discarded_publish() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.declare(1, "q").await;
-    world.shutdown.cancel();
+    fixture.shutdown.cancel();
     assert_eq!(client.closed().await.code, 320);
     client.publish(1, "q", b"discarded").await;
     client.send_method(0, connection_close()).await;
@@ -100,8 +100,8 @@ async fn a_crossing_close_gets_no_close_ok_after_a_discarded_publish() {
 
 #[tokio::test]
 async fn after_a_broken_frame_nothing_more_is_read() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     let mut bytes = frame(9, 0, b"");
     amqp::encode_method(&mut bytes, 0, &connection_close());
     client.send(&bytes).await;
@@ -111,8 +111,8 @@ async fn after_a_broken_frame_nothing_more_is_read() {
 
 #[tokio::test]
 async fn a_client_that_does_not_answer_our_close_is_dropped() {
-    let world = TestBroker::new().await;
-    let (mut client, served) = world.connect();
+    let fixture = TestBroker::new().await;
+    let (mut client, served) = fixture.connect();
     client.handshake().await;
     client.send_method(5, declare_queue("q")).await;
     assert_eq!(client.closed().await.code, 504);
@@ -121,11 +121,11 @@ async fn a_client_that_does_not_answer_our_close_is_dropped() {
 }
 
 #[tokio::test]
-async fn a_shutdown_is_told_to_every_connection() {
-    let world = TestBroker::new().await;
-    let (mut client, served) = world.connect();
+async fn shutdown_sends_connection_close_to_every_connection() {
+    let fixture = TestBroker::new().await;
+    let (mut client, served) = fixture.connect();
     client.handshake().await;
-    world.shutdown.cancel();
+    fixture.shutdown.cancel();
     assert_eq!(
         client.closed().await,
         Closed {
@@ -143,12 +143,12 @@ async fn a_shutdown_is_told_to_every_connection() {
 
 #[tokio::test]
 async fn an_operator_closes_connections_with_a_reason() {
-    let world = TestBroker::new().await;
-    let mut client = world.open().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open().await;
     let reason = Refusal::ClosedByOperator {
         reason: "enough".into(),
     };
-    world.context.broker.close_connections(reason);
+    fixture.context.broker.close_connections(reason);
     let closed = client.closed().await;
     assert_eq!(
         (closed.code, closed.text.as_str()),
@@ -158,19 +158,19 @@ async fn an_operator_closes_connections_with_a_reason() {
 
 #[tokio::test]
 async fn a_server_on_a_socket_serves_and_stops() {
-    let world = TestBroker::new().await;
+    let fixture = TestBroker::new().await;
     let ConnectionContext {
         broker,
         authenticator,
         options,
         ..
-    } = &*world.context;
+    } = &*fixture.context;
     let address = "127.0.0.1:0".parse().expect("an address");
     let (broker, authenticator) = (broker.clone(), authenticator.clone());
     let server = crate::AmqpServer::bind(address, broker, authenticator, (**options).clone())
         .expect("a free port");
     let address = server.local_addr().expect("an address");
-    let serving = tokio::spawn(server.serve(world.shutdown.clone()));
+    let serving = tokio::spawn(server.serve(fixture.shutdown.clone()));
     let mut socket = tokio::net::TcpStream::connect(address)
         .await
         .expect("a connection");
@@ -181,7 +181,7 @@ async fn a_server_on_a_socket_serves_and_stops() {
     });
     let mut client = Client::new(ours);
     client.handshake().await;
-    world.shutdown.cancel();
+    fixture.shutdown.cancel();
     assert_eq!(client.closed().await.code, 320);
     client.send_method(0, connection_close_ok()).await;
     assert_eq!(client.receive().await, Received::End);
@@ -195,14 +195,14 @@ async fn a_server_on_a_socket_serves_and_stops() {
 }
 
 #[tokio::test]
-async fn sockets_beyond_the_table_are_closed_at_once() {
-    let world = TestBroker::new().await;
+async fn sockets_beyond_the_connection_limit_are_closed_at_once() {
+    let fixture = TestBroker::new().await;
     let ConnectionContext {
         broker,
         authenticator,
         options,
         ..
-    } = &*world.context;
+    } = &*fixture.context;
     let options = AmqpServerOptions {
         connections_max: 1,
         ..(**options).clone()
@@ -211,7 +211,7 @@ async fn sockets_beyond_the_table_are_closed_at_once() {
     let server = crate::AmqpServer::bind(address, broker.clone(), authenticator.clone(), options)
         .expect("a free port");
     let address = server.local_addr().expect("an address");
-    let serving = tokio::spawn(server.serve(world.shutdown.clone()));
+    let serving = tokio::spawn(server.serve(fixture.shutdown.clone()));
     let first = tokio::net::TcpStream::connect(address)
         .await
         .expect("a connection");
@@ -222,6 +222,6 @@ async fn sockets_beyond_the_table_are_closed_at_once() {
     let end = second.try_read(&mut [0; 8]);
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
     drop(first);
-    world.shutdown.cancel();
+    fixture.shutdown.cancel();
     serving.await.expect("no panic").expect("no error");
 }

@@ -13,23 +13,23 @@ async fn ends_silently(client: &mut Client) {
 
 #[tokio::test]
 async fn a_good_handshake_opens_and_closes() {
-    let world = TestBroker::new().await;
-    let (mut client, served) = world.connect();
+    let fixture = TestBroker::new().await;
+    let (mut client, served) = fixture.connect();
     client.handshake().await;
     client.close().await;
     served.await.expect("the task ends by itself");
 }
 
 #[tokio::test]
-async fn other_protocols_hear_which_one_is_spoken() {
-    let world = TestBroker::new().await;
+async fn unsupported_protocol_header_is_answered_with_the_supported_one() {
+    let fixture = TestBroker::new().await;
     for header in [
         b"GET / HT",
         b"AMQP\x00\x01\x00\x00",
         b"AMQP\x03\x01\x00\x00",
         b"AMQP\x00\x00\x0a\x00",
     ] {
-        let (mut client, served) = world.connect();
+        let (mut client, served) = fixture.connect();
         client.send(header).await;
         assert_eq!(client.bytes(9).await, PROTOCOL_HEADER, "{header:?}");
         drop(client);
@@ -39,8 +39,8 @@ async fn other_protocols_hear_which_one_is_spoken() {
 
 #[tokio::test]
 async fn the_0_9_header_is_served() {
-    let world = TestBroker::new().await;
-    let (mut client, _) = world.connect();
+    let fixture = TestBroker::new().await;
+    let (mut client, _) = fixture.connect();
     client.send(b"AMQP\x01\x01\x00\x09").await;
     let start = client.method(0).await;
     assert!(matches!(
@@ -50,9 +50,9 @@ async fn the_0_9_header_is_served() {
 }
 
 #[tokio::test]
-async fn a_peer_that_leaves_within_the_header_is_forgotten() {
-    let world = TestBroker::new().await;
-    let (mut client, served) = world.connect();
+async fn peer_that_disconnects_within_the_protocol_header_is_dropped() {
+    let fixture = TestBroker::new().await;
+    let (mut client, served) = fixture.connect();
     client.send(b"AMQ").await;
     client.end().await;
     ends_silently(&mut client).await;
@@ -61,21 +61,21 @@ async fn a_peer_that_leaves_within_the_header_is_forgotten() {
 
 #[tokio::test]
 async fn amqplain_logs_in() {
-    let world = TestBroker::new().await;
+    let fixture = TestBroker::new().await;
     let mut login = Table::new();
     login.push("LOGIN", Value::from("guest"));
     login.push("PASSWORD", Value::from("guest"));
     let mut response = Vec::new();
     login.encode(&mut response);
-    let (mut client, _) = world.connect();
+    let (mut client, _) = fixture.connect();
     let tune = client.log_in("AMQPLAIN", &response, &Table::new()).await;
     assert_eq!((tune.channel_max, tune.frame_max), (2047, 131_072));
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_told_to_clients_that_can_bear_it() {
-    let world = TestBroker::new().await;
-    let (mut client, _) = world.connect();
+async fn wrong_password_is_reported_to_clients_with_authentication_failure_close() {
+    let fixture = TestBroker::new().await;
+    let (mut client, _) = fixture.connect();
     client
         .start_ok("PLAIN", b"\0guest\0wrong", &capabilities())
         .await;
@@ -95,21 +95,21 @@ async fn a_wrong_password_is_told_to_clients_that_can_bear_it() {
 
 #[tokio::test]
 async fn other_login_failures_end_silently() {
-    let world = TestBroker::new().await;
+    let fixture = TestBroker::new().await;
     for (mechanism, response, properties) in [
         ("PLAIN", &b"\0guest\0wrong"[..], Table::new()),
         ("PLAIN", b"guest", capabilities()),
         ("NONSENSE", b"\0guest\0guest", capabilities()),
     ] {
-        let (mut client, _) = world.connect();
+        let (mut client, _) = fixture.connect();
         client.start_ok(mechanism, response, &properties).await;
         ends_silently(&mut client).await;
     }
 }
 
 #[tokio::test]
-async fn terms_outside_of_the_offer_are_named() {
-    let world = TestBroker::new().await;
+async fn tune_ok_values_outside_the_offer_are_named_in_the_close() {
+    let fixture = TestBroker::new().await;
     for (channel_max, frame_max, text) in [
         (
             0,
@@ -137,7 +137,7 @@ async fn terms_outside_of_the_offer_are_named() {
             "frame_max = 0 (no limit) is higher than the maximum allowed value (131072)",
         ),
     ] {
-        let (mut client, _) = world.connect();
+        let (mut client, _) = fixture.connect();
         client
             .log_in("PLAIN", b"\0guest\0guest", &capabilities())
             .await;
@@ -160,8 +160,8 @@ async fn terms_outside_of_the_offer_are_named() {
 
 #[tokio::test]
 async fn the_smallest_frame_size_of_the_protocol_is_accepted() {
-    let world = TestBroker::new().await;
-    let (mut client, _) = world.connect();
+    let fixture = TestBroker::new().await;
+    let (mut client, _) = fixture.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &capabilities())
         .await;
@@ -181,8 +181,8 @@ async fn the_smallest_frame_size_of_the_protocol_is_accepted() {
 
 #[tokio::test]
 async fn an_unknown_vhost_is_named() {
-    let world = TestBroker::new().await;
-    let (mut client, _) = world.connect();
+    let fixture = TestBroker::new().await;
+    let (mut client, _) = fixture.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &Table::new())
         .await;
@@ -203,7 +203,7 @@ async fn an_unknown_vhost_is_named() {
 
 #[tokio::test]
 async fn methods_out_of_order_end_silently() {
-    let world = TestBroker::new().await;
+    let fixture = TestBroker::new().await;
     for bytes in [
         // channel.open, a heartbeat with payload, an oversized frame, an unknown class
         frame(1, 1, &[0, 20, 0, 10, 0]),
@@ -211,7 +211,7 @@ async fn methods_out_of_order_end_silently() {
         frame(1, 0, &[0; 8193]),
         frame(1, 0, &[1, 1, 0, 1]),
     ] {
-        let (mut client, _) = world.connect();
+        let (mut client, _) = fixture.connect();
         client.send(&PROTOCOL_HEADER).await;
         client.method(0).await;
         client.send(&bytes).await;
@@ -220,9 +220,9 @@ async fn methods_out_of_order_end_silently() {
 }
 
 #[tokio::test]
-async fn a_client_that_closes_before_it_opened_hears_close_ok() {
-    let world = TestBroker::new().await;
-    let (mut client, _) = world.connect();
+async fn close_before_connection_open_gets_close_ok() {
+    let fixture = TestBroker::new().await;
+    let (mut client, _) = fixture.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &Table::new())
         .await;
@@ -236,9 +236,9 @@ async fn a_client_that_closes_before_it_opened_hears_close_ok() {
 }
 
 #[tokio::test]
-async fn methods_may_follow_open_in_the_same_breath() {
-    let world = TestBroker::new().await;
-    let (mut client, _) = world.connect();
+async fn methods_may_be_pipelined_after_connection_open() {
+    let fixture = TestBroker::new().await;
+    let (mut client, _) = fixture.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &Table::new())
         .await;
@@ -267,10 +267,10 @@ async fn methods_may_follow_open_in_the_same_breath() {
 }
 
 #[tokio::test]
-async fn a_peer_that_says_nothing_is_dropped_in_time() {
-    let world = TestBroker::new().await;
-    let (mut silent, _) = world.connect();
-    let (mut half, _) = world.connect();
+async fn silent_peer_is_dropped_at_the_handshake_timeout() {
+    let fixture = TestBroker::new().await;
+    let (mut silent, _) = fixture.connect();
+    let (mut half, _) = fixture.connect();
     half.send(&PROTOCOL_HEADER).await;
     half.method(0).await;
     // Pause the clock, so that it skips ahead to the timeout.

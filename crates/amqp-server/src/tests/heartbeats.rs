@@ -8,8 +8,8 @@ use super::client::{Received, capabilities, frame};
 use super::*;
 
 /// Opens a connection with this heartbeat interval, then pauses the clock.
-async fn open_with(world: &TestBroker, heartbeat_s: u16) -> (Client, JoinHandle<()>) {
-    let (mut client, served) = world.connect();
+async fn open_with(fixture: &TestBroker, heartbeat_s: u16) -> (Client, JoinHandle<()>) {
+    let (mut client, served) = fixture.connect();
     client
         .log_in("PLAIN", b"\0guest\0guest", &capabilities())
         .await;
@@ -21,9 +21,9 @@ async fn open_with(world: &TestBroker, heartbeat_s: u16) -> (Client, JoinHandle<
 }
 
 #[tokio::test]
-async fn a_silent_server_says_so_twice_an_interval() {
-    let world = TestBroker::new().await;
-    let (mut client, _) = open_with(&world, 10).await;
+async fn idle_server_sends_two_heartbeats_per_interval() {
+    let fixture = TestBroker::new().await;
+    let (mut client, _) = open_with(&fixture, 10).await;
     let start = Instant::now();
     for beat in 1..=4_u32 {
         client.send(&frame(8, 0, b"")).await;
@@ -39,8 +39,8 @@ async fn a_silent_server_says_so_twice_an_interval() {
 
 #[tokio::test]
 async fn a_silent_client_is_dropped_after_two_intervals() {
-    let world = TestBroker::new().await;
-    let (mut client, served) = open_with(&world, 1).await;
+    let fixture = TestBroker::new().await;
+    let (mut client, served) = open_with(&fixture, 1).await;
     let start = Instant::now();
     loop {
         match client.receive().await {
@@ -59,29 +59,29 @@ async fn a_silent_client_is_dropped_after_two_intervals() {
 
 #[tokio::test]
 async fn any_bytes_keep_a_connection() {
-    let world = TestBroker::new().await;
-    let (mut client, served) = open_with(&world, 1).await;
+    let fixture = TestBroker::new().await;
+    let (mut client, served) = open_with(&fixture, 1).await;
     // The frame is never completed, so only the individual bytes can keep the connection alive.
     let declare = frame(1, 0, &[0, 10, 0, 70, 0, 0, 0, 0, 0]);
-    for octet in &declare[..declare.len() - 1] {
+    for byte in &declare[..declare.len() - 1] {
         tokio::time::sleep(Duration::from_millis(900)).await;
-        client.send(&[*octet]).await;
+        client.send(&[*byte]).await;
     }
     assert!(!served.is_finished());
 }
 
 #[tokio::test]
-async fn without_heartbeats_silence_is_no_fault() {
-    let world = TestBroker::new().await;
-    let (_client, served) = open_with(&world, 0).await;
+async fn without_heartbeats_a_silent_client_stays_connected() {
+    let fixture = TestBroker::new().await;
+    let (_client, served) = open_with(&fixture, 0).await;
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert!(!served.is_finished());
 }
 
 #[tokio::test]
 async fn a_body_that_makes_no_progress_ends_its_connection() {
-    let world = TestBroker::new().await;
-    let (mut client, _) = open_with(&world, 0).await;
+    let fixture = TestBroker::new().await;
+    let (mut client, _) = open_with(&fixture, 0).await;
     client.open_channel(1).await;
     let publish = frame(1, 1, b"\0\x3c\0\x28\0\0\0\x01q\0");
     let header = frame(2, 1, &[0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 3, 0xe9, 0, 0]);

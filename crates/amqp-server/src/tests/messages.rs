@@ -6,8 +6,8 @@ use amqp::protocol_types::LongString;
 use super::client::{Closed, Received, channel_close_ok, consume, declare_queue, frame, short};
 use super::*;
 
-fn get_ok(said: Received) -> Vec<u8> {
-    match said {
+fn get_ok(received: Received) -> Vec<u8> {
+    match received {
         Received::GetOk { body, .. } => body,
         other => panic!("a message is due, not {other:?}"),
     }
@@ -15,8 +15,8 @@ fn get_ok(said: Received) -> Vec<u8> {
 
 #[tokio::test]
 async fn bodies_of_every_size_come_back_whole() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.declare(1, "q").await;
     // Sizes around the frame size, the threshold for referenced bodies and the read size.
     for size in [
@@ -26,15 +26,15 @@ async fn bodies_of_every_size_come_back_whole() {
         client.publish(1, "q", &body).await;
         assert_eq!(get_ok(client.get(1, "q").await), body, "{size} bytes");
     }
-    let said = client.get(1, "q").await;
+    let received = client.get(1, "q").await;
     let empty = AMQPClass::Basic(basic::AMQPMethod::GetEmpty(basic::GetEmpty {}));
-    assert_eq!(said, Received::Method(1, empty));
+    assert_eq!(received, Received::Method(1, empty));
 }
 
 #[tokio::test]
 async fn contents_of_several_channels_may_be_interleaved() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.open_channel(2).await;
     client.declare(1, "q").await;
     let one = client.publish_bytes(1, "q", false, b"one");
@@ -66,12 +66,12 @@ async fn contents_of_several_channels_may_be_interleaved() {
 
 #[tokio::test]
 async fn a_body_over_the_limit_is_refused_only_when_it_has_come() {
-    let world = TestBroker::with(AmqpServerOptions {
+    let fixture = TestBroker::with(AmqpServerOptions {
         max_message_size: 1000,
         ..test_options()
     })
     .await;
-    let mut client = world.open_channel().await;
+    let mut client = fixture.open_channel().await;
     client.declare(1, "q").await;
     // `basic.publish` and a header that declares 1001 bytes, then the body in two frames.
     client
@@ -105,8 +105,8 @@ async fn a_body_over_the_limit_is_refused_only_when_it_has_come() {
 
 #[tokio::test]
 async fn consume_ok_comes_before_the_first_delivery() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.declare(1, "q").await;
     for body in 0..10_u8 {
         client.publish(1, "q", &[body]).await;
@@ -126,8 +126,8 @@ async fn consume_ok_comes_before_the_first_delivery() {
 
 #[tokio::test]
 async fn a_return_comes_before_its_confirm() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     let select = confirm::Select { nowait: false };
     client
         .send_method(1, AMQPClass::Confirm(confirm::AMQPMethod::Select(select)))
@@ -152,8 +152,8 @@ async fn a_return_comes_before_its_confirm() {
 
 #[tokio::test]
 async fn every_publish_of_a_burst_is_confirmed() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.declare(1, "q").await;
     let select = confirm::Select { nowait: true };
     client
@@ -182,8 +182,8 @@ async fn every_publish_of_a_burst_is_confirmed() {
 
 #[tokio::test]
 async fn a_duplicate_consumer_tag_ends_the_connection() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.declare(1, "q").await;
     client.consume(1, "q", "a").await;
     client.send_method(1, consume("q", "a")).await;
@@ -196,9 +196,9 @@ async fn a_duplicate_consumer_tag_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn nowait_is_carried_out_and_not_answered() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+async fn nowait_methods_are_executed_without_a_reply() {
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     let declare = queue::Declare {
         queue: short("quiet"),
         nowait: true,
@@ -212,9 +212,9 @@ async fn nowait_is_carried_out_and_not_answered() {
 }
 
 #[tokio::test]
-async fn line_ends_are_taken_out_of_queue_names() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+async fn line_breaks_are_stripped_from_queue_names() {
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.send_method(1, declare_queue("cr\r\nlf")).await;
     match client.method(1).await {
         AMQPClass::Queue(queue::AMQPMethod::DeclareOk(declared)) => {
@@ -226,8 +226,8 @@ async fn line_ends_are_taken_out_of_queue_names() {
 
 #[tokio::test]
 async fn an_unknown_delivery_tag_closes_the_channel() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     // ack, nack and reject of tag 5
     for method in [80, 120, 90] {
         client
@@ -248,9 +248,9 @@ async fn an_unknown_delivery_tag_closes_the_channel() {
 }
 
 #[tokio::test]
-async fn relics_and_extensions_are_answered() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+async fn legacy_methods_and_extensions_get_replies() {
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     let request = access::Request {
         realm: short("/data"),
         ..access::Request::default()

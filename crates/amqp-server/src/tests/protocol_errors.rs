@@ -32,8 +32,8 @@ fn header(class: u8, weight: u8, size: u64, properties: &[u8]) -> Vec<u8> {
 }
 
 /// Sends bytes on a connection with channel 1 open, and returns the resulting `connection.close`.
-async fn close_after(world: &TestBroker, bytes: &[u8]) -> Closed {
-    let mut client = world.open_channel().await;
+async fn close_after(fixture: &TestBroker, bytes: &[u8]) -> Closed {
+    let mut client = fixture.open_channel().await;
     client.send(bytes).await;
     let closed = client.closed().await;
     assert_eq!(closed.channel, 0);
@@ -46,9 +46,9 @@ async fn close_after(world: &TestBroker, bytes: &[u8]) -> Closed {
 type Case = (&'static str, Vec<u8>, u16, &'static str, (u16, u16));
 
 async fn check(cases: &[Case]) {
-    let world = TestBroker::new().await;
+    let fixture = TestBroker::new().await;
     for (what, bytes, code, text, at) in cases {
-        let closed = close_after(&world, bytes).await;
+        let closed = close_after(&fixture, bytes).await;
         let expected = Closed {
             channel: 0,
             code: *code,
@@ -58,7 +58,7 @@ async fn check(cases: &[Case]) {
         assert_eq!(closed, expected, "{what}");
     }
     // The broker still serves other connections.
-    let mut client = world.open_channel().await;
+    let mut client = fixture.open_channel().await;
     client.declare(1, "still-served").await;
     client.close().await;
 }
@@ -355,7 +355,7 @@ async fn methods_in_the_wrong_state_are_refused() {
 }
 
 #[tokio::test]
-async fn what_the_broker_does_not_do_is_not_implemented() {
+async fn unsupported_methods_are_refused_as_not_implemented() {
     check(&[
         (
             "immediate",
@@ -389,21 +389,21 @@ fn publish_immediate() -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn an_unknown_class_ends_without_a_word() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+async fn unknown_class_closes_the_socket_without_a_close_frame() {
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     client.send(&frame(1, 1, &[1, 0, 0, 1])).await;
     assert_eq!(client.receive().await, Received::End);
 }
 
 #[tokio::test]
-async fn frames_cut_anywhere_are_put_together_again() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+async fn frames_split_at_any_byte_are_reassembled() {
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     let mut bytes = method_bytes(1, &declare_queue("q"));
     bytes.extend(client.publish_bytes(1, "q", false, b"in pieces"));
-    for octet in bytes {
-        client.send(&[octet]).await;
+    for byte in bytes {
+        client.send(&[byte]).await;
         tokio::task::yield_now().await;
     }
     client.method(1).await;
@@ -414,13 +414,13 @@ async fn frames_cut_anywhere_are_put_together_again() {
 }
 
 #[tokio::test]
-async fn a_conversation_that_breaks_off_anywhere_ends_its_task() {
-    let world = TestBroker::new().await;
-    let (client, _) = world.connect();
+async fn disconnect_at_any_byte_ends_the_connection_task() {
+    let fixture = TestBroker::new().await;
+    let (client, _) = fixture.connect();
     let mut bytes = method_bytes(1, &declare_queue("cut"));
     bytes.extend(client.publish_bytes(1, "cut", false, b"body"));
     for end in 0..=bytes.len() {
-        let (mut client, served) = world.connect();
+        let (mut client, served) = fixture.connect();
         client.handshake().await;
         client.open_channel(1).await;
         client.send(&bytes[..end]).await;
@@ -432,8 +432,8 @@ async fn a_conversation_that_breaks_off_anywhere_ends_its_task() {
 
 #[tokio::test]
 async fn garbage_ends_only_its_own_connection() {
-    let world = TestBroker::new().await;
-    let mut bystander = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut bystander = fixture.open_channel().await;
     let mut random = 0x2545_F491_4F6C_DD1D_u64;
     for round in 0..200 {
         let mut garbage = Vec::new();
@@ -451,7 +451,7 @@ async fn garbage_ends_only_its_own_connection() {
                 &[&[0, [10, 20, 40, 50, 60][round / 2 % 5], 0], &garbage[..40]].concat(),
             );
         }
-        let (mut client, served) = world.connect();
+        let (mut client, served) = fixture.connect();
         client.handshake().await;
         client.open_channel(1).await;
         client.send(&garbage).await;

@@ -16,8 +16,8 @@ use super::client::{Received, connection_close};
 
 /// Sends a script on an open connection and reads until the connection closes. Returns the number
 /// of replies.
-async fn run_script(world: &TestBroker, data: &[u8]) -> usize {
-    let (mut client, served) = world.connect();
+async fn run_script(fixture: &TestBroker, data: &[u8]) -> usize {
+    let (mut client, served) = fixture.connect();
     client.handshake().await;
     client.send(&script::octets(data)).await;
     client.send_method(0, connection_close()).await;
@@ -42,8 +42,8 @@ async fn run_script(world: &TestBroker, data: &[u8]) -> usize {
 }
 
 /// Asserts that another client is served normally.
-async fn check_other_client(world: &TestBroker) {
-    let mut bystander = world.open_channel().await;
+async fn check_other_client(fixture: &TestBroker) {
+    let mut bystander = fixture.open_channel().await;
     bystander.declare(1, "bystander").await;
     bystander.publish(1, "bystander", b"still here").await;
     let got = bystander.get(1, "bystander").await;
@@ -52,15 +52,15 @@ async fn check_other_client(world: &TestBroker) {
 }
 
 #[test]
-fn whatever_a_client_says_harms_nobody() {
+fn random_input_does_not_affect_other_connections() {
     let runtime = Runtime::new().expect("a runtime");
-    let world = runtime.block_on(TestBroker::new());
+    let fixture = runtime.block_on(TestBroker::new());
     let mut runner = TestRunner::new(Config::with_cases(200));
     let scripts = vec(any::<u8>(), 0..400);
     let outcome = runner.run(&scripts, |data| {
         runtime.block_on(async {
-            run_script(&world, &data).await;
-            check_other_client(&world).await;
+            run_script(&fixture, &data).await;
+            check_other_client(&fixture).await;
         });
         Ok(())
     });
@@ -68,19 +68,19 @@ fn whatever_a_client_says_harms_nobody() {
 }
 
 #[test]
-fn the_committed_scripts_are_answered_and_harm_nobody() {
+fn committed_scripts_get_replies_and_do_not_affect_other_connections() {
     let runtime = Runtime::new().expect("a runtime");
-    let world = runtime.block_on(TestBroker::new());
+    let fixture = runtime.block_on(TestBroker::new());
     let dir = format!("{}/fuzz/corpus/connection", env!("CARGO_MANIFEST_DIR"));
-    let mut n_scripts = 0;
-    let mut n_answers = 0;
+    let mut script_count = 0;
+    let mut reply_count = 0;
     for entry in std::fs::read_dir(dir).expect("the folder exists") {
         let data = std::fs::read(entry.expect("an entry").path()).expect("a file");
-        n_answers += runtime.block_on(run_script(&world, &data));
-        n_scripts += 1;
+        reply_count += runtime.block_on(run_script(&fixture, &data));
+        script_count += 1;
     }
-    runtime.block_on(check_other_client(&world));
-    assert!(n_scripts >= 8, "{n_scripts} scripts");
+    runtime.block_on(check_other_client(&fixture));
+    assert!(script_count >= 8, "{script_count} scripts");
     // Scripts that are refused at their first frame would test nothing.
-    assert!(n_answers >= 4 * n_scripts, "{n_answers} answers");
+    assert!(reply_count >= 4 * script_count, "{reply_count} answers");
 }

@@ -22,7 +22,7 @@ struct HandlerFixture {
 }
 
 impl HandlerFixture {
-    async fn new(world: &TestBroker, properties: &Table) -> Self {
+    async fn new(fixture: &TestBroker, properties: &Table) -> Self {
         let tuned = TuneParameters {
             channel_max: 10,
             frame_max: 8192,
@@ -30,7 +30,7 @@ impl HandlerFixture {
         };
         let outbox = Arc::new(FrameOutbox::new(tuned.frame_max));
         let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5672);
-        let session = world
+        let session = fixture
             .context
             .broker
             .open_session(SessionOptions {
@@ -48,7 +48,7 @@ impl HandlerFixture {
             })
             .expect("a session");
         let traits = ClientCapabilities::of(properties);
-        let options = &world.context.options;
+        let options = &fixture.context.options;
         let serving = FrameHandler::new(Arc::new(session), outbox.clone(), tuned, traits, options);
         let mut bare = Self {
             handler: serving,
@@ -73,23 +73,23 @@ impl HandlerFixture {
         self.outbox.swap(&mut turn);
         let bytes = turn.copy_to_bytes(turn.remaining());
         let decoder = FrameDecoder::new(0);
-        let mut said = Vec::new();
+        let mut received = Vec::new();
         let mut at = 0;
         while let Some((frame, used)) = decoder.next(&bytes[at..]).expect("good frames") {
             at += used;
             match Method::decode(frame.payload).expect("a good method") {
-                Method::Other(other) => said.push(other.call),
+                Method::Other(other) => received.push(other.call),
                 other => panic!("nothing of the kind is said here: {other:?}"),
             }
         }
-        said
+        received
     }
 }
 
 #[tokio::test]
-async fn blocked_and_unblocked_are_said_once_each_to_clients_that_know_them() {
-    let world = TestBroker::new().await;
-    let mut bare = HandlerFixture::new(&world, &capabilities()).await;
+async fn blocked_and_unblocked_are_sent_once_each_to_clients_with_the_capability() {
+    let fixture = TestBroker::new().await;
+    let mut bare = HandlerFixture::new(&fixture, &capabilities()).await;
     for reason in ["low on memory", "low on disk & memory"] {
         bare.handler
             .handle_signal(Signal::Blocked(reason.to_owned()))
@@ -114,9 +114,9 @@ async fn blocked_and_unblocked_are_said_once_each_to_clients_that_know_them() {
 }
 
 #[tokio::test]
-async fn clients_without_the_capability_hear_nothing_of_alarms() {
-    let world = TestBroker::new().await;
-    let mut bare = HandlerFixture::new(&world, &Table::new()).await;
+async fn clients_without_the_capability_get_no_connection_blocked() {
+    let fixture = TestBroker::new().await;
+    let mut bare = HandlerFixture::new(&fixture, &Table::new()).await;
     bare.handler
         .handle_signal(Signal::Blocked("low on disk".to_owned()))
         .await
@@ -133,9 +133,9 @@ async fn clients_without_the_capability_hear_nothing_of_alarms() {
 }
 
 #[tokio::test]
-async fn one_flow_ok_is_taken_for_a_flow_of_ours() {
-    let world = TestBroker::new().await;
-    let mut bare = HandlerFixture::new(&world, &Table::new()).await;
+async fn one_flow_ok_is_accepted_for_each_channel_flow_of_the_server() {
+    let fixture = TestBroker::new().await;
+    let mut bare = HandlerFixture::new(&fixture, &Table::new()).await;
     bare.handler
         .handle_signal(Signal::Flow {
             channel: 1,
@@ -157,8 +157,8 @@ async fn one_flow_ok_is_taken_for_a_flow_of_ours() {
 
 #[tokio::test]
 async fn flows_that_follow_each_other_faster_than_their_answers_are_each_answered_once() {
-    let world = TestBroker::new().await;
-    let mut bare = HandlerFixture::new(&world, &Table::new()).await;
+    let fixture = TestBroker::new().await;
+    let mut bare = HandlerFixture::new(&fixture, &Table::new()).await;
     let turns = [false, true, false];
     for active in turns {
         let flow = Signal::Flow { channel: 1, active };
@@ -177,12 +177,12 @@ async fn flows_that_follow_each_other_faster_than_their_answers_are_each_answere
 }
 
 #[tokio::test]
-async fn an_echoed_flow_is_no_wish_of_the_client() {
-    let world = TestBroker::new().await;
+async fn echoed_channel_flow_is_not_a_request_of_the_client() {
+    let fixture = TestBroker::new().await;
     let mut php = Table::new();
     php.push("product", Value::from("AMQPLib"));
     php.push("platform", Value::from("PHP"));
-    let mut bare = HandlerFixture::new(&world, &php).await;
+    let mut bare = HandlerFixture::new(&fixture, &php).await;
     bare.handler
         .handle_signal(Signal::Flow {
             channel: 1,
@@ -198,9 +198,9 @@ async fn an_echoed_flow_is_no_wish_of_the_client() {
 }
 
 #[tokio::test]
-async fn a_late_close_of_a_channel_that_is_gone_is_forgotten() {
-    let world = TestBroker::new().await;
-    let mut bare = HandlerFixture::new(&world, &Table::new()).await;
+async fn late_close_of_a_channel_that_is_gone_is_ignored() {
+    let fixture = TestBroker::new().await;
+    let mut bare = HandlerFixture::new(&fixture, &Table::new()).await;
     let refusal = || Refusal::UnknownDeliveryTag { tag: 1 };
     bare.handler
         .handle_signal(Signal::CloseChannel {
@@ -227,8 +227,8 @@ fn unroutable(client: &Client) -> Vec<u8> {
 
 #[tokio::test]
 async fn a_client_that_reads_late_gets_everything() {
-    let world = TestBroker::new().await;
-    let mut client = world.open_channel().await;
+    let fixture = TestBroker::new().await;
+    let mut client = fixture.open_channel().await;
     // Enough returns to fill the outbox, so that the server must stop reading.
     const COUNT: usize = 900;
     let publish = unroutable(&client);
@@ -245,15 +245,15 @@ async fn a_client_that_reads_late_gets_everything() {
     assert!(sent > 400 && sent < COUNT, "reading stops: {sent} sent");
     // The last publish is incomplete. All earlier ones are returned.
     for _ in 0..sent {
-        let said = client.receive().await;
-        assert!(matches!(said, Received::Return { .. }), "{said:?}");
+        let received = client.receive().await;
+        assert!(matches!(received, Received::Return { .. }), "{received:?}");
     }
 }
 
 #[tokio::test]
 async fn a_client_that_never_reads_is_dropped() {
-    let world = TestBroker::new().await;
-    let (mut client, served) = world.connect();
+    let fixture = TestBroker::new().await;
+    let (mut client, served) = fixture.connect();
     client.handshake().await;
     client.open_channel(1).await;
     let publish = unroutable(&client);
@@ -271,23 +271,23 @@ async fn a_client_that_never_reads_is_dropped() {
 }
 
 #[tokio::test]
-async fn a_client_that_publishes_faster_than_it_may_waits_and_stays() {
-    let world = TestBroker::new().await;
-    let broker = world.context.broker.clone();
+async fn rate_limited_publisher_waits_and_stays_connected() {
+    let fixture = TestBroker::new().await;
+    let broker = fixture.context.broker.clone();
     let change = broker_core::metadata::MetadataChange::SetUserLimit {
         user: UserName::new("guest"),
         name: "max-publish-rate".into(),
         value: broker_core::policy_value::PolicyValue::Integer(1),
     };
     broker.apply(&change).await.expect("a limit");
-    let mut client = world.open_channel().await;
+    let mut client = fixture.open_channel().await;
     let publish = client.publish_bytes(1, "nowhere", true, b"x");
     // The first publish is within the limit, and the second makes the third wait, although all
     // three arrive in one read.
     client.send(&publish.repeat(3)).await;
     for _ in 0..2 {
-        let said = client.receive().await;
-        assert!(matches!(said, Received::Return { .. }), "{said:?}");
+        let received = client.receive().await;
+        assert!(matches!(received, Received::Return { .. }), "{received:?}");
     }
     let connections = broker.connections();
     let why = connections[0]
@@ -297,6 +297,6 @@ async fn a_client_that_publishes_faster_than_it_may_waits_and_stays() {
         why.to_string(),
         "publish rate limit of user 'guest' (1) is reached"
     );
-    let said = client.receive().await;
-    assert!(matches!(said, Received::Return { .. }), "{said:?}");
+    let received = client.receive().await;
+    assert!(matches!(received, Received::Return { .. }), "{received:?}");
 }

@@ -215,8 +215,8 @@ impl<'a> PropertiesBuilder<'a> {
     }
 
     fn set(&mut self, field: Field, bytes: Option<Cow<'a, [u8]>>) {
-        if let Some(place) = self.fields.get_mut(field as usize) {
-            *place = bytes;
+        if let Some(slot) = self.fields.get_mut(field as usize) {
+            *slot = bytes;
         }
     }
 }

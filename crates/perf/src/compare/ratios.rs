@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spread_has_the_middle_and_both_ends() {
+    fn spread_has_the_median_minimum_and_maximum() {
         let spread = |numbers: &[f64]| Spread::of(numbers).map(|s| (s.median, s.min, s.max));
         assert_eq!(spread(&[3.0, 1.0, 2.0]), Some((2.0, 1.0, 3.0)));
         assert_eq!(spread(&[4.0, 1.0, 2.0, 3.0]), Some((2.5, 1.0, 4.0)));

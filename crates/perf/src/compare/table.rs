@@ -96,8 +96,8 @@ fn short(number: f64) -> String {
     }
     let whole = format!("{number:.0}");
     let mut text = String::new();
-    for (place, digit) in whole.chars().enumerate() {
-        if place > 0 && (whole.len() - place) % 3 == 0 && !text.ends_with('-') {
+    for (index, digit) in whole.chars().enumerate() {
+        if index > 0 && (whole.len() - index) % 3 == 0 && !text.ends_with('-') {
             text.push(',');
         }
         text.push(digit);
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_keep_three_digits_and_set_thousands_apart() {
+    fn numbers_have_three_significant_digits_and_thousands_separators() {
         assert_eq!(
             [0.1234, 12.34, 99.99, 123.4, 1_234_567.8, -1_234.0].map(short),
             ["0.12", "12.3", "100.0", "123", "1,234,568", "-1,234"]

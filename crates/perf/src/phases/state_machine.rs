@@ -218,12 +218,12 @@ impl PhaseMachine {
     fn subscribing(&mut self, now_ns: u64, counts: &Counts) {
         let consumers_come_first =
             self.schedule.consume_after.is_none() && self.schedule.consume_delay_ns.is_none();
-        let standing = counts.consumers_ready >= self.schedule.consumers;
+        let are_ready = counts.consumers_ready >= self.schedule.consumers;
         if self.interrupted {
             self.phase = Phase::Publishing;
             return;
         }
-        if consumers_come_first && !standing {
+        if consumers_come_first && !are_ready {
             return;
         }
         let since_start_ns = now_ns.saturating_sub(self.start_ns);
@@ -257,8 +257,8 @@ impl PhaseMachine {
             return;
         }
         // Stopped producers wait for their confirms, but only for a limited time.
-        let patience_ns = self.schedule.drain_ns_max.max(self.schedule.idle_ns_max);
-        if self.stop_ns.is_some() && now_ns.saturating_sub(self.last_progress_ns) > patience_ns {
+        let timeout_ns = self.schedule.drain_ns_max.max(self.schedule.idle_ns_max);
+        if self.stop_ns.is_some() && now_ns.saturating_sub(self.last_progress_ns) > timeout_ns {
             self.stalled = true;
             self.give_up(now_ns);
         }

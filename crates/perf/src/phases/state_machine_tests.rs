@@ -36,16 +36,16 @@ fn done(published: u64, distinct: u64) -> Counts {
     }
 }
 
-fn going(order: Directive) -> bool {
-    matches!(order, Directive::Go { .. })
+fn is_go(directive: Directive) -> bool {
+    matches!(directive, Directive::Go { .. })
 }
 
 #[test]
-fn producers_wait_until_consumers_stand() {
+fn producers_wait_until_consumers_are_ready() {
     let mut steps = PhaseMachine::new(schedule(), 0);
-    let orders = steps.step(1, &Counts::default());
-    assert!(going(orders.consume) && !going(orders.publish));
-    assert!(going(steps.step(2, &counts(0, 0)).publish));
+    let directives = steps.step(1, &Counts::default());
+    assert!(is_go(directives.consume) && !is_go(directives.publish));
+    assert!(is_go(steps.step(2, &counts(0, 0)).publish));
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn time_stops_publishing_and_the_last_arrival_ends_the_run() {
         0,
     );
     steps.step(0, &counts(0, 0));
-    assert!(going(steps.step(49, &counts(10, 5)).publish));
+    assert!(is_go(steps.step(49, &counts(10, 5)).publish));
     assert_eq!(steps.step(51, &counts(10, 5)).publish, Directive::Stop);
     assert_eq!(
         steps.step(60, &done(10, 9)).consume,
@@ -68,9 +68,9 @@ fn time_stops_publishing_and_the_last_arrival_ends_the_run() {
         steps.step(61, &done(10, 9)).consume,
         Directive::Go { since_ns: 0 }
     );
-    let orders = steps.step(62, &done(10, 10));
+    let directives = steps.step(62, &done(10, 10));
     assert_eq!(
-        (orders.publish, orders.consume),
+        (directives.publish, directives.consume),
         (Directive::Stop, Directive::Stop)
     );
     assert_eq!(steps.drain(), Some(DrainOutcome::Complete));
@@ -156,9 +156,9 @@ fn consumers_can_wait_for_a_number_of_messages() {
         published,
         ..Counts::default()
     };
-    assert!(going(steps.step(1, &published(0)).publish));
-    assert!(!going(steps.step(2, &published(4)).consume));
-    assert!(going(steps.step(3, &published(5)).consume));
+    assert!(is_go(steps.step(1, &published(0)).publish));
+    assert!(!is_go(steps.step(2, &published(4)).consume));
+    assert!(is_go(steps.step(3, &published(5)).consume));
 }
 
 #[test]
@@ -176,8 +176,8 @@ fn consumers_that_never_got_their_number_start_when_publishing_ends() {
         producers_done: 1,
         ..Counts::default()
     };
-    assert!(!going(steps.step(2, &ended).consume));
-    assert!(going(steps.step(3, &ended).consume));
+    assert!(!is_go(steps.step(2, &ended).consume));
+    assert!(is_go(steps.step(3, &ended).consume));
     steps.step(50, &ended);
     assert_eq!(steps.drain(), None, "they have just begun");
 }
@@ -191,8 +191,8 @@ fn delays_hold_back_either_side() {
         },
         0,
     );
-    assert!(!going(late_consumers.step(9, &Counts::default()).consume));
-    assert!(going(late_consumers.step(10, &Counts::default()).consume));
+    assert!(!is_go(late_consumers.step(9, &Counts::default()).consume));
+    assert!(is_go(late_consumers.step(10, &Counts::default()).consume));
     let mut late_producers = PhaseMachine::new(
         Schedule {
             publish_delay_ns: 10,
@@ -200,8 +200,8 @@ fn delays_hold_back_either_side() {
         },
         0,
     );
-    assert!(!going(late_producers.step(9, &counts(0, 0)).publish));
-    assert!(going(late_producers.step(10, &counts(0, 0)).publish));
+    assert!(!is_go(late_producers.step(9, &counts(0, 0)).publish));
+    assert!(is_go(late_producers.step(10, &counts(0, 0)).publish));
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn an_interruption_stops_publishing_and_a_second_one_everything() {
 }
 
 #[test]
-fn answers_that_never_come_end_the_run_as_stalled() {
+fn missing_replies_end_the_run_as_stalled() {
     let mut steps = PhaseMachine::new(
         Schedule {
             time_ns: Some(10),
@@ -252,7 +252,7 @@ fn answers_that_never_come_end_the_run_as_stalled() {
 }
 
 #[test]
-fn a_broker_that_stops_moving_altogether_is_given_up() {
+fn run_is_aborted_when_the_broker_makes_no_progress() {
     let mut steps = PhaseMachine::new(
         Schedule {
             messages: Some(100),

@@ -124,7 +124,7 @@ fn what_is_missing_after_a_cut_is_undrained_and_nothing_is_verified() {
 }
 
 #[test]
-fn a_fault_is_told_and_verifies_nothing() {
+fn aborted_run_reports_its_error_and_verifies_nothing() {
     let mut record = record(DrainOutcome::Idle);
     record.error = Some(amqp_client::ClientError::Dropped);
     let report = report(&record, &tally());
@@ -133,7 +133,7 @@ fn a_fault_is_told_and_verifies_nothing() {
 }
 
 #[test]
-fn a_tool_that_was_the_limit_says_so() {
+fn report_notes_when_the_tool_was_the_bottleneck() {
     let mut record = record(DrainOutcome::Complete);
     record.tool = record.tool.map(|(before, after)| {
         let busy = ProcessSample {

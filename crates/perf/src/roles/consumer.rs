@@ -311,10 +311,10 @@ impl Consumer {
         counts.redelivered += u64::from(delivery.redelivered);
         counts.consumed_bytes += arrived.body_bytes as u64;
         turn.stats.last.consumed_ns = turn.now_ns;
-        let mark = self.plan.run_id;
+        let run_id = self.plan.run_id;
         match arrived
             .stamp
-            .filter(|stamp| stamp.message_id.run_id == mark)
+            .filter(|stamp| stamp.message_id.run_id == run_id)
         {
             Some(stamp) => {
                 counts.corrupted += u64::from(!arrived.intact);
@@ -322,19 +322,19 @@ impl Consumer {
                     let latency_ns = turn.now_ns.saturating_sub(published_ns);
                     turn.stats.latency.record(latency_ns);
                 }
-                let sighting = Observation {
+                let observation = Observation {
                     queue: delivery.queue,
                     producer: stamp.message_id.producer,
                     redelivered: delivery.redelivered,
                     sequence: stamp.message_id.sequence,
                 };
                 if !delivery.redelivered {
-                    self.order.record(&sighting, &*self.plan.observer);
+                    self.order.record(&observation, &*self.plan.observer);
                 }
                 if self.tracks_acks {
-                    self.plan.observer.arrived(&sighting);
+                    self.plan.observer.arrived(&observation);
                 }
-                delivery.observation = Some(sighting);
+                delivery.observation = Some(observation);
             }
             // A body that is too small for a stamp cannot be attributed, so it is not foreign.
             None => counts.foreign += u64::from(arrived.body_bytes >= IDENTITY_BYTES),

@@ -20,7 +20,7 @@ struct RecordingObserver {
 
 impl DeliveryObserver for RecordingObserver {
     fn record_kept(&self, kept: &[Observation]) -> u64 {
-        let sequences = kept.iter().map(|sighting| sighting.sequence);
+        let sequences = kept.iter().map(|observation| observation.sequence);
         self.kept.lock().unwrap().extend(sequences);
         kept.len() as u64
     }
@@ -34,20 +34,20 @@ impl DeliveryObserver for RecordingObserver {
     }
 
     fn settled(&self, kept: &[Observation]) {
-        let sequences = kept.iter().map(|sighting| sighting.sequence);
+        let sequences = kept.iter().map(|observation| observation.sequence);
         self.settled.lock().unwrap().extend(sequences);
     }
 }
 
 struct ConsumerFixture {
     consumer: Consumer,
-    notes: Arc<RecordingObserver>,
-    orders: Directives,
+    observer: Arc<RecordingObserver>,
+    directives: Directives,
     tally: ConnectionStats,
     out: Vec<u8>,
 }
 
-fn mark() -> RunId {
+fn run_id() -> RunId {
     RunId::random(&mut Random::seeded(1))
 }
 
@@ -55,10 +55,10 @@ impl ConsumerFixture {
     /// Creates a consumer that has already subscribed, and discards the frames that it sent to do
     /// so.
     fn consuming(change: impl FnOnce(&mut ConsumerPlan)) -> Self {
-        let notes = Arc::new(RecordingObserver::default());
+        let observer = Arc::new(RecordingObserver::default());
         let mut plan = ConsumerPlan {
             channel: 1,
-            run_id: mark(),
+            run_id: run_id(),
             queues: vec![(0, "q".to_owned())],
             mode: ConsumeMode::Push,
             arguments: amqp::Table::new(),
@@ -69,15 +69,15 @@ impl ConsumerFixture {
             lag: 0,
             service_ns: 0,
             filler: Some(Filler::new(64, None)),
-            observer: Arc::clone(&notes) as Arc<dyn DeliveryObserver>,
+            observer: Arc::clone(&observer) as Arc<dyn DeliveryObserver>,
         };
         change(&mut plan);
         let subscriptions = plan.queues.len();
         let polls = plan.mode != ConsumeMode::Push;
         let mut bench = Self {
             consumer: Consumer::new(plan),
-            notes,
-            orders: Directives {
+            observer,
+            directives: Directives {
                 consume: Directive::Go { since_ns: 0 },
                 ..Directives::wait()
             },
@@ -100,7 +100,7 @@ impl ConsumerFixture {
     ) -> R {
         let mut turn = Turn {
             now_ns,
-            directives: self.orders,
+            directives: self.directives,
             blocked: false,
             publishes_left: 0,
             out: &mut self.out,
@@ -160,7 +160,7 @@ impl ConsumerFixture {
     }
 
     fn kept(&self) -> Vec<u64> {
-        self.notes.kept.lock().unwrap().clone()
+        self.observer.kept.lock().unwrap().clone()
     }
 }
 
@@ -187,7 +187,7 @@ fn close_ok() -> Method<'static> {
 fn body(sequence: u64, bytes: usize) -> Vec<u8> {
     let mut body = Filler::new(bytes, None).bytes().to_vec();
     let identity = MessageId {
-        run_id: mark(),
+        run_id: run_id(),
         producer: 0,
         sequence,
     };
@@ -203,7 +203,7 @@ fn ack(delivery_tag: u64, multiple: bool) -> Method<'static> {
 }
 
 #[test]
-fn every_delivery_is_acknowledged_noted_and_timed() {
+fn every_delivery_is_acknowledged_recorded_and_timed() {
     let mut bench = ConsumerFixture::consuming(|_| {});
     bench.deliver(1, false, &body(0, 16));
     bench.deliver(2, false, &body(1, 60));
@@ -216,13 +216,13 @@ fn every_delivery_is_acknowledged_noted_and_timed() {
 }
 
 #[test]
-fn acks_for_several_come_together_and_the_rest_at_the_end() {
+fn multiple_acks_are_batched_and_the_rest_is_sent_at_the_end() {
     let mut bench = ConsumerFixture::consuming(|plan| plan.ack_every = 2);
     for tag in 1..=3 {
         bench.deliver(tag, false, &body(tag, 16));
     }
     assert_eq!(bench.sent(), [ack(2, true)]);
-    bench.orders.consume = Directive::Stop;
+    bench.directives.consume = Directive::Stop;
     let sent = bench.pump(9);
     assert_eq!(sent[0], ack(3, false));
     assert!(format!("{:?}", sent[1]).contains("Close"));
@@ -237,7 +237,7 @@ fn with_auto_ack_nothing_is_acknowledged() {
 }
 
 #[test]
-fn deliveries_sent_back_are_kept_when_they_return() {
+fn requeued_deliveries_are_kept_when_redelivered() {
     let mut bench = ConsumerFixture::consuming(|plan| plan.requeue_every = 2);
     for tag in 1..=2 {
         bench.deliver(tag, false, &body(tag, 16));
@@ -284,7 +284,7 @@ fn a_slow_consumer_acknowledges_one_by_one_and_asks_to_be_woken() {
     bench.deliver(1, false, &body(0, 16));
     bench.deliver(2, false, &body(1, 16));
     assert!(bench.sent().is_empty());
-    assert_eq!(*bench.notes.arrived.lock().unwrap(), [0, 1]);
+    assert_eq!(*bench.observer.arrived.lock().unwrap(), [0, 1]);
     assert_eq!(bench.with_turn(50, Consumer::pump), Some(101));
     assert_eq!(bench.pump(101), [ack(1, false)]);
     assert_eq!(bench.pump(201), [ack(2, false)]);
@@ -321,15 +321,15 @@ fn polling_asks_each_queue_in_turn_and_pauses_after_an_empty_answer() {
 }
 
 #[test]
-fn acks_are_certain_once_the_channel_is_closed_in_peace() {
+fn acks_are_certain_once_the_channel_is_closed_cleanly() {
     let mut bench = ConsumerFixture::consuming(|_| {});
     bench.deliver(1, false, &body(7, 16));
-    bench.orders.consume = Directive::Stop;
+    bench.directives.consume = Directive::Stop;
     bench.pump(2);
-    assert!(bench.notes.settled.lock().unwrap().is_empty());
+    assert!(bench.observer.settled.lock().unwrap().is_empty());
     bench.deliver(2, false, &body(8, 16));
     bench.receive(3, close_ok()).unwrap();
-    assert_eq!(*bench.notes.settled.lock().unwrap(), [7]);
+    assert_eq!(*bench.observer.settled.lock().unwrap(), [7]);
     assert_eq!(bench.kept(), [7], "what came after the close is not kept");
     assert!(bench.consumer.is_done());
 }
@@ -338,15 +338,15 @@ fn acks_are_certain_once_the_channel_is_closed_in_peace() {
 fn acks_of_a_channel_that_was_closed_late_are_not_certain() {
     let mut bench = ConsumerFixture::consuming(|_| {});
     bench.deliver(1, false, &body(7, 16));
-    bench.orders.consume = Directive::Stop;
+    bench.directives.consume = Directive::Stop;
     bench.pump(2);
     bench.receive(2 + PROMPT_CLOSE_NS, close_ok()).unwrap();
-    assert!(bench.notes.settled.lock().unwrap().is_empty());
+    assert!(bench.observer.settled.lock().unwrap().is_empty());
     assert!(bench.consumer.is_done());
 }
 
 #[test]
-fn a_cancelled_consumer_is_a_fault_that_names_it() {
+fn cancelled_consumer_is_an_error_that_names_it() {
     let mut bench = ConsumerFixture::consuming(|_| {});
     let cancel = basic::AMQPMethod::Cancel(basic::Cancel {
         consumer_tag: "0".into(),
@@ -368,7 +368,7 @@ fn acks(bench: &mut ConsumerFixture) -> Vec<(u64, bool)> {
 }
 
 #[test]
-fn every_nth_delivery_is_never_settled_and_no_ack_takes_it_along() {
+fn every_nth_delivery_is_never_settled_even_by_a_multiple_ack() {
     let mut bench = ConsumerFixture::consuming(|plan| (plan.stuck_every, plan.ack_every) = (3, 2));
     for tag in 1..=7 {
         bench.deliver(tag, false, &body(tag, 40));
@@ -387,7 +387,7 @@ fn a_consumer_that_lags_acks_what_is_far_behind_and_the_rest_at_the_end() {
         bench.deliver(tag, false, &body(tag, 40));
     }
     assert_eq!(acks(&mut bench), [(2, true), (4, true)]);
-    bench.orders.consume = Directive::Stop;
+    bench.directives.consume = Directive::Stop;
     bench.with_turn(9, Consumer::pump);
     let sent = bench.sent();
     assert_eq!(sent.first(), Some(&ack(7, true)), "{sent:?}");
@@ -395,7 +395,7 @@ fn a_consumer_that_lags_acks_what_is_far_behind_and_the_rest_at_the_end() {
 }
 
 #[test]
-fn what_goes_round_for_ever_is_sent_back_each_time_it_comes() {
+fn endlessly_requeued_message_is_requeued_on_every_delivery() {
     let change = |plan: &mut ConsumerPlan| (plan.requeue_every, plan.requeue_again) = (1, true);
     let mut bench = ConsumerFixture::consuming(change);
     for (tag, redelivered) in [(1, false), (2, true), (3, true)] {

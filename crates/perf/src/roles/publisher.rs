@@ -165,12 +165,12 @@ impl Publisher {
     }
 
     fn may_publish(&self, turn: &Turn<'_>) -> bool {
-        let answers_have_room = match &self.confirm_mode {
+        let has_capacity = match &self.confirm_mode {
             ConfirmMode::None => true,
             ConfirmMode::Confirms(window) => window.has_capacity(),
             ConfirmMode::Transactions(transaction) => transaction.has_capacity(),
         };
-        answers_have_room
+        has_capacity
             && !self.paused
             && !turn.blocked
             && turn.publishes_left > 0
@@ -324,8 +324,8 @@ impl Publisher {
         if !std::mem::take(&mut self.return_begins) {
             return;
         }
-        let mark = self.next_id.run_id;
-        if let Some(stamp) = Stamp::read(piece).filter(|stamp| stamp.message_id.run_id == mark) {
+        let run_id = self.next_id.run_id;
+        if let Some(stamp) = Stamp::read(piece).filter(|stamp| stamp.message_id.run_id == run_id) {
             self.record.exempt.insert(stamp.message_id.sequence);
         }
     }

@@ -14,20 +14,20 @@ use crate::variation::{KEY_WORD, TRACE_HEADER, Vary, VaryingParts};
 /// A publisher with the state that the driver would provide.
 struct PublisherFixture {
     publisher: Publisher,
-    orders: Directives,
+    directives: Directives,
     blocked: bool,
     tally: ConnectionStats,
     out: Vec<u8>,
 }
 
-fn plan(answers: ConfirmMode) -> PublisherPlan {
+fn plan(confirm_mode: ConfirmMode) -> PublisherPlan {
     PublisherPlan {
         channel: 1,
         producer: 3,
         run_id: RunId::random(&mut Random::seeded(1)),
         first_sequence: 0,
         quota: None,
-        confirm_mode: answers,
+        confirm_mode,
         rate: None,
         rate_offset_ns: 0,
         sizes: SizeGenerator::new("16".parse().unwrap(), Random::seeded(1)),
@@ -44,7 +44,7 @@ impl PublisherFixture {
     fn new(plan: PublisherPlan) -> Self {
         Self {
             publisher: Publisher::new(plan),
-            orders: Directives {
+            directives: Directives {
                 publish: Directive::Go { since_ns: 0 },
                 ..Directives::wait()
             },
@@ -62,7 +62,7 @@ impl PublisherFixture {
     ) -> R {
         let mut turn = Turn {
             now_ns,
-            directives: self.orders,
+            directives: self.directives,
             blocked: self.blocked,
             publishes_left: batch,
             out: &mut self.out,
@@ -129,9 +129,9 @@ fn confirms(window: u32) -> ConfirmMode {
 }
 
 #[test]
-fn nothing_is_published_before_the_order() {
+fn nothing_is_published_before_the_go_directive() {
     let mut bench = PublisherFixture::new(plan(ConfirmMode::None));
-    bench.orders.publish = Directive::Wait;
+    bench.directives.publish = Directive::Wait;
     assert!(bench.pump(1, 10).is_empty());
 }
 
@@ -200,7 +200,7 @@ fn refused_and_unanswered_publishes_need_not_arrive() {
 #[test]
 fn a_returned_message_is_known_by_its_body() {
     let mut bench = PublisherFixture::new(plan(confirms(10)));
-    let mark = bench.publisher.next_id.run_id;
+    let run_id = bench.publisher.next_id.run_id;
     bench.pump(1, 3);
     let returned = BasicReturn {
         reply_code: 312,
@@ -210,7 +210,7 @@ fn a_returned_message_is_known_by_its_body() {
     };
     bench.receive(2, Method::BasicReturn(returned)).unwrap();
     let identity = MessageId {
-        run_id: mark,
+        run_id,
         producer: 3,
         sequence: 1,
     };
@@ -229,7 +229,7 @@ fn a_returned_message_is_known_by_its_body() {
 }
 
 #[test]
-fn a_rate_limit_publishes_on_the_grid_and_says_when_it_goes_on() {
+fn rate_limit_publishes_on_schedule_and_returns_the_next_due_time() {
     let mut bench = PublisherFixture::new(PublisherPlan {
         rate: Some(1_000.0),
         rate_offset_ns: 500_000,
@@ -308,7 +308,7 @@ fn several_targets_are_served_in_turn() {
 }
 
 #[test]
-fn a_confirm_that_was_not_asked_for_is_the_brokers_fault() {
+fn unrequested_confirm_is_a_broker_error() {
     let mut bench = PublisherFixture::new(plan(ConfirmMode::None));
     assert!(matches!(
         bench.receive(1, ack(1, false)),

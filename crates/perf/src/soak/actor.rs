@@ -61,8 +61,8 @@ pub(super) struct SoakTotals {
 
 impl SoakContext {
     pub(super) fn totals(&self) -> SoakTotals {
-        let diary = self.totals.lock().unwrap_or_else(PoisonError::into_inner);
-        diary.clone()
+        let totals = self.totals.lock().unwrap_or_else(PoisonError::into_inner);
+        totals.clone()
     }
 
     fn update_totals(&self, write: impl FnOnce(&mut SoakTotals)) {
@@ -70,13 +70,13 @@ impl SoakContext {
     }
 
     fn record_outage(&self, error: &ClientError) {
-        let complaint = error.to_string();
-        self.update_totals(|diary| {
-            diary.outages += 1;
-            if diary.error_messages.len() < ERROR_MESSAGES_MAX
-                && !diary.error_messages.contains(&complaint)
+        let message = error.to_string();
+        self.update_totals(|totals| {
+            totals.outages += 1;
+            if totals.error_messages.len() < ERROR_MESSAGES_MAX
+                && !totals.error_messages.contains(&message)
             {
-                diary.error_messages.push(complaint);
+                totals.error_messages.push(message);
             }
         });
     }
@@ -102,15 +102,15 @@ impl SessionPlan {
 
 /// Runs publisher sessions until the test is over.
 pub(super) async fn produce(
-    stage: Arc<SoakContext>,
+    context: Arc<SoakContext>,
     producer: u16,
     mut random: Random,
     mut over: watch::Receiver<bool>,
 ) {
-    let queue = stage.queues[usize::from(producer) % stage.queues.len()].clone();
+    let queue = context.queues[usize::from(producer) % context.queues.len()].clone();
     let mut next_sequence = 0;
     while !*over.borrow() && next_sequence < MESSAGES_PER_PRODUCER_MAX {
-        let life = SessionPlan::random(&mut random);
+        let session = SessionPlan::random(&mut random);
         let window = [1, 10, 100, 1_000][random.between(0, 3) as usize];
         let largest = [64, 1_024, BODY_BYTES_MAX][random.between(0, 2) as usize];
         let sizes = crate::body::BodySizes::Range {
@@ -120,32 +120,32 @@ pub(super) async fn produce(
         let plan = |frame_bytes_max| PublisherPlan {
             channel: CHANNEL,
             producer,
-            run_id: stage.run_id,
+            run_id: context.run_id,
             first_sequence: next_sequence,
             quota: Some(MESSAGES_PER_PRODUCER_MAX - next_sequence),
             confirm_mode: ConfirmMode::Confirms(ConfirmWindow::new(window)),
-            rate: Some(stage.rate),
+            rate: Some(context.rate),
             rate_offset_ns: 0,
             sizes: SizeGenerator::new(sizes, Random::seeded(random.next_u64())),
-            filler: stage.filler.clone(),
+            filler: context.filler.clone(),
             targets: vec![(String::new(), queue.clone())],
             mandatory: false,
-            properties: stage.properties.clone(),
+            properties: context.properties.clone(),
             variation: None,
             frame_bytes_max,
         };
         let prepared = async {
-            let mut connection = connect(&stage, usize::from(producer)).await?;
+            let mut connection = connect(&context, usize::from(producer)).await?;
             select_confirms(&mut connection, CHANNEL).await?;
             Ok(connection)
         };
         match prepared.await {
-            Err(error) => pause_after(&stage, &error, &mut over).await,
+            Err(error) => pause_after(&context, &error, &mut over).await,
             Ok(connection) => {
-                stage.oracle.channel_begins(producer, next_sequence);
+                context.oracle.channel_begins(producer, next_sequence);
                 let publisher = Publisher::new(plan(connection.frame_bytes_max));
                 let role = Role::Publisher(Box::new(publisher));
-                let outcome = run_session(&stage, connection, role, life, &mut over).await;
+                let outcome = run_session(&context, connection, role, session, &mut over).await;
                 next_sequence += outcome.stats.counts.published;
             }
         }
@@ -154,54 +154,54 @@ pub(super) async fn produce(
 
 /// Runs consumer sessions until the test is over.
 pub(super) async fn consume(
-    stage: Arc<SoakContext>,
+    context: Arc<SoakContext>,
     number: usize,
     mut random: Random,
     mut over: watch::Receiver<bool>,
 ) {
     while !*over.borrow() {
-        let life = SessionPlan::random(&mut random);
+        let session = SessionPlan::random(&mut random);
         let prefetch = random.between(1, 500);
         let requeue_every = [0, 3, 10][random.between(0, 2) as usize];
         let service_ns = [0, 0, 50_000][random.between(0, 2) as usize];
         // The queue is derived from the consumer's number, so that consumers spread over the
         // queues.
-        let queue = (number as u64 + random.between(0, 1)) % stage.queues.len() as u64;
-        let habits = ConsumerSettings {
+        let queue = (number as u64 + random.between(0, 1)) % context.queues.len() as u64;
+        let settings = ConsumerSettings {
             queue: queue as u32,
             prefetch: prefetch as u16,
             ack_every: random.between(1, prefetch) as u32,
             requeue_every,
             service_ns,
         };
-        match subscribe(&stage, number, habits).await {
-            Err(error) => pause_after(&stage, &error, &mut over).await,
+        match subscribe(&context, number, settings).await {
+            Err(error) => pause_after(&context, &error, &mut over).await,
             Ok((connection, role)) => {
-                run_session(&stage, connection, role, life, &mut over).await;
+                run_session(&context, connection, role, session, &mut over).await;
             }
         }
     }
 }
 
 /// Consumes and acknowledges everything in one queue until the drain is over.
-pub(super) async fn drain(stage: Arc<SoakContext>, queue: u32, mut over: watch::Receiver<bool>) {
-    let habits = ConsumerSettings {
+pub(super) async fn drain(context: Arc<SoakContext>, queue: u32, mut over: watch::Receiver<bool>) {
+    let settings = ConsumerSettings {
         queue,
         prefetch: 200,
         ack_every: 1,
         requeue_every: 0,
         service_ns: 0,
     };
-    let life = SessionPlan {
+    let session = SessionPlan {
         length: Duration::from_secs(24 * 3_600),
         dropped: false,
         write_batch: 1,
     };
     while !*over.borrow() {
-        match subscribe(&stage, queue as usize, habits).await {
-            Err(error) => pause_after(&stage, &error, &mut over).await,
+        match subscribe(&context, queue as usize, settings).await {
+            Err(error) => pause_after(&context, &error, &mut over).await,
             Ok((connection, role)) => {
-                run_session(&stage, connection, role, life, &mut over).await;
+                run_session(&context, connection, role, session, &mut over).await;
             }
         }
     }
@@ -218,42 +218,42 @@ struct ConsumerSettings {
 }
 
 async fn subscribe(
-    stage: &Arc<SoakContext>,
+    context: &Arc<SoakContext>,
     number: usize,
-    habits: ConsumerSettings,
+    settings: ConsumerSettings,
 ) -> Result<(Connection, Role), ClientError> {
-    let mut connection = connect(stage, number).await?;
-    set_prefetch(&mut connection, CHANNEL, habits.prefetch).await?;
-    let name = stage.queues[habits.queue as usize].clone();
+    let mut connection = connect(context, number).await?;
+    set_prefetch(&mut connection, CHANNEL, settings.prefetch).await?;
+    let name = context.queues[settings.queue as usize].clone();
     let consumer = Consumer::new(ConsumerPlan {
         channel: CHANNEL,
-        run_id: stage.run_id,
-        queues: vec![(habits.queue, name)],
+        run_id: context.run_id,
+        queues: vec![(settings.queue, name)],
         mode: ConsumeMode::Push,
         arguments: amqp::Table::new(),
-        ack_every: habits.ack_every,
-        requeue_every: habits.requeue_every,
+        ack_every: settings.ack_every,
+        requeue_every: settings.requeue_every,
         requeue_again: false,
         stuck_every: 0,
         lag: 0,
-        service_ns: habits.service_ns,
-        filler: Some(stage.filler.clone()),
-        observer: Arc::clone(&stage.oracle) as Arc<dyn DeliveryObserver>,
+        service_ns: settings.service_ns,
+        filler: Some(context.filler.clone()),
+        observer: Arc::clone(&context.oracle) as Arc<dyn DeliveryObserver>,
     });
     Ok((connection, Role::Consumer(Box::new(consumer))))
 }
 
-async fn connect(stage: &SoakContext, number: usize) -> Result<Connection, ClientError> {
-    let endpoint = &stage.endpoints[number % stage.endpoints.len()];
-    let mut connection = Connection::open(endpoint, &stage.client).await?;
+async fn connect(context: &SoakContext, number: usize) -> Result<Connection, ClientError> {
+    let endpoint = &context.endpoints[number % context.endpoints.len()];
+    let mut connection = Connection::open(endpoint, &context.client).await?;
     connection.open_channel(CHANNEL).await?;
     Ok(connection)
 }
 
 /// Records a connection error and pauses. The broker may come back, because restarts are part of a
 /// soak test.
-async fn pause_after(stage: &SoakContext, error: &ClientError, over: &mut watch::Receiver<bool>) {
-    stage.record_outage(error);
+async fn pause_after(context: &SoakContext, error: &ClientError, over: &mut watch::Receiver<bool>) {
+    context.record_outage(error);
     wait_until_over(over, RECONNECT_PAUSE).await;
 }
 
@@ -264,22 +264,22 @@ async fn wait_until_over(over: &mut watch::Receiver<bool>, at_most: Duration) {
 
 /// Runs one session until it ends, and records its outcome.
 async fn run_session(
-    stage: &SoakContext,
+    context: &SoakContext,
     connection: Connection,
     role: Role,
-    life: SessionPlan,
+    plan: SessionPlan,
     over: &mut watch::Receiver<bool>,
 ) -> ConnectionOutcome {
-    let going = Directive::Go { since_ns: now_ns() };
-    let (orders, listener) = watch::channel(Directives {
-        publish: going,
-        consume: going,
+    let go = Directive::Go { since_ns: now_ns() };
+    let (directives, listener) = watch::channel(Directives {
+        publish: go,
+        consume: go,
         abandon: false,
     });
     let driver = Driver::new(
         connection,
         vec![role],
-        life.write_batch,
+        plan.write_batch,
         listener,
         ConnectionStats::for_connections(usize::MAX),
         Arc::new(LiveCounts::default()),
@@ -288,43 +288,43 @@ async fn run_session(
     tokio::pin!(driving);
     let ended = tokio::select! {
         outcome = &mut driving => Some(outcome),
-        () = wait_until_over(over, life.length) => None,
+        () = wait_until_over(over, plan.length) => None,
     };
     let outcome = match ended {
         Some(outcome) => outcome,
         None => {
-            orders.send_modify(|orders| {
-                orders.publish = Directive::Stop;
-                orders.consume = Directive::Stop;
-                orders.abandon = life.dropped;
+            directives.send_modify(|directives| {
+                directives.publish = Directive::Stop;
+                directives.consume = Directive::Stop;
+                directives.abandon = plan.dropped;
             });
-            let peace = Duration::from_secs(CLOSE_SECONDS_MAX);
-            match tokio::time::timeout(peace, &mut driving).await {
+            let close_timeout = Duration::from_secs(CLOSE_SECONDS_MAX);
+            match tokio::time::timeout(close_timeout, &mut driving).await {
                 Ok(outcome) => outcome,
                 Err(_elapsed) => {
-                    orders.send_modify(|orders| orders.abandon = true);
+                    directives.send_modify(|directives| directives.abandon = true);
                     driving.await
                 }
             }
         }
     };
-    record_session(stage, &outcome, life);
+    record_session(context, &outcome, plan);
     outcome
 }
 
-fn record_session(stage: &SoakContext, outcome: &ConnectionOutcome, life: SessionPlan) {
+fn record_session(context: &SoakContext, outcome: &ConnectionOutcome, plan: SessionPlan) {
     for record in &outcome.published {
-        stage.oracle.published(record);
+        context.oracle.published(record);
     }
     if let Some(error) = &outcome.error {
-        stage.record_outage(error);
+        context.record_outage(error);
     }
     let unanswered: u64 = outcome.published.iter().map(|its| its.unanswered).sum();
-    stage.update_totals(|diary| {
-        diary.counts.add(&outcome.stats.counts);
-        diary.reordered += outcome.reordered;
-        diary.unanswered += unanswered;
-        diary.sessions += 1;
-        diary.dropped_by_us += u64::from(life.dropped && outcome.error.is_none());
+    context.update_totals(|totals| {
+        totals.counts.add(&outcome.stats.counts);
+        totals.reordered += outcome.reordered;
+        totals.unanswered += unanswered;
+        totals.sessions += 1;
+        totals.dropped_by_us += u64::from(plan.dropped && outcome.error.is_none());
     });
 }

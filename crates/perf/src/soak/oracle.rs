@@ -104,7 +104,7 @@ impl Oracle {
 
     pub(crate) fn findings(&self) -> SoakFindings {
         let violations = lock(&self.violations);
-        let mut judgement = SoakFindings {
+        let mut findings = SoakFindings {
             lost: self.missing(),
             settled_again: violations.settled_again,
             unmarked_again: violations.unmarked_again,
@@ -119,19 +119,19 @@ impl Oracle {
                 let wrong = if known & (CONFIRMED | KEPT) == CONFIRMED {
                     "lost"
                 } else if known & KEPT != 0 && sequence >= account.published {
-                    judgement.invented += 1;
+                    findings.invented += 1;
                     "never published"
                 } else {
                     continue;
                 };
-                if judgement.examples.len() < EXAMPLES_MAX {
-                    judgement
+                if findings.examples.len() < EXAMPLES_MAX {
+                    findings
                         .examples
                         .push(format!("{wrong} {producer}/{sequence}"));
                 }
             }
         }
-        judgement
+        findings
     }
 
     /// Records that a producer's new channel starts at `sequence`. Order is not checked across
@@ -157,11 +157,11 @@ impl Oracle {
 
 impl ProducerHistory {
     fn flags(&mut self, sequence: u64) -> &mut u8 {
-        let place = sequence as usize;
-        if place >= self.flags.len() {
-            self.flags.resize(place + 1, 0);
+        let index = sequence as usize;
+        if index >= self.flags.len() {
+            self.flags.resize(index + 1, 0);
         }
-        &mut self.flags[place]
+        &mut self.flags[index]
     }
 }
 
@@ -169,17 +169,17 @@ impl DeliveryObserver for Oracle {
     fn record_kept(&self, kept: &[Observation]) -> u64 {
         let known = kept
             .iter()
-            .filter_map(|sighting| self.add_flags(sighting, KEPT));
+            .filter_map(|observation| self.add_flags(observation, KEPT));
         known.filter(|before| before & KEPT == 0).count() as u64
     }
 
     fn arrived(&self, delivery: &Observation) {
-        let mark = if delivery.redelivered {
+        let flag = if delivery.redelivered {
             0
         } else {
             DELIVERED_UNFLAGGED
         };
-        if let Some(before) = self.add_flags(delivery, mark) {
+        if let Some(before) = self.add_flags(delivery, flag) {
             self.check_redelivery(delivery, before);
         }
     }
@@ -199,28 +199,28 @@ impl DeliveryObserver for Oracle {
     }
 
     fn settled(&self, kept: &[Observation]) {
-        for sighting in kept {
-            self.add_flags(sighting, SETTLED);
+        for observation in kept {
+            self.add_flags(observation, SETTLED);
         }
     }
 }
 
 impl Oracle {
     /// Adds flags to a message's state and returns its previous state.
-    fn add_flags(&self, sighting: &Observation, news: u8) -> Option<u8> {
+    fn add_flags(&self, observation: &Observation, flags: u8) -> Option<u8> {
         // Such a large number can only come from a corrupted body, which is counted separately.
-        if sighting.sequence >= MESSAGES_PER_PRODUCER_MAX {
+        if observation.sequence >= MESSAGES_PER_PRODUCER_MAX {
             return None;
         }
-        let mut account = self.history(sighting.producer)?;
-        let known = account.flags(sighting.sequence);
-        Some(std::mem::replace(known, *known | news))
+        let mut account = self.history(observation.producer)?;
+        let known = account.flags(observation.sequence);
+        Some(std::mem::replace(known, *known | flags))
     }
 
-    fn check_redelivery(&self, sighting: &Observation, before: u8) {
+    fn check_redelivery(&self, observation: &Observation, before: u8) {
         let wrong = if before & SETTLED != 0 {
             "acknowledged and delivered again"
-        } else if before & DELIVERED_UNFLAGGED != 0 && !sighting.redelivered {
+        } else if before & DELIVERED_UNFLAGGED != 0 && !observation.redelivered {
             "delivered again without the redelivered flag"
         } else {
             return;
@@ -232,7 +232,7 @@ impl Oracle {
             violations.unmarked_again += 1;
         }
         if violations.examples.len() < EXAMPLES_MAX {
-            let (producer, sequence) = (sighting.producer, sighting.sequence);
+            let (producer, sequence) = (observation.producer, observation.sequence);
             let example = format!("{wrong} {producer}/{sequence}");
             violations.examples.push(example);
         }
@@ -261,7 +261,7 @@ mod tests {
         }
     }
 
-    fn sighting(sequence: u64, redelivered: bool) -> Observation {
+    fn observation(sequence: u64, redelivered: bool) -> Observation {
         Observation {
             queue: 0,
             producer: 0,
@@ -271,11 +271,11 @@ mod tests {
     }
 
     #[test]
-    fn order_is_asked_of_one_channel_and_not_from_one_to_the_next() {
+    fn order_is_checked_within_a_channel_and_not_across_channels() {
         let (oracle, mut order) = (Oracle::new(2), crate::verify::OrderCheck::default());
-        oracle.channel_begins(sighting(0, false).producer, 5);
+        oracle.channel_begins(observation(0, false).producer, 5);
         for (sequence, reordered) in [(6, 0), (4, 0), (5, 1)] {
-            order.record(&sighting(sequence, false), &oracle);
+            order.record(&observation(sequence, false), &oracle);
             assert_eq!(order.reordered(), reordered);
         }
     }
@@ -286,7 +286,7 @@ mod tests {
         oracle.published(&record(0, 2, &[]));
         oracle.published(&record(2, 2, &[3]));
         assert_eq!(oracle.missing(), 3);
-        let kept: Vec<Observation> = (0..3).map(|n| sighting(n, false)).collect();
+        let kept: Vec<Observation> = (0..3).map(|n| observation(n, false)).collect();
         assert_eq!(oracle.record_kept(&kept), 3);
         assert_eq!(oracle.findings(), SoakFindings::default());
         assert!(oracle.findings().is_clean());
@@ -296,29 +296,29 @@ mod tests {
     fn a_confirmed_message_that_never_came_is_lost() {
         let oracle = Oracle::new(1);
         oracle.published(&record(0, 3, &[2]));
-        oracle.record_kept(&[sighting(0, false)]);
-        let judgement = oracle.findings();
-        assert_eq!((judgement.lost, judgement.is_clean()), (1, false));
-        assert_eq!(judgement.examples, ["lost 0/1"]);
+        oracle.record_kept(&[observation(0, false)]);
+        let findings = oracle.findings();
+        assert_eq!((findings.lost, findings.is_clean()), (1, false));
+        assert_eq!(findings.examples, ["lost 0/1"]);
     }
 
     #[test]
     fn a_marked_redelivery_is_fine_until_the_ack_was_certain() {
         let oracle = Oracle::new(1);
         oracle.published(&record(0, 1, &[]));
-        oracle.arrived(&sighting(0, false));
-        oracle.record_kept(&[sighting(0, false)]);
-        oracle.arrived(&sighting(0, true));
+        oracle.arrived(&observation(0, false));
+        oracle.record_kept(&[observation(0, false)]);
+        oracle.arrived(&observation(0, true));
         assert!(oracle.findings().is_clean());
-        oracle.settled(&[sighting(0, true)]);
-        oracle.arrived(&sighting(0, true));
+        oracle.settled(&[observation(0, true)]);
+        oracle.arrived(&observation(0, true));
         assert_eq!(oracle.findings().settled_again, 1);
     }
 
     #[test]
-    fn what_two_consumers_had_in_hand_at_once_may_be_kept_by_both_in_any_order() {
+    fn message_unacked_at_two_consumers_may_be_kept_by_both_in_any_order() {
         let oracle = Oracle::new(1);
-        let (first, second) = (sighting(0, false), sighting(0, true));
+        let (first, second) = (observation(0, false), observation(0, true));
         oracle.published(&record(0, 1, &[]));
         oracle.arrived(&first);
         oracle.arrived(&second);
@@ -329,19 +329,19 @@ mod tests {
     }
 
     #[test]
-    fn a_redelivery_without_its_mark_is_a_violation() {
+    fn redelivery_without_the_redelivered_flag_is_a_violation() {
         let oracle = Oracle::new(1);
         oracle.published(&record(0, 1, &[]));
-        oracle.arrived(&sighting(0, false));
-        oracle.arrived(&sighting(0, false));
+        oracle.arrived(&observation(0, false));
+        oracle.arrived(&observation(0, false));
         assert_eq!(oracle.findings().unmarked_again, 1);
     }
 
     #[test]
-    fn what_was_never_published_is_invented() {
+    fn unpublished_message_counts_as_invented() {
         let oracle = Oracle::new(1);
         oracle.published(&record(0, 1, &[]));
-        oracle.record_kept(&[sighting(0, false), sighting(5, false)]);
+        oracle.record_kept(&[observation(0, false), observation(5, false)]);
         assert_eq!(oracle.findings().invented, 1);
     }
 }

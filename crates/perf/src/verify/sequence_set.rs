@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_out_of_all_reason_costs_no_memory() {
+    fn implausibly_high_number_costs_no_memory() {
         let mut seen = SeenSet::default();
         assert_eq!(seen.insert(u64::MAX), InsertOutcome::OutOfRange);
         assert!(seen.words.is_empty());

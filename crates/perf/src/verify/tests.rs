@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn sighting(queue: u32, producer: u16, sequence: u64) -> Observation {
+fn observation(queue: u32, producer: u16, sequence: u64) -> Observation {
     Observation {
         queue,
         producer,
@@ -28,13 +28,13 @@ fn published(count: u64) -> PublishedMessages {
 
 /// Returns the findings for one queue and one producer, after these sequence numbers were consumed.
 fn findings_of(sequences: impl IntoIterator<Item = u64>, published: PublishedMessages) -> Findings {
-    let ledgers = QueueTrackers::new(&[vec![whole(0)]]);
-    let sightings: Vec<Observation> = sequences
+    let trackers = QueueTrackers::new(&[vec![whole(0)]]);
+    let observations: Vec<Observation> = sequences
         .into_iter()
-        .map(|sequence| sighting(0, 0, sequence))
+        .map(|sequence| observation(0, 0, sequence))
         .collect();
-    ledgers.record_kept(&sightings);
-    ledgers.findings(&[published])
+    trackers.record_kept(&observations);
+    trackers.findings(&[published])
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn a_complete_run_has_no_findings() {
 fn a_planted_loss_is_found_and_named() {
     let findings = findings_of((0..500).filter(|n| *n != 77 && *n != 499), published(500));
     assert_eq!(findings.lost, 2);
-    let named = vec![sighting(0, 0, 77), sighting(0, 0, 499)];
+    let named = vec![observation(0, 0, 77), observation(0, 0, 499)];
     assert_eq!(findings.lost_examples, named);
     assert_eq!(findings.duplicated, 0);
 }
@@ -85,39 +85,43 @@ fn a_producer_that_serves_queues_in_turn_is_checked_queue_by_queue() {
         offset,
         stride: 3,
     };
-    let ledgers = QueueTrackers::new(&[vec![share(0)], vec![share(1)], vec![share(2)]]);
-    let fresh = ledgers.record_kept(&[
-        sighting(0, 0, 0),
-        sighting(1, 0, 1),
-        sighting(2, 0, 2),
-        sighting(0, 0, 3),
+    let trackers = QueueTrackers::new(&[vec![share(0)], vec![share(1)], vec![share(2)]]);
+    let fresh = trackers.record_kept(&[
+        observation(0, 0, 0),
+        observation(1, 0, 1),
+        observation(2, 0, 2),
+        observation(0, 0, 3),
     ]);
     assert_eq!(fresh, 4);
-    let findings = ledgers.findings(&[published(5)]);
-    assert_eq!(findings.lost_examples, [sighting(1, 0, 4)]);
+    let findings = trackers.findings(&[published(5)]);
+    assert_eq!(findings.lost_examples, [observation(1, 0, 4)]);
 }
 
 #[test]
-fn messages_in_a_queue_they_were_not_published_to_are_astray() {
+fn messages_in_a_queue_they_were_not_published_to_are_misrouted() {
     let share = |offset| QueueShare {
         producer: 0,
         offset,
         stride: 2,
     };
-    let ledgers = QueueTrackers::new(&[vec![share(0)], vec![share(1)]]);
+    let trackers = QueueTrackers::new(&[vec![share(0)], vec![share(1)]]);
     assert_eq!(
-        ledgers.record_kept(&[sighting(0, 0, 1), sighting(1, 9, 1)]),
+        trackers.record_kept(&[observation(0, 0, 1), observation(1, 9, 1)]),
         0
     );
-    assert_eq!(ledgers.findings(&[published(0)]).misrouted, 2);
+    assert_eq!(trackers.findings(&[published(0)]).misrouted, 2);
 }
 
 #[test]
 fn every_queue_of_a_fan_out_must_see_every_message() {
-    let ledgers = QueueTrackers::new(&[vec![whole(0), whole(1)], vec![whole(0), whole(1)]]);
-    ledgers.record_kept(&[sighting(0, 0, 0), sighting(0, 1, 0), sighting(1, 1, 0)]);
-    let findings = ledgers.findings(&[published(1), published(1)]);
-    assert_eq!(findings.lost_examples, [sighting(1, 0, 0)]);
+    let trackers = QueueTrackers::new(&[vec![whole(0), whole(1)], vec![whole(0), whole(1)]]);
+    trackers.record_kept(&[
+        observation(0, 0, 0),
+        observation(0, 1, 0),
+        observation(1, 1, 0),
+    ]);
+    let findings = trackers.findings(&[published(1), published(1)]);
+    assert_eq!(findings.lost_examples, [observation(1, 0, 0)]);
 }
 
 #[test]
@@ -125,7 +129,7 @@ fn a_planted_reordering_is_found_for_each_message_that_fell_back() {
     let reordered = |sequences: &[u64]| {
         let mut order = OrderCheck::default();
         for sequence in sequences {
-            order.record(&sighting(0, 0, *sequence), &QueueTrackers::new(&[]));
+            order.record(&observation(0, 0, *sequence), &QueueTrackers::new(&[]));
         }
         order.reordered()
     };
@@ -135,11 +139,11 @@ fn a_planted_reordering_is_found_for_each_message_that_fell_back() {
 }
 
 #[test]
-fn order_is_a_matter_of_one_producer_and_one_queue() {
+fn order_is_checked_per_producer_and_queue() {
     let mut order = OrderCheck::default();
     for (queue, producer, sequence) in [(0, 0, 9), (0, 1, 1), (1, 0, 1), (0, 0, 10)] {
         order.record(
-            &sighting(queue, producer, sequence),
+            &observation(queue, producer, sequence),
             &QueueTrackers::new(&[]),
         );
     }

@@ -47,8 +47,8 @@ impl BlockBuffer {
 
     fn buffer(&mut self) -> &mut [u8] {
         let skipped = self.memory.as_ptr().align_offset(HUGE_PAGE_BYTES);
-        let room = self.memory.get_mut(skipped..skipped + WRITE_BYTES_MAX);
-        room.expect("the map is larger by more than is skipped")
+        let aligned = self.memory.get_mut(skipped..skipped + WRITE_BYTES_MAX);
+        aligned.expect("the map is larger by more than is skipped")
     }
 
     /// Buffers as many of the bytes as fit, and returns the rest.

@@ -7,12 +7,12 @@ use crate::damage::FileCheck;
 use crate::error::{Result, StorageError};
 use crate::location::{FileId, StreamId};
 
-/// Passes every readable record to `show`, and records every damaged range.
+/// Passes every readable record to `visit`, and records every damaged range.
 pub(crate) fn walk(
     walk: &mut FileCheck<'_>,
     id: FileId,
     is_newest: bool,
-    mut show: impl FnMut(StreamId, u64, Bytes),
+    mut visit: impl FnMut(StreamId, u64, Bytes),
 ) -> Result<()> {
     match record::decode_file_header(walk.bytes) {
         JournalFileHeader::Valid { file, .. } if file == id => {}
@@ -40,7 +40,7 @@ pub(crate) fn walk(
                 break;
             }
             at += record::record_bytes(u64::from(header.len));
-            show(header.stream, header.index, payload);
+            visit(header.stream, header.index, payload);
             continue;
         }
         let next = next_record(walk.bytes, at + record::ALIGNMENT, id);

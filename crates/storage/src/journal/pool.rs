@@ -154,7 +154,7 @@ impl Pool {
         next: FileId,
         free: Vec<FreeFile>,
         sealed: Vec<SealedFile>,
-        sealed_bell: Arc<Notifier>,
+        notifier: Arc<Notifier>,
     ) -> Result<Self> {
         let used_bytes = sealed.iter().map(|file| file.capacity).sum();
         let pool = Self {
@@ -176,7 +176,7 @@ impl Pool {
                 low_disk: false,
             }),
             space_available: Condvar::new(),
-            notifier: sealed_bell,
+            notifier,
             sync_histogram: SyncHistogram::default(),
         };
         for file in free {
@@ -269,8 +269,8 @@ impl Pool {
     pub(crate) fn oldest_due(&self) -> Option<SealedFile> {
         let files = self.files.lock();
         let sealed_bytes: u64 = files.sealed.iter().map(|file| file.capacity).sum();
-        let lacks_room = files.starved || files.low_disk || files.cap_increments > 0;
-        let is_due = sealed_bytes > self.bytes_kept || lacks_room;
+        let is_short_of_space = files.starved || files.low_disk || files.cap_increments > 0;
+        let is_due = sealed_bytes > self.bytes_kept || is_short_of_space;
         files.sealed.front().filter(|_| is_due).cloned()
     }
 
@@ -312,10 +312,10 @@ impl Pool {
     }
 
     pub(crate) fn end_reservation(&self) {
-        let lent_bytes = std::mem::take(&mut self.files.lock().reserved_bytes);
+        let reserved_bytes = std::mem::take(&mut self.files.lock().reserved_bytes);
         // A starved journal thread notifies the background thread whenever it wakes, and that
         // thread then calls this. Waking it without cause would make both spin.
-        if lent_bytes > 0 {
+        if reserved_bytes > 0 {
             self.space_available.notify_all();
         }
     }
@@ -346,10 +346,10 @@ impl Pool {
         if is_within {
             files.allowed_bytes = 0;
         }
-        let was_beyond = files.cap_increments > 0;
+        let was_over_cap = files.cap_increments > 0;
         // Flushing is making progress again, so the backoff is reset.
-        files.cap_increments = u32::from(was_beyond && !is_within);
-        was_beyond && is_within
+        files.cap_increments = u32::from(was_over_cap && !is_within);
+        was_over_cap && is_within
     }
 
     /// Returns whether the journal is starved or disk space is low.
@@ -379,9 +379,9 @@ impl Pool {
     /// Turns a dead segment that was an adopted journal file into a free file. Returns false if
     /// that is not possible; the caller must then remove it.
     pub(crate) fn recycle_segment(&self, segment: &Path) -> Result<bool> {
-        let has_room =
+        let has_capacity =
             |files: &PoolState| files.can_keep_free_file(self.file_bytes, self.bytes_max);
-        if !has_room(&self.files.lock()) {
+        if !has_capacity(&self.files.lock()) {
             return Ok(false);
         }
         let file = match self.disk.open(segment) {
@@ -400,8 +400,8 @@ impl Pool {
         }
         let path = free_path(&self.dir, id);
         // A restored directory can have a journal file and its segment as two separate files.
-        let twins = [&path, &used_path(&self.dir, id)];
-        if twins.iter().any(|twin| self.disk.open(twin).is_ok()) {
+        let names = [&path, &used_path(&self.dir, id)];
+        if names.iter().any(|name| self.disk.open(name).is_ok()) {
             return Ok(false);
         }
         self.disk.rename(segment, &path).during("rename", segment)?;
@@ -416,8 +416,8 @@ impl Pool {
     }
 
     fn keep_or_remove(&self, files: &mut PoolState, file: FreeFile) -> Result<()> {
-        let has_room = files.can_keep_free_file(self.file_bytes, self.bytes_max);
-        if !has_room || file.bytes > self.file_bytes {
+        let has_capacity = files.can_keep_free_file(self.file_bytes, self.bytes_max);
+        if !has_capacity || file.bytes > self.file_bytes {
             return self.remove(file);
         }
         files.free.push(file);
@@ -431,13 +431,13 @@ impl Pool {
 
     /// Sets whether disk space is low. While it is, no free files are kept and sealed files are
     /// flushed without delay.
-    pub(crate) fn set_low_disk(&self, frugal: bool) -> Result<()> {
+    pub(crate) fn set_low_disk(&self, is_low: bool) -> Result<()> {
         let mut files = self.files.lock();
-        files.low_disk = frugal;
-        if frugal {
+        files.low_disk = is_low;
+        if is_low {
             self.notifier.notify();
         }
-        while let Some(free) = files.free.pop_if(|_| frugal) {
+        while let Some(free) = files.free.pop_if(|_| is_low) {
             self.remove(free)?;
         }
         Ok(())
@@ -534,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn room_that_is_lent_is_taken_from_free_files() {
+    fn reserved_space_is_taken_from_free_files() {
         let dir = tempfile::tempdir().expect("a folder");
         let pool = pool(dir.path(), &[1, 2, 3]);
         assert_eq!(pool.status().free_bytes, 3 * FILE_BYTES);
@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_at_its_cap_gets_no_file_while_room_is_lent() {
+    fn full_journal_waits_while_compaction_reserves_space() {
         let dir = tempfile::tempdir().expect("a folder");
         let pool = pool(dir.path(), &[]);
         for _ in 0..2 {

@@ -155,7 +155,7 @@ mod tests {
     };
 
     #[test]
-    fn a_record_header_comes_back_as_it_went() {
+    fn record_header_round_trips() {
         for header in [
             HEADER,
             RecordHeader {
@@ -171,14 +171,14 @@ mod tests {
     }
 
     #[test]
-    fn a_header_of_another_generation_is_none_of_ours() {
+    fn header_of_another_generation_is_rejected() {
         let mut bytes = Vec::new();
         encode_record_header(&mut bytes, FileId(9), &HEADER);
         assert_eq!(decode_record_header(&bytes, FileId(10)), None);
     }
 
     #[test]
-    fn every_flipped_bit_of_a_header_is_seen() {
+    fn every_flipped_bit_of_a_header_is_detected() {
         let mut bytes = Vec::new();
         encode_record_header(&mut bytes, FileId(9), &HEADER);
         let file_header = encode_file_header(FileId(9), 1 << 26);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_told_from_damage() {
+    fn newer_format_is_distinguished_from_damage() {
         let mut header = encode_file_header(FileId(1), 4096);
         header[8] = 2;
         let crc = crc32c::crc32c(&header[..32]);

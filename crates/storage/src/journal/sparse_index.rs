@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_begins_at_a_record_near_by_however_many_there_are() {
+    fn sparse_index_finds_a_nearby_record_at_any_record_count() {
         let mut sparse_index = SparseIndex::default();
         (40..1_000_000)
             .step_by(48)

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sync_counts_in_the_first_class_that_is_long_enough() {
+    fn sync_is_counted_in_the_first_histogram_bucket_that_fits() {
         let clock = SyncHistogram::default();
         for us in [100, 101, 2_000_000] {
             clock.record(Duration::from_micros(us));

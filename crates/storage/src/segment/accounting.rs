@@ -52,7 +52,7 @@ impl StoreAccounting {
 
     /// Sets the contents of a loaded segment. All its items count as live until they are released.
     pub(super) fn set_loaded(&mut self, segment: u32, found: SegmentSummary) {
-        let census = SegmentCounters {
+        let counters = SegmentCounters {
             loaded: true,
             has_unreadable_item: false,
             is_pending_delete: false,
@@ -65,59 +65,59 @@ impl StoreAccounting {
             },
             file_bytes: found.file_bytes,
         };
-        self.live_frame_bytes += census.live_frame_bytes();
-        self.file_bytes += census.file_bytes;
-        let earlier = self.segments.insert(segment, census);
+        self.live_frame_bytes += counters.live_frame_bytes();
+        self.file_bytes += counters.file_bytes;
+        let earlier = self.segments.insert(segment, counters);
         self.forget(earlier);
     }
 
-    fn forget(&mut self, census: Option<SegmentCounters>) {
-        let Some(census) = census else { return };
-        self.live_frame_bytes -= census.live_frame_bytes();
-        self.file_bytes -= census.file_bytes;
-        if census.is_pending_delete {
-            self.pending_delete_bytes -= census.file_bytes;
+    fn forget(&mut self, counters: Option<SegmentCounters>) {
+        let Some(counters) = counters else { return };
+        self.live_frame_bytes -= counters.live_frame_bytes();
+        self.file_bytes -= counters.file_bytes;
+        if counters.is_pending_delete {
+            self.pending_delete_bytes -= counters.file_bytes;
         }
     }
 
     pub(super) fn add_item(&mut self, segment: u32, item_bytes: u64, frame_bytes: u64) {
-        let census = self.segments.entry(segment).or_default();
-        if std::mem::take(&mut census.is_pending_delete) {
-            self.pending_delete_bytes -= census.file_bytes;
+        let counters = self.segments.entry(segment).or_default();
+        if std::mem::take(&mut counters.is_pending_delete) {
+            self.pending_delete_bytes -= counters.file_bytes;
         }
-        census.loaded = true;
-        census.live_items += 1;
-        census.live_bytes += item_bytes;
-        census.item_bytes += item_bytes;
-        census.file_bytes += frame_bytes;
+        counters.loaded = true;
+        counters.live_items += 1;
+        counters.live_bytes += item_bytes;
+        counters.item_bytes += item_bytes;
+        counters.file_bytes += frame_bytes;
         self.live_frame_bytes += item_bytes + format::ITEM_HEADER_BYTES;
         self.file_bytes += frame_bytes;
     }
 
     /// Counts an item as dead. Returns whether it was the last live item of its segment.
     pub(super) fn release_item(&mut self, segment: u32, item_bytes: u64) -> bool {
-        let Some(census) = self
+        let Some(counters) = self
             .segments
             .get_mut(&segment)
-            .filter(|census| census.live_items > 0)
+            .filter(|counters| counters.live_items > 0)
         else {
             // The item was settled during a move, in a dropped store whose items are all released.
             tracing::debug!(segment, "released an item that was not live");
             return false;
         };
-        let before = census.live_frame_bytes();
-        census.live_items -= 1;
-        census.live_bytes = census.live_bytes.saturating_sub(item_bytes);
-        self.live_frame_bytes -= before - census.live_frame_bytes();
-        census.live_items == 0
+        let before = counters.live_frame_bytes();
+        counters.live_items -= 1;
+        counters.live_bytes = counters.live_bytes.saturating_sub(item_bytes);
+        self.live_frame_bytes -= before - counters.live_frame_bytes();
+        counters.live_items == 0
     }
 
     /// Counts all items as dead. Returns all segments.
     pub(super) fn release_all(&mut self) -> Vec<u32> {
-        for census in self.segments.values_mut() {
-            census.loaded = true;
-            census.live_items = 0;
-            census.live_bytes = 0;
+        for counters in self.segments.values_mut() {
+            counters.loaded = true;
+            counters.live_items = 0;
+            counters.live_bytes = 0;
         }
         self.live_frame_bytes = 0;
         self.segments.keys().copied().collect()
@@ -125,16 +125,16 @@ impl StoreAccounting {
 
     /// Counts all items of the segment as dead, whether or not they were released.
     pub(super) fn release_segment(&mut self, segment: u32) {
-        if let Some(census) = self.segments.get_mut(&segment) {
-            self.live_frame_bytes -= census.live_frame_bytes();
-            (census.live_items, census.live_bytes) = (0, 0);
+        if let Some(counters) = self.segments.get_mut(&segment) {
+            self.live_frame_bytes -= counters.live_frame_bytes();
+            (counters.live_items, counters.live_bytes) = (0, 0);
         }
     }
 
     /// Excludes the segment from compaction. It stays until all its items are dead.
     pub(super) fn mark_unreadable(&mut self, segment: u32) {
-        if let Some(census) = self.segments.get_mut(&segment) {
-            census.has_unreadable_item = true;
+        if let Some(counters) = self.segments.get_mut(&segment) {
+            counters.has_unreadable_item = true;
         }
     }
 
@@ -145,49 +145,53 @@ impl StoreAccounting {
 
     /// Returns the segment with the smallest live fraction, if that is less than half.
     pub(super) fn emptiest_segment(&self) -> Option<u32> {
-        let half_dead = self.segments.iter().filter(|(_, census)| {
-            census.loaded
-                && !census.has_unreadable_item
-                && !census.is_pending_delete
-                && 2 * census.live_frame_bytes() < census.file_bytes
+        let half_dead = self.segments.iter().filter(|(_, counters)| {
+            counters.loaded
+                && !counters.has_unreadable_item
+                && !counters.is_pending_delete
+                && 2 * counters.live_frame_bytes() < counters.file_bytes
         });
-        let per_mille =
-            |census: &SegmentCounters| census.live_frame_bytes() * 1000 / census.file_bytes.max(1);
+        let per_mille = |counters: &SegmentCounters| {
+            counters.live_frame_bytes() * 1000 / counters.file_bytes.max(1)
+        };
         half_dead
-            .min_by_key(|(_, census)| per_mille(census))
+            .min_by_key(|(_, counters)| per_mille(counters))
             .map(|(segment, _)| *segment)
     }
 
     /// Returns the usage of each segment.
     pub(super) fn usage_by_segment(&self) -> Vec<SegmentUsage> {
-        let usage = self.segments.iter().map(|(segment, census)| SegmentUsage {
-            segment: *segment,
-            live_items: census.live_items,
-            live_bytes: census.live_bytes,
-            dead_bytes: census.item_bytes - census.live_bytes,
-            file_bytes: census.file_bytes,
-        });
+        let usage = self
+            .segments
+            .iter()
+            .map(|(segment, counters)| SegmentUsage {
+                segment: *segment,
+                live_items: counters.live_items,
+                live_bytes: counters.live_bytes,
+                dead_bytes: counters.item_bytes - counters.live_bytes,
+                file_bytes: counters.file_bytes,
+            });
         usage.collect()
     }
 
     pub(super) fn is_adopted(&self, segment: u32) -> bool {
-        let census = self.segments.get(&segment);
-        census.is_some_and(|census| census.is_adopted)
+        let counters = self.segments.get(&segment);
+        counters.is_some_and(|counters| counters.is_adopted)
     }
 
     pub(super) fn is_dead(&self, segment: u32) -> bool {
         self.segments
             .get(&segment)
-            .is_some_and(|census| census.loaded && census.live_items == 0)
+            .is_some_and(|counters| counters.loaded && counters.live_items == 0)
     }
 
     /// Marks a dead segment as a pending delete. Returns false if it is not dead or was marked
     /// before. Appending an item clears the mark.
     pub(super) fn mark_pending_delete(&mut self, segment: u32) -> bool {
         let is_due = self.is_dead(segment) && !self.is_pending_delete(segment);
-        if let Some(census) = self.segments.get_mut(&segment).filter(|_| is_due) {
-            census.is_pending_delete = true;
-            self.pending_delete_bytes += census.file_bytes;
+        if let Some(counters) = self.segments.get_mut(&segment).filter(|_| is_due) {
+            counters.is_pending_delete = true;
+            self.pending_delete_bytes += counters.file_bytes;
         }
         is_due
     }
@@ -195,7 +199,7 @@ impl StoreAccounting {
     pub(super) fn is_pending_delete(&self, segment: u32) -> bool {
         self.segments
             .get(&segment)
-            .is_some_and(|census| census.is_pending_delete)
+            .is_some_and(|counters| counters.is_pending_delete)
     }
 
     pub(super) fn remove(&mut self, segment: u32) {
@@ -220,18 +224,21 @@ impl StoreAccounting {
     }
 
     pub(super) fn unloaded(&self) -> Vec<u32> {
-        let unknown = self.segments.iter().filter(|(_, census)| !census.loaded);
+        let unknown = self
+            .segments
+            .iter()
+            .filter(|(_, counters)| !counters.loaded);
         unknown.map(|(segment, _)| *segment).collect()
     }
 
     pub(super) fn usage(&self) -> StoreUsage {
         let mut usage = StoreUsage::default();
-        for census in self.segments.values() {
+        for counters in self.segments.values() {
             usage.segments += 1;
-            usage.live_items += census.live_items;
-            usage.live_bytes += census.live_bytes;
-            usage.dead_bytes += census.item_bytes - census.live_bytes;
-            usage.file_bytes += census.file_bytes;
+            usage.live_items += counters.live_items;
+            usage.live_bytes += counters.live_bytes;
+            usage.dead_bytes += counters.item_bytes - counters.live_bytes;
+            usage.file_bytes += counters.file_bytes;
         }
         usage
     }

@@ -11,15 +11,15 @@ use crate::error::{Result, StorageError};
 use crate::journal::record;
 use crate::location::FileId;
 
-/// Passes every readable item to `show`, and records every damaged range.
+/// Passes every readable item to `visit`, and records every damaged range.
 pub(crate) fn walk(
     walk: &mut FileCheck<'_>,
     key: SegmentKey,
     may_be_torn: bool,
-    mut show: impl FnMut(u64, u64, Bytes),
+    mut visit: impl FnMut(u64, u64, Bytes),
 ) -> Result<()> {
     if let Some(adopted) = AdoptedHeader::find(walk.bytes, key) {
-        adopted.walk(walk, show);
+        adopted.walk(walk, visit);
         return Ok(());
     }
     let end = items_end(walk.bytes);
@@ -45,7 +45,7 @@ pub(crate) fn walk(
     while at < end {
         if let Some((header, bytes)) = item_at(walk.bytes, at) {
             at += format::item_frame_bytes(u64::from(header.len));
-            show(header.id, header.attributes, bytes);
+            visit(header.id, header.attributes, bytes);
             continue;
         }
         let next = next_item(walk.bytes, at + format::ALIGNMENT, end);
@@ -109,8 +109,8 @@ impl AdoptedHeader {
         )
     }
 
-    /// Passes the items in undamaged records to `show`.
-    fn walk(&self, walk: &mut FileCheck<'_>, mut show: impl FnMut(u64, u64, Bytes)) {
+    /// Passes the items in undamaged records to `visit`.
+    fn walk(&self, walk: &mut FileCheck<'_>, mut visit: impl FnMut(u64, u64, Bytes)) {
         let bytes = walk.bytes;
         let table = self.header + format::FILE_HEADER_BYTES as usize;
         let mut fields = bytes.get(table..).unwrap_or_default();
@@ -127,7 +127,7 @@ impl AdoptedHeader {
         for entry in entries {
             let item = entry.offset as usize..entry.offset as usize + entry.len as usize;
             if records::contain(&found.intact, &item) {
-                show(entry.id, entry.attributes, bytes.slice(item));
+                visit(entry.id, entry.attributes, bytes.slice(item));
             } else if item.start >= damaged_until {
                 let damage = found.damage_around(item.start);
                 damaged_until = damage.end.min(self.header);

@@ -74,7 +74,7 @@ mod tests {
     };
 
     #[test]
-    fn what_one_segment_remembers_another_cannot_until_it_is_given_back() {
+    fn footer_cache_budget_is_shared_between_segments_until_released() {
         let budget = Arc::new(AtomicU64::new(2 * RESERVED_AT_ONCE));
         let mut first = FooterCache::new(&budget);
         for _ in 0..=RESERVED_AT_ONCE {

@@ -18,8 +18,8 @@ impl SegmentStore {
         let mut sources = Vec::new();
         if let Some(held) = self.store(store) {
             let mut writer = held.writer.lock();
-            let unsurveyed = held.accounting.lock().unloaded();
-            for segment in unsurveyed {
+            let unloaded = held.accounting.lock().unloaded();
+            for segment in unloaded {
                 self.load_segment((store, segment), &held, &mut writer)?;
             }
             for segment in held.accounting.lock().segments() {

@@ -197,8 +197,8 @@ impl SegmentFile {
                 .step_by(step)
             {
                 let header = format::decode_item_header(bytes);
-                let vouching = header.filter(|header| u64::from(header.synced) > offset);
-                if let Some(header) = vouching {
+                let synced_later = header.filter(|header| u64::from(header.synced) > offset);
+                if let Some(header) = synced_later {
                     let frame = format::item_frame_bytes(u64::from(header.len));
                     if format::item_range(&self.read(at, frame)?).is_some() {
                         return Err(self.damage(offset, what));

@@ -104,16 +104,16 @@ mod tests {
     }
 
     #[test]
-    fn undamaged_neighbours_are_one_range_and_a_cut_record_is_told() {
+    fn adjacent_intact_records_form_one_range_and_truncation_is_reported() {
         let bytes = records(&[10, 20, 30]);
         let second_end = 40 + 16 + 40 + 20;
         let third = second_end + 4 + 40;
-        let stretch = RecordRanges::scan(&bytes[..third + 5], FILE);
+        let truncated = RecordRanges::scan(&bytes[..third + 5], FILE);
         assert_eq!(
-            (stretch.intact.len(), &stretch.intact[0]),
+            (truncated.intact.len(), &truncated.intact[0]),
             (1, &(40..second_end))
         );
-        assert_eq!(stretch.truncated, Some(third..third + 30));
+        assert_eq!(truncated.truncated, Some(third..third + 30));
     }
 
     #[test]
@@ -121,8 +121,8 @@ mod tests {
         for damaged in [56 + 3, 56 + 40 + 3] {
             let mut bytes = records(&[10, 20, 30]);
             bytes[damaged] ^= 1;
-            let stretch = RecordRanges::scan(&bytes, FILE);
-            assert_eq!(stretch.intact, [40..50, 160..190], "byte {damaged}");
+            let truncated = RecordRanges::scan(&bytes, FILE);
+            assert_eq!(truncated.intact, [40..50, 160..190], "byte {damaged}");
         }
     }
 }

@@ -18,8 +18,8 @@ impl SegmentStore {
         let mut account = held.accounting.lock();
         let emptied = dead
             .iter()
-            .filter(|place| account.release_item(place.segment, place.len.into()));
-        let emptied: Vec<SegmentKey> = emptied.map(|place| (store, place.segment)).collect();
+            .filter(|location| account.release_item(location.segment, location.len.into()));
+        let emptied: Vec<SegmentKey> = emptied.map(|location| (store, location.segment)).collect();
         self.queue_compaction_if_needed(store, &mut account);
         drop(account);
         self.queue_removal(emptied);
@@ -90,12 +90,12 @@ impl SegmentStore {
             return Ok(());
         };
         let mut writer = held.writer.lock();
-        let (is_condemned, is_adopted) = {
+        let (is_pending_delete, is_adopted) = {
             let account = held.accounting.lock();
             (account.is_pending_delete(key.1), account.is_adopted(key.1))
         };
         // The open segment may have received new items since it was marked.
-        if !is_condemned {
+        if !is_pending_delete {
             return Ok(());
         }
         // While the writer lock is held, no other thread can list the segment again.
@@ -103,8 +103,8 @@ impl SegmentStore {
         writer.forget(key.1);
         self.files.forget(key);
         let path = self.files.path(key);
-        let heir = journal.filter(|_| is_adopted);
-        if !heir.map_or(Ok(false), |journal| journal.recycle_segment(&path))? {
+        let recycler = journal.filter(|_| is_adopted);
+        if !recycler.map_or(Ok(false), |journal| journal.recycle_segment(&path))? {
             match self.files.disk().remove_gradually(&path, is_urgent) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 removed => removed.during("remove", &path)?,
@@ -135,7 +135,7 @@ mod tests {
     use crate::segment::Item;
 
     #[test]
-    fn nobody_who_releases_waits_for_the_removal_of_other_segments() -> Result<()> {
+    fn release_does_not_wait_for_the_removal_of_other_segments() -> Result<()> {
         let dir = tempfile::tempdir().expect("a folder");
         let (disk, options) = (Arc::new(RealDisk), Options::default());
         let segments = SegmentStore::open(
@@ -152,9 +152,9 @@ mod tests {
             attributes: 0,
             parts: &[&body],
         };
-        let places = segments.append(store, &[item])?;
+        let locations = segments.append(store, &[item])?;
         segments.sync(&[store])?;
-        segments.release(store, &places);
+        segments.release(store, &locations);
         let was_locked = Cell::new(None);
         segments.remove(segments.take_dead()[0], None, &|| {
             was_locked.set(Some(

@@ -61,7 +61,7 @@ fn stop(running: Running) -> SimulatedDisk {
 }
 
 #[test]
-fn what_lives_in_it_is_not_written_again_and_is_read_back_after_a_restart() {
+fn adopted_file_is_not_rewritten_and_is_read_after_a_restart() {
     let running = with_an_adopted_file();
     assert_eq!(running.disk.links(), 1);
     assert_eq!(running.shelf.in_segments(), 30);
@@ -88,7 +88,7 @@ fn what_lives_in_it_is_not_written_again_and_is_read_back_after_a_restart() {
 }
 
 #[test]
-fn a_file_that_several_stores_share_is_copied_and_what_others_have_in_an_adopted_one_too() {
+fn shared_file_and_items_of_other_stores_in_an_adopted_file_are_copied() {
     let mut running = start(&SimulatedDisk::default());
     let stores = [STORE, StoreId(2), StoreId(3)];
     running.append(
@@ -113,7 +113,7 @@ fn a_file_that_several_stores_share_is_copied_and_what_others_have_in_an_adopted
 }
 
 #[test]
-fn the_number_of_a_journal_file_is_never_given_out_again_although_no_name_tells_of_it() {
+fn number_of_an_adopted_journal_file_is_never_reused() {
     let mut running = start(&stop(with_an_adopted_file()));
     running.append(&[put(STORE, 31)]);
     wait_until("it is applied", || running.shelf.applied_index() == 11);
@@ -126,7 +126,7 @@ fn the_number_of_a_journal_file_is_never_given_out_again_although_no_name_tells_
 }
 
 #[test]
-fn it_goes_with_its_last_item() {
+fn adopted_file_is_deleted_with_its_last_item() {
     let mut running = with_an_adopted_file();
     running.append(&settle(1..=30));
     wait_until("it is a file of the journal again", || {
@@ -137,7 +137,7 @@ fn it_goes_with_its_last_item() {
 }
 
 #[test]
-fn it_is_compacted_when_less_than_half_of_it_lives() {
+fn adopted_file_is_compacted_when_less_than_half_is_live() {
     let mut running = with_an_adopted_file();
     let is_stuck = |id: &u64| id.is_multiple_of(5);
     running.append(&settle((1..=30).filter(|id| !is_stuck(id))));
@@ -202,7 +202,7 @@ fn the_disk_never_holds_more_than_its_bound_while_kept_files_are_compacted() {
 }
 
 #[test]
-fn where_files_have_one_name_only_the_items_are_copied() {
+fn items_are_copied_without_hard_link_support() {
     let disk = SimulatedDisk::default();
     disk.refuse_links();
     let mut running = start(&disk);
@@ -220,12 +220,12 @@ fn a_damaged_record_is_an_error_with_file_and_offset_and_the_others_are_read() {
     let running = with_an_adopted_file();
     let segments = running.storage.segments();
     let items = segments.recover(STORE).unwrap().map(Result::unwrap);
-    let places: Vec<_> = items.map(|item| (item.id, item.location)).collect();
+    let locations: Vec<_> = items.map(|item| (item.id, item.location)).collect();
     // The second record holds the items 4 to 6.
-    let damaged = places[4].1.offset as usize + 3;
+    let damaged = locations[4].1.offset as usize + 3;
     running.disk.damage(ADOPTED, |bytes| bytes[damaged] ^= 1);
-    for (id, place) in &places {
-        let read = segments.read(STORE, place);
+    for (id, location) in &locations {
+        let read = segments.read(STORE, location);
         if !(4..=6).contains(id) {
             assert_eq!(read.unwrap(), body(*id));
             continue;
@@ -233,7 +233,7 @@ fn a_damaged_record_is_an_error_with_file_and_offset_and_the_others_are_read() {
         match read.unwrap_err() {
             StorageError::Corrupt { path, offset, .. } => {
                 assert!(path.ends_with(ADOPTED), "{path:?}");
-                assert_eq!(offset, u64::from(place.offset));
+                assert_eq!(offset, u64::from(location.offset));
             }
             other => panic!("{other}"),
         }
@@ -255,7 +255,7 @@ fn checked(disk: &SimulatedDisk) -> (Vec<u64>, Vec<u64>) {
 }
 
 #[test]
-fn a_check_shows_its_items_past_damaged_records_and_a_damaged_footer() {
+fn check_reports_adopted_items_past_damaged_records_and_a_damaged_footer() {
     let disk = stop(with_an_adopted_file());
     let all: Vec<u64> = (1..=30).collect();
     assert_eq!(checked(&disk), (all.clone(), vec![]));
@@ -288,7 +288,7 @@ fn a_footer_that_is_damaged_ends_the_start_with_an_error() {
 }
 
 #[test]
-fn killed_at_any_step_nothing_is_lost_and_no_segment_is_written_over() {
+fn crash_at_any_step_of_adoption_loses_nothing_and_overwrites_no_segment() {
     let mut running = start(&SimulatedDisk::default());
     running.append(&(1..=30).map(|id| put(STORE, id)).collect::<Vec<_>>());
     wait_until("all is applied", || running.shelf.applied_index() == 1);

@@ -71,7 +71,7 @@ fn checked(disk: &SimulatedDisk) -> (DirectoryReport, Vec<u64>, Vec<u64>) {
 }
 
 #[test]
-fn an_undamaged_directory_is_shown_whole() {
+fn check_reports_all_data_of_an_undamaged_directory() {
     let (checked, items, records) = checked(&disk());
     assert_eq!(checked.damage, []);
     assert_eq!(
@@ -83,7 +83,7 @@ fn an_undamaged_directory_is_shown_whole() {
 }
 
 #[test]
-fn what_lies_before_and_behind_the_damage_is_shown() {
+fn check_reports_data_before_and_after_damage() {
     let disk = disk();
     let frame = 136;
     disk.damage(SEGMENT, |bytes| bytes[32 + 4 * frame + 50] ^= 4);
@@ -91,12 +91,12 @@ fn what_lies_before_and_behind_the_damage_is_shown() {
     let (checked, items, records) = checked(&disk);
     assert_eq!(items, (1..=20).filter(|id| *id != 5).collect::<Vec<_>>());
     assert_eq!(records, [3, 4]);
-    let places: Vec<_> = checked
+    let locations: Vec<_> = checked
         .damage
         .iter()
         .map(|damage| (damage.path.to_str().unwrap(), damage.offset))
         .collect();
-    assert_eq!(places, [(SEGMENT, 32 + 4 * frame as u64), (JOURNAL, 40)]);
+    assert_eq!(locations, [(SEGMENT, 32 + 4 * frame as u64), (JOURNAL, 40)]);
     assert_eq!(checked.damage[0].until, 32 + 5 * frame as u64);
 }
 
@@ -120,7 +120,7 @@ fn damaged_headers_and_states_hide_nothing_else() {
 }
 
 #[test]
-fn without_the_saved_states_everything_else_is_shown_and_they_are_missed() {
+fn check_reports_missing_checkpoints_and_all_other_data() {
     let disk = disk();
     disk.remove(Path::new("/data/checkpoints")).unwrap();
     let (checked, items, records) = checked(&disk);
@@ -224,7 +224,7 @@ fn one_copy_of_the_manifest_is_enough_and_the_loss_of_both_is_reported() {
 }
 
 #[test]
-fn what_a_repair_gives_up_is_renamed_and_not_deleted() {
+fn repair_renames_discarded_files_instead_of_deleting_them() {
     let disk = disk();
     let contents = [JOURNAL, SEGMENT].map(|path| disk.content(path));
     let repair = Repair {

@@ -42,7 +42,7 @@ fn covered(storage: &Storage, store: u64) -> Option<u64> {
 }
 
 #[test]
-fn the_last_state_of_each_store_comes_back() {
+fn latest_checkpoint_of_each_store_is_recovered() {
     let disk = SimulatedDisk::default();
     let storage = try_open(&disk).unwrap();
     put(&storage, &[(1, 10), (2, 10)]);
@@ -117,7 +117,7 @@ fn the_file_is_rewritten_when_most_of_it_is_dead() {
 }
 
 #[test]
-fn a_blob_of_many_mebibytes_comes_back() {
+fn checkpoint_of_many_mebibytes_is_recovered() {
     let disk = SimulatedDisk::default();
     let storage = try_open(&disk).unwrap();
     let large: Vec<u8> = (0..9_u32 << 20)

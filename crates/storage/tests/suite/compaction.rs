@@ -115,8 +115,8 @@ fn a_damaged_item_keeps_its_segment_and_the_others_are_moved() {
             .map(Result::unwrap)
             .filter(|item| item.id == id)
             .collect();
-        let place = found.last().unwrap().location;
-        running.storage.segments().read(STORE, &place)
+        let location = found.last().unwrap().location;
+        running.storage.segments().read(STORE, &location)
     };
     assert!(read(50).is_ok() && read(140).is_ok());
     let error = read(1).unwrap_err();
@@ -128,7 +128,7 @@ fn a_damaged_item_keeps_its_segment_and_the_others_are_moved() {
 }
 
 #[test]
-fn a_store_is_paged_out_behind_what_it_may_keep_and_survives() {
+fn store_is_paged_out_beyond_its_memory_limit_and_survives() {
     let mut running = Running::start_with(options(), SimulatedDisk::default());
     running.append(&(1..=100).map(put).collect::<Vec<_>>());
     running.append(&[put_in(StoreId(2), 1)]);
@@ -151,7 +151,7 @@ fn a_store_is_paged_out_behind_what_it_may_keep_and_survives() {
 }
 
 #[test]
-fn dead_segments_stay_until_the_ends_of_their_items_are_committed() {
+fn dead_segments_stay_until_the_removals_of_their_items_are_committed() {
     let mut running = Running::start_with(options(), SimulatedDisk::default());
     running.append(&Vec::from_iter((1..=400).map(put)));
     running.flush();
@@ -252,13 +252,13 @@ fn transient_items_are_paged_out_without_a_sync_compacted_and_gone_after_a_resta
         .drain(..)
         .partition(|(id, _)| id.is_multiple_of(100));
     owner.paged.lock().extend(kept);
-    let places: Vec<Location> = ended.into_iter().map(|(_, place)| place).collect();
-    storage.paged().release(STORE, &places);
+    let locations: Vec<Location> = ended.into_iter().map(|(_, location)| location).collect();
+    storage.paged().release(STORE, &locations);
     wait_until("the rest is compacted", || {
         disk.total_bytes("segment") as u64 <= 2 * options().segment_bytes
     });
-    for (id, place) in owner.paged.lock().iter() {
-        assert_eq!(storage.paged().read(STORE, place).unwrap(), body(*id));
+    for (id, location) in owner.paged.lock().iter() {
+        assert_eq!(storage.paged().read(STORE, location).unwrap(), body(*id));
     }
     storage.shutdown().unwrap();
     drop(storage);

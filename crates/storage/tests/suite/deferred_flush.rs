@@ -61,7 +61,7 @@ impl Node {
 }
 
 #[test]
-fn what_dies_while_its_file_is_kept_is_never_copied() {
+fn items_removed_while_their_file_is_kept_are_never_copied() {
     let node = start(128 << 10);
     // 100 items of 1,000 bytes are less than the two files that are kept.
     node.pass_through(1_000, 100);
@@ -74,7 +74,7 @@ fn what_dies_while_its_file_is_kept_is_never_copied() {
 }
 
 #[test]
-fn what_lives_longer_is_copied_and_kept() {
+fn items_that_outlive_their_journal_file_are_copied() {
     let node = start(128 << 10);
     node.pass_through(1_000, 400);
     wait_until("files are flushed", || node.shelf.in_segments() >= 100);
@@ -97,7 +97,7 @@ fn a_full_file_at_the_end_of_a_backlog_is_a_segment_at_once() {
 }
 
 #[test]
-fn on_a_disk_that_is_short_of_room_no_full_file_is_kept() {
+fn no_full_file_is_kept_on_low_disk_space() {
     let node = start(1 << 20);
     node.pass_through(200, 1);
     assert!(node.journal.status().used_bytes > 64 << 10);
@@ -110,7 +110,7 @@ fn on_a_disk_that_is_short_of_room_no_full_file_is_kept() {
 }
 
 #[test]
-fn a_journal_that_may_keep_all_its_files_still_gets_room() {
+fn journal_that_may_keep_all_its_files_still_accepts_appends() {
     let node = start(1 << 20);
     node.pass_through(1_000, 100);
     assert!(node.shelf.released().len() >= 10);

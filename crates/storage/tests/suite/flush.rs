@@ -171,7 +171,7 @@ impl Owner for Forgetful {
 /// An owner with one file's worth of items, all of which are settled while they are being moved.
 #[derive(Default)]
 struct Fickle {
-    asked: Mutex<Vec<&'static str>>,
+    calls: Mutex<Vec<&'static str>>,
     ready: AtomicBool,
     gone: bool,
     moved: Mutex<Vec<Location>>,
@@ -180,11 +180,11 @@ struct Fickle {
 impl Owner for Fickle {
     fn applied(&self, _: FileId, last: &[(StreamId, u64)]) -> bool {
         assert_eq!(last, [(STREAM, 3)]);
-        self.asked.lock().push("applied");
+        self.calls.lock().push("applied");
         self.ready.load(Ordering::Acquire)
     }
     fn touched(&self, _file: FileId) -> Vec<StoreId> {
-        self.asked.lock().push("touched");
+        self.calls.lock().push("touched");
         vec![STORE]
     }
     fn live_items(&self, _: StoreId, _: FileId, from: u64, out: &mut Vec<LiveItem>) {
@@ -198,10 +198,10 @@ impl Owner for Fickle {
         }
     }
     fn relocated(&self, _: Tier, _: StoreId, moved: &[(u64, Location)]) -> Vec<Location> {
-        self.asked.lock().push("relocated");
-        let places: Vec<Location> = moved.iter().map(|(_, location)| *location).collect();
-        self.moved.lock().extend(places.clone());
-        if self.gone { Vec::new() } else { places }
+        self.calls.lock().push("relocated");
+        let locations: Vec<Location> = moved.iter().map(|(_, location)| *location).collect();
+        self.moved.lock().extend(locations.clone());
+        if self.gone { Vec::new() } else { locations }
     }
     fn retain_live(&self, _: Tier, _: StoreId, _: &mut Vec<(u64, Location)>) {}
     fn first_pageable_id(&self, _: StoreId, _: u64) -> u64 {
@@ -209,12 +209,12 @@ impl Owner for Fickle {
     }
     fn pageable(&self, _: Tier, _: StoreId, _: u64, _: &mut Vec<LiveItem>) {}
     fn checkpoint(&self, _: StoreId, out: &mut Vec<u8>) -> Option<u64> {
-        self.asked.lock().push("checkpoint");
+        self.calls.lock().push("checkpoint");
         out.extend_from_slice(b"state");
         (!self.gone).then_some(3)
     }
     fn released(&self, _file: FileId) {
-        self.asked.lock().push("released");
+        self.calls.lock().push("released");
     }
 }
 
@@ -237,14 +237,14 @@ fn flush_one_file(owner: &Arc<Fickle>) -> (SimulatedDisk, Storage) {
     }
     wait_until("the records are durable", || journal.waiting_bytes() == 0);
     journal.seal();
-    wait_until("the owner is asked", || owner.asked.lock().len() > 2);
+    wait_until("the owner is asked", || owner.calls.lock().len() > 2);
     assert!(
-        owner.asked.lock().iter().all(|asked| *asked == "applied"),
+        owner.calls.lock().iter().all(|calls| *calls == "applied"),
         "not looked at before"
     );
     owner.ready.store(true, Ordering::Release);
     wait_until("the file is released", || {
-        owner.asked.lock().last() == Some(&"released")
+        owner.calls.lock().last() == Some(&"released")
     });
     (disk, storage)
 }
@@ -253,9 +253,9 @@ fn flush_one_file(owner: &Arc<Fickle>) -> (SimulatedDisk, Storage) {
 fn items_that_are_settled_while_they_are_moved_leave_nothing_behind() {
     let owner = Arc::new(Fickle::default());
     let (disk, storage) = flush_one_file(&owner);
-    let mut asked = owner.asked.lock().clone();
-    asked.retain(|asked| *asked != "applied");
-    assert_eq!(asked, ["touched", "relocated", "checkpoint", "released"]);
+    let mut calls = owner.calls.lock().clone();
+    calls.retain(|calls| *calls != "applied");
+    assert_eq!(calls, ["touched", "relocated", "checkpoint", "released"]);
     wait_until("the segment is removed", || {
         !disk.names().iter().any(|name| name.ends_with(".segment"))
     });
@@ -285,7 +285,7 @@ fn a_store_that_is_gone_at_its_checkpoint_is_dropped() {
 }
 
 #[test]
-fn indexes_that_a_checkpoint_covers_are_never_given_out_again() {
+fn indexes_that_a_checkpoint_covers_are_never_reused() {
     let disk = SimulatedDisk::default();
     let options = Options::default();
     let open =
@@ -353,7 +353,7 @@ fn a_failed_sync_of_a_segment_stops_the_journal_and_the_file_stays() {
 }
 
 #[test]
-fn an_owner_that_panics_stops_the_journal_and_says_so() {
+fn owner_panic_stops_the_journal_with_a_reason() {
     struct Broken;
     impl Owner for Broken {
         fn applied(&self, _: FileId, _: &[(StreamId, u64)]) -> bool {

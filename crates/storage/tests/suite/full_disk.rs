@@ -29,7 +29,7 @@ fn put(id: u64) -> Vec<Command> {
 }
 
 #[test]
-fn appends_flushes_and_checkpoints_wait_while_the_disk_is_full_and_then_go_on() {
+fn appends_flushes_and_checkpoints_wait_while_the_disk_is_full_and_then_resume() {
     let disk = SimulatedDisk::default();
     let (storage, recovery) =
         Storage::open_on(Arc::new(disk.clone()), Path::new("/data"), options()).unwrap();
@@ -66,7 +66,7 @@ fn appends_flushes_and_checkpoints_wait_while_the_disk_is_full_and_then_go_on() 
 }
 
 #[test]
-fn a_journal_that_waits_for_room_ends_when_it_is_shut_down_and_says_why() {
+fn shutdown_ends_a_wait_for_disk_space_with_a_reason() {
     let disk = SimulatedDisk::default();
     let (storage, recovery) =
         Storage::open_on(Arc::new(disk.clone()), Path::new("/data"), options()).unwrap();
@@ -91,7 +91,7 @@ fn a_full_disk_at_the_start_is_an_error_that_names_the_file() {
 }
 
 #[test]
-fn without_room_to_spare_no_journal_file_is_kept_for_recycling() {
+fn no_journal_file_is_kept_for_recycling_on_low_disk_space() {
     let disk = SimulatedDisk::default();
     let (storage, recovery) =
         Storage::open_on(Arc::new(disk.clone()), Path::new("/data"), options()).unwrap();

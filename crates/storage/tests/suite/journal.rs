@@ -72,7 +72,7 @@ fn killed(disk: &SimulatedDisk, at: usize) -> SimulatedDisk {
 }
 
 #[test]
-fn records_of_all_streams_come_back_in_the_order_of_appending() {
+fn records_of_all_streams_are_replayed_in_append_order() {
     let disk = SimulatedDisk::default();
     let (storage, journal, sink) = start(&disk);
     let mut sent = Vec::new();
@@ -125,7 +125,7 @@ fn a_marker_keeps_its_place_and_needs_no_sync_of_its_own() {
 }
 
 #[test]
-fn positions_say_where_the_payload_lies() {
+fn position_points_to_the_payload() {
     let disk = SimulatedDisk::default();
     let (storage, journal, sink) = start(&disk);
     append_synced(&journal, &sink, 1, 5);
@@ -193,7 +193,7 @@ fn damage_before_a_later_record_names_file_and_offset() {
 }
 
 #[test]
-fn damage_of_the_last_record_is_seen_after_a_clean_stop() {
+fn damage_of_the_last_record_is_detected_after_a_clean_stop() {
     let disk = SimulatedDisk::default();
     let (storage, journal, sink) = start(&disk);
     append_synced(&journal, &sink, 1, 2);
@@ -225,7 +225,7 @@ fn damage_of_the_last_record_of_an_older_file_is_no_torn_tail() {
 }
 
 #[test]
-fn records_of_a_former_life_of_the_file_are_not_taken_for_live() {
+fn stale_records_of_a_recycled_file_are_not_replayed() {
     let disk = SimulatedDisk::default();
     let (storage, journal, sink) = start(&disk);
     append_synced(&journal, &sink, 1, 200);
@@ -331,7 +331,7 @@ fn a_record_larger_than_a_file_gets_a_file_of_its_own_size() {
 }
 
 #[test]
-fn without_room_records_wait_in_memory_and_callers_can_see_it() {
+fn full_journal_keeps_records_in_memory_and_reports_no_capacity() {
     let disk = SimulatedDisk::default();
     let tight = Options {
         waiting_bytes_high: 10_000,

@@ -45,8 +45,8 @@ fn append(
             attributes: id * 3,
             parts: &parts,
         };
-        let places = segments.append(store, &[item]).unwrap();
-        moved.push((id, places[0]));
+        let locations = segments.append(store, &[item]).unwrap();
+        moved.push((id, locations[0]));
     }
     segments.sync(&[store]).unwrap();
     moved
@@ -121,7 +121,7 @@ fn an_open_segment_is_continued_after_a_restart() {
 }
 
 #[test]
-fn a_run_serves_the_neighbours_without_another_read() {
+fn adjacent_items_are_served_by_one_read() {
     let disk = SimulatedDisk::default();
     let storage = open(&disk);
     let moved = append(storage.segments(), STORE, 1..12);
@@ -204,7 +204,7 @@ fn a_lost_footer_is_read_from_the_items() {
 }
 
 #[test]
-fn a_segment_goes_when_nothing_in_it_lives_and_not_before() {
+fn segment_is_deleted_only_when_it_has_no_live_item() {
     let disk = SimulatedDisk::default();
     let (storage, recovery) =
         Storage::open_on(Arc::new(disk.clone()), Path::new("/data"), options()).unwrap();
@@ -256,9 +256,9 @@ fn an_item_larger_than_a_segment_has_one_of_its_own() {
         attributes: 9,
         parts: &[&large],
     };
-    let place = storage.segments().append(STORE, &[item]).unwrap()[0];
+    let location = storage.segments().append(STORE, &[item]).unwrap()[0];
     append(storage.segments(), STORE, 4..6);
-    assert_eq!(storage.segments().read(STORE, &place).unwrap(), large);
+    assert_eq!(storage.segments().read(STORE, &location).unwrap(), large);
     drop(storage);
     let storage = open(&disk);
     let ids: Vec<u64> = found(storage.segments(), STORE)
@@ -269,7 +269,7 @@ fn an_item_larger_than_a_segment_has_one_of_its_own() {
 }
 
 #[test]
-fn what_was_synced_survives_a_power_cut() {
+fn synced_items_survive_a_power_cut() {
     let disk = SimulatedDisk::default();
     let storage = open(&disk);
     let kept = append(storage.segments(), STORE, 1..40);

@@ -15,7 +15,7 @@ fn parse(flags: &str) -> Result<LoadOptions, clap::Error> {
     Flags::try_parse_from(words).map(|flags| flags.load)
 }
 
-fn fault(flags: &str) -> OptionError {
+fn error(flags: &str) -> OptionError {
     parse(flags).unwrap().check().unwrap_err()
 }
 
@@ -56,37 +56,37 @@ fn numbered_queues_take_their_number_from_the_pattern() {
 }
 
 #[test]
-fn what_cannot_be_carried_out_is_refused() {
-    assert_eq!(fault("--rate 0"), OptionError::NotPositive("rate"));
-    assert_eq!(fault("--rate nan"), OptionError::NotPositive("rate"));
-    assert_eq!(fault("--messages 0"), OptionError::NotPositive("messages"));
+fn impossible_loads_are_refused() {
+    assert_eq!(error("--rate 0"), OptionError::NotPositive("rate"));
+    assert_eq!(error("--rate nan"), OptionError::NotPositive("rate"));
+    assert_eq!(error("--messages 0"), OptionError::NotPositive("messages"));
     assert_eq!(
-        fault("--producers 0 --consumers 0"),
+        error("--producers 0 --consumers 0"),
         OptionError::NothingToDo
     );
     assert_eq!(
-        fault("--confirm-window 5 --tx 5"),
+        error("--confirm-window 5 --tx 5"),
         OptionError::ConfirmsAndTransactions
     );
     assert_eq!(
-        fault("--ack-every 20 --prefetch 10"),
+        error("--ack-every 20 --prefetch 10"),
         OptionError::AckBeyondPrefetch {
             ack_every: 20,
             prefetch: 10
         }
     );
-    assert_eq!(fault("--verify --size 7"), OptionError::TooSmallToVerify);
+    assert_eq!(error("--verify --size 7"), OptionError::TooSmallToVerify);
     assert_eq!(
-        fault("--verify --producers 0"),
+        error("--verify --producers 0"),
         OptionError::NothingToVerify
     );
-    assert_eq!(fault("--producers 20000"), OptionError::TooManyProducers);
+    assert_eq!(error("--producers 20000"), OptionError::TooManyProducers);
     assert_eq!(
-        fault("--queue-type classic --queue-args {\"x-queue-type\":\"quorum\"}"),
+        error("--queue-type classic --queue-args {\"x-queue-type\":\"quorum\"}"),
         OptionError::TwoQueueTypes
     );
     assert_eq!(
-        fault("--consume-after 9 --messages 5"),
+        error("--consume-after 9 --messages 5"),
         OptionError::ConsumeNever {
             after: 9,
             messages: 5
@@ -94,7 +94,7 @@ fn what_cannot_be_carried_out_is_refused() {
     );
     let name = "n".repeat(256);
     assert_eq!(
-        fault(&format!("--queue {name}")),
+        error(&format!("--queue {name}")),
         OptionError::NameTooLong(name)
     );
 }
@@ -116,13 +116,13 @@ fn ill_formed_values_are_refused_with_the_flags_name() {
 }
 
 #[test]
-fn messages_that_are_held_back_need_acks_and_room() {
+fn held_messages_need_acks_and_enough_prefetch() {
     assert!(matches!(
-        fault("--lag 1000"),
+        error("--lag 1000"),
         OptionError::LagBeyondPrefetch { lag: 1_000, .. }
     ));
     assert_eq!(
-        fault("--lag 10 --ack-every 0 --prefetch 0"),
+        error("--lag 10 --ack-every 0 --prefetch 0"),
         OptionError::HeldWithoutAcks
     );
     let load = parse("--lag 10 --stuck-every 5 --prefetch 0").unwrap();
@@ -131,24 +131,24 @@ fn messages_that_are_held_back_need_acks_and_room() {
 
 #[test]
 fn variations_that_cannot_be_routed_or_sent_are_refused() {
-    assert_eq!(fault("--vary key"), OptionError::VariedKeyUnroutable);
+    assert_eq!(error("--vary key"), OptionError::VariedKeyUnroutable);
     assert_eq!(
-        fault("--exchange x --exchange-type fanout --key-per-queue"),
+        error("--exchange x --exchange-type fanout --key-per-queue"),
         OptionError::KeyPerQueueType
     );
     assert_eq!(
-        fault("--exchange x --key-per-queue --queues 2000 --producers 501"),
+        error("--exchange x --key-per-queue --queues 2000 --producers 501"),
         OptionError::TooManyRoutes
     );
     assert_eq!(
-        fault("--vary trace,message-id --property message-id=a"),
+        error("--vary trace,message-id --property message-id=a"),
         OptionError::VariedAndFixed("message-id")
     );
     assert_eq!(
-        fault("--vary trace --headers {\"traceparent\":1}"),
+        error("--vary trace --headers {\"traceparent\":1}"),
         OptionError::VariedAndFixed("traceparent")
     );
     let key = "k".repeat(240);
     let flags = format!("--exchange x --exchange-type topic --vary key --routing-key {key}");
-    assert!(matches!(fault(&flags), OptionError::NameTooLong(_)));
+    assert!(matches!(error(&flags), OptionError::NameTooLong(_)));
 }
