@@ -1,5 +1,5 @@
 //! Bootstrap: decides what a member with an empty log may do. Such a member is *blank*. Either its
-//! group is new, or it has lost its disk, and it cannot tell which without calls the others.
+//! group is new, or it has lost its disk, and it cannot tell which without asking the others.
 //!
 //! # A member that lost its disk
 //!
