@@ -48,6 +48,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::encoding;
 use super::replica::Replica;
 use super::types::{LogId, Raft, TypeConfig, Vote};
 use crate::group::NodeId;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::bootstrap::Bootstrap;
+use super::encoding;
 use super::replica::Replica;
 use super::types::LogId;
 use super::validation;
