@@ -17,11 +17,12 @@ use openraft::{Config, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOErr
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::forwarding::PendingProposal;
 use super::log::RaftLog;
 use super::network::Network;
-use super::pending::{PendingProposal, ProposalOutcome, Proposer};
-use super::shared::GroupState;
-use super::snapshot_receive::Spool;
+use super::pending::{ProposalOutcome, Proposer};
+use super::shared::{AppliedSender, GroupState, MachineRole};
+use super::spool::Spool;
 use super::types::{
     Command, Entry, LogId, Raft, SnapshotContent, SnapshotMeta, SnapshotSource, StorageError,
     StoredMembership, TypeConfig,
@@ -35,9 +36,6 @@ const LOCAL_WRITE_POLL: Duration = Duration::from_millis(1);
 /// How long a member waits while `StateMachine::awaits_dependencies` is true.
 const DEPENDENCIES_TIMEOUT: Duration = Duration::from_secs(5);
 const DEPENDENCIES_POLL: Duration = Duration::from_millis(5);
-
-/// Publishes the last applied entry.
-pub(super) type AppliedSender = watch::Sender<Option<LogId>>;
 
 /// The state machine that openraft drives. It tracks the last applied entry and the membership.
 pub(super) struct Adapter {
@@ -72,27 +70,19 @@ pub(super) trait Applier: SnapshotSource {
     fn set_applied_index(&self, index: u64);
 }
 
-/// The role that the state machine was last given.
-#[derive(Debug, Default)]
-pub(super) struct MachineRole {
-    pub(super) leading: bool,
-    /// The latest term in which this node was the leader and an entry of that term was applied.
-    pub(super) own_term: u64,
-}
-
 impl<M: SnapshotMachine> GroupState<M> {
     /// Brings the state machine's role in line with Raft's. It becomes the leader once an entry of
     /// this leader's term is applied, because then all earlier entries are. It steps down when the
     /// lease expires, because another leader may have been elected.
-    pub(super) fn update_machine_role(&self, standing: &mut MachineRole) {
-        let leads = self.leading_term() == Some(standing.own_term) && self.has_lease();
-        if leads == standing.leading || leads && !self.machine.is_ready_to_lead() {
+    pub(super) fn update_machine_role(&self, role: &mut MachineRole) {
+        let leads = self.replica.leading_term() == Some(role.own_term) && self.replica.has_lease();
+        if leads == role.leading || leads && !self.machine.is_ready_to_lead() {
             return;
         }
-        standing.leading = leads;
+        role.leading = leads;
         if !leads {
             // If it leads again in this term, the cause is a fault and not the transfer.
-            self.transfer_permit.expire(standing.own_term);
+            self.transfer.permit().expire(role.own_term);
         }
         // Set first, so that any thread that sees `leading` as false also sees this.
         self.stepping_down.store(!leads, Ordering::Release);
@@ -110,20 +100,20 @@ impl<M: SnapshotMachine> GroupState<M> {
         command: Option<Command>,
         applied: &watch::Sender<Option<LogId>>,
     ) {
-        let mut standing = self.machine_role.lock();
-        if NodeId(id.leader_id.node_id) == self.links.node() {
-            standing.own_term = id.leader_id.term;
+        let mut role = self.machine_role.lock();
+        if NodeId(id.leader_id.node_id) == self.replica.node() {
+            role.own_term = id.leader_id.term;
         }
-        self.update_machine_role(&mut standing);
-        let mut source = None;
+        self.update_machine_role(&mut role);
+        let mut proposer = None;
         if let Some(command) = command {
-            source = take_source::<M>(&command);
-            self.apply_batch(id, command, &standing, &mut source);
+            proposer = take_proposer::<M>(&command);
+            self.apply_batch(id, command, &role, &mut proposer);
         }
-        drop(standing);
+        drop(role);
         applied.send_replace(Some(id));
         self.set_applied_index(id.index + 1);
-        if let Some(Proposer::Local { .. }) = source {
+        if let Some(Proposer::Local { .. }) = proposer {
             self.in_flight.fetch_sub(1, Ordering::AcqRel);
             self.notify_observer();
         }
@@ -133,23 +123,23 @@ impl<M: SnapshotMachine> GroupState<M> {
         &self,
         log_id: LogId,
         command: Command,
-        standing: &MachineRole,
-        source: &mut Option<Proposer<M::Context>>,
+        role: &MachineRole,
+        proposer: &mut Option<Proposer<M::Context>>,
     ) {
-        let contexts = match source {
+        let contexts = match proposer {
             Some(Proposer::Local { contexts, .. }) => std::mem::take(contexts),
             _ => Vec::new(),
         };
         let entry = CommittedEntry {
             index: log_id.index + 1,
             payload: command.payload,
-            at: self.log.position(log_id.index),
-            leading: standing.leading && log_id.leader_id.term == standing.own_term,
-            forwarded: matches!(source, Some(Proposer::Remote { .. })),
+            at: self.replica.log.position(log_id.index),
+            leading: role.leading && log_id.leader_id.term == role.own_term,
+            forwarded: matches!(proposer, Some(Proposer::Remote { .. })),
         };
-        let answer = self.machine.apply(entry, contexts);
-        if let Some(Proposer::Remote { node, number }) = source {
-            let outcome = ProposalOutcome::Committed(answer);
+        let result = self.machine.apply(entry, contexts);
+        if let Some(Proposer::Remote { node, number }) = proposer {
+            let outcome = ProposalOutcome::Committed(result);
             self.send_outcome(*node, *number, &outcome);
         }
     }
@@ -157,21 +147,24 @@ impl<M: SnapshotMachine> GroupState<M> {
 
 impl<M: SnapshotMachine> Applier for GroupState<M> {
     fn log(&self) -> &RaftLog {
-        &self.log
+        &self.replica.log
     }
 
     fn checkpointed(&self) -> (Option<LogId>, StoredMembership) {
-        self.log.covered(self.covered.load(Ordering::Acquire))
+        self.replica
+            .log
+            .covered(self.replica.covered.load(Ordering::Acquire))
     }
 
     fn awaits_dependencies(&self) -> bool {
         self.machine
-            .awaits_dependencies(self.leading_term().is_some())
+            .awaits_dependencies(self.replica.leading_term().is_some())
     }
 
     fn apply(&self, id: LogId, command: Option<Command>, applied: &watch::Sender<Option<LogId>>) {
         let mut command = command;
-        self.links
+        self.replica
+            .links
             .run_turn(&mut || self.apply_entry(id, command.take(), applied));
     }
 
@@ -181,7 +174,7 @@ impl<M: SnapshotMachine> Applier for GroupState<M> {
     }
 
     fn set_applied_index(&self, index: u64) {
-        self.applied_index.store(index, Ordering::Release);
+        self.replica.applied_index.store(index, Ordering::Release);
     }
 }
 
@@ -266,7 +259,7 @@ impl Adapter {
     }
 }
 
-fn take_source<M: SnapshotMachine>(command: &Command) -> Option<Proposer<M::Context>> {
+fn take_proposer<M: SnapshotMachine>(command: &Command) -> Option<Proposer<M::Context>> {
     let proposal = command.proposal.as_deref()?;
     proposal.downcast_ref::<PendingProposal<M>>()?.take()
 }
@@ -304,7 +297,7 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         self.await_dependencies().await;
         for entry in entries {
             let is_batch = matches!(entry.payload, EntryPayload::Normal(_));
@@ -312,9 +305,9 @@ impl RaftStateMachine<TypeConfig> for Adapter {
                 self.await_local_write(entry.log_id.index).await;
             }
             self.apply_entry(entry);
-            answers.push(());
+            results.push(());
         }
-        Ok(answers)
+        Ok(results)
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -332,19 +325,23 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         meta: &SnapshotMeta,
         snapshot: Box<SnapshotContent>,
     ) -> Result<(), StorageError> {
-        let fault = |why: String| {
+        let storage_error = |why: String| {
             let error = std::io::Error::other(why);
             StorageError::from(StorageIOError::write_snapshot(None, &error))
         };
         let (Some(log_id), SnapshotContent::Received(chunks)) = (meta.last_log_id, *snapshot)
         else {
-            return Err(fault("a snapshot arrived without its state".to_owned()));
+            return Err(storage_error(
+                "a snapshot arrived without its state".to_owned(),
+            ));
         };
         let group = Arc::clone(&self.group);
         let index = log_id.index + 1;
         let installing = tokio::task::spawn_blocking(move || group.install(index, chunks));
-        let installed = installing.await.map_err(|error| fault(error.to_string()))?;
-        installed.map_err(fault)?;
+        let installed = installing
+            .await
+            .map_err(|error| storage_error(error.to_string()))?;
+        installed.map_err(storage_error)?;
         let membership = meta.last_membership.clone();
         self.group
             .log()

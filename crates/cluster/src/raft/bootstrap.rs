@@ -49,11 +49,10 @@ use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::encoding;
-use super::shared::GroupState;
+use super::replica::Replica;
 use super::types::{LogId, Raft, TypeConfig, Vote};
 use crate::group::NodeId;
 use crate::links::{Frame, LinkFrameKind};
-use crate::machine::SnapshotMachine;
 
 /// The first byte of a probe from a blank member; one that is catching up sends an empty probe. The
 /// sender's incarnation follows, except from older releases.
@@ -78,7 +77,7 @@ pub struct InitialMemberFlag(Arc<SetOnce<bool>>);
 
 /// A member's last entry and vote, as it reports them to a probe.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct LogSummary {
+struct LogSummary {
     #[serde(with = "encoding")]
     last: Option<LogId>,
     #[serde(with = "encoding")]
@@ -90,9 +89,9 @@ impl LogSummary {
     /// blank nevertheless, it has lost its disk.
     fn shows_history_of(&self, node: NodeId) -> bool {
         // Entry 0 is the initial membership. Entry 1 exists only once a leader was elected.
-        let at_work = self.last.is_some_and(|last| last.index > 0);
+        let has_had_leader = self.last.is_some_and(|last| last.index > 0);
         let candidate = self.vote.and_then(|vote| vote.leader_id().voted_for());
-        at_work || candidate == Some(node.0)
+        has_had_leader || candidate == Some(node.0)
     }
 }
 
@@ -110,13 +109,13 @@ struct ProbeReply {
 /// Returns whether the nodes that did not reply are no longer members: every reply lists the
 /// members, and each of those has replied or is the asker. No leader can be elected without one of
 /// them.
-fn all_members_replied(answers: &[ProbeReply], asker: NodeId) -> bool {
-    let is_there =
-        |node: &u64| *node == asker.0 || answers.iter().any(|answer| answer.from.0 == *node);
-    let agrees = |answer: &ProbeReply| {
-        answer.members.contains(&answer.from.0) && answer.members.iter().all(is_there)
+fn all_members_replied(replies: &[ProbeReply], sender: NodeId) -> bool {
+    let has_replied =
+        |node: &u64| *node == sender.0 || replies.iter().any(|reply| reply.from.0 == *node);
+    let agrees = |reply: &ProbeReply| {
+        reply.members.contains(&reply.from.0) && reply.members.iter().all(has_replied)
     };
-    !answers.is_empty() && answers.iter().all(agrees)
+    !replies.is_empty() && replies.iter().all(agrees)
 }
 
 /// Returns whether any vote is for a later leader that a log ending at `last` does not know, even
@@ -170,75 +169,44 @@ impl CatchUpTarget {
     }
 }
 
-pub(super) struct Bootstrap {
-    catch_up: CatchUpTarget,
-    participation: AtomicU8,
-    since: Instant,
-    /// The initial members from the configuration, because an empty log names none.
-    configured_members: BTreeSet<NodeId>,
-    /// The leader that this member may follow while it is behind, because no member knew a later
-    /// one.
-    approved_leader: Mutex<Option<Vote>>,
+/// What this member knows of its own incarnation and those of the others.
+struct Incarnations {
     /// Distinguishes this start from an earlier one whose disk was lost.
-    incarnation: u64,
+    own: u64,
     /// The members that were seen blank, with their incarnations.
     blank: Mutex<BTreeMap<NodeId, u64>>,
     /// The incarnations with which the group was initialized, by this member or by the one that it
     /// learned them from.
-    initial_incarnations: OnceLock<BTreeMap<NodeId, u64>>,
-    pub(super) initial_member: InitialMemberFlag,
-    /// Whether this member must no longer initialize the group with the configured members.
-    pub(super) is_stopped: AtomicBool,
+    initial: OnceLock<BTreeMap<NodeId, u64>>,
 }
 
-impl Bootstrap {
-    pub(super) fn new(remembers_nothing: bool, behind: bool, told_members: &[NodeId]) -> Self {
-        let part = match (behind, remembers_nothing) {
-            (true, _) => Participation::Behind,
-            (false, true) => Participation::Probing,
-            (false, false) => Participation::Full,
-        };
+impl Incarnations {
+    fn new() -> Self {
         Self {
-            participation: AtomicU8::new(part as u8),
-            since: Instant::now(),
-            catch_up: CatchUpTarget::default(),
-            configured_members: told_members.iter().copied().collect(),
-            approved_leader: Mutex::default(),
-            incarnation: rand::random_range(UNKNOWN_INCARNATION + 1..=u64::MAX),
+            own: rand::random_range(UNKNOWN_INCARNATION + 1..=u64::MAX),
             blank: Mutex::default(),
-            initial_incarnations: OnceLock::new(),
-            is_stopped: AtomicBool::new(false),
-            initial_member: InitialMemberFlag(Arc::new(SetOnce::new_with(
-                (part != Participation::Probing).then_some(part == Participation::Full),
-            ))),
+            initial: OnceLock::new(),
         }
-    }
-
-    pub(super) fn may_vote(&self) -> bool {
-        self.participation.load(Ordering::Acquire) == Participation::Full as u8
     }
 
     /// Records a probe from another member, and returns the incarnation data for the reply.
-    fn handle_probe(&self, from: NodeId, question: &[u8]) -> IncarnationInfo {
-        let asker = decode_blank_probe(question);
-        if let Some(life) = asker {
-            self.record_blank(from, life);
+    fn handle_probe(&self, from: NodeId, probe: &[u8]) -> IncarnationInfo {
+        let sender = decode_blank_probe(probe);
+        if let Some(incarnation) = sender {
+            self.record_blank(from, incarnation);
         }
-        let known = self
-            .initial_incarnations
-            .get()
-            .and_then(|company| company.get(&from));
+        let known = self.initial.get().and_then(|initial| initial.get(&from));
         IncarnationInfo {
-            incarnation: self.incarnation,
+            incarnation: self.own,
             initialized_with_sender: known
-                .is_some_and(|known| *known != UNKNOWN_INCARNATION && asker == Some(*known)),
+                .is_some_and(|known| *known != UNKNOWN_INCARNATION && sender == Some(*known)),
         }
     }
 
-    fn record_blank(&self, node: NodeId, life: u64) {
+    fn record_blank(&self, node: NodeId, incarnation: u64) {
         let mut blank = self.blank.lock();
-        let known = blank.entry(node).or_insert(life);
-        if *known != life {
+        let known = blank.entry(node).or_insert(incarnation);
+        if *known != incarnation {
             // It may have initialized the group in one incarnation and forgotten that in the other.
             *known = UNKNOWN_INCARNATION;
         }
@@ -251,9 +219,68 @@ impl Bootstrap {
         let mut missing = others.clone();
         missing.retain(|node| !blank.contains_key(node));
         if missing.is_empty() {
-            self.initial_incarnations.get_or_init(|| blank.clone());
+            self.initial.get_or_init(|| blank.clone());
         }
         missing
+    }
+}
+
+/// Decides whether this member may initialize its group, vote, and follow a leader.
+pub(super) struct Bootstrap {
+    replica: Arc<Replica>,
+    participation: AtomicU8,
+    since: Instant,
+    catch_up: CatchUpTarget,
+    /// The initial members from the configuration, because an empty log names none.
+    configured_members: BTreeSet<NodeId>,
+    /// The leader that this member may follow while it is behind, because no member knew a later
+    /// one.
+    approved_leader: Mutex<Option<Vote>>,
+    incarnations: Incarnations,
+    initial_member: InitialMemberFlag,
+    /// Whether this member must no longer initialize the group with the configured members.
+    is_stopped: AtomicBool,
+}
+
+impl Bootstrap {
+    pub(super) fn new(
+        replica: Arc<Replica>,
+        is_blank: bool,
+        behind: bool,
+        configured_members: &[NodeId],
+    ) -> Self {
+        let participation = match (behind, is_blank) {
+            (true, _) => Participation::Behind,
+            (false, true) => Participation::Probing,
+            (false, false) => Participation::Full,
+        };
+        Self {
+            replica,
+            participation: AtomicU8::new(participation as u8),
+            since: Instant::now(),
+            catch_up: CatchUpTarget::default(),
+            configured_members: configured_members.iter().copied().collect(),
+            approved_leader: Mutex::default(),
+            incarnations: Incarnations::new(),
+            is_stopped: AtomicBool::new(false),
+            initial_member: InitialMemberFlag(Arc::new(SetOnce::new_with(
+                (participation != Participation::Probing)
+                    .then_some(participation == Participation::Full),
+            ))),
+        }
+    }
+
+    pub(super) fn initial_member(&self) -> &InitialMemberFlag {
+        &self.initial_member
+    }
+
+    /// See `RaftGroup::stop_initializing`.
+    pub(super) fn stop_initializing(&self) {
+        self.is_stopped.store(true, Ordering::Release);
+    }
+
+    pub(super) fn may_vote(&self) -> bool {
+        self.participation.load(Ordering::Acquire) == Participation::Full as u8
     }
 
     pub(super) fn is_behind(&self) -> bool {
@@ -265,87 +292,87 @@ impl Bootstrap {
         self.set(Participation::Full);
     }
 
-    fn set(&self, part: Participation) {
-        self.participation.store(part as u8, Ordering::Release);
+    fn set(&self, participation: Participation) {
+        self.participation
+            .store(participation as u8, Ordering::Release);
         // Only the first result counts.
-        let _ = self.initial_member.0.set(part == Participation::Full);
+        let _ = self
+            .initial_member
+            .0
+            .set(participation == Participation::Full);
     }
-}
 
-impl<M: SnapshotMachine> GroupState<M> {
     /// Finds out whether this blank member is starting a new group or returning to an existing one,
     /// and sets its participation accordingly.
-    pub(super) async fn run_bootstrap(
+    pub(super) async fn run(
         self: Arc<Self>,
         raft: Raft,
         members: Vec<NodeId>,
-        after: Option<InitialMemberFlag>,
+        prerequisite: Option<InitialMemberFlag>,
     ) {
         let others: BTreeSet<NodeId> = members
             .iter()
             .copied()
-            .filter(|node| *node != self.links.node())
+            .filter(|node| *node != self.replica.node())
             .collect();
-        let may_begin = members.contains(&self.links.node())
-            && self.may_initialize(others.is_empty(), after).await;
-        if !may_begin && !self.closed.load(Ordering::Acquire) {
+        let may_initialize = members.contains(&self.replica.node())
+            && self.may_initialize(others.is_empty(), prerequisite).await;
+        if !may_initialize && !self.replica.is_closed() {
             return self
                 .mark_behind("this node is not an initial member of the replica group")
                 .await;
         }
-        let mut told = false;
-        while !self.closed.load(Ordering::Acquire) {
-            if self.bootstrap.is_stopped.load(Ordering::Acquire) {
+        let mut has_warned = false;
+        while !self.replica.is_closed() {
+            if self.is_stopped.load(Ordering::Acquire) {
                 return self
                     .mark_behind("this member waits for the replica group to be founded")
                     .await;
             }
-            let question = encode_blank_probe(self.bootstrap.incarnation);
-            let answers = self.probe(others.iter().copied(), &question).await;
-            let here = self.links.node();
-            let begun = answers
+            let probe = encode_blank_probe(self.incarnations.own);
+            let replies = self.probe(others.iter().copied(), &probe).await;
+            let here = self.replica.node();
+            let initialized = replies
                 .iter()
-                .find(|answer| answer.info.initialized_with_sender);
-            let mut memories = answers.iter().map(|answer| answer.log);
-            let is_at_work = self.non_member.leader(0).is_some()
-                || memories.any(|memory| memory.shows_history_of(here));
-            if begun.is_none() && is_at_work {
+                .find(|reply| reply.info.initialized_with_sender);
+            let mut summaries = replies.iter().map(|reply| reply.log);
+            let has_history = self.replica.non_member.leader(0).is_some()
+                || summaries.any(|summary| summary.shows_history_of(here));
+            if initialized.is_none() && has_history {
                 self.mark_behind(
                     "this member has an empty log, but the replica group already exists",
                 )
                 .await;
                 return;
             }
-            for answer in &answers {
-                self.bootstrap
-                    .record_blank(answer.from, answer.info.incarnation);
+            for reply in &replies {
+                self.incarnations
+                    .record_blank(reply.from, reply.info.incarnation);
             }
-            if let Some(ProbeReply {
-                incarnations: lives,
-                ..
-            }) = begun
-            {
+            if let Some(ProbeReply { incarnations, .. }) = initialized {
                 // Keep them, because the last member to probe may reach only this one.
-                let lives = lives.iter().map(|(node, life)| (NodeId(*node), *life));
-                self.bootstrap
-                    .initial_incarnations
-                    .get_or_init(|| lives.collect());
+                let incarnations = incarnations
+                    .iter()
+                    .map(|(node, incarnation)| (NodeId(*node), *incarnation));
+                self.incarnations
+                    .initial
+                    .get_or_init(|| incarnations.collect());
                 // The current or future leader has the first entries, so there is nothing to
                 // initialize.
-                self.bootstrap.set(Participation::Full);
+                self.set(Participation::Full);
                 return;
             }
-            let missing = self.bootstrap.missing(&others);
+            let missing = self.incarnations.missing(&others);
             if missing.is_empty() {
-                if let Err(error) = self.initialize(&raft, &members).await {
-                    tracing::warn!(stream = %self.stream, error, "failed to initialize a replica group");
+                if let Err(error) = self.replica.initialize(&raft, &members).await {
+                    tracing::warn!(stream = %self.replica.stream, error, "failed to initialize a replica group");
                 }
-                self.bootstrap.set(Participation::Full);
+                self.set(Participation::Full);
                 return;
             }
-            if !told && self.bootstrap.since.elapsed() > WARN_AFTER {
-                told = true;
-                tracing::warn!(stream = %self.stream, ?missing,
+            if !has_warned && self.since.elapsed() > WARN_AFTER {
+                has_warned = true;
+                tracing::warn!(stream = %self.replica.stream, ?missing,
                     "waiting for all initial members to connect before starting a replica group \
                      for the first time");
             }
@@ -354,29 +381,33 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     /// Returns whether this node may initialize the group if it finds all members blank.
-    async fn may_initialize(&self, is_only_member: bool, after: Option<InitialMemberFlag>) -> bool {
-        let is_founder = match &after {
-            Some(founding) => *founding.0.wait().await,
+    async fn may_initialize(
+        &self,
+        is_only_member: bool,
+        prerequisite: Option<InitialMemberFlag>,
+    ) -> bool {
+        let is_initial_member = match &prerequisite {
+            Some(flag) => *flag.0.wait().await,
             None => !is_only_member,
         };
-        if is_founder || !is_only_member {
-            return is_founder;
+        if is_initial_member || !is_only_member {
+            return is_initial_member;
         }
         // There is no other member to probe, but the group may have grown since it was created
         // here.
-        while !self.closed.load(Ordering::Acquire) {
+        while !self.replica.is_closed() {
             sleep(LISTEN_FOR).await;
-            let others = self.links.other_nodes();
-            let answers = self.probe(others.iter().copied(), &[]).await;
-            if self.bootstrap.is_stopped.load(Ordering::Acquire)
-                || answers
+            let others = self.replica.links.other_nodes();
+            let replies = self.probe(others.iter().copied(), &[]).await;
+            if self.is_stopped.load(Ordering::Acquire)
+                || replies
                     .iter()
-                    .any(|answer| answer.log.shows_history_of(self.links.node()))
+                    .any(|reply| reply.log.shows_history_of(self.replica.node()))
             {
                 break;
             }
             // A node that knows that it joined later needs a reply from every node.
-            if after.is_none() || answers.len() == others.len() {
+            if prerequisite.is_none() || replies.len() == others.len() {
                 return true;
             }
         }
@@ -385,210 +416,218 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Initializes the group with this node as its only member, unless a node has an entry of it.
     pub(super) async fn found(&self, others: &[NodeId]) -> Result<(), String> {
-        let Some(raft) = self.raft() else {
+        let Some(raft) = self.replica.raft() else {
             return Ok(());
         };
-        if !self.bootstrap.is_behind() || !self.log.is_blank() {
+        if !self.is_behind() || !self.replica.log.is_blank() {
             return Ok(());
         }
-        let answers = self.probe(others.iter().copied(), &[]).await;
-        if answers.iter().any(|answer| answer.log.last.is_some()) {
+        let replies = self.probe(others.iter().copied(), &[]).await;
+        if replies.iter().any(|reply| reply.log.last.is_some()) {
             return Ok(());
         }
-        if answers.len() < others.len() {
+        if replies.len() < others.len() {
             return Err("not all nodes replied".to_owned());
         }
-        let logged = self.log.set_behind(false).await;
+        let logged = self.replica.log.set_behind(false).await;
         logged.map_err(|error| error.to_string())?;
-        self.initialize(&raft, &[self.links.node()]).await?;
-        self.bootstrap.set(Participation::Full);
+        self.replica
+            .initialize(&raft, &[self.replica.node()])
+            .await?;
+        self.set(Participation::Full);
         Ok(())
     }
 
     pub(super) async fn mark_behind(&self, why: &str) {
-        self.bootstrap.catch_up.0.lock().take();
-        self.bootstrap.set(Participation::Behind);
-        tracing::info!(stream = %self.stream, "{why}; it will not vote until it has caught up");
-        if let Err(error) = self.log.set_behind(true).await {
-            tracing::error!(stream = %self.stream, %error, "failed to record that this member is behind");
+        self.catch_up.0.lock().take();
+        self.set(Participation::Behind);
+        tracing::info!(stream = %self.replica.stream, "{why}; it will not vote until it has caught up");
+        if let Err(error) = self.replica.log.set_behind(true).await {
+            tracing::error!(stream = %self.replica.stream, %error, "failed to record that this member is behind");
         }
     }
 
     /// Replies to a probe from another member.
     pub(super) fn on_probe(&self, from: NodeId, frame: &Frame) {
-        let memory = LogSummary {
-            last: self.log.last_log_id(),
-            vote: self.log.vote(),
+        let summary = LogSummary {
+            last: self.replica.log.last_log_id(),
+            vote: self.replica.log.vote(),
         };
-        let is_stranger = decode_blank_probe(&frame.body).is_some()
-            && !self.bootstrap.configured_members.contains(&from);
-        if is_stranger && !memory.shows_history_of(from) {
+        let is_unknown =
+            decode_blank_probe(&frame.body).is_some() && !self.configured_members.contains(&from);
+        if is_unknown && !summary.shows_history_of(from) {
             // A reply would let it initialize a group with this node, which is not configured for
             // that.
             return;
         }
-        let company = self.bootstrap.handle_probe(from, &frame.body);
-        let lives = self
-            .bootstrap
-            .initial_incarnations
-            .get()
-            .into_iter()
-            .flatten();
-        let lives = BTreeMap::from_iter(lives.map(|(node, life)| (node.0, *life)));
-        self.reply(
+        let info = self.incarnations.handle_probe(from, &frame.body);
+        let incarnations = self.incarnations.initial.get().into_iter().flatten();
+        let incarnations =
+            BTreeMap::from_iter(incarnations.map(|(node, incarnation)| (node.0, *incarnation)));
+        self.replica.reply(
             from,
             frame.number,
-            &(memory, company, self.members(), lives),
+            &(summary, info, self.replica.members(), incarnations),
         );
     }
 
     /// Probes these members and returns the replies that arrive in time.
-    async fn probe(&self, nodes: impl Iterator<Item = NodeId>, question: &[u8]) -> Vec<ProbeReply> {
-        let asking = nodes.map(|from| async move {
-            let asking = self
-                .links
-                .call(from, LinkFrameKind::Probe, self.stream, question);
-            let answer = timeout(PROBE_TIMEOUT, asking).await.ok()?.ok()?;
-            let (memory, rest) = postcard::take_from_bytes(&answer).ok()?;
+    async fn probe(&self, nodes: impl Iterator<Item = NodeId>, body: &[u8]) -> Vec<ProbeReply> {
+        let calls = nodes.map(|from| async move {
+            let call = self.replica.call(from, LinkFrameKind::Probe, body);
+            let reply = timeout(PROBE_TIMEOUT, call).await.ok()?.ok()?;
+            let (summary, rest) = postcard::take_from_bytes(&reply).ok()?;
             // Older releases omit the following fields.
-            let (company, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+            let (info, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
             let (members, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-            let lives = postcard::from_bytes(rest).unwrap_or_default();
+            let incarnations = postcard::from_bytes(rest).unwrap_or_default();
             Some(ProbeReply {
                 from,
-                log: memory,
-                info: company,
+                log: summary,
+                info,
                 members,
-                incarnations: lives,
+                incarnations,
             })
         });
-        let answers = futures::future::join_all(asking).await;
-        answers.into_iter().flatten().collect()
+        let replies = futures::future::join_all(calls).await;
+        replies.into_iter().flatten().collect()
     }
 
     /// Returns whether this member may vote for a candidate whose log ends at `last`. If it is
     /// behind, it may only if all other members reply and none has a newer log.
     pub(super) async fn may_vote_for(&self, last: Option<LogId>) -> bool {
-        if self.bootstrap.may_vote() {
+        if self.may_vote() {
             return true;
         }
-        if !self.bootstrap.is_behind() {
+        if !self.is_behind() {
             return false;
         }
-        let Some(memories) = self.probe_all().await else {
+        let Some(summaries) = self.probe_all().await else {
             return false;
         };
-        let votes = memories.iter().filter_map(|memory| memory.vote);
-        memories.iter().all(|memory| memory.last <= last)
-            && !has_moved_on(votes.chain(self.log.vote()), last, &self.members())
+        let votes = summaries.iter().filter_map(|summary| summary.vote);
+        summaries.iter().all(|summary| summary.last <= last)
+            && !has_moved_on(
+                votes.chain(self.replica.log.vote()),
+                last,
+                &self.replica.members(),
+            )
+    }
+
+    /// Returns whether this member may vote for itself.
+    pub(super) async fn may_campaign(&self) -> bool {
+        self.may_vote_for(self.replica.log.last_log_id()).await
     }
 
     /// Returns whether this member may accept and acknowledge entries from the leader with this
     /// vote. Its acknowledgement counts towards the majority.
     pub(super) async fn may_follow(&self, vote: Vote) -> bool {
-        if self.bootstrap.may_vote() || *self.bootstrap.approved_leader.lock() == Some(vote) {
+        if self.may_vote() || *self.approved_leader.lock() == Some(vote) {
             return true;
         }
-        if !self.bootstrap.is_behind() {
+        if !self.is_behind() {
             // The `behind` mark is not logged yet. After a crash, the accepted entries would look
             // like its complete history.
             return false;
         }
         if self.is_non_member_for(vote) {
             // It is not a member, so any vote that it has forgotten did not count.
-            *self.bootstrap.approved_leader.lock() = Some(vote);
+            *self.approved_leader.lock() = Some(vote);
             return true;
         }
-        let memories = self.probe_all().await;
-        let may =
-            memories.is_some_and(|memories| memories.iter().all(|known| known.vote <= Some(vote)));
-        if may {
-            *self.bootstrap.approved_leader.lock() = Some(vote);
+        let summaries = self.probe_all().await;
+        let is_approved = summaries
+            .is_some_and(|summaries| summaries.iter().all(|known| known.vote <= Some(vote)));
+        if is_approved {
+            *self.approved_leader.lock() = Some(vote);
         }
-        may
+        is_approved
     }
 
     /// Returns whether the leader with this vote has announced that this node is not a member.
     fn is_non_member_for(&self, vote: Vote) -> bool {
-        let shown = self.non_member.leader(vote.leader_id().get_term());
-        shown.is_some_and(|shown| {
-            vote.leader_id().voted_for() == Some(shown.leader.0)
-                && !shown.members.contains(&self.links.node().0)
+        let announced = self.replica.non_member.leader(vote.leader_id().get_term());
+        announced.is_some_and(|announced| {
+            vote.leader_id().voted_for() == Some(announced.leader.0)
+                && !announced.members.contains(&self.replica.node().0)
         })
     }
 
     /// Probes all other members. Returns `None` if one of them does not reply.
     async fn probe_all(&self) -> Option<Vec<LogSummary>> {
-        let here = self.links.node();
-        let mut others: BTreeSet<NodeId> = self.members().into_iter().map(NodeId).collect();
+        let here = self.replica.node();
+        let mut others: BTreeSet<NodeId> = self.replica.members().into_iter().map(NodeId).collect();
         let knows_no_members = others.is_empty();
         if knows_no_members {
             // The log lacks even the first entry, and there may be no leader to send it.
-            others.clone_from(&self.bootstrap.configured_members);
+            others.clone_from(&self.configured_members);
         }
         others.remove(&here);
         if others.is_empty() {
             // This node was the only initial member.
-            others.extend(self.links.other_nodes());
+            others.extend(self.replica.links.other_nodes());
         }
-        let mut answers = self.probe(others.iter().copied(), &[]).await;
-        if knows_no_members || answers.len() < others.len() {
+        let mut replies = self.probe(others.iter().copied(), &[]).await;
+        if knows_no_members || replies.len() < others.len() {
             // The membership may have changed since it was configured or backed up.
-            let named = answers
+            let named = replies
                 .iter()
-                .flat_map(|answer| &answer.members)
+                .flat_map(|reply| &reply.members)
                 .copied()
                 .map(NodeId);
             let further =
                 Vec::from_iter(named.filter(|node| *node != here && others.insert(*node)));
-            answers.extend(self.probe(further.into_iter(), &[]).await);
+            replies.extend(self.probe(further.into_iter(), &[]).await);
         }
-        let all = !others.is_empty() && answers.len() == others.len();
+        let all = !others.is_empty() && replies.len() == others.len();
         // A removed member may never reply, and the entry that removes it is not accepted until
         // this check passes.
-        let all = all || all_members_replied(&answers, here);
-        all.then(|| answers.into_iter().map(|answer| answer.log).collect())
+        let all = all || all_members_replied(&replies, here);
+        all.then(|| replies.into_iter().map(|reply| reply.log).collect())
     }
 
     /// Checks whether a member that was elected while behind has caught up. No other leader will
     /// send it a commit index.
     pub(super) async fn check_caught_up_as_leader(&self) {
-        if self.bootstrap.is_behind() {
-            let applied = self.leading_term().and_then(|term| self.applied_in(term));
+        if self.is_behind() {
+            let applied = self
+                .replica
+                .leading_term()
+                .and_then(|term| self.replica.applied_in(term));
             self.check_caught_up(applied.map(|last| last.index)).await;
         }
     }
 
     /// Removes the `behind` mark if the log is applied up to a commit index of the leader.
     pub(super) async fn check_caught_up(&self, commit_index: Option<u64>) {
-        if !self.bootstrap.is_behind() || self.bootstrap.since.elapsed() < STALE_MESSAGE_TIME_MAX {
+        if !self.is_behind() || self.since.elapsed() < STALE_MESSAGE_TIME_MAX {
             return;
         }
-        let applied = self.applied_index.load(Ordering::Acquire);
-        if !self.bootstrap.catch_up.is_reached(commit_index, applied) {
+        let applied = self.replica.applied_index();
+        if !self.catch_up.is_reached(commit_index, applied) {
             return;
         }
-        match self.log.set_behind(false).await {
+        match self.replica.log.set_behind(false).await {
             Ok(()) => {
-                tracing::info!(stream = %self.stream, "this member has caught up and can vote");
-                self.bootstrap.set(Participation::Full);
+                tracing::info!(stream = %self.replica.stream, "this member has caught up and can vote");
+                self.set(Participation::Full);
             }
             Err(error) => {
-                tracing::error!(stream = %self.stream, %error, "failed to record that this member has caught up");
+                tracing::error!(stream = %self.replica.stream, %error, "failed to record that this member has caught up");
             }
         }
     }
 }
 
-fn encode_blank_probe(life: u64) -> Vec<u8> {
-    [&[FROM_BLANK][..], &life.to_le_bytes()].concat()
+fn encode_blank_probe(incarnation: u64) -> Vec<u8> {
+    [&[FROM_BLANK][..], &incarnation.to_le_bytes()].concat()
 }
 
 /// Returns the sender's incarnation, or `None` if the probe is not from a blank member.
-fn decode_blank_probe(question: &[u8]) -> Option<u64> {
-    let (&first, life) = question.split_first()?;
-    (first == FROM_BLANK).then(|| match life.first_chunk() {
-        Some(life) => u64::from_le_bytes(*life),
+fn decode_blank_probe(probe: &[u8]) -> Option<u64> {
+    let (&first, incarnation) = probe.split_first()?;
+    (first == FROM_BLANK).then(|| match incarnation.first_chunk() {
+        Some(incarnation) => u64::from_le_bytes(*incarnation),
         None => UNKNOWN_INCARNATION,
     })
 }
@@ -609,13 +648,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_that_were_all_replaced_do_not_begin_a_second_history() {
+    fn replaced_members_detect_a_later_leader_that_they_do_not_know() {
         let last = Some(LogId::new(super::super::types::LeaderId::new(3, 1), 10));
         let moved_on = |vote| has_moved_on([vote].into_iter(), last, &[1, 2, 3].into());
         assert!(moved_on(Vote::new_committed(4, 5)));
         assert!(!moved_on(Vote::new_committed(4, 2)), "a member has led");
         assert!(!moved_on(Vote::new_committed(3, 5)), "it has left since");
-        assert!(!moved_on(Vote::new(4, 5)), "it has only asked");
+        assert!(!moved_on(Vote::new(4, 5)), "it was only a candidate");
     }
 
     fn leader_heartbeat(term: u64, committed_in_term: u64) -> AppendEntriesRequest<TypeConfig> {
@@ -629,8 +668,8 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_member_is_not_waited_for_once_all_others_say_that_it_is_none() {
-        let said = |from, members: &[u64]| ProbeReply {
+    fn unresponsive_node_is_not_awaited_once_no_reply_lists_it_as_a_member() {
+        let reply_from = |from, members: &[u64]| ProbeReply {
             from: NodeId(from),
             log: LogSummary {
                 last: None,
@@ -640,16 +679,19 @@ mod tests {
             incarnations: BTreeMap::new(),
             members: members.iter().copied().collect(),
         };
-        let with = |other| all_members_replied(&[said(1, &[1, 3, 4]), other], NodeId(4));
-        assert!(with(said(3, &[1, 3, 4])));
-        assert!(!with(said(3, &[1, 2, 3, 4])));
-        assert!(!with(said(3, &[])));
-        assert!(!all_members_replied(&[said(1, &[1, 3, 4])], NodeId(4)));
+        let with = |other| all_members_replied(&[reply_from(1, &[1, 3, 4]), other], NodeId(4));
+        assert!(with(reply_from(3, &[1, 3, 4])));
+        assert!(!with(reply_from(3, &[1, 2, 3, 4])));
+        assert!(!with(reply_from(3, &[])));
+        assert!(!all_members_replied(
+            &[reply_from(1, &[1, 3, 4])],
+            NodeId(4)
+        ));
         assert!(!all_members_replied(&[], NodeId(4)));
     }
 
     #[test]
-    fn a_member_that_others_gave_their_vote_has_lived_before() {
+    fn vote_for_a_node_or_an_elected_leader_shows_history() {
         let voted = LogSummary {
             last: Some(LogId::new(LeaderId::new(0, 0), 0)),
             vote: Some(Vote::new(3, 1)),
@@ -664,47 +706,44 @@ mod tests {
     }
 
     #[test]
-    fn a_member_takes_part_at_once_where_the_others_began_with_it_as_it_is() {
+    fn probe_reply_confirms_only_the_initial_incarnation() {
         let (early, late) = (NodeId(1), NodeId(3));
-        let newcomer = || Bootstrap::new(true, false, &[]);
-        let (member, latecomer) = (newcomer(), newcomer());
-        let question = encode_blank_probe(latecomer.incarnation);
-        let asked = |question: &[u8]| member.handle_probe(late, question).initialized_with_sender;
-        assert!(!asked(&question), "nothing has begun");
-        assert!(member.missing(&BTreeSet::from([late])).is_empty());
-        assert!(asked(&question));
+        let (member, late_member) = (Incarnations::new(), Incarnations::new());
+        let probe = encode_blank_probe(late_member.own);
+        let was_initialized_with =
+            |probe: &[u8]| member.handle_probe(late, probe).initialized_with_sender;
         assert!(
-            !asked(&encode_blank_probe(newcomer().incarnation)),
+            !was_initialized_with(&probe),
+            "the group is not initialized"
+        );
+        assert!(member.missing(&BTreeSet::from([late])).is_empty());
+        assert!(was_initialized_with(&probe));
+        assert!(
+            !was_initialized_with(&encode_blank_probe(Incarnations::new().own)),
             "its disk was lost since"
         );
         assert!(
-            !asked(&[FROM_BLANK]),
-            "one of the release before says no life"
+            !was_initialized_with(&[FROM_BLANK]),
+            "an older release sends no incarnation"
         );
-        assert!(
-            !asked(&[]),
-            "one that remembers something asks for no such thing"
-        );
-        assert!(
-            !member
-                .handle_probe(early, &question)
-                .initialized_with_sender
-        );
+        assert!(!was_initialized_with(&[]), "the sender is not blank");
+        assert!(!member.handle_probe(early, &probe).initialized_with_sender);
     }
 
     #[test]
-    fn a_member_that_was_blank_in_two_lives_may_have_forgotten_the_beginning() {
-        let member = Bootstrap::new(true, false, &[]);
-        let ask = |life| member.handle_probe(NodeId(3), &encode_blank_probe(life));
-        ask(7);
-        ask(8);
+    fn member_seen_blank_in_two_incarnations_is_confirmed_in_neither() {
+        let member = Incarnations::new();
+        let probe_as =
+            |incarnation| member.handle_probe(NodeId(3), &encode_blank_probe(incarnation));
+        probe_as(7);
+        probe_as(8);
         assert!(member.missing(&BTreeSet::from([NodeId(3)])).is_empty());
-        assert!(!ask(7).initialized_with_sender);
-        assert!(!ask(8).initialized_with_sender);
+        assert!(!probe_as(7).initialized_with_sender);
+        assert!(!probe_as(8).initialized_with_sender);
     }
 
     #[test]
-    fn a_member_catches_up_although_the_commit_index_is_always_ahead() {
+    fn member_catches_up_although_the_commit_index_is_always_ahead() {
         let target = CatchUpTarget::default();
         assert!(!target.is_reached(None, 10));
         assert!(!target.is_reached(Some(10), 10));
@@ -713,7 +752,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_has_committed_nothing_of_its_own_says_not_how_far_the_group_is() {
+    fn commit_index_counts_only_if_it_is_of_the_leaders_term() {
         assert_eq!(current_commit_index(&leader_heartbeat(5, 4)), None);
         assert_eq!(current_commit_index(&leader_heartbeat(5, 5)), Some(7));
     }

@@ -16,60 +16,48 @@
 //! (`links::incoming`).
 
 use std::ops::RangeBounds;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
-use tokio::sync::oneshot;
+use bytes::{Buf, Bytes};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::pending::{PendingProposal, Proposer};
+use super::pending::{ForwardedBatch, HeldBatch, ProposalOutcome, Proposer, ProposerRequest};
 use super::shared::GroupState;
 use super::types::Command;
+use super::validation;
 use crate::group::{Batch, NodeId};
 use crate::links::{Frame, LinkFrameKind};
 use crate::machine::{Abandoned, SnapshotMachine};
 
-/// A batch that waits for a leader.
-pub(super) struct HeldBatch<C> {
-    number: u64,
-    pub(super) batch: Batch<C>,
+/// A proposal that ends exactly once: it is applied, refused, or dropped with the group.
+pub(super) struct PendingProposal<M: SnapshotMachine> {
+    group: Weak<GroupState<M>>,
+    proposer: Mutex<Option<Proposer<M::Context>>>,
 }
 
-/// A batch that was sent to the leader and awaits its outcome.
-pub(super) struct ForwardedBatch<C> {
-    pub(super) payload: Bytes,
-    pub(super) contexts: Vec<C>,
-    to: NodeId,
-    term: u64,
-    pub(super) since: Instant,
-}
+impl<M: SnapshotMachine> PendingProposal<M> {
+    pub(super) fn new(group: Weak<GroupState<M>>, proposer: Proposer<M::Context>) -> Self {
+        Self {
+            group,
+            proposer: Mutex::new(Some(proposer)),
+        }
+    }
 
-impl<C> From<ForwardedBatch<C>> for Proposer<C> {
-    fn from(
-        ForwardedBatch {
-            payload, contexts, ..
-        }: ForwardedBatch<C>,
-    ) -> Self {
-        Self::Local { payload, contexts }
+    /// Takes the proposer. The caller must then report the outcome to it.
+    pub(super) fn take(&self) -> Option<Proposer<M::Context>> {
+        self.proposer.lock().take()
     }
 }
 
-impl<C> From<Batch<C>> for Proposer<C> {
-    fn from(
-        Batch {
-            payload, contexts, ..
-        }: Batch<C>,
-    ) -> Self {
-        Self::Local { payload, contexts }
+impl<M: SnapshotMachine> Drop for PendingProposal<M> {
+    /// Refuses the proposal if its entry was removed from the log unapplied, or never appended.
+    fn drop(&mut self) {
+        if let (Some(group), Some(proposer)) = (self.group.upgrade(), self.take()) {
+            group.refuse(proposer, Abandoned::LeadershipLost);
+        }
     }
-}
-
-/// A request to the task that submits proposals to openraft in order.
-pub(super) enum ProposerRequest {
-    Propose(Command),
-    /// Signals when all earlier proposals are in the log.
-    Barrier(oneshot::Sender<()>),
 }
 
 impl<M: SnapshotMachine> GroupState<M> {
@@ -77,7 +65,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     pub(super) fn submit(&self, batch: Batch<M::Context>) {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
         let mut held = self.held.lock();
-        let number = self.links.next_call_id();
+        let number = self.replica.links.next_call_id();
         let routed = match held.is_empty() {
             true => self.route(number, batch),
             false => Err(batch),
@@ -89,20 +77,20 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Proposes or forwards a batch. Returns it if no leader can take it now.
     fn route(&self, number: u64, batch: Batch<M::Context>) -> Result<(), Batch<M::Context>> {
-        let Some((leader, term)) = self.leadership() else {
+        let Some((leader, term)) = self.replica.leadership() else {
             return Err(batch);
         };
-        if leader != self.links.node() {
-            return self.forward((leader, term), number, batch);
+        if leader != self.replica.node() {
+            return self.forward(leader, term, number, batch);
         }
-        if self.is_transferring() || !self.forwarded.lock().is_empty() {
+        if self.transfer.is_in_progress() || !self.forwarded.lock().is_empty() {
             return Err(batch);
         }
-        let source = Proposer::Local {
+        let proposer = Proposer::Local {
             payload: batch.payload.clone(),
             contexts: batch.contexts,
         };
-        let pending = PendingProposal::new(self.this.clone(), source);
+        let pending = PendingProposal::new(self.this.clone(), proposer);
         self.send_to_raft(ProposerRequest::Propose(Command {
             payload: batch.payload,
             proposal: Some(Arc::new(pending)),
@@ -112,22 +100,24 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     fn forward(
         &self,
-        (to, term): (NodeId, u64),
+        to: NodeId,
+        term: u64,
         number: u64,
         batch: Batch<M::Context>,
     ) -> Result<(), Batch<M::Context>> {
         let mut forwarded = self.forwarded.lock();
-        let unanswered = forwarded.last_key_value();
-        if unanswered
+        let last_sent = forwarded.last_key_value();
+        if last_sent
             .is_some_and(|(last, sent)| (sent.to, sent.term) != (to, term) || *last > number)
         {
             return Err(batch);
         }
-        let mut frame = Frame::begin_chunks(LinkFrameKind::ProposeInTerm, self.stream, number);
+        let mut frame =
+            Frame::begin_chunks(LinkFrameKind::ProposeInTerm, self.replica.stream, number);
         frame.copy(&term.to_le_bytes());
         frame.share(&batch.payload);
         // Send under the lock, so that the batch is in the table when its outcome arrives.
-        if !self.links.send_parts(to, frame.into_parts()) {
+        if !self.replica.links.send_parts(to, frame.into_parts()) {
             return Err(batch);
         }
         let Batch {
@@ -174,11 +164,15 @@ impl<M: SnapshotMachine> GroupState<M> {
             contexts,
             logged: true,
         };
-        let place = held.partition_point(|own| own.number < number);
-        held.insert(place, HeldBatch { number, batch });
+        let position = held.partition_point(|own| own.number < number);
+        held.insert(position, HeldBatch { number, batch });
         drop(held);
         // Until the new term is known, the batch would only be sent to the same node again.
-        if self.leadership().is_some_and(|(_, now)| now != term) {
+        if self
+            .replica
+            .leadership()
+            .is_some_and(|(_, now)| now != term)
+        {
             self.release_held();
         }
     }
@@ -204,7 +198,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         let overtaken: Vec<_> = held.drain(..end).collect();
         drop(held);
         if !overtaken.is_empty() {
-            tracing::warn!(stream = %self.stream, batches = overtaken.len(), "dropped pending batches to preserve order: the leader accepted later ones");
+            tracing::warn!(stream = %self.replica.stream, batches = overtaken.len(), "dropped pending batches to preserve order: the leader accepted later ones");
         }
         for HeldBatch { batch, .. } in overtaken {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
@@ -220,8 +214,8 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Abandons the batches at former leaders whose deadline has passed.
     pub(super) fn abandon_at_former_leaders(&self) {
-        let silent = self.former_leaders.lock().take_expired(Instant::now());
-        for node in silent {
+        let expired = self.former_leaders.lock().take_expired(Instant::now());
+        for node in expired {
             self.abandon_forwarded(Some(node));
         }
     }
@@ -229,10 +223,58 @@ impl<M: SnapshotMachine> GroupState<M> {
     pub(super) fn abandon_where(&self, which: impl Fn(&ForwardedBatch<M::Context>) -> bool) {
         let lost = self.take_forwarded(.., which);
         if !lost.is_empty() {
-            tracing::warn!(stream = %self.stream, batches = lost.len(), "dropped pending batches: the leader did not respond");
+            tracing::warn!(stream = %self.replica.stream, batches = lost.len(), "dropped pending batches: the leader did not respond");
         }
         for batch in lost {
             self.refuse(batch.into(), Abandoned::LeadershipLost);
         }
+    }
+
+    /// Proposes another node's batch, or replies that this node is not the leader.
+    pub(super) fn propose_for(&self, from: NodeId, frame: &Frame) {
+        let number = frame.number;
+        let (mut batch, leading) = (&frame.body[..], self.replica.leading_term());
+        // A batch for an earlier term may have been abandoned, and later batches may have been
+        // committed by another leader since.
+        let is_stale =
+            frame.kind == LinkFrameKind::ProposeInTerm && batch.try_get_u64_le().ok() != leading;
+        if leading.is_none() || is_stale {
+            // The sender may know the new leader by now.
+            return self.send_outcome(from, number, &ProposalOutcome::NotLeader);
+        }
+        if let Err(error) =
+            validation::check_size(batch, self.replica.log.disk().record_bytes_max())
+        {
+            validation::log_invalid(self.replica.stream, from, error);
+            return self.send_outcome(from, number, &ProposalOutcome::Refused);
+        }
+        let proposer = Proposer::Remote { node: from, number };
+        let pending = PendingProposal::new(self.this.clone(), proposer);
+        let payload = Bytes::copy_from_slice(batch);
+        self.send_to_raft(ProposerRequest::Propose(Command {
+            payload,
+            proposal: Some(Arc::new(pending)),
+        }));
+    }
+
+    /// Reports to its proposer that a proposal has failed.
+    pub(super) fn refuse(&self, proposer: Proposer<M::Context>, why: Abandoned) {
+        match proposer {
+            Proposer::Local { payload, contexts } => {
+                self.in_flight.fetch_sub(1, Ordering::AcqRel);
+                self.machine.abandon(payload, contexts, why);
+                self.notify_observer();
+            }
+            Proposer::Remote { node, number } => {
+                self.send_outcome(node, number, &ProposalOutcome::Refused)
+            }
+        }
+    }
+
+    /// Sends another node the outcome of its batch.
+    pub(super) fn send_outcome(&self, node: NodeId, number: u64, outcome: &ProposalOutcome) {
+        let body = outcome.write();
+        self.replica
+            .send(node, LinkFrameKind::Outcome, number, &body);
     }
 }

@@ -4,60 +4,17 @@
 use std::collections::HashMap;
 use std::io;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::spool::Spool;
 use super::types::{SnapshotMeta, Vote};
 use crate::group::NodeId;
-use crate::machine::Scratch;
 
 /// The most snapshots that are received at once. Others are refused, and their senders retry.
 const INCOMING_SNAPSHOTS_MAX: usize = 2;
 
 /// The sender of a snapshot, and the id of its call.
 type SnapshotKey = (NodeId, u64);
-
-/// The chunks of a snapshot, stored consecutively.
-pub(crate) struct Spool {
-    scratch: Box<dyn Scratch>,
-    lengths: Vec<usize>,
-}
-
-impl Spool {
-    pub(super) fn new(scratch: Box<dyn Scratch>) -> Self {
-        Self {
-            scratch,
-            lengths: Vec::new(),
-        }
-    }
-
-    pub(super) fn len(&self) -> u64 {
-        self.lengths.len() as u64
-    }
-
-    fn push(&mut self, chunk: &[u8]) -> io::Result<()> {
-        self.lengths.push(chunk.len());
-        self.scratch.write_all(chunk)
-    }
-
-    pub(super) fn read(self) -> impl Iterator<Item = io::Result<Bytes>> {
-        let Self {
-            mut scratch,
-            lengths,
-        } = self;
-        lengths
-            .into_iter()
-            .enumerate()
-            .map(move |(number, length)| {
-                if number == 0 {
-                    scratch.rewind()?;
-                }
-                let mut chunk = vec![0; length];
-                scratch.read_exact(&mut chunk)?;
-                Ok(chunk.into())
-            })
-    }
-}
 
 pub(super) struct ReceivedSnapshot {
     pub(super) vote: Vote,
@@ -85,12 +42,12 @@ struct ReceiveState {
 }
 
 impl IncomingSnapshots {
-    pub(super) fn begin(&self, key: SnapshotKey, parts: ReceivedSnapshot) {
+    pub(super) fn begin(&self, key: SnapshotKey, snapshot: ReceivedSnapshot) {
         // A sender that starts again has abandoned its earlier snapshot.
         self.forget(key.0);
         let mut state = self.0.lock();
         if state.receiving.len() < INCOMING_SNAPSHOTS_MAX {
-            state.receiving.insert(key, parts);
+            state.receiving.insert(key, snapshot);
         }
     }
 
@@ -98,11 +55,11 @@ impl IncomingSnapshots {
     /// snapshot. So does a write error.
     pub(super) fn chunk(&self, key: SnapshotKey, number: u64, chunk: &[u8]) -> io::Result<()> {
         let mut state = self.0.lock();
-        if let Some(mut parts) = state.receiving.remove(&key)
-            && parts.chunks.len() == number
+        if let Some(mut snapshot) = state.receiving.remove(&key)
+            && snapshot.chunks.len() == number
         {
-            parts.chunks.push(chunk)?;
-            state.receiving.insert(key, parts);
+            snapshot.chunks.push(chunk)?;
+            state.receiving.insert(key, snapshot);
         }
         Ok(())
     }
@@ -111,9 +68,9 @@ impl IncomingSnapshots {
         let mut state = self.0.lock();
         match (state.receiving.remove(&key), state.installing) {
             (_, Some(own)) if own == key => SnapshotEnd::BeingInstalled,
-            (Some(parts), None) if parts.chunks.len() == chunks => {
+            (Some(snapshot), None) if snapshot.chunks.len() == chunks => {
                 state.installing = Some(key);
-                SnapshotEnd::Complete(Box::new(parts))
+                SnapshotEnd::Complete(Box::new(snapshot))
             }
             _ => SnapshotEnd::Rejected,
         }

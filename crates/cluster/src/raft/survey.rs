@@ -6,18 +6,18 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::bootstrap::Bootstrap;
 use super::encoding;
-use super::shared::GroupState;
+use super::replica::Replica;
 use super::types::LogId;
+use super::validation;
 use crate::group::NodeId;
 use crate::links::{Capability, LinkFrameKind};
-use crate::machine::SnapshotMachine;
 
 /// The body of a probe that asks for a [`ReplicaReport`].
 pub(super) const SURVEY_PROBE: [u8; 1] = [2];
@@ -25,7 +25,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What one node has of a group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct ReplicaReport {
+pub(super) struct ReplicaReport {
     #[serde(with = "encoding")]
     last: Option<LogId>,
     /// The highest term that it has voted in or heard of.
@@ -139,10 +139,10 @@ impl Survey {
         };
         report.as_ref().is_none_or(|own| {
             // A member that is behind votes only if all members reply to it. See `bootstrap`.
-            let waits_for_ever = own.is_behind
+            let never_votes = own.is_behind
                 && self.names_removed_node(candidate)
                 && (own.voter_sets.is_empty() || self.names_removed_node(own));
-            own.last <= candidate.last && !waits_for_ever
+            own.last <= candidate.last && !never_votes
         })
     }
 
@@ -156,67 +156,62 @@ fn is_majority(voters: &BTreeSet<u64>, votes: impl Fn(&u64) -> bool) -> bool {
     voters.iter().copied().filter(votes).count() * 2 > voters.len()
 }
 
-impl<M: SnapshotMachine> GroupState<M> {
-    /// Asks these nodes and this one. All other nodes count as removed.
-    pub(super) async fn survey(&self, others: &[NodeId]) -> Survey {
-        let mut asking = Vec::new();
-        for node in others.iter().copied().chain([self.links.node()]) {
-            asking.push(async move {
-                let report = timeout(REPLY_TIMEOUT, self.report_of(node)).await;
-                (node.0, report.ok().flatten())
-            });
-        }
-        let reports = futures::future::join_all(asking).await;
-        Survey {
-            reports: reports.into_iter().collect(),
-            members: self.members(),
-        }
-    }
-
-    async fn report_of(&self, node: NodeId) -> Option<ReplicaReport> {
-        if node == self.links.node() {
-            return self.own_report().await;
-        }
-        if !self.links.supports(node, Capability::GroupRecovery) {
-            return None;
-        }
-        let kind = LinkFrameKind::Probe;
-        let reply = self.links.call(node, kind, self.stream, &SURVEY_PROBE);
-        let reply = reply.await.ok()?;
-        let report: Option<ReplicaReport> = postcard::from_bytes(&reply).ok()?;
-        report.filter(|report| super::validation::check_term(report.term).is_ok())
-    }
-
-    pub(super) fn on_survey_probe(self: Arc<Self>, from: NodeId, number: u64) {
-        self.links.runtime().clone().spawn(async move {
-            let report = self.own_report().await;
-            self.reply(from, number, &report);
+/// Asks these nodes and this one. All other nodes count as removed.
+pub(super) async fn run(replica: &Replica, bootstrap: &Bootstrap, others: &[NodeId]) -> Survey {
+    let mut calls = Vec::new();
+    for node in others.iter().copied().chain([replica.node()]) {
+        calls.push(async move {
+            let report = timeout(REPLY_TIMEOUT, report_of(replica, bootstrap, node)).await;
+            (node.0, report.ok().flatten())
         });
     }
-
-    /// Returns `None` while openraft is stopped, or this node may still initialize the group.
-    async fn own_report(&self) -> Option<ReplicaReport> {
-        let is_behind = self.bootstrap.is_behind();
-        if !is_behind && !self.bootstrap.may_vote() {
-            return None;
-        }
-        let (raft, last) = (self.raft()?, self.log.last_log_id());
-        let voter_sets = raft.with_raft_state(|state| {
-            let membership = state.membership_state.effective().membership();
-            membership.get_joint_config().clone()
-        });
-        let mut voter_sets = voter_sets.await.ok()?;
-        voter_sets.retain(|set| !set.is_empty());
-        let voted_in = self.log.vote().map_or(0, |vote| vote.leader_id.term);
-        Some(ReplicaReport {
-            last,
-            term: voted_in.max(self.non_member.last_term()),
-            voter_sets,
-            is_behind,
-            is_leader: self.leading_term().is_some(),
-            has_lease: self.has_lease_now(),
-        })
+    let reports = futures::future::join_all(calls).await;
+    Survey {
+        reports: reports.into_iter().collect(),
+        members: replica.members(),
     }
+}
+
+async fn report_of(
+    replica: &Replica,
+    bootstrap: &Bootstrap,
+    node: NodeId,
+) -> Option<ReplicaReport> {
+    if node == replica.node() {
+        return own_report(replica, bootstrap).await;
+    }
+    if !replica.links.supports(node, Capability::GroupRecovery) {
+        return None;
+    }
+    let kind = LinkFrameKind::Probe;
+    let reply = replica.call(node, kind, &SURVEY_PROBE);
+    let reply = reply.await.ok()?;
+    let report: Option<ReplicaReport> = postcard::from_bytes(&reply).ok()?;
+    report.filter(|report| validation::check_term(report.term).is_ok())
+}
+
+/// Returns `None` while openraft is stopped, or this node may still initialize the group.
+pub(super) async fn own_report(replica: &Replica, bootstrap: &Bootstrap) -> Option<ReplicaReport> {
+    let is_behind = bootstrap.is_behind();
+    if !is_behind && !bootstrap.may_vote() {
+        return None;
+    }
+    let (raft, last) = (replica.raft()?, replica.log.last_log_id());
+    let voter_sets = raft.with_raft_state(|state| {
+        let membership = state.membership_state.effective().membership();
+        membership.get_joint_config().clone()
+    });
+    let mut voter_sets = voter_sets.await.ok()?;
+    voter_sets.retain(|set| !set.is_empty());
+    let voted_in = replica.log.vote().map_or(0, |vote| vote.leader_id.term);
+    Some(ReplicaReport {
+        last,
+        term: voted_in.max(replica.non_member.last_term()),
+        voter_sets,
+        is_behind,
+        is_leader: replica.leading_term().is_some(),
+        has_lease: replica.has_lease_now(),
+    })
 }
 
 #[cfg(test)]
@@ -267,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_left_alone_while_any_node_can_be_elected() {
+    fn majority_is_not_lost_while_any_node_can_be_elected() {
         // Only a learner has the entry that would add node 5.
         let (old, new): (&[u64], &[u64]) = (&[1, 2, 4], &[1, 2, 4, 5]);
         let reports = [report(8, &[old]), report(8, &[old]), report(9, &[old, new])];
@@ -277,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_with_a_lease_is_left_alone() {
+    fn majority_is_not_lost_while_a_leader_has_a_lease() {
         let leader = |voters: &[u64]| ReplicaReport {
             has_lease: true,
             ..report(9, &[voters])

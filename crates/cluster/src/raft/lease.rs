@@ -1,4 +1,5 @@
-//! The leader lease: tracks when each follower last acknowledged this leader.
+//! The leader lease: tracks when a follower last heard from a leader, and when each follower last
+//! acknowledged this leader.
 //!
 //! A follower does not vote for another candidate within the lease time after it has received a
 //! request from its leader, except during a leadership transfer. So while a majority has
@@ -16,6 +17,21 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+/// When this member last had contact with a leader.
+#[derive(Default)]
+pub(super) struct LastContact(Mutex<Option<Instant>>);
+
+impl LastContact {
+    /// Records a message from a leader, or a vote that this member granted.
+    pub(super) fn record(&self) {
+        *self.0.lock() = Some(Instant::now());
+    }
+
+    pub(super) fn get(&self) -> Option<Instant> {
+        *self.0.lock()
+    }
+}
+
 /// For each member, the term and send time of the last request that it acknowledged. Bounded by the
 /// number of nodes.
 #[derive(Clone, Default)]
@@ -23,8 +39,8 @@ pub(super) struct FollowerAcks(Arc<Mutex<BTreeMap<u64, (u64, Instant)>>>);
 
 impl FollowerAcks {
     pub(super) fn accepted(&self, member: u64, term: u64, sent_at: Instant) {
-        let mut seen = self.0.lock();
-        let last = seen.entry(member).or_insert((term, sent_at));
+        let mut acks = self.0.lock();
+        let last = acks.entry(member).or_insert((term, sent_at));
         *last = (term, sent_at).max(*last);
     }
 
@@ -33,13 +49,14 @@ impl FollowerAcks {
     pub(super) fn has_quorum(
         &self,
         voters: &BTreeSet<u64>,
-        (leader, term): (u64, u64),
+        leader: u64,
+        term: u64,
         lease: Duration,
     ) -> bool {
-        let seen = self.0.lock();
+        let acks = self.0.lock();
         let follows = |member: &&u64| {
             let is_fresh = |(own, at): &(u64, Instant)| *own == term && at.elapsed() < lease;
-            **member == leader || seen.get(member).is_some_and(is_fresh)
+            **member == leader || acks.get(member).is_some_and(is_fresh)
         };
         voters.iter().filter(follows).count() * 2 > voters.len()
     }
@@ -53,10 +70,10 @@ mod tests {
     fn only_voters_count_in_their_term_and_within_the_lease() {
         let (followers, voters) = (FollowerAcks::default(), BTreeSet::from([1, 2, 3]));
         followers.accepted(4, 7, Instant::now());
-        assert!(!followers.has_quorum(&voters, (1, 7), Duration::MAX));
+        assert!(!followers.has_quorum(&voters, 1, 7, Duration::MAX));
         followers.accepted(2, 7, Instant::now());
-        assert!(followers.has_quorum(&voters, (1, 7), Duration::MAX));
-        assert!(!followers.has_quorum(&voters, (1, 8), Duration::MAX));
-        assert!(!followers.has_quorum(&voters, (1, 7), Duration::ZERO));
+        assert!(followers.has_quorum(&voters, 1, 7, Duration::MAX));
+        assert!(!followers.has_quorum(&voters, 1, 8, Duration::MAX));
+        assert!(!followers.has_quorum(&voters, 1, 7, Duration::ZERO));
     }
 }
