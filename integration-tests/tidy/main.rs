@@ -1,5 +1,5 @@
 //! Checks the architecture by reading the sources and manifests: the order of the crates, the order
-//! of the modules of `broker`, and the absence of cycles in other large crates.
+//! of the modules in the largest ones, and the absence of cycles in others.
 //!
 //! The rules are the constants in this file. `crates/README.md` explains the layers.
 
@@ -36,25 +36,28 @@ const CRATE_LAYERS: &[&[&str]] = &[
 /// Crates that only support tests. They may use any layer, and are only ever dev-dependencies.
 const TEST_KITS: &[&str] = &["test-kit", "test-dependencies"];
 
-/// The top-level modules of `broker`. Each uses only those listed after it, in its tests too.
-const BROKER_MODULES: &[&str] = &[
-    "fuzz",
-    "admin",
-    "broker",
-    "lifecycle",
-    "options",
-    "session",
-    "replication",
-    "engine",
-    "queue",
-    "stream",
-    "log",
-    "client",
-    "metadata",
-    "resources",
-    "stats",
-    "format",
-    "base",
+/// Crates with their top-level modules. Each module uses only those listed after it, in its tests too.
+const MODULE_ORDERS: &[(&str, &str)] = &[
+    (
+        "broker",
+        "fuzz admin broker lifecycle options session replication engine queue stream log client \
+         metadata resources stats format base",
+    ),
+    (
+        "cluster",
+        "disk raft solo links commit staging machine group",
+    ),
+    (
+        "management",
+        "server routes prometheus diagnosis audit_file render cluster memory access http state \
+         findings statistics options base error",
+    ),
+    (
+        "cli",
+        "invocation rabbitmqadmin native rabbitmqctl commands aliases command_context arguments \
+         contexts local_node object_kinds problems progress queue_counts usage redact untyped \
+         terminal output input failure escape compatibility",
+    ),
 ];
 
 /// The modules of `broker` that may have `impl` blocks for a type of another module.
@@ -65,7 +68,6 @@ const ACYCLIC_CRATES: &[&str] = &[
     "broker-core",
     "amqp-server",
     "storage",
-    "management",
     "listener",
 ];
 
@@ -78,7 +80,9 @@ fn read(path: &Path) -> Option<String> {
 }
 
 fn load(name: &str) -> Crate {
-    Crate::load(&Path::new("crates").join(name).join("src/lib.rs"), &read)
+    let source = Path::new("crates").join(name).join("src");
+    let is_library = repository().join(&source).join("lib.rs").exists();
+    Crate::load(&source.join(if is_library { "lib.rs" } else { "main.rs" }), &read)
 }
 
 #[track_caller]
@@ -104,8 +108,11 @@ fn no_crate_depends_on_a_higher_layer() {
 }
 
 #[test]
-fn the_modules_of_broker_depend_only_downward() {
-    assert_none(&modules::order_violations(&load("broker"), BROKER_MODULES));
+fn modules_depend_only_downward() {
+    for (name, order) in MODULE_ORDERS {
+        let order = Vec::from_iter(order.split_whitespace());
+        assert_none(&modules::order_violations(&load(name), &order));
+    }
 }
 
 #[test]

@@ -330,6 +330,25 @@ fn wired_options(settings: &Settings) -> String {
     )
 }
 
+/// Returns whether the key is in a section that `auth` reads itself, and its code reads the field.
+fn is_read_by_auth(key: &str) -> bool {
+    let sources: &[&str] = match key.split('.').next() {
+        Some("auth_cache") => &["chain.rs", "chain/cache.rs"],
+        Some("auth_http") => &["backend/http.rs"],
+        Some("auth_ldap") => &[
+            "backend/ldap.rs",
+            "backend/ldap/connection.rs",
+            "backend/ldap/groups.rs",
+            "backend/ldap/servers.rs",
+        ],
+        _ => &[],
+    };
+    let field = &key[key.rfind('.').unwrap_or_default()..];
+    let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../auth/src");
+    let read = |name: &&str| std::fs::read_to_string(directory.join(name)).expect("a source file");
+    sources.iter().map(read).any(|code| code.contains(field))
+}
+
 #[test]
 fn every_key_has_an_effect() {
     let plain = wired_options(&Settings::default());
@@ -339,10 +358,7 @@ fn every_key_has_an_effect() {
         let is_wired = second.is_some_and(|(key, value)| wired_options(&with(key, value)) != plain);
         let is_covered = COVERED_BY.iter().any(|(covered, ..)| *covered == key);
         let is_covered = is_covered || crate::oauth2::tests::acts_on(&key);
-        // `auth` reads these sections itself, so there is no copy that could omit a key.
-        let section = key.split('.').next();
-        let is_covered =
-            is_covered || matches!(section, Some("auth_cache" | "auth_http" | "auth_ldap"));
+        let is_covered = is_covered || is_read_by_auth(&key);
         assert!(is_wired || is_covered, "{key} has no effect");
     }
 }
