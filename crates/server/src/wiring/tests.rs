@@ -333,7 +333,7 @@ fn wired_options(settings: &Settings) -> String {
 /// Returns whether the key is in a section that `auth` reads itself, and its code reads the field.
 fn is_read_by_auth(key: &str) -> bool {
     let sources: &[&str] = match key.split('.').next() {
-        Some("auth_cache") => &["chain.rs", "chain/cache.rs"],
+        Some("auth_cache") => &["chain.rs", "chain/cache.rs", "chain/supervisor.rs"],
         Some("auth_http") => &["backend/http.rs"],
         Some("auth_ldap") => &[
             "backend/ldap.rs",
