@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 /// Time of an alarm, and between two.
 const PULSE: Duration = Duration::from_millis(700);
 
-/// Rounds of stories within which every alarm must come.
+/// Rounds of scenarios within which every alarm must come.
 const ROUNDS_MAX: usize = 200;
 
-/// Tells a client's stories, each time with new names for its queues, until it met all alarms.
+/// Runs a client's scenarios, each time with new names for its queues, until it met all alarms.
 #[track_caller]
 pub(crate) fn live_through(prefix: &str, stories: impl Fn(SocketAddr, &dyn Fn() -> String)) {
     let named = Cell::new(0);

@@ -15,7 +15,7 @@ use amqprs::{
     ShortStr,
 };
 use async_trait::async_trait;
-use integration_tests::Trial;
+use integration_tests::TestContext;
 use tokio::sync::watch;
 
 use crate::{alarms, flow_scenarios};
@@ -28,7 +28,7 @@ type Result<T> = std::result::Result<T, Error>;
 
 /// What the broker has said of a channel.
 #[derive(Clone, Copy, Debug, Default)]
-struct Said {
+struct Events {
     /// Up to which publish it has acked.
     acked: u64,
     /// It has nacked, returned, cancelled or closed something.
@@ -36,16 +36,16 @@ struct Said {
 }
 
 /// Keeps what the broker says of a channel.
-struct Ears(watch::Sender<Said>);
+struct Callback(watch::Sender<Events>);
 
-impl Ears {
+impl Callback {
     fn failed(&self) {
-        self.0.send_modify(|said| said.failed = true);
+        self.0.send_modify(|events| events.failed = true);
     }
 }
 
 #[async_trait]
-impl ChannelCallback for Ears {
+impl ChannelCallback for Callback {
     async fn close(&mut self, _: &Channel, _: CloseChannel) -> Result<()> {
         self.failed();
         Ok(())
@@ -64,7 +64,7 @@ impl ChannelCallback for Ears {
 
     async fn publish_ack(&mut self, _: &Channel, ack: Ack) {
         self.0
-            .send_modify(|said| said.acked = said.acked.max(ack.delivery_tag()));
+            .send_modify(|events| events.acked = events.acked.max(ack.delivery_tag()));
     }
 
     async fn publish_nack(&mut self, _: &Channel, _: Nack) {
@@ -86,11 +86,11 @@ async fn connect(address: SocketAddr) -> Result<Connection> {
     Ok(connection)
 }
 
-async fn open(connection: &Connection) -> Result<(Channel, watch::Receiver<Said>)> {
+async fn open(connection: &Connection) -> Result<(Channel, watch::Receiver<Events>)> {
     let channel = connection.open_channel(None).await?;
-    let (said, heard) = watch::channel(Said::default());
-    channel.register_callback(Ears(said)).await?;
-    Ok((channel, heard))
+    let (events, events_rx) = watch::channel(Events::default());
+    channel.register_callback(Callback(events)).await?;
+    Ok((channel, events_rx))
 }
 
 fn short(text: &str) -> ShortStr {
@@ -113,7 +113,7 @@ async fn declare(channel: &Channel, queue: &str) -> Result<()> {
 async fn publish(
     channel: &Channel,
     queue: &str,
-    confirms: Option<watch::Receiver<Said>>,
+    confirms: Option<watch::Receiver<Events>>,
 ) -> Result<()> {
     for number in 0..MESSAGES {
         let body = number.to_string().into_bytes();
@@ -122,9 +122,9 @@ async fn publish(
             .basic_publish(BasicProperties::default(), body, arguments)
             .await?;
     }
-    if let Some(mut heard) = confirms {
-        heard
-            .wait_for(|said| said.acked == MESSAGES as u64 || said.failed)
+    if let Some(mut events_rx) = confirms {
+        events_rx
+            .wait_for(|events| events.acked == MESSAGES as u64 || events.failed)
             .await
             .expect("The channel lives.");
     }
@@ -154,9 +154,14 @@ async fn consume(channel: &Channel, queue: &str) -> Result<Vec<usize>> {
     Ok(numbers)
 }
 
-async fn story(address: SocketAddr, queue: String, confirm: bool, shared: bool) -> Result<()> {
+async fn run_scenario(
+    address: SocketAddr,
+    queue: String,
+    confirm: bool,
+    shared: bool,
+) -> Result<()> {
     let connection = connect(address).await?;
-    let (publisher, heard) = open(&connection).await?;
+    let (publisher, events_rx) = open(&connection).await?;
     declare(&publisher, &queue).await?;
     if confirm {
         publisher
@@ -167,8 +172,8 @@ async fn story(address: SocketAddr, queue: String, confirm: bool, shared: bool) 
         true => connection.clone(),
         false => connect(address).await?,
     };
-    let (consumer, consumer_heard) = open(&other).await?;
-    let confirms = confirm.then(|| heard.clone());
+    let (consumer, consumer_events_rx) = open(&other).await?;
+    let confirms = confirm.then(|| events_rx.clone());
     let (published, numbers) = futures::join!(
         publish(&publisher, &queue, confirms),
         consume(&consumer, &queue)
@@ -180,9 +185,12 @@ async fn story(address: SocketAddr, queue: String, confirm: bool, shared: bool) 
         numbers.into_iter().eq(0..MESSAGES),
         "confirm {confirm}, shared {shared}"
     );
-    for heard in [heard, consumer_heard] {
-        let said = *heard.borrow();
-        assert!(!said.failed, "{said:?}, confirm {confirm}, shared {shared}");
+    for events_rx in [events_rx, consumer_events_rx] {
+        let events = *events_rx.borrow();
+        assert!(
+            !events.failed,
+            "{events:?}, confirm {confirm}, shared {shared}"
+        );
     }
     assert!(connection.is_open() && publisher.is_open() && consumer.is_open());
     publisher
@@ -209,19 +217,19 @@ async fn leave(connection: Connection) {
     }
 }
 
-fn all_stories(address: SocketAddr, name: impl Fn() -> String) {
-    flow_scenarios::tell_all(name, |queue, confirm, shared| {
-        story(address, queue, confirm, shared)
+fn run_scenarios(address: SocketAddr, name: impl Fn() -> String) {
+    flow_scenarios::run_all(name, |queue, confirm, shared| {
+        run_scenario(address, queue, confirm, shared)
     });
 }
 
 #[test]
 fn an_overfull_queue_costs_amqprs_neither_connection_nor_consumer() {
-    let trial = Trial::shared();
-    all_stories(trial.address(), || trial.name("amqprs.flow"));
+    let ctx = TestContext::shared();
+    run_scenarios(ctx.address(), || ctx.name("amqprs.flow"));
 }
 
 #[test]
 fn alarms_of_memory_and_disk_cost_amqprs_neither_connection_nor_consumer() {
-    alarms::live_through("amqprs.flow", |address, name| all_stories(address, name));
+    alarms::live_through("amqprs.flow", |address, name| run_scenarios(address, name));
 }

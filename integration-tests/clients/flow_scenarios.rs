@@ -3,23 +3,23 @@
 
 use std::fmt::Debug;
 
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 
-/// Tells the story of a queue, of confirms or none, and of one connection or two, in all its forms.
-pub(crate) fn tell_all<Story, Fault: Debug>(
+/// Runs the scenario of a queue, of confirms or none, and of one connection or two, in all its forms.
+pub(crate) fn run_all<Scenario, Fault: Debug>(
     name: impl Fn() -> String,
-    story: impl Fn(String, bool, bool) -> Story,
+    scenario: impl Fn(String, bool, bool) -> Scenario,
 ) where
-    Story: Future<Output = Result<(), Fault>>,
+    Scenario: Future<Output = Result<(), Fault>>,
 {
     let runtime = tokio::runtime::Runtime::new().expect("A runtime needs threads only.");
     runtime.block_on(async {
         for confirm in [true, false] {
             for shared in [true, false] {
-                let story = story(name(), confirm, shared);
-                tokio::time::timeout(2 * PATIENCE, story)
+                let scenario = scenario(name(), confirm, shared);
+                tokio::time::timeout(2 * TIMEOUT, scenario)
                     .await
-                    .expect("The story must end in time.")
+                    .expect("The scenario must end in time.")
                     .expect("The broker must do as asked.");
             }
         }

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use integration_tests::auth_service::{AuthService, PASSWORD, ServiceMode};
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::http::{Answer, Http};
 use integration_tests::{
     BrokerProcess, Channel, Connection, ConsumerSpec, Login, Properties, Publication, QueueSpec,
@@ -11,15 +11,15 @@ use integration_tests::{
 };
 use serde_json::{Value as Json, json};
 
-struct Scene {
+struct Fixture {
     service: AuthService,
     broker: BrokerProcess,
     http: Http,
 }
 
-impl Scene {
+impl Fixture {
     /// Starts the service, and a broker that asks it after its own users and caches nothing.
-    fn start(more: &[&str]) -> Scene {
+    fn start(more: &[&str]) -> Fixture {
         let service = AuthService::start();
         let urls = service.settings();
         let mut settings = vec![
@@ -32,7 +32,7 @@ impl Scene {
         settings.extend(more);
         let broker = BrokerProcess::start_with(&settings);
         let http = Http::new(broker.management().expect("The management listener is on."));
-        Scene {
+        Fixture {
             service,
             broker,
             http,
@@ -44,7 +44,7 @@ impl Scene {
     }
 
     fn accepts(&self, login: &Login) -> bool {
-        Connection::try_open_as(self.broker.address(), login, PATIENCE).is_some()
+        Connection::try_open_as(self.broker.address(), login, TIMEOUT).is_some()
     }
 
     fn as_ann(&self, verb: &str, path: &str, body: &Json) -> Answer {
@@ -89,30 +89,32 @@ fn topic(key: &str, body: impl AsRef<[u8]>) -> Publication {
 #[test]
 fn the_service_decides_logins_and_amqp_permissions() {
     own_broker(|| {
-        let scene = Scene::start(&[]);
+        let fixture = Fixture::start(&[]);
         // A stored user of the same name must not lend its permissions.
-        scene.http.add_user("ann", "stored", ".*", ".*", ".*");
-        scene.http.ok("PUT", "/api/vhosts/other", Some(&json!({})));
-        assert!(!scene.accepts(&Login::of("ann", "wrong")));
-        assert!(!scene.accepts(&Login::of("x&username=ann", PASSWORD)));
-        assert!(!scene.accepts(&Login {
+        fixture.http.add_user("ann", "stored", ".*", ".*", ".*");
+        fixture
+            .http
+            .ok("PUT", "/api/vhosts/other", Some(&json!({})));
+        assert!(!fixture.accepts(&Login::of("ann", "wrong")));
+        assert!(!fixture.accepts(&Login::of("x&username=ann", PASSWORD)));
+        assert!(!fixture.accepts(&Login {
             vhost: "other".to_owned(),
             ..Login::of("ann", PASSWORD)
         }));
 
-        let _stored = Connection::open_as(scene.broker.address(), &Login::of("ann", "stored"));
+        let _stored = Connection::open_as(fixture.broker.address(), &Login::of("ann", "stored"));
         for verb in ["GET", "DELETE"] {
-            let answer = scene.as_ann(verb, "/api/connections/username/ann", &Json::Null);
+            let answer = fixture.as_ann(verb, "/api/connections/username/ann", &Json::Null);
             assert_eq!(answer.status, 401, "{verb}");
         }
-        let overview = scene.as_ann("GET", "/api/overview", &Json::Null).body;
+        let overview = fixture.as_ann("GET", "/api/overview", &Json::Null).body;
         assert_eq!(overview["object_totals"]["connections"], 0);
 
-        let connection = scene.connect();
+        let connection = fixture.connect();
         let channel = connection.channel(1);
         channel.declare(&QueueSpec::durable("ann.jobs"));
         channel.bind("ann.jobs", "amq.topic", "ann.#");
-        let asked = scene.service.requests("/topic");
+        let asked = fixture.service.requests("/topic");
         // The third message needs another answer in the middle of a run of similar publishes.
         let copied = Properties {
             headers: Some(Table::default().with("CC", vec![Value::from("ann.copy")])),
@@ -131,7 +133,7 @@ fn the_service_decides_logins_and_amqp_permissions() {
         channel.expect_ready("ann.jobs", 7);
         let taken = channel.take_all("ann.jobs");
         assert!(taken == ["1", "2", "3", "4", "5", large.as_str(), "6"]);
-        assert_eq!(scene.service.requests("/topic") - asked, 3, "one per key");
+        assert_eq!(fixture.service.requests("/topic") - asked, 3, "one per key");
 
         channel.publish(&topic("bob.a", "refused"));
         expect_refused(&channel, "write access to topic 'bob.a'");
@@ -147,15 +149,19 @@ fn the_service_decides_logins_and_amqp_permissions() {
 #[test]
 fn the_service_decides_http_requests_and_auth_test_explains_it() {
     own_broker(|| {
-        let scene = Scene::start(&["auth_http.method=get"]);
+        let fixture = Fixture::start(&["auth_http.method=get"]);
         let (none, durable) = (Json::Null, json!({"durable": true}));
-        scene.http.ok("PUT", "/api/vhosts/other", Some(&json!({})));
-        scene.http.ok("PUT", "/api/queues/other/q", Some(&durable));
+        fixture
+            .http
+            .ok("PUT", "/api/vhosts/other", Some(&json!({})));
+        fixture
+            .http
+            .ok("PUT", "/api/queues/other/q", Some(&durable));
         assert_eq!(
-            scene.as_ann("GET", "/api/whoami", &none).body,
+            fixture.as_ann("GET", "/api/whoami", &none).body,
             json!({"name": "ann", "tags": ["management"], "is_internal_user": false})
         );
-        let status = |verb: &str, path: &str, body: &Json| scene.as_ann(verb, path, body).status;
+        let status = |verb: &str, path: &str, body: &Json| fixture.as_ann(verb, path, body).status;
         assert_eq!(status("PUT", "/api/queues/%2F/ann.jobs", &durable), 201);
         assert!(status("PUT", "/api/queues/%2F/bob.jobs", &durable) >= 400);
         assert!(status("GET", "/api/queues/other/q", &none) >= 400);
@@ -168,15 +174,15 @@ fn the_service_decides_http_requests_and_auth_test_explains_it() {
         let message = json!({
             "routing_key": "ann.a", "properties": {}, "payload": "1", "payload_encoding": "string",
         });
-        let published = scene.as_ann("POST", "/api/exchanges/%2F/amq.topic/publish", &message);
+        let published = fixture.as_ann("POST", "/api/exchanges/%2F/amq.topic/publish", &message);
         assert_eq!(published.body, json!({"routed": true}));
-        let queues = scene.as_ann("GET", "/api/queues", &none).body;
+        let queues = fixture.as_ann("GET", "/api/queues", &none).body;
         assert_eq!(queues.as_array().map(Vec::len), Some(1), "{queues}");
         assert_eq!(queues[0]["name"], "ann.jobs");
         let stream = json!({"durable": true, "arguments": {"x-queue-type": "stream"}});
         for (name, expected) in [("ann.log", 404), ("bob.log", 401)] {
             let path = format!("/api/queues/%2F/{name}");
-            scene.http.ok("PUT", &path, Some(&stream));
+            fixture.http.ok("PUT", &path, Some(&stream));
             let offset = format!("{path}/offsets/missing");
             assert_eq!(status("DELETE", &offset, &none), expected, "{name}");
         }
@@ -186,7 +192,7 @@ fn the_service_decides_http_requests_and_auth_test_explains_it() {
         );
 
         let test = ["auth", "test", "ann", "--queue", "bob.jobs", "--secret"];
-        let (code, text) = scene.sluicectl(&[test.as_slice(), &[PASSWORD]].concat());
+        let (code, text) = fixture.sluicectl(&[test.as_slice(), &[PASSWORD]].concat());
         assert_eq!(code, Some(0), "{text}");
         for line in [
             "internal (authentication): refused",
@@ -197,7 +203,7 @@ fn the_service_decides_http_requests_and_auth_test_explains_it() {
         ] {
             assert!(text.lines().any(|shown| shown == line), "{line}: {text}");
         }
-        let (code, text) = scene.sluicectl(&[test.as_slice(), &["not-the-password"]].concat());
+        let (code, text) = fixture.sluicectl(&[test.as_slice(), &["not-the-password"]].concat());
         assert_eq!(code, Some(65), "{text}");
         assert!(!text.contains("not-the-password"), "{text}");
     });
@@ -206,22 +212,22 @@ fn the_service_decides_http_requests_and_auth_test_explains_it() {
 #[test]
 fn an_administrator_can_clear_the_cached_logins() {
     own_broker(|| {
-        let scene = Scene::start(&["auth_cache.ttl=1h"]);
-        let status = |verb: &str, path: &str| scene.as_ann(verb, path, &Json::Null).status;
+        let fixture = Fixture::start(&["auth_cache.ttl=1h"]);
+        let status = |verb: &str, path: &str| fixture.as_ann(verb, path, &Json::Null).status;
         assert_eq!(status("DELETE", "/api/auth/cache"), 401);
         assert_eq!(status("GET", "/api/whoami"), 200);
-        assert_eq!(scene.service.requests("/user"), 1);
-        assert_eq!(scene.sluicectl(&["clear_auth_backend_cache"]).0, Some(0));
+        assert_eq!(fixture.service.requests("/user"), 1);
+        assert_eq!(fixture.sluicectl(&["clear_auth_backend_cache"]).0, Some(0));
         assert_eq!(status("GET", "/api/whoami"), 200);
-        assert_eq!(scene.service.requests("/user"), 2);
+        assert_eq!(fixture.service.requests("/user"), 2);
     });
 }
 
 #[test]
 fn connected_clients_keep_working_while_the_service_hangs_or_is_down() {
     own_broker(|| {
-        let scene = Scene::start(&[]);
-        let connection = scene.connect();
+        let fixture = Fixture::start(&[]);
+        let connection = fixture.connect();
         let channel = connection.channel(1);
         channel.declare(&QueueSpec::durable("ann.jobs"));
         channel.consume(&ConsumerSpec::of("ann.jobs").no_ack());
@@ -231,37 +237,37 @@ fn connected_clients_keep_working_while_the_service_hangs_or_is_down() {
         };
         round_trip("up");
 
-        scene.service.set_mode(ServiceMode::Hanging);
-        let waiting = Connection::dial(scene.broker.address());
+        fixture.service.set_mode(ServiceMode::Hanging);
+        let waiting = Connection::dial(fixture.broker.address());
         waiting.start();
         waiting.send(0, &Login::of("ann", PASSWORD).start_ok());
-        expect_soon("logins", &2, || scene.service.requests("/user"));
-        assert!(scene.accepts(&Login::default()));
+        expect_soon("logins", &2, || fixture.service.requests("/user"));
+        assert!(fixture.accepts(&Login::default()));
         round_trip("hanging");
 
-        scene.service.set_mode(ServiceMode::Down);
+        fixture.service.set_mode(ServiceMode::Down);
         assert_eq!(waiting.expect_close(0).code, 403);
         round_trip("down");
         let other = connection.channel(2);
         other.send(&request::queue_declare(&QueueSpec::durable("ann.new")));
         expect_refused(&other, "configure access to queue 'ann.new'");
-        expect_soon("the problem", &true, || scene.has_problem());
-        let (_, text) = scene.sluicectl(&["doctor"]);
+        expect_soon("the problem", &true, || fixture.has_problem());
+        let (_, text) = fixture.sluicectl(&["doctor"]);
         assert!(text.contains("authentication back end"), "{text}");
 
-        scene.service.set_mode(ServiceMode::Up);
-        assert!(scene.accepts(&Login::of("ann", PASSWORD)));
-        expect_soon("the problem", &false, || scene.has_problem());
+        fixture.service.set_mode(ServiceMode::Up);
+        assert!(fixture.accepts(&Login::of("ann", PASSWORD)));
+        expect_soon("the problem", &false, || fixture.has_problem());
     });
 }
 
 #[test]
 fn a_service_that_hangs_times_out_and_the_next_back_end_is_asked() {
     own_broker(|| {
-        let scene = Scene::start(&["auth.backends=http,internal", "auth_http.timeout=200ms"]);
-        scene.service.set_mode(ServiceMode::Hanging);
-        assert!(!scene.accepts(&Login::of("ann", PASSWORD)));
-        assert!(scene.accepts(&Login::default()));
-        expect_soon("the problem", &true, || scene.has_problem());
+        let fixture = Fixture::start(&["auth.backends=http,internal", "auth_http.timeout=200ms"]);
+        fixture.service.set_mode(ServiceMode::Hanging);
+        assert!(!fixture.accepts(&Login::of("ann", PASSWORD)));
+        assert!(fixture.accepts(&Login::default()));
+        expect_soon("the problem", &true, || fixture.has_problem());
     });
 }

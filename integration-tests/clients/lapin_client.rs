@@ -4,8 +4,8 @@ use std::future::Future;
 use std::time::Duration;
 
 use futures::StreamExt;
-use integration_tests::Trial;
-use integration_tests::connection::PATIENCE;
+use integration_tests::TestContext;
+use integration_tests::connection::TIMEOUT;
 use lapin::options::{
     BasicAckOptions, BasicCancelOptions, BasicConsumeOptions, BasicGetOptions, BasicNackOptions,
     BasicPublishOptions, BasicQosOptions, BasicRecoverOptions, BasicRejectOptions,
@@ -22,7 +22,7 @@ const BOTH: [&str; 2] = ["classic", "quorum"];
 
 /// A connection and a channel in confirm mode.
 struct Client {
-    trial: Trial,
+    ctx: TestContext,
     connection: Connection,
     channel: Channel,
 }
@@ -32,29 +32,29 @@ struct Client {
 fn with_client<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Client) -> F) {
     let runtime = tokio::runtime::Runtime::new().expect("A runtime needs threads only.");
     runtime.block_on(async {
-        let trial = Trial::shared();
+        let ctx = TestContext::shared();
         let whole = async {
-            let connection = connect(&trial, "guest:guest").await?;
+            let connection = connect(&ctx, "guest:guest").await?;
             let channel = connection.create_channel().await?;
             channel
                 .confirm_select(ConfirmSelectOptions::default())
                 .await?;
             test(Client {
-                trial,
+                ctx,
                 connection,
                 channel,
             })
             .await
         };
-        let outcome = tokio::time::timeout(PATIENCE, whole).await;
+        let outcome = tokio::time::timeout(TIMEOUT, whole).await;
         outcome
             .expect("The test must end in time.")
             .expect("The broker must do as asked.");
     });
 }
 
-async fn connect(trial: &Trial, credentials: &str) -> lapin::Result<Connection> {
-    let uri = format!("amqp://{credentials}@{}/%2f", trial.address());
+async fn connect(ctx: &TestContext, credentials: &str) -> lapin::Result<Connection> {
+    let uri = format!("amqp://{credentials}@{}/%2f", ctx.address());
     Connection::connect(&uri, ConnectionProperties::default()).await
 }
 
@@ -69,7 +69,7 @@ fn arguments(kind: &str) -> FieldTable {
 
 impl Client {
     async fn queue(&self, kind: &str) -> lapin::Result<ShortString> {
-        let name = ShortString::from(self.trial.name("lapin"));
+        let name = ShortString::from(self.ctx.name("lapin"));
         let options = QueueDeclareOptions {
             durable: true,
             ..QueueDeclareOptions::default()
@@ -116,7 +116,7 @@ impl Client {
     }
 
     async fn exchange(&self, kind: ExchangeKind) -> lapin::Result<ShortString> {
-        let name = ShortString::from(self.trial.name("lapin"));
+        let name = ShortString::from(self.ctx.name("lapin"));
         let options = ExchangeDeclareOptions {
             durable: true,
             ..ExchangeDeclareOptions::default()
@@ -157,7 +157,7 @@ fn a_connection_opens_and_closes() {
 #[test]
 fn a_wrong_password_is_refused() {
     with_client(|client| async move {
-        let refused = connect(&client.trial, "guest:wrong").await;
+        let refused = connect(&client.ctx, "guest:wrong").await;
         assert!(refused.is_err(), "expected a refusal");
         Ok(())
     });
@@ -259,7 +259,7 @@ fn exchanges_are_bound_to_exchanges() {
 fn a_mandatory_message_without_a_route_is_returned_with_its_confirm() {
     with_client(|client| async move {
         let confirmed = client
-            .publish("", &client.trial.name("nowhere"), b"lost")
+            .publish("", &client.ctx.name("nowhere"), b"lost")
             .await?;
         let Confirmation::Ack(Some(returned)) = confirmed else {
             panic!("expected an ack with the message; came {confirmed:?}");
@@ -399,7 +399,7 @@ fn prefetch_holds_deliveries_back() {
 #[test]
 fn a_missing_queue_is_an_error_of_the_channel_only() {
     with_client(|client| async move {
-        let missing = ShortString::from(client.trial.name("missing"));
+        let missing = ShortString::from(client.ctx.name("missing"));
         let got = client
             .channel
             .basic_get(missing, BasicGetOptions::default())

@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, own_broker};
 use lapin::message::Delivery;
@@ -20,7 +20,7 @@ use serde_json::Value as Json;
 const WRITTEN_AFTER: Duration = Duration::from_millis(200);
 
 /// A broker of the test's own and a connection to it.
-pub(crate) struct Scene {
+pub(crate) struct Fixture {
     pub(crate) broker: BrokerProcess,
     pub(crate) connection: Connection,
     pub(crate) channel: Channel,
@@ -28,21 +28,21 @@ pub(crate) struct Scene {
 
 /// Runs a test on a runtime of its own, with an end.
 #[track_caller]
-pub(crate) fn scene<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Scene) -> F) {
+pub(crate) fn with_broker<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Fixture) -> F) {
     own_broker(|| {
         let runtime = tokio::runtime::Runtime::new().expect("A runtime needs threads only.");
         runtime.block_on(async {
             let broker = BrokerProcess::start();
             let whole = async {
                 let (connection, channel) = connect(&broker).await?;
-                test(Scene {
+                test(Fixture {
                     broker,
                     connection,
                     channel,
                 })
                 .await
             };
-            let outcome = tokio::time::timeout(3 * PATIENCE, whole).await;
+            let outcome = tokio::time::timeout(3 * TIMEOUT, whole).await;
             outcome
                 .expect("The test must end in time.")
                 .expect("The broker must do as asked.");
@@ -82,7 +82,7 @@ pub(crate) fn header(delivery: &Delivery, name: &str) -> Option<String> {
     })
 }
 
-impl Scene {
+impl Fixture {
     /// Ends the broker as a power cut would, starts it again and connects.
     pub(crate) async fn crash(&mut self) -> lapin::Result<()> {
         tokio::time::sleep(WRITTEN_AFTER).await;
@@ -232,7 +232,7 @@ pub(crate) fn now_ms() -> u64 {
 
 /// Waits until `holds`.
 pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < end, "{what} never came");
         tokio::time::sleep(Duration::from_millis(5)).await;

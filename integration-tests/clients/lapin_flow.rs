@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use futures::StreamExt;
-use integration_tests::Trial;
+use integration_tests::TestContext;
 use lapin::options::{
     BasicAckOptions, BasicConsumeOptions, BasicPublishOptions, BasicQosOptions,
     ConfirmSelectOptions, QueueDeclareOptions, QueueDeleteOptions,
@@ -83,7 +83,7 @@ async fn consume(channel: &Channel, queue: &ShortString) -> lapin::Result<Vec<us
     Ok(numbers)
 }
 
-async fn story(
+async fn run_scenario(
     address: SocketAddr,
     queue: String,
     confirm: bool,
@@ -123,19 +123,19 @@ async fn story(
     connection.close(200, "done".into()).await
 }
 
-fn all_stories(address: SocketAddr, name: impl Fn() -> String) {
-    flow_scenarios::tell_all(name, |queue, confirm, shared| {
-        story(address, queue, confirm, shared)
+fn run_scenarios(address: SocketAddr, name: impl Fn() -> String) {
+    flow_scenarios::run_all(name, |queue, confirm, shared| {
+        run_scenario(address, queue, confirm, shared)
     });
 }
 
 #[test]
 fn an_overfull_queue_costs_lapin_neither_connection_nor_consumer() {
-    let trial = Trial::shared();
-    all_stories(trial.address(), || trial.name("lapin.flow"));
+    let ctx = TestContext::shared();
+    run_scenarios(ctx.address(), || ctx.name("lapin.flow"));
 }
 
 #[test]
 fn alarms_of_memory_and_disk_cost_lapin_neither_connection_nor_consumer() {
-    alarms::live_through("lapin.flow", |address, name| all_stories(address, name));
+    alarms::live_through("lapin.flow", |address, name| run_scenarios(address, name));
 }

@@ -11,14 +11,14 @@ const DROPPED: &str = "sluicemq_link_dropped_total";
 const REFUSED: &str = "sluicemq_link_refused_total";
 
 /// A broker with a shovel from the exchange `from` to the exchange `to`.
-struct Scene {
+struct Fixture {
     api: Http,
     channel: Channel,
     broker: BrokerProcess,
 }
 
-impl Scene {
-    fn start(mut keys: Value) -> Scene {
+impl Fixture {
+    fn start(mut keys: Value) -> Fixture {
         let broker = BrokerProcess::start();
         let api = Http::new(broker.management().expect("The broker serves HTTP."));
         let channel = Connection::open(broker.address()).channel(1);
@@ -39,7 +39,7 @@ impl Scene {
         expect_soon("the shovel's state", &json!("running"), || {
             api.ok("GET", "/api/shovels", None)[0]["state"].clone()
         });
-        Scene {
+        Fixture {
             broker,
             api,
             channel,
@@ -85,63 +85,63 @@ impl Scene {
 #[test]
 fn a_shovel_from_an_exchange_drops_and_counts_what_nobody_subscribes_to() {
     own_broker(|| {
-        let scene = Scene::start(json!({"src-prefetch-count": 5}));
-        scene.subscribe("orders", "order");
-        scene.publish("log", 12);
-        scene.publish("order", 2);
-        scene.channel.expect_ready("orders", 2);
-        expect_soon(DROPPED, &12, || scene.metric(DROPPED));
-        assert_eq!(scene.metric(REFUSED), 0);
+        let fixture = Fixture::start(json!({"src-prefetch-count": 5}));
+        fixture.subscribe("orders", "order");
+        fixture.publish("log", 12);
+        fixture.publish("order", 2);
+        fixture.channel.expect_ready("orders", 2);
+        expect_soon(DROPPED, &12, || fixture.metric(DROPPED));
+        assert_eq!(fixture.metric(REFUSED), 0);
     });
 }
 
 #[test]
 fn with_dest_mandatory_a_message_waits_for_a_subscriber() {
     own_broker(|| {
-        let scene = Scene::start(json!({"dest-mandatory": true}));
-        scene.publish("log", 2);
-        scene.expect_problem("cannot route");
-        scene.subscribe("logs", "log");
-        scene.channel.expect_ready("logs", 2);
-        assert_eq!(scene.metric(DROPPED), 0);
+        let fixture = Fixture::start(json!({"dest-mandatory": true}));
+        fixture.publish("log", 2);
+        fixture.expect_problem("cannot route");
+        fixture.subscribe("logs", "log");
+        fixture.channel.expect_ready("logs", 2);
+        assert_eq!(fixture.metric(DROPPED), 0);
     });
 }
 
 #[test]
 fn a_full_queue_neither_stops_nor_floods_the_others() {
     own_broker(|| {
-        let scene = Scene::start(json!({}));
-        scene.subscribe_full("shared", "a");
-        scene.subscribe("free", "a");
-        scene.subscribe_full("alone", "b");
-        scene.subscribe("other", "c");
+        let fixture = Fixture::start(json!({}));
+        fixture.subscribe_full("shared", "a");
+        fixture.subscribe("free", "a");
+        fixture.subscribe_full("alone", "b");
+        fixture.subscribe("other", "c");
         for key in ["a", "b", "c"] {
-            scene.publish(key, 3);
+            fixture.publish(key, 3);
         }
-        scene.expect_problem("refuses messages");
-        scene.channel.expect_ready("other", 3);
+        fixture.expect_problem("refuses messages");
+        fixture.channel.expect_ready("other", 3);
 
         // A queue that recovers does not wait for one that stays full.
-        scene.api.remove_policy("alone");
-        scene.channel.expect_ready("alone", 3);
-        scene.api.remove_policy("shared");
-        scene.channel.expect_ready("shared", 3);
-        assert_eq!(scene.channel.take_all("free"), ["0", "1", "2"]);
+        fixture.api.remove_policy("alone");
+        fixture.channel.expect_ready("alone", 3);
+        fixture.api.remove_policy("shared");
+        fixture.channel.expect_ready("shared", 3);
+        assert_eq!(fixture.channel.take_all("free"), ["0", "1", "2"]);
     });
 }
 
 #[test]
 fn a_message_is_complete_when_the_queue_that_refused_it_is_unbound() {
     own_broker(|| {
-        let scene = Scene::start(json!({"dest-mandatory": true}));
-        scene.subscribe_full("full", "a");
-        scene.subscribe("free", "a");
-        scene.publish("a", 3);
-        expect_soon(REFUSED, &true, || scene.metric(REFUSED) > 3);
-        scene.channel.unbind("full", "to", "a");
+        let fixture = Fixture::start(json!({"dest-mandatory": true}));
+        fixture.subscribe_full("full", "a");
+        fixture.subscribe("free", "a");
+        fixture.publish("a", 3);
+        expect_soon(REFUSED, &true, || fixture.metric(REFUSED) > 3);
+        fixture.channel.unbind("full", "to", "a");
         expect_soon("the forwarded messages", &3, || {
-            scene.metric("sluicemq_link_forwarded_total")
+            fixture.metric("sluicemq_link_forwarded_total")
         });
-        assert_eq!(scene.channel.take_all("free"), ["0", "1", "2"]);
+        assert_eq!(fixture.channel.take_all("free"), ["0", "1", "2"]);
     });
 }

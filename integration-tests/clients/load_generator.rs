@@ -4,13 +4,13 @@
 use std::process::{Command, Output};
 
 use integration_tests::request::queue_declare;
-use integration_tests::{QueueSpec, Trial, programs, say};
+use integration_tests::{QueueSpec, TestContext, programs, say};
 use serde_json::Value as Json;
 
 /// Runs the tool against the broker under test.
 #[track_caller]
-fn perf(trial: &Trial, words: &[&str]) -> Output {
-    let uri = format!("amqp://{}", trial.address());
+fn perf(ctx: &TestContext, words: &[&str]) -> Output {
+    let uri = format!("amqp://{}", ctx.address());
     let (command, flags) = words.split_first().expect("A command comes first.");
     Command::new(programs::built("sluicemq-perf"))
         .args([command, "--uri", &uri])
@@ -21,10 +21,10 @@ fn perf(trial: &Trial, words: &[&str]) -> Output {
 
 /// Runs a verified load on a queue of the test's own; answers the exit code and the report.
 #[track_caller]
-fn verified(trial: &Trial, queue: &str, flags: &str) -> (Option<i32>, Json) {
+fn verified(ctx: &TestContext, queue: &str, flags: &str) -> (Option<i32>, Json) {
     let mut words = vec!["run", "--queue", queue, "--verify", "--json"];
     words.extend(flags.split_whitespace());
-    let output = perf(trial, &words);
+    let output = perf(ctx, &words);
     let report = serde_json::from_slice(&output.stdout);
     let report = report.unwrap_or_else(|fault| {
         let said = String::from_utf8_lossy(&output.stderr);
@@ -36,9 +36,9 @@ fn verified(trial: &Trial, queue: &str, flags: &str) -> (Option<i32>, Json) {
 /// Expects that a load arrives whole, and that nothing of it stays on the broker.
 #[track_caller]
 fn arrives_whole(flags: &str, messages: u64, copies: u64) -> Json {
-    let trial = Trial::shared();
-    let queue = trial.name("load");
-    let (code, report) = verified(&trial, &queue, flags);
+    let ctx = TestContext::shared();
+    let queue = ctx.name("load");
+    let (code, report) = verified(&ctx, &queue, flags);
     assert_eq!(code, Some(0), "{flags}: {report}");
     assert_eq!(report["published"], messages, "{flags}");
     assert_eq!(report["consumed"], messages * copies, "{flags}");
@@ -46,7 +46,7 @@ fn arrives_whole(flags: &str, messages: u64, copies: u64) -> Json {
         assert_eq!(report[finding], 0, "{flags}: {finding}");
     }
     assert_eq!(report["verified"], true, "{flags}");
-    let gone = trial
+    let gone = ctx
         .channel()
         .refused(&queue_declare(&QueueSpec::passive(&queue)));
     assert_eq!(gone.code, 404, "{flags}: the queue should be gone");
@@ -96,14 +96,14 @@ fn every_way_to_publish_and_to_consume_arrives_whole() {
 
 #[test]
 fn a_fan_out_arrives_whole_in_every_queue() {
-    let trial = Trial::shared();
-    let exchange = trial.name("load-fan");
-    let queue = format!("{}-%d", trial.name("load-fan"));
+    let ctx = TestContext::shared();
+    let exchange = ctx.name("load-fan");
+    let queue = format!("{}-%d", ctx.name("load-fan"));
     let flags = format!(
         "--exchange {exchange} --exchange-type fanout --queues 4 --consumers 4 --messages 500 \
          --confirm-window 50"
     );
-    let (code, report) = verified(&trial, &queue, &flags);
+    let (code, report) = verified(&ctx, &queue, &flags);
     assert_eq!(code, Some(0), "{report}");
     assert_eq!(
         (&report["published"], &report["consumed"]),
@@ -125,11 +125,11 @@ fn messages_sent_back_are_redelivered_and_kept_in_the_end() {
 
 #[test]
 fn messages_that_a_full_queue_drops_are_found_as_lost() {
-    let trial = Trial::shared();
-    let queue = trial.name("load-full");
+    let ctx = TestContext::shared();
+    let queue = ctx.name("load-full");
     let flags = "--queue-args {\"x-max-length\":10} --messages 100 --confirm-window 10 \
                  --consume-after 100 --idle 1";
-    let (code, report) = verified(&trial, &queue, flags);
+    let (code, report) = verified(&ctx, &queue, flags);
     assert_eq!(code, Some(1), "{report}");
     assert_eq!(
         (&report["lost"], &report["consumed"]),
@@ -140,11 +140,11 @@ fn messages_that_a_full_queue_drops_are_found_as_lost() {
 
 #[test]
 fn messages_that_a_full_queue_refuses_are_not_missed() {
-    let trial = Trial::shared();
-    let queue = trial.name("load-refusing");
+    let ctx = TestContext::shared();
+    let queue = ctx.name("load-refusing");
     let flags = "--queue-args {\"x-max-length\":10,\"x-overflow\":\"reject-publish\"} \
                  --messages 100 --confirm-per-publish --consume-after 100";
-    let (code, report) = verified(&trial, &queue, flags);
+    let (code, report) = verified(&ctx, &queue, flags);
     assert_eq!(code, Some(0), "{report}");
     assert_eq!(
         (&report["refused"], &report["consumed"]),
@@ -154,12 +154,12 @@ fn messages_that_a_full_queue_refuses_are_not_missed() {
 
 #[test]
 fn an_existing_queue_is_used_as_it_is_and_stays() {
-    let trial = Trial::shared();
-    let queue = trial.queue("load-existing");
-    let channel = trial.channel();
+    let ctx = TestContext::shared();
+    let queue = ctx.queue("load-existing");
+    let channel = ctx.channel();
     channel.declare(&QueueSpec::durable(&queue));
     channel.put(&queue, "a message that is not the tool's");
-    let (code, report) = verified(&trial, &queue, "--messages 100 --queue-type quorum");
+    let (code, report) = verified(&ctx, &queue, "--messages 100 --queue-type quorum");
     assert_eq!(code, Some(0), "{report}");
     assert_eq!(
         (&report["foreign"], &report["consumed"]),
@@ -170,11 +170,11 @@ fn an_existing_queue_is_used_as_it_is_and_stays() {
 
 #[test]
 fn what_the_broker_refuses_is_quoted_and_fails() {
-    let trial = Trial::shared();
-    let queue = trial.name("load-refused");
+    let ctx = TestContext::shared();
+    let queue = ctx.name("load-refused");
     let bad = "{\"x-max-length\":-1}";
     let output = perf(
-        &trial,
+        &ctx,
         &[
             "run",
             "--queue",
@@ -192,10 +192,10 @@ fn what_the_broker_refuses_is_quoted_and_fails() {
 
 #[test]
 fn a_short_soak_keeps_every_promise() {
-    let trial = Trial::shared();
+    let ctx = TestContext::shared();
     for queue_type in ["classic", "quorum"] {
         let words = ["soak", "--time", "4", "--queue-type", queue_type, "--json"];
-        let output = perf(&trial, &words);
+        let output = perf(&ctx, &words);
         let report: Json = serde_json::from_slice(&output.stdout)
             .unwrap_or_else(|fault| panic!("expected one JSON object; came {fault}"));
         say(&format!(

@@ -23,7 +23,7 @@ auth_oauth2:
 
 const EVERYTHING: &str = "mq.configure:*/* mq.write:*/* mq.read:*/* mq.tag:monitoring";
 
-struct Scene {
+struct Fixture {
     broker: BrokerProcess,
     key: EncodingKey,
     _files: SettingsFile,
@@ -34,17 +34,17 @@ fn now() -> u64 {
     elapsed.expect("The clock is past 1970.").as_secs()
 }
 
-impl Scene {
-    fn start() -> Scene {
-        Scene::start_with(&[])
+impl Fixture {
+    fn start() -> Fixture {
+        Fixture::start_with(&[])
     }
 
-    fn start_with(settings: &[&str]) -> Scene {
+    fn start_with(settings: &[&str]) -> Fixture {
         let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
         let pair = pair.expect("A key can be generated.");
         let files = SettingsFile::new(SETTINGS);
         files.write_beside("key.pem", &pair.public_key_pem());
-        Scene {
+        Fixture {
             broker: files.start_broker(settings),
             key: EncodingKey::from_ec_der(&pair.serialize_der()),
             _files: files,
@@ -104,10 +104,10 @@ fn update_secret(token: &str) -> Method {
 #[test]
 fn scopes_decide_what_a_token_may_do() {
     own_broker(|| {
-        let scene = Scene::start();
+        let fixture = Fixture::start();
         let scope = "mq.configure:%2F/u-{sub} mq.read:%2F/u-{sub} mq.write:%2F/amq.default \
                      mq.write:%2F/amq.topic/events.*";
-        let connection = scene.connect(&scene.token(json!({"sub": "*", "scope": scope})));
+        let connection = fixture.connect(&fixture.token(json!({"sub": "*", "scope": scope})));
         let channel = connection.channel(1);
         channel.declare(&QueueSpec::durable("u-*"));
         channel.put("u-*", "mine");
@@ -122,42 +122,45 @@ fn scopes_decide_what_a_token_may_do() {
         let declare = request::queue_declare(&QueueSpec::durable("u-alice"));
         assert_eq!(connection.channel(2).refused(&declare).code, 403);
 
-        let elsewhere = scene.token(json!({"scope": "mq.read:other/* mq.tag:administrator"}));
-        let connection = Connection::dial(scene.broker.address());
+        let elsewhere = fixture.token(json!({"scope": "mq.read:other/* mq.tag:administrator"}));
+        let connection = Connection::dial(fixture.broker.address());
         let tune = connection.log_in(&Login::of("", &elsewhere));
         connection.send(0, &tune.accept());
         connection.send(0, &open("/"));
         assert_eq!(connection.expect_close(0).code, 530);
 
         // Internal users still log in.
-        Connection::open(scene.broker.address()).close();
+        Connection::open(fixture.broker.address()).close();
     });
 }
 
 #[test]
 fn invalid_tokens_are_refused_over_amqp_and_http_and_are_not_logged() {
     own_broker(|| {
-        let scene = Scene::start();
-        let (good, other) = (scene.token(json!({})), scene.token(json!({"sub": "root"})));
+        let fixture = Fixture::start();
+        let (good, other) = (
+            fixture.token(json!({})),
+            fixture.token(json!({"sub": "root"})),
+        );
         let (_, signature) = good.rsplit_once('.').expect("A token has three parts.");
         let (message, _) = other.rsplit_once('.').expect("A token has three parts.");
         let (_, claims) = message.split_once('.').expect("A token has three parts.");
         for (what, token) in [
-            ("expired", scene.token(json!({"exp": now() - 1}))),
-            ("not yet valid", scene.token(json!({"nbf": now() + 3000}))),
-            ("wrong audience", scene.token(json!({"aud": "other"}))),
-            ("wrong issuer", scene.token(json!({"iss": "other"}))),
+            ("expired", fixture.token(json!({"exp": now() - 1}))),
+            ("not yet valid", fixture.token(json!({"nbf": now() + 3000}))),
+            ("wrong audience", fixture.token(json!({"aud": "other"}))),
+            ("wrong issuer", fixture.token(json!({"iss": "other"}))),
             ("tampered", format!("{message}.{signature}")),
             // The header is {"alg":"none"}.
             ("unsigned", format!("eyJhbGciOiJub25lIn0.{claims}.")),
         ] {
-            let connection = Connection::dial(scene.broker.address());
+            let connection = Connection::dial(fixture.broker.address());
             connection.start();
             connection.send(0, &Login::of("bob", &token).start_ok());
             assert_eq!(connection.expect_close(0).code, 403, "{what}");
-            assert_eq!(scene.get("/api/whoami", &token).status, 401, "{what}");
+            assert_eq!(fixture.get("/api/whoami", &token).status, 401, "{what}");
         }
-        let log = scene.broker.stderr_tail();
+        let log = fixture.broker.stderr_tail();
         assert!(log.contains("is not accepted"), "{log}");
         assert!(!log.contains(claims) && !log.contains(signature), "{log}");
     });
@@ -166,16 +169,16 @@ fn invalid_tokens_are_refused_over_amqp_and_http_and_are_not_logged() {
 #[test]
 fn an_idle_connection_ends_with_its_token_unless_that_is_replaced() {
     own_broker(|| {
-        let scene = Scene::start();
+        let fixture = Fixture::start();
         // On a busy machine a short token may expire before it arrives, so longer ones follow.
         let (renewed, idle) = [2, 5, 15]
             .into_iter()
             .find_map(|seconds| {
                 let limit = Duration::from_secs(seconds);
-                let login = Login::of("", &scene.token(json!({"exp": now() + seconds})));
-                let connect = || Connection::try_open_as(scene.broker.address(), &login, limit);
+                let login = Login::of("", &fixture.token(json!({"exp": now() + seconds})));
+                let connect = || Connection::try_open_as(fixture.broker.address(), &login, limit);
                 let renewed = connect()?;
-                renewed.try_call(0, &update_secret(&scene.token(json!({}))), limit)?;
+                renewed.try_call(0, &update_secret(&fixture.token(json!({}))), limit)?;
                 Some((renewed, connect()?))
             })
             .expect("A token of 15 s must be accepted.");
@@ -193,24 +196,27 @@ fn an_idle_connection_ends_with_its_token_unless_that_is_replaced() {
 #[test]
 fn update_secret_replaces_the_permissions_of_the_same_user() {
     own_broker(|| {
-        let scene = Scene::start();
-        let connection = scene.connect(&scene.token(json!({})));
+        let fixture = Fixture::start();
+        let connection = fixture.connect(&fixture.token(json!({})));
         let channel = connection.channel(1);
         channel.declare(&QueueSpec::durable("orders"));
         let tag = channel.consume(&ConsumerSpec::of("orders"));
-        let narrower = scene.token(json!({"scope": "mq.write:*/*"}));
+        let narrower = fixture.token(json!({"scope": "mq.write:*/*"}));
         connection.send(0, &update_secret(&narrower));
         connection.wait_for(0, &["connection.update-secret-ok"]);
         assert_eq!(channel.expect_cancel(), tag);
         assert_eq!(channel.refused(&request::queue_purge("orders")).code, 403);
 
         for (token, text) in [
-            (scene.token(json!({"sub": "eve"})), "New secret was refused"),
+            (
+                fixture.token(json!({"sub": "eve"})),
+                "New secret was refused",
+            ),
             ("not a token".to_owned(), "Secret update failed"),
-            (scene.token(json!({"exp": now() - 1})), "access to vhost"),
-            (scene.token(json!({"scope": ""})), "access to vhost"),
+            (fixture.token(json!({"exp": now() - 1})), "access to vhost"),
+            (fixture.token(json!({"scope": ""})), "access to vhost"),
         ] {
-            let connection = scene.connect(&scene.token(json!({})));
+            let connection = fixture.connect(&fixture.token(json!({})));
             connection.send(0, &update_secret(&token));
             let close = connection.expect_close(0);
             assert!(close.code == 530 && close.text.contains(text), "{close:?}");
@@ -221,22 +227,22 @@ fn update_secret_replaces_the_permissions_of_the_same_user() {
 #[test]
 fn a_token_of_60_kib_works_everywhere_and_larger_frames_are_dropped() {
     own_broker(|| {
-        let scene = Scene::start();
-        let token = scene.large_token();
-        let connection = scene.connect(&token);
+        let fixture = Fixture::start();
+        let token = fixture.large_token();
+        let connection = fixture.connect(&token);
         connection.send(0, &update_secret(&token));
         connection.wait_for(0, &["connection.update-secret-ok"]);
-        assert_eq!(scene.get("/api/whoami", &token).status, 200);
-        let as_password = scene
+        assert_eq!(fixture.get("/api/whoami", &token).status, 200);
+        let as_password = fixture
             .http()
             .request("GET", "/api/whoami")
             .as_user("", &token);
         assert_eq!(as_password.send().status, 200);
 
         // The header of a method frame of 80 KiB.
-        let connection = Connection::dial(scene.broker.address());
+        let connection = Connection::dial(fixture.broker.address());
         connection.start();
-        connection.send_octets(&[1, 0, 0, 0, 1, 0x40, 0]);
+        connection.send_bytes(&[1, 0, 0, 0, 1, 0x40, 0]);
         connection.expect_gone();
     });
 }
@@ -244,26 +250,26 @@ fn a_token_of_60_kib_works_everywhere_and_larger_frames_are_dropped() {
 #[test]
 fn the_http_api_and_sluicectl_take_a_token() {
     own_broker(|| {
-        let scene = Scene::start();
-        let token = scene.token(json!({}));
-        let me = scene.get("/api/whoami", &token).body;
+        let fixture = Fixture::start();
+        let token = fixture.token(json!({}));
+        let me = fixture.get("/api/whoami", &token).body;
         assert_eq!(
             (&me["name"], &me["tags"]),
             (&json!("bob"), &json!(["monitoring"]))
         );
-        assert_eq!(scene.get("/api/users", &token).status, 401);
-        let untagged = scene.token(json!({"scope": "mq.read:*/*"}));
-        let refused = scene.get("/api/whoami", &untagged);
+        assert_eq!(fixture.get("/api/users", &token).status, 401);
+        let untagged = fixture.token(json!({"scope": "mq.read:*/*"}));
+        let refused = fixture.get("/api/whoami", &untagged);
         assert_eq!(refused.body["reason"], "Not management user");
-        let options = scene
+        let options = fixture
             .http()
             .request("GET", "/api/login/options")
             .as_nobody();
         assert_eq!(options.send().body, json!({"password": true, "oauth2": []}));
 
-        let token = scene.token(json!({"scope": "mq.tag:management mq.configure:%2F/bob-*"}));
+        let token = fixture.token(json!({"scope": "mq.tag:management mq.configure:%2F/bob-*"}));
         let declare = |queue: &str| {
-            let output = scene
+            let output = fixture
                 .sluicectl()
                 .env("SLUICECTL_ACCESS_TOKEN", &token)
                 .args(["declare", "queue", queue])
@@ -280,22 +286,22 @@ fn the_http_api_and_sluicectl_take_a_token() {
 #[test]
 fn passwords_can_be_refused_over_http() {
     own_broker(|| {
-        let scene = Scene::start_with(&["management_oauth2.disable_basic_auth=true"]);
-        assert_eq!(scene.http().send("GET", "/api/whoami", None).status, 401);
-        let token = scene.token(json!({}));
-        assert_eq!(scene.get("/api/whoami", &token).status, 200);
-        Connection::open(scene.broker.address()).close();
+        let fixture = Fixture::start_with(&["management_oauth2.disable_basic_auth=true"]);
+        assert_eq!(fixture.http().send("GET", "/api/whoami", None).status, 401);
+        let token = fixture.token(json!({}));
+        assert_eq!(fixture.get("/api/whoami", &token).status, 200);
+        Connection::open(fixture.broker.address()).close();
     });
 }
 
 #[test]
 fn auth_test_explains_a_token() {
     own_broker(|| {
-        let scene = Scene::start();
+        let fixture = Fixture::start();
         let explain = |changes: Value| {
-            let output = scene
+            let output = fixture
                 .sluicectl()
-                .args(["auth", "test", "--jwt", &scene.token(changes)])
+                .args(["auth", "test", "--jwt", &fixture.token(changes)])
                 .output();
             let output = output.expect("sluicectl must start.");
             String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use integration_tests::connection::{PATIENCE, PROTOCOL_HEADER, open};
+use integration_tests::connection::{PROTOCOL_HEADER, TIMEOUT, open};
 use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, Connection, Login, expect_soon, own_broker};
 use serde_json::json;
@@ -15,7 +15,7 @@ const BINARY_HEADER: &[u8] =
 
 fn dial_with(address: SocketAddr, first: &[u8]) -> Connection {
     let connection = Connection::dial(address);
-    connection.send_octets(first);
+    connection.send_bytes(first);
     connection
 }
 
@@ -24,7 +24,7 @@ fn get_as_guest(broker: &BrokerProcess, header: &[u8], path: &str) -> String {
     let address = broker.management().expect("The HTTP API is on.");
     let mut stream = TcpStream::connect(address).expect("The broker listens.");
     stream
-        .set_read_timeout(Some(PATIENCE))
+        .set_read_timeout(Some(TIMEOUT))
         .expect("The timeout is valid.");
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\

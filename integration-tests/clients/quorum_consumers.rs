@@ -11,7 +11,7 @@ use lapin::options::{
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Consumer};
 
-use crate::lapin_fixture::{Scene, back, body, header, scene, table, text, until};
+use crate::lapin_fixture::{Fixture, back, body, header, table, text, until, with_broker};
 
 async fn consume(
     channel: &Channel,
@@ -38,26 +38,26 @@ fn timeout(action: &str, after_ms: i32) -> [(&str, AMQPValue); 2] {
 
 #[test]
 fn a_late_consumer_is_cancelled_and_really_gone() {
-    scene(|mut scene| async move {
-        scene.declare("q", &timeout("cancel", 300)).await?;
-        scene.fill("q", &["a"]).await?;
-        let slow = scene.connection.create_channel().await?;
+    with_broker(|mut fixture| async move {
+        fixture.declare("q", &timeout("cancel", 300)).await?;
+        fixture.fill("q", &["a"]).await?;
+        let slow = fixture.connection.create_channel().await?;
         let mut consumer = consume(&slow, "q", "slow", FieldTable::default()).await?;
         let late = next(&mut consumer).await?;
         assert!(consumer.next().await.is_none(), "a cancel ends the stream");
-        assert_eq!(scene.queue("q")["consumers"], 0);
+        assert_eq!(fixture.queue("q")["consumers"], 0);
         late.acker.ack(BasicAckOptions::default()).await?;
         // The tag is free, and the channel goes on.
         let patient = table(&[("x-consumer-timeout", AMQPValue::LongInt(3_600_000))]);
         let mut again = consume(&slow, "q", "slow", patient).await?;
         let delivery = next(&mut again).await?;
         assert_eq!((body(&delivery), delivery.redelivered), ("a".into(), true));
-        assert_eq!(scene.queue("q")["late_settles"], 1);
+        assert_eq!(fixture.queue("q")["late_settles"], 1);
         assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("1"));
         slow.close(200, "done".into()).await?;
-        scene.fill("q", &["mark"]).await?;
-        scene.crash().await?;
-        let delivery = scene.get_soon("q").await?;
+        fixture.fill("q", &["mark"]).await?;
+        fixture.crash().await?;
+        let delivery = fixture.get_soon("q").await?;
         assert_eq!(body(&delivery), "a");
         assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("2"));
         Ok(())
@@ -66,20 +66,20 @@ fn a_late_consumer_is_cancelled_and_really_gone() {
 
 #[test]
 fn only_the_late_delivery_goes_back_and_its_late_ack_settles_nothing() {
-    scene(|mut scene| async move {
-        scene.declare("q", &timeout("return", 300)).await?;
-        scene.fill("q", &["a"]).await?;
-        let slow = scene.connection.create_channel().await?;
+    with_broker(|mut fixture| async move {
+        fixture.declare("q", &timeout("return", 300)).await?;
+        fixture.fill("q", &["a"]).await?;
+        let slow = fixture.connection.create_channel().await?;
         let mut consumer = consume(&slow, "q", "slow", FieldTable::default()).await?;
         let late = next(&mut consumer).await?;
         let again = next(&mut consumer).await?;
         assert_eq!((late.delivery_tag, again.delivery_tag), (1, 2));
         assert_eq!((body(&again), again.redelivered), ("a".into(), true));
         late.acker.ack(BasicAckOptions::default()).await?;
-        scene.fill("q", &["mark"]).await?;
-        assert_eq!(scene.queue("q")["late_settles"], 1);
-        scene.crash().await?;
-        let delivery = scene.get_soon("q").await?;
+        fixture.fill("q", &["mark"]).await?;
+        assert_eq!(fixture.queue("q")["late_settles"], 1);
+        fixture.crash().await?;
+        let delivery = fixture.get_soon("q").await?;
         assert_eq!(body(&delivery), "a", "the late ack has not settled it");
         Ok(())
     });
@@ -87,10 +87,10 @@ fn only_the_late_delivery_goes_back_and_its_late_ack_settles_nothing() {
 
 #[test]
 fn a_consumer_pushes_the_deadline_of_its_delivery_back() {
-    scene(|mut scene| async move {
-        scene.declare("q", &timeout("close", 1500)).await?;
-        scene.fill("q", &["a"]).await?;
-        let slow = scene.connection.create_channel().await?;
+    with_broker(|mut fixture| async move {
+        fixture.declare("q", &timeout("close", 1500)).await?;
+        fixture.fill("q", &["a"]).await?;
+        let slow = fixture.connection.create_channel().await?;
         let mut consumer = consume(&slow, "q", "slow", FieldTable::default()).await?;
         let delivery = next(&mut consumer).await?;
         let tag = i64::try_from(delivery.delivery_tag).expect("a small number");
@@ -109,26 +109,26 @@ fn a_consumer_pushes_the_deadline_of_its_delivery_back() {
             .await?;
         }
         delivery.acker.ack(BasicAckOptions::default()).await?;
-        until("the ack", || scene.queue("q")["messages"] == 0).await;
+        until("the ack", || fixture.queue("q")["messages"] == 0).await;
         assert!(slow.status().connected(), "it was never late");
-        scene.fill("q", &["b"]).await?;
-        scene.crash().await?;
-        assert_eq!(scene.take_all("q").await?, ["b"]);
+        fixture.fill("q", &["b"]).await?;
+        fixture.crash().await?;
+        assert_eq!(fixture.take_all("q").await?, ["b"]);
         Ok(())
     });
 }
 
 #[test]
 fn the_single_active_consumer_gives_way_to_a_higher_priority() {
-    scene(|mut scene| async move {
+    with_broker(|mut fixture| async move {
         let single = ("x-single-active-consumer", AMQPValue::Boolean(true));
-        scene.declare("q", &[single]).await?;
+        fixture.declare("q", &[single]).await?;
         let arguments = |priority: i32| table(&[("x-priority", AMQPValue::LongInt(priority))]);
         for round in ["before", "after"] {
-            let channel = scene.connection.create_channel().await?;
+            let channel = fixture.connection.create_channel().await?;
             channel.basic_qos(1, BasicQosOptions::default()).await?;
             let mut low = consume(&channel, "q", "low", arguments(1)).await?;
-            scene.fill("q", &[round, "next"]).await?;
+            fixture.fill("q", &[round, "next"]).await?;
             let first = next(&mut low).await?;
             assert_eq!(body(&first), round);
             let mut high = consume(&channel, "q", "high", arguments(5)).await?;
@@ -136,11 +136,11 @@ fn the_single_active_consumer_gives_way_to_a_higher_priority() {
             first.acker.ack(BasicAckOptions::default()).await?;
             let second = next(&mut high).await?;
             assert_eq!(body(&second), "next");
-            assert_eq!(scene.queue("q")["single_active_consumer_tag"], "high");
+            assert_eq!(fixture.queue("q")["single_active_consumer_tag"], "high");
             second.acker.ack(BasicAckOptions::default()).await?;
-            until("the ack", || scene.queue("q")["messages"] == 0).await;
+            until("the ack", || fixture.queue("q")["messages"] == 0).await;
             if round == "before" {
-                scene.crash().await?;
+                fixture.crash().await?;
             }
         }
         Ok(())
@@ -149,35 +149,35 @@ fn the_single_active_consumer_gives_way_to_a_higher_priority() {
 
 #[test]
 fn returns_come_first_and_then_priorities_in_the_order_of_publishing() {
-    scene(|mut scene| async move {
-        scene.declare("q", &[]).await?;
+    with_broker(|mut fixture| async move {
+        fixture.declare("q", &[]).await?;
         for (body, priority) in [("low", 0), ("plain", 4), ("high", 31), ("above", 200)] {
             let properties = BasicProperties::default().with_priority(priority);
-            assert!(scene.publish("", "q", body, properties).await?);
+            assert!(fixture.publish("", "q", body, properties).await?);
         }
-        scene.fill("q", &["unset"]).await?;
-        let taken = scene.get_soon("q").await?;
+        fixture.fill("q", &["unset"]).await?;
+        let taken = fixture.get_soon("q").await?;
         assert_eq!(body(&taken), "high");
-        let other = scene.get_soon("q").await?;
+        let other = fixture.get_soon("q").await?;
         assert_eq!(body(&other), "above", "what is above 31 counts as 31");
         other.acker.nack(back()).await?;
         taken.acker.nack(back()).await?;
-        scene.fill("q", &["last"]).await?;
-        scene.crash().await?;
+        fixture.fill("q", &["last"]).await?;
+        fixture.crash().await?;
         let order = ["above", "high", "plain", "unset", "last", "low"];
-        assert_eq!(scene.take_all("q").await?, order);
+        assert_eq!(fixture.take_all("q").await?, order);
         Ok(())
     });
 }
 
 /// Declares and answers the reply text of the refusal.
 async fn refusal(
-    scene: &Scene,
+    fixture: &Fixture,
     options: QueueDeclareOptions,
     name: &str,
     value: AMQPValue,
 ) -> String {
-    let channel = scene.connection.create_channel().await;
+    let channel = fixture.connection.create_channel().await;
     let channel = channel.expect("a channel");
     let mut arguments = table(&[("x-queue-type", text("quorum"))]);
     arguments.insert(name.into(), value);
@@ -188,7 +188,7 @@ async fn refusal(
 
 #[test]
 fn what_quorum_queues_cannot_do_is_refused_before_and_after_a_crash() {
-    scene(|mut scene| async move {
+    with_broker(|mut fixture| async move {
         let durable = QueueDeclareOptions {
             durable: true,
             ..QueueDeclareOptions::default()
@@ -255,14 +255,14 @@ fn what_quorum_queues_cannot_do_is_refused_before_and_after_a_crash() {
                     "x-delivery-limit-counts",
                 ),
             ] {
-                let refused = refusal(&scene, options, name, value).await;
+                let refused = refusal(&fixture, options, name, value).await;
                 assert!(
                     refused.contains("PRECONDITION_FAILED") && refused.contains(text),
                     "{name}: {refused}"
                 );
             }
             if round == 0 {
-                scene.crash().await?;
+                fixture.crash().await?;
             }
         }
         Ok(())

@@ -5,12 +5,12 @@ use lapin::options::{BasicConsumeOptions, BasicRejectOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use serde_json::{Value as Json, json};
 
-use crate::lapin_fixture::{Scene, back, body, header, now_ms, scene, text, until};
+use crate::lapin_fixture::{Fixture, back, body, header, now_ms, text, until, with_broker};
 
 /// The value of a setting and where it comes from.
-fn setting(scene: &Scene, queue: &str, key: &str) -> (Json, String) {
+fn setting(fixture: &Fixture, queue: &str, key: &str) -> (Json, String) {
     let path = format!("/api/queues/%2F/{queue}/settings");
-    let answer = scene.http().ok("GET", &path, None);
+    let answer = fixture.http().ok("GET", &path, None);
     let settings = answer["settings"].as_array().cloned().unwrap_or_default();
     let found = settings.iter().find(|setting| setting["key"] == key);
     let found = found.unwrap_or_else(|| panic!("{key} is missing in {answer}"));
@@ -18,27 +18,27 @@ fn setting(scene: &Scene, queue: &str, key: &str) -> (Json, String) {
     (found["value"].clone(), origin.to_owned())
 }
 
-fn operator_policy(scene: &Scene, queue: &str, definition: &Json) {
+fn operator_policy(fixture: &Fixture, queue: &str, definition: &Json) {
     let policy = json!({
         "pattern": format!("^{queue}$"), "definition": definition, "apply-to": "queues",
     });
     let path = format!("/api/operator-policies/%2F/{queue}");
-    scene.http().ok("PUT", &path, Some(&policy));
+    fixture.http().ok("PUT", &path, Some(&policy));
 }
 
 #[test]
 fn policies_reach_queues_that_live_and_every_value_tells_its_origin() {
-    scene(|mut scene| async move {
+    with_broker(|mut fixture| async move {
         let limit = ("x-delivery-limit", AMQPValue::LongInt(7));
-        scene.declare("q", &[limit]).await?;
-        scene.fill("q", &["a"]).await?;
-        let says = |scene: &Scene, key: &str| setting(scene, "q", key);
+        fixture.declare("q", &[limit]).await?;
+        fixture.fill("q", &["a"]).await?;
+        let says = |fixture: &Fixture, key: &str| setting(fixture, "q", key);
         assert_eq!(
-            says(&scene, "delivery-limit"),
+            says(&fixture, "delivery-limit"),
             (json!(7), "argument".into())
         );
         let default = (json!("returns"), "default".into());
-        assert_eq!(says(&scene, "delivery-limit-counts"), default);
+        assert_eq!(says(&fixture, "delivery-limit-counts"), default);
         let definition = json!({
             "delivery-limit": 3, "delayed-retry-type": "all", "delayed-retry-min": 1,
             "delayed-retry-max": 5, "delayed-retry-multiplier": 2, "delayed-retry-jitter": 10,
@@ -47,30 +47,30 @@ fn policies_reach_queues_that_live_and_every_value_tells_its_origin() {
             "dead-letter-exchange": "", "dead-letter-routing-key": "dead",
             "dead-letter-strategy": "at-least-once",
         });
-        scene.http().add_policy("q", &definition);
-        operator_policy(&scene, "q", &json!({"delivery-limit": 1}));
+        fixture.http().add_policy("q", &definition);
+        operator_policy(&fixture, "q", &json!({"delivery-limit": 1}));
         for (key, value) in definition.as_object().into_iter().flatten() {
             if key != "delivery-limit" {
                 let wanted = (value.clone(), "policy q".to_owned());
-                assert_eq!(says(&scene, key), wanted, "{key}");
+                assert_eq!(says(&fixture, key), wanted, "{key}");
             }
         }
         let by_operator = (json!(1), "operator policy q".to_owned());
-        assert_eq!(says(&scene, "delivery-limit"), by_operator);
-        scene.get_soon("q").await?.acker.nack(back()).await?;
-        scene.declare("dead", &[]).await?;
-        scene.crash().await?;
-        assert_eq!(says(&scene, "delivery-limit"), by_operator);
-        let delivery = scene.get_soon("q").await?;
+        assert_eq!(says(&fixture, "delivery-limit"), by_operator);
+        fixture.get_soon("q").await?.acker.nack(back()).await?;
+        fixture.declare("dead", &[]).await?;
+        fixture.crash().await?;
+        assert_eq!(says(&fixture, "delivery-limit"), by_operator);
+        let delivery = fixture.get_soon("q").await?;
         assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("1"));
         delivery.acker.nack(back()).await?;
-        let dead = scene.get_soon("dead").await?;
+        let dead = fixture.get_soon("dead").await?;
         assert_eq!(body(&dead), "a");
         let reason = header(&dead, "x-last-death-reason");
         assert_eq!(reason.as_deref(), Some("delivery_limit"));
-        until("the confirm", || scene.queue("q")["messages"] == 0).await;
+        until("the confirm", || fixture.queue("q")["messages"] == 0).await;
         assert_eq!(
-            scene.queue("q")["messages_dead_lettered"]["delivery_limit"],
+            fixture.queue("q")["messages_dead_lettered"]["delivery_limit"],
             1
         );
         Ok(())
@@ -79,37 +79,37 @@ fn policies_reach_queues_that_live_and_every_value_tells_its_origin() {
 
 #[test]
 fn a_classic_queue_holds_returns_back_when_a_policy_wants_it() {
-    scene(|mut scene| async move {
+    with_broker(|mut fixture| async move {
         let classic = ("x-queue-type", text("classic"));
-        scene.declare("q", &[classic]).await?;
+        fixture.declare("q", &[classic]).await?;
         let definition = json!({"delayed-retry-type": "all", "delayed-retry-min": 1500});
-        scene.http().add_policy("q", &definition);
+        fixture.http().add_policy("q", &definition);
         let kept = lapin::BasicProperties::default().with_delivery_mode(2);
-        assert!(scene.publish("", "q", "a", kept.clone()).await?);
-        scene.get_soon("q").await?.acker.nack(back()).await?;
-        assert!(scene.publish("", "q", "mark", kept).await?);
-        until("the delay", || scene.queue("q")["messages_delayed"] == 1).await;
-        let until_ms = scene.queue("q")["next_delayed_at"].clone();
-        let peeked = scene.http().ok("GET", "/api/queues/%2F/q/peek", None);
+        assert!(fixture.publish("", "q", "a", kept.clone()).await?);
+        fixture.get_soon("q").await?.acker.nack(back()).await?;
+        assert!(fixture.publish("", "q", "mark", kept).await?);
+        until("the delay", || fixture.queue("q")["messages_delayed"] == 1).await;
+        let until_ms = fixture.queue("q")["next_delayed_at"].clone();
+        let peeked = fixture.http().ok("GET", "/api/queues/%2F/q/peek", None);
         assert_eq!(peeked[0]["state"], "delayed");
         assert_eq!(peeked[0]["delayed_until"], until_ms);
-        scene.crash().await?;
+        fixture.crash().await?;
         let due_ms = until_ms.as_u64().expect("a time");
-        let restored = scene.queue("q")["next_delayed_at"].clone();
+        let restored = fixture.queue("q")["next_delayed_at"].clone();
         // A slow restart takes longer than the delay.
         let has_passed = restored.is_null() && now_ms() >= due_ms;
         assert!(
             restored == until_ms || has_passed,
             "{restored}, not {due_ms}"
         );
-        scene.get_delayed("q", due_ms).await?;
+        fixture.get_delayed("q", due_ms).await?;
         Ok(())
     });
 }
 
 /// How often a kind of incident happened.
-fn incidents_counted(scene: &Scene, kind: &str) -> Option<u64> {
-    let counts = scene.http().ok("GET", "/api/incident-counts", None);
+fn incidents_counted(fixture: &Fixture, kind: &str) -> Option<u64> {
+    let counts = fixture.http().ok("GET", "/api/incident-counts", None);
     let of_kind = counts
         .as_array()?
         .iter()
@@ -119,7 +119,7 @@ fn incidents_counted(scene: &Scene, kind: &str) -> Option<u64> {
 
 #[test]
 fn what_went_wrong_in_a_queue_is_listed_with_who_did_it() {
-    scene(|mut scene| async move {
+    with_broker(|mut fixture| async move {
         let arguments = [
             ("x-delivery-limit", AMQPValue::LongInt(-1)),
             ("x-poison-loop-returns", AMQPValue::LongInt(3)),
@@ -127,23 +127,23 @@ fn what_went_wrong_in_a_queue_is_listed_with_who_did_it() {
             ("x-dead-letter-strategy", text("at-least-once")),
             ("x-consumer-timeout", AMQPValue::LongInt(1500)),
         ];
-        scene.declare("q", &arguments).await?;
+        fixture.declare("q", &arguments).await?;
         for round in 0..2 {
-            scene.fill("q", &["a"]).await?;
+            fixture.fill("q", &["a"]).await?;
             for _ in 0..5 {
-                scene.get_soon("q").await?.acker.nack(back()).await?;
+                fixture.get_soon("q").await?.acker.nack(back()).await?;
             }
-            let delivery = scene.get_soon("q").await?;
+            let delivery = fixture.get_soon("q").await?;
             delivery.acker.reject(BasicRejectOptions::default()).await?;
-            scene.fill("q", &["b"]).await?;
-            let slow = scene.connection.create_channel().await?;
+            fixture.fill("q", &["b"]).await?;
+            let slow = fixture.connection.create_channel().await?;
             let options = BasicConsumeOptions::default();
             let _consumer = slow
                 .basic_consume("q".into(), "slow".into(), options, FieldTable::default())
                 .await?;
             until("the timeout", || !slow.status().connected()).await;
             let path = "/api/incidents/%2F/q";
-            let incidents = scene.http().ok("GET", path, None);
+            let incidents = fixture.http().ok("GET", path, None);
             let find = |kind: &str| {
                 let mut all = incidents.as_array().into_iter().flatten();
                 all.find(|incident| incident["kind"] == kind).cloned()
@@ -162,20 +162,20 @@ fn what_went_wrong_in_a_queue_is_listed_with_who_did_it() {
                 held["text"].to_string().contains("does not exist"),
                 "{held}"
             );
-            assert_eq!(incidents_counted(&scene, "poison-loop"), Some(1));
-            let why = scene.queue("q")["dead_letters_held"]["why"].to_string();
+            assert_eq!(incidents_counted(&fixture, "poison-loop"), Some(1));
+            let why = fixture.queue("q")["dead_letters_held"]["why"].to_string();
             assert!(why.contains("does not exist"), "{why}");
-            assert_eq!(scene.queue("q")["messages_dlx"], round + 1);
+            assert_eq!(fixture.queue("q")["messages_dlx"], round + 1);
             if round == 0 {
-                scene
+                fixture
                     .get_soon("q")
                     .await?
                     .acker
                     .ack(Default::default())
                     .await?;
-                scene.fill("q", &["mark"]).await?;
-                scene.crash().await?;
-                scene
+                fixture.fill("q", &["mark"]).await?;
+                fixture.crash().await?;
+                fixture
                     .get_soon("q")
                     .await?
                     .acker

@@ -55,22 +55,22 @@ impl Said {
 }
 
 /// A broker that reads files, and what is told of it.
-struct Scene {
+struct Fixture {
     files: SettingsFile,
     broker: BrokerProcess,
     http: Http,
     metrics: Http,
 }
 
-impl Scene {
+impl Fixture {
     #[track_caller]
-    fn start() -> Scene {
+    fn start() -> Fixture {
         let said = Said::in_turn(0);
         let files = SettingsFile::new(&said.settings());
         files.write_beside(POLICY_FILE, &said.policies());
         let broker = files.start_broker(&[]);
         let served = "Every listener has a port.";
-        Scene {
+        Fixture {
             files,
             http: Http::new(broker.management().expect(served)),
             metrics: Http::new(broker.metrics().expect(served)),
@@ -192,8 +192,8 @@ fn work(address: SocketAddr, queue: String, is_over: Arc<AtomicBool>) -> JoinHan
 #[test]
 fn files_change_under_load_and_no_client_notices_but_by_what_they_say() {
     own_broker(|| {
-        let scene = Scene::start();
-        let address = scene.broker.address();
+        let fixture = Fixture::start();
+        let address = fixture.broker.address();
         let idle = Connection::open(address).channel(1);
         for queue in queues().chain([IDLE.to_owned()]) {
             idle.declare(&QueueSpec::quorum(&queue));
@@ -205,19 +205,19 @@ fn files_change_under_load_and_no_client_notices_but_by_what_they_say() {
         for queue in queues() {
             idle.expect_consumers(&queue, 1);
         }
-        let management = scene.broker.management().expect("Scene::start saw it.");
+        let management = fixture.broker.management().expect("Fixture::start saw it.");
         let mut events = events(management);
         let mut slowest = Duration::ZERO;
         for turn in 1..=TURNS {
             let said = Said::in_turn(turn);
             let written = Instant::now();
-            scene.files.write_beside(POLICY_FILE, &said.policies());
-            scene.files.write(&said.settings());
-            scene.expect(said);
+            fixture.files.write_beside(POLICY_FILE, &said.policies());
+            fixture.files.write(&said.settings());
+            fixture.expect(said);
             slowest = slowest.max(written.elapsed());
             idle.put_all(IDLE, (0..10).map(|number| number.to_string()));
             idle.expect_ready(IDLE, said.max_length);
-            scene.break_one(turn, &mut events, said);
+            fixture.break_one(turn, &mut events, said);
         }
         is_over.store(true, Ordering::Release);
         for worker in workers {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use integration_tests::{BrokerProcess, Trial, own_broker};
+use integration_tests::{BrokerProcess, TestContext, own_broker};
 
 use crate::alarms::until_all_were_there;
 
@@ -29,7 +29,7 @@ pub(crate) fn tool(path: &str) -> PathBuf {
 /// Runs a command against the shared broker; it must end with success.
 #[track_caller]
 pub(crate) fn run(mut command: Command) {
-    run_against(Trial::shared().address(), &mut command);
+    run_against(TestContext::shared().address(), &mut command);
 }
 
 /// Runs a command against a broker; it must end with success.
@@ -113,7 +113,7 @@ fn amqplib(script: &str) {
     run(amqplib_command(script));
 }
 
-/// Runs a command against a broker whose alarms come and go, with so many messages a story that
+/// Runs a command against a broker whose alarms come and go, with so many messages a scenario that
 /// each meets some.
 #[track_caller]
 pub(crate) fn run_through_alarms(mut command: Command) {

@@ -240,8 +240,8 @@ fn local_ends_obey_the_author_and_a_pause_outlives_a_restart() {
 #[test]
 fn a_configured_shovel_verifies_tls_reads_its_secret_and_follows_the_file() {
     own_broker(|| {
-        let folder = tempfile::tempdir().expect("A temporary directory.");
-        let file = |name: &str| folder.path().join(name).display().to_string();
+        let dir = tempfile::tempdir().expect("A temporary directory.");
+        let file = |name: &str| dir.path().join(name).display().to_string();
         let key = || KeyPair::generate().expect("A key can be made.");
         let mut params = CertificateParams::new(Vec::new()).expect("No names are valid.");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -4,23 +4,23 @@
 use integration_tests::{ConsumerSpec, QueueSpec, expect_soon};
 use serde_json::{Value, json};
 
-use crate::local_cluster::{NODES, Trio, name_of};
+use crate::local_cluster::{NODES, TestCluster, name_of};
 
 #[test]
 fn each_action_is_recorded_once_and_listed_by_every_node() {
-    let mut trio = Trio::start();
-    let listener = trio.channel(1);
+    let mut cluster = TestCluster::start();
+    let listener = cluster.channel(1);
     listener.declare(&QueueSpec::durable("events"));
     listener.bind("events", "amq.rabbitmq.event", "queue.#");
     listener.consume(&ConsumerSpec::of("events").no_ack());
 
     // The queue is on node 2, which runs the move for node 3.
-    let home = trio.channel(2);
+    let home = cluster.channel(2);
     home.declare(&QueueSpec::durable("jobs"));
     assert_eq!(listener.expect_delivery().routing_key, "queue.created");
     home.put("jobs", "x");
     home.expect_ready("jobs", 1);
-    let other = trio.http(3);
+    let other = cluster.http(3);
     let to = json!({"to": {"queue": "jobs"}, "limit": 1});
     other.ok("POST", "/api/queues/%2F/jobs/move", Some(&to));
     assert_eq!(
@@ -32,9 +32,9 @@ fn each_action_is_recorded_once_and_listed_by_every_node() {
     other.ok("DELETE", "/api/queues/%2F/jobs", None);
     assert_eq!(listener.expect_delivery().routing_key, "queue.deleted");
 
-    let listed = |trio: &Trio, node: u64, filter: &str| -> Value {
+    let listed = |cluster: &TestCluster, node: u64, filter: &str| -> Value {
         let path = format!("/api/audit?sort=event&filter={filter}");
-        let list = trio.http(node).ok("GET", &path, None);
+        let list = cluster.http(node).ok("GET", &path, None);
         let records = list.as_array().into_iter().flatten();
         let row = |record: &Value| json!([record["event"], record["user"], record["node"]]);
         records.map(row).collect()
@@ -47,13 +47,13 @@ fn each_action_is_recorded_once_and_listed_by_every_node() {
     ]);
     for node in 1..=NODES {
         expect_soon("the records", &wanted, || {
-            listed(&trio, node, "object%3Djobs")
+            listed(&cluster, node, "object%3Djobs")
         });
     }
 
-    trio.kill(3);
+    cluster.kill(3);
     let missing = json!([["audit.incomplete", null, name_of(3)]]);
     expect_soon("the missing node", &missing, || {
-        listed(&trio, 1, "event%3Daudit.incomplete")
+        listed(&cluster, 1, "event%3Daudit.incomplete")
     });
 }

@@ -3,7 +3,7 @@
 use integration_tests::request::basic_consume;
 use integration_tests::{ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
 
-use crate::local_cluster::Trio;
+use crate::local_cluster::TestCluster;
 
 /// One message of each is 200 MiB.
 const QUEUES: usize = 100;
@@ -11,8 +11,8 @@ const BODY_BYTES: usize = 2 << 20;
 
 #[test]
 fn many_consumers_of_one_connection_take_turns_on_any_node() {
-    let trio = Trio::start();
-    let home = trio.channel(1);
+    let cluster = TestCluster::start();
+    let home = cluster.channel(1);
     home.declare_exchange(&ExchangeSpec::durable("all", "fanout"));
     let queues: Vec<String> = (0..QUEUES).map(|number| format!("q{number}")).collect();
     for queue in &queues {
@@ -21,7 +21,7 @@ fn many_consumers_of_one_connection_take_turns_on_any_node() {
     }
     for node in [1, 2] {
         assert!(home.publish_confirmed(&Publication::new("all", "", vec![0; BODY_BYTES])));
-        let channel = trio.channel(node);
+        let channel = cluster.channel(node);
         channel.send_at_once(
             queues
                 .iter()
@@ -39,8 +39,8 @@ fn many_consumers_of_one_connection_take_turns_on_any_node() {
 #[test]
 fn a_deep_queue_is_purged_and_deleted_through_another_node() {
     const MESSAGES: u64 = 20_000;
-    let trio = Trio::start();
-    let (home, other) = (trio.channel(1), trio.channel(2));
+    let cluster = TestCluster::start();
+    let (home, other) = (cluster.channel(1), cluster.channel(2));
     home.declare(&QueueSpec::durable("deep"));
     let fill = || {
         home.publish_at_once(&vec![Publication::to_queue("deep", "!"); MESSAGES as usize]);

@@ -12,7 +12,7 @@ use integration_tests::{
 };
 use tempfile::TempDir;
 
-use crate::local_cluster::{SMALL, Trio};
+use crate::local_cluster::{SMALL, TestCluster};
 
 const QUEUES: [&str; 2] = ["quorum", "classic"];
 
@@ -192,74 +192,74 @@ fn a_standalone_node_is_saved_under_load_and_restored() {
 
 #[test]
 fn a_whole_cluster_is_saved_at_one_instant_and_restored_with_a_new_id() {
-    let mut trio = Trio::of_nodes(3, &SMALL);
-    declare(&trio.channel(2));
-    trio.expect_voters(["quorum".to_owned()].into_iter());
+    let mut cluster = TestCluster::of_nodes(3, &SMALL);
+    declare(&cluster.channel(2));
+    cluster.expect_voters(["quorum".to_owned()].into_iter());
     let archive = Archive::new();
-    let confirmed = archive.save_under_load(trio.node(1));
-    let mut ids = BTreeSet::from([cluster_id(trio.node(1).data_dir())]);
+    let confirmed = archive.save_under_load(cluster.node(1));
+    let mut ids = BTreeSet::from([cluster_id(cluster.node(1).data_dir())]);
     for node in 1..=3 {
-        trio.lose_disk(node);
-        archive.restore(trio.node(node), &["--new-cluster"]);
-        ids.insert(cluster_id(trio.node(node).data_dir()));
+        cluster.lose_disk(node);
+        archive.restore(cluster.node(node), &["--new-cluster"]);
+        ids.insert(cluster_id(cluster.node(node).data_dir()));
     }
     assert_eq!(ids.len(), 2, "{ids:?}");
-    trio.restart(&[1, 2, 3]);
-    trio.expect_voters(["quorum".to_owned()].into_iter());
-    expect_one_instant(&trio.channel(3), confirmed);
+    cluster.restart(&[1, 2, 3]);
+    cluster.expect_voters(["quorum".to_owned()].into_iter());
+    expect_one_instant(&cluster.channel(3), confirmed);
 }
 
 #[test]
 fn a_restored_member_cannot_elect_a_leader_that_lacks_confirmed_messages() {
-    let mut trio = Trio::start();
-    declare(&trio.channel(3));
-    trio.expect_voters(["quorum".to_owned()].into_iter());
-    publish(&trio.channel(3), &QUEUES, 0..10);
+    let mut cluster = TestCluster::start();
+    declare(&cluster.channel(3));
+    cluster.expect_voters(["quorum".to_owned()].into_iter());
+    publish(&cluster.channel(3), &QUEUES, 0..10);
     let archive = Archive::new();
-    archive.save(trio.node(1));
-    trio.terminate_nodes(&[2]);
-    publish(&trio.channel(1), &["quorum"], 10..100);
-    trio.kill(1);
-    trio.lose_disk(3);
-    archive.restore(trio.node(3), &[]);
+    archive.save(cluster.node(1));
+    cluster.terminate_nodes(&[2]);
+    publish(&cluster.channel(1), &["quorum"], 10..100);
+    cluster.kill(1);
+    cluster.lose_disk(3);
+    archive.restore(cluster.node(3), &[]);
 
     std::thread::scope(|scope| {
         for node in [2, 3] {
-            let node = trio.node(node);
+            let node = cluster.node(node);
             scope.spawn(|| node.expect_unready_start(None, &[], "waiting for a majority"));
         }
     });
-    trio.restart(&[1, 2, 3]);
-    trio.expect_voters(["quorum".to_owned()].into_iter());
-    let channel = trio.channel(3);
+    cluster.restart(&[1, 2, 3]);
+    cluster.expect_voters(["quorum".to_owned()].into_iter());
+    let channel = cluster.channel(3);
     expect_soon("whether the queue is back", &true, || {
         channel.ready("quorum") >= 100
     });
     assert_eq!(take_numbered(&channel, "quorum"), 100);
-    assert_eq!(take_numbered(&trio.channel(2), "classic"), 10);
+    assert_eq!(take_numbered(&cluster.channel(2), "classic"), 10);
 }
 
 #[test]
 fn a_node_that_is_down_is_left_out_only_on_request() {
-    let mut trio = Trio::start();
-    declare(&trio.channel(1));
-    publish(&trio.channel(1), &QUEUES, 0..10);
-    trio.lose_disk(3);
-    trio.expect_missed(1);
+    let mut cluster = TestCluster::start();
+    declare(&cluster.channel(1));
+    publish(&cluster.channel(1), &QUEUES, 0..10);
+    cluster.lose_disk(3);
+    cluster.expect_missed(1);
     let archive = Archive::new();
     expect_failure(
-        &archive.try_save(trio.node(1), &[]),
+        &archive.try_save(cluster.node(1), &[]),
         "node 3 cannot be reached",
     );
-    let output = archive.try_save(trio.node(1), &["--skip-unreachable"]);
+    let output = archive.try_save(cluster.node(1), &["--skip-unreachable"]);
     assert!(output.status.success(), "{output:?}");
 
     for node in 1..=2 {
-        trio.lose_disk(node);
-        archive.restore(trio.node(node), &["--new-cluster=second"]);
+        cluster.lose_disk(node);
+        archive.restore(cluster.node(node), &["--new-cluster=second"]);
     }
-    let refused = archive.try_restore(trio.node(3), &["--new-cluster=second"]);
+    let refused = archive.try_restore(cluster.node(3), &["--new-cluster=second"]);
     expect_failure(&refused, "no data of node 3");
-    trio.restart(&[1, 2, 3]);
-    expect_one_instant(&trio.channel(3), 10);
+    cluster.restart(&[1, 2, 3]);
+    expect_one_instant(&cluster.channel(3), 10);
 }

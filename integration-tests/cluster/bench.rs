@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use integration_tests::request::queue_declare;
 use integration_tests::{Channel, ConsumerSpec, Properties, Publication, QueueSpec};
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 
 const QUEUES_USUALLY: u32 = 10_000;
 /// Declares that wait for their answers at once.
@@ -42,21 +42,21 @@ fn main() {
         .skip(1)
         .find_map(|word| word.parse().ok())
         .unwrap_or(QUEUES_USUALLY);
-    let mut trio = Trio::start();
-    let empty_rss = rss_mib(&trio);
-    declare(&trio, queues);
+    let mut cluster = TestCluster::start();
+    let empty_rss = rss_mib(&cluster);
+    declare(&cluster, queues);
     sleep(SETTLES_WITHIN);
     println!("memory, empty:     {empty_rss} MiB on the three nodes");
     println!(
         "memory:            {} MiB on the three nodes",
-        rss_mib(&trio)
+        rss_mib(&cluster)
     );
-    idle(&trio);
-    fail_over(&mut trio);
+    idle(&cluster);
+    fail_over(&mut cluster);
 }
 
-fn declare(trio: &Trio, queues: u32) {
-    let channel = trio.channel(1);
+fn declare(cluster: &TestCluster, queues: u32) {
+    let channel = cluster.channel(1);
     let begun = Instant::now();
     let mut answered = 0;
     for queue in 0..queues {
@@ -77,15 +77,15 @@ fn declare(trio: &Trio, queues: u32) {
     );
 }
 
-fn rss_mib(trio: &Trio) -> u64 {
+fn rss_mib(cluster: &TestCluster) -> u64 {
     (1..=NODES)
-        .map(|node| trio.node(node).rss_bytes())
+        .map(|node| cluster.node(node).rss_bytes())
         .sum::<u64>()
         >> 20
 }
 
-fn idle(trio: &Trio) {
-    let cpu = || -> Duration { (1..=NODES).map(|node| trio.node(node).cpu_time()).sum() };
+fn idle(cluster: &TestCluster) {
+    let cpu = || -> Duration { (1..=NODES).map(|node| cluster.node(node).cpu_time()).sum() };
     let before = cpu();
     sleep(IDLE);
     let used = cpu() - before;
@@ -96,17 +96,17 @@ fn idle(trio: &Trio) {
 }
 
 /// One node leads everything and dies: how long until a message that is published afterwards comes.
-fn fail_over(trio: &mut Trio) {
+fn fail_over(cluster: &mut TestCluster) {
     for queue in 0..GROUPS {
-        trio.move_leader(&name(queue), 1, 2);
+        cluster.move_leader(&name(queue), 1, 2);
     }
-    let consumer = trio.channel(2);
+    let consumer = cluster.channel(2);
     for queue in 0..GROUPS {
         consumer.consume(&ConsumerSpec::of(&name(queue)));
     }
-    let publisher = trio.channel(3);
+    let publisher = cluster.channel(3);
     publisher.confirm_select();
-    trio.kill(1);
+    cluster.kill(1);
     let died = Instant::now();
     let mut slowest = Duration::ZERO;
     for queue in 0..GROUPS {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use integration_tests::{Properties, Publication, QueueSpec, expect_soon};
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 
 const BEFORE: usize = 100;
 const MEANWHILE: usize = 200;
@@ -12,8 +12,8 @@ const MEANWHILE: usize = 200;
 /// The very first queue of a cluster: its log comes back before the news that there is a queue.
 #[test]
 fn a_killed_member_comes_back_with_every_message_of_the_first_queue() {
-    let mut trio = Trio::start();
-    let channel = trio.channel(2);
+    let mut cluster = TestCluster::start();
+    let channel = cluster.channel(2);
     channel.declare(&QueueSpec::quorum("first"));
     channel.confirm_select();
     let publish = |count: usize| {
@@ -23,12 +23,12 @@ fn a_killed_member_comes_back_with_every_message_of_the_first_queue() {
             .count() as u64
     };
     let mut confirmed = publish(BEFORE);
-    trio.kill(1);
+    cluster.kill(1);
     confirmed += publish(MEANWHILE);
-    trio.restart(&[1]);
-    trio.expect_equal_members(std::iter::once("first".to_owned()));
+    cluster.restart(&[1]);
+    cluster.expect_equal_members(std::iter::once("first".to_owned()));
     for node in 1..=NODES {
-        let http = trio.http(node);
+        let http = cluster.http(node);
         let held = || http.ok("GET", "/api/queues/%2F/first", None)["messages"].as_u64();
         // One whose confirm did not come in time may be there as well.
         expect_soon("every message is there", &true, || {
@@ -40,13 +40,13 @@ fn a_killed_member_comes_back_with_every_message_of_the_first_queue() {
 /// Logs that begin with entries of the consensus alone, which no batch stands behind.
 #[test]
 fn a_new_cluster_keeps_what_was_confirmed_through_clean_restarts_of_all_nodes() {
-    let mut trio = Trio::start();
-    trio.terminate();
-    trio.restart(&[1, 2, 3]);
+    let mut cluster = TestCluster::start();
+    cluster.terminate();
+    cluster.restart(&[1, 2, 3]);
     let queues: Vec<String> = (0..8)
         .map(|number| format!("replicated.{number}"))
         .collect();
-    let channel = trio.channel(1);
+    let channel = cluster.channel(1);
     for queue in &queues {
         channel.declare(&QueueSpec::quorum(queue));
     }
@@ -61,64 +61,64 @@ fn a_new_cluster_keeps_what_was_confirmed_through_clean_restarts_of_all_nodes() 
         }
     }
     for _ in 0..2 {
-        trio.terminate();
-        trio.restart(&[1, 2, 3]);
-        let channel = trio.channel(1);
+        cluster.terminate();
+        cluster.restart(&[1, 2, 3]);
+        let channel = cluster.channel(1);
         all.iter().for_each(|queue| channel.expect_ready(queue, 20));
     }
 }
 
 #[test]
 fn a_member_that_had_its_state_from_the_others_starts_again() {
-    let mut trio = Trio::start();
-    let channel = trio.channel(1);
+    let mut cluster = TestCluster::start();
+    let channel = cluster.channel(1);
     channel.declare(&QueueSpec::quorum("q"));
     channel.confirm_select();
     assert!(channel.publish_confirmed(&Publication::to_queue("q", "m")));
-    trio.lose_disk(3);
-    trio.restart(&[3]);
-    trio.expect_voters(["q".to_owned()].into_iter());
-    trio.stop_and_start(3);
-    trio.terminate();
-    trio.restart(&[1, 2, 3]);
-    trio.channel(3).expect_ready("q", 1);
+    cluster.lose_disk(3);
+    cluster.restart(&[3]);
+    cluster.expect_voters(["q".to_owned()].into_iter());
+    cluster.stop_and_start(3);
+    cluster.terminate();
+    cluster.restart(&[1, 2, 3]);
+    cluster.channel(3).expect_ready("q", 1);
 }
 
 #[test]
 fn a_policy_that_was_lifted_stays_so_under_the_next_leader_and_after_a_restart() {
-    let mut trio = Trio::start();
-    let (http, path) = (trio.http(1), "/api/policies/%2F/tight");
+    let mut cluster = TestCluster::start();
+    let (http, path) = (cluster.http(1), "/api/policies/%2F/tight");
     let definition = serde_json::json!({"max-length": 2, "message-ttl": 1});
     let policy = serde_json::json!({"pattern": "", "definition": definition});
     http.ok("PUT", path, Some(&policy));
-    let channel = trio.channel(1);
+    let channel = cluster.channel(1);
     channel.declare(&QueueSpec::quorum("replicated"));
     channel.declare(&QueueSpec::durable("local"));
-    trio.expect_voters(std::iter::once("replicated".to_owned()));
+    cluster.expect_voters(std::iter::once("replicated".to_owned()));
     http.ok("DELETE", path, None);
-    let add_ten = |trio: &Trio, in_all| {
-        let channel = trio.channel(1);
+    let add_ten = |cluster: &TestCluster, in_all| {
+        let channel = cluster.channel(1);
         for queue in ["replicated", "local"] {
             let message = Publication::to_queue(queue, "m").with(Properties::persistent());
             assert!((0..10).all(|_| channel.publish_confirmed(&message)));
             channel.expect_ready(queue, in_all);
         }
     };
-    add_ten(&trio, 10);
-    trio.stop_and_start(trio.leader("replicated", 1));
-    add_ten(&trio, 20);
-    trio.terminate();
-    trio.restart(&[1, 2, 3]);
-    trio.expect_led(std::iter::once("replicated".to_owned()));
-    add_ten(&trio, 30);
+    add_ten(&cluster, 10);
+    cluster.stop_and_start(cluster.leader("replicated", 1));
+    add_ten(&cluster, 20);
+    cluster.terminate();
+    cluster.restart(&[1, 2, 3]);
+    cluster.expect_led(std::iter::once("replicated".to_owned()));
+    add_ten(&cluster, 30);
 }
 
 /// The queue's declaration is applied again before that of its dead letters' queue.
 #[test]
 fn what_expired_while_its_node_was_away_finds_its_dead_letter_queue() {
     const LIVES: Duration = Duration::from_millis(500);
-    let mut trio = Trio::start();
-    let channel = trio.channel(1);
+    let mut cluster = TestCluster::start();
+    let channel = cluster.channel(1);
     let brief = QueueSpec::durable("brief")
         .argument("x-message-ttl", LIVES.as_millis() as i32)
         .argument("x-dead-letter-exchange", "")
@@ -127,8 +127,8 @@ fn what_expired_while_its_node_was_away_finds_its_dead_letter_queue() {
     channel.declare(&QueueSpec::durable("dead"));
     let message = Publication::to_queue("brief", "m").with(Properties::persistent());
     assert!(channel.publish_confirmed(&message));
-    trio.kill(1);
+    cluster.kill(1);
     std::thread::sleep(LIVES);
-    trio.restart(&[1]);
-    assert_eq!(trio.channel(1).get_soon("dead").text(), "m");
+    cluster.restart(&[1]);
+    assert_eq!(cluster.channel(1).get_soon("dead").text(), "m");
 }

@@ -7,47 +7,49 @@ use integration_tests::programs::built;
 use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, expect_soon};
 use serde_json::json;
 
-use crate::local_cluster::Trio;
+use crate::local_cluster::TestCluster;
 
 #[test]
 fn what_is_confirmed_while_the_node_of_a_queue_starts_is_in_the_queue() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::durable("q"));
-    let (publisher, mut confirmed) = (trio.channel(2), 0);
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::durable("q"));
+    let (publisher, mut confirmed) = (cluster.channel(2), 0);
     publisher.confirm_select();
     let message = Publication::to_queue("q", "m").with(Properties::persistent());
     for _ in 0..3 {
-        trio.kill(1);
+        cluster.kill(1);
         thread::scope(|scope| {
-            let starting = scope.spawn(|| trio.restart(&[1]));
+            let starting = scope.spawn(|| cluster.restart(&[1]));
             while !starting.is_finished() {
                 confirmed += u64::from(publisher.publish_confirmed(&message));
             }
         });
-        let ready = trio.channel(1).ready("q");
+        let ready = cluster.channel(1).ready("q");
         assert!(ready >= confirmed, "{ready} of {confirmed} are there");
     }
 }
 
 #[test]
 fn a_queue_of_another_node_takes_its_capacity_and_the_message_that_tips_it() {
-    let trio = Trio::start();
-    trio.channel(1)
+    let cluster = TestCluster::start();
+    cluster
+        .channel(1)
         .declare(&QueueSpec::durable("q").argument("x-capacity-messages", 10));
-    let publisher = trio.channel(2);
+    let publisher = cluster.channel(2);
     (0..11).for_each(|_| publisher.put_all("q", ["m"]));
     assert_eq!(publisher.ready("q"), 11);
 }
 
 #[test]
 fn a_publisher_goes_on_when_its_full_queue_is_emptied_after_a_restart() {
-    let mut trio = Trio::start();
-    trio.channel(1)
+    let mut cluster = TestCluster::start();
+    cluster
+        .channel(1)
         .declare(&QueueSpec::durable("q").argument("x-capacity-messages", 1));
-    let publisher = trio.channel(2);
+    let publisher = cluster.channel(2);
     publisher.put_all("q", ["a", "b"]);
-    trio.stop_and_start(1);
-    trio.channel(1).purge("q");
+    cluster.stop_and_start(1);
+    cluster.channel(1).purge("q");
     expect_soon("a confirm", &true, || {
         publisher.publish_confirmed(&Publication::to_queue("q", "c"))
     });
@@ -55,11 +57,11 @@ fn a_publisher_goes_on_when_its_full_queue_is_emptied_after_a_restart() {
 
 #[test]
 fn the_exclusive_queue_of_a_dead_node_does_not_spoil_publishes_for_good() {
-    let mut trio = Trio::start();
-    let (subscriber, publisher) = (trio.channel(1), trio.channel(2));
+    let mut cluster = TestCluster::start();
+    let (subscriber, publisher) = (cluster.channel(1), cluster.channel(2));
     let own = subscriber.declare(&QueueSpec::durable("").exclusive()).name;
     subscriber.bind(&own, "amq.fanout", "");
-    trio.kill(1);
+    cluster.kill(1);
     expect_soon("a confirm", &true, || {
         publisher.publish_confirmed(&Publication::new("amq.fanout", "", "m"))
     });
@@ -67,29 +69,32 @@ fn the_exclusive_queue_of_a_dead_node_does_not_spoil_publishes_for_good() {
 
 #[test]
 fn dead_letters_go_as_soon_as_the_node_of_their_target_is_back() {
-    let trio = Trio::start();
+    let cluster = TestCluster::start();
     let source = QueueSpec::quorum("source")
         .argument("x-dead-letter-exchange", "")
         .argument("x-dead-letter-routing-key", "target")
         .argument("x-dead-letter-strategy", "at-least-once");
-    trio.channel(1).declare(&source);
-    let leader = trio.leader("source", 1);
-    let (channel, [home, _]) = (trio.channel(leader), crate::local_cluster::others(leader));
-    trio.channel(home).declare(&QueueSpec::durable("target"));
-    trio.node(home).pause();
-    trio.expect_missed(leader);
+    cluster.channel(1).declare(&source);
+    let leader = cluster.leader("source", 1);
+    let (channel, [home, _]) = (
+        cluster.channel(leader),
+        crate::local_cluster::others(leader),
+    );
+    cluster.channel(home).declare(&QueueSpec::durable("target"));
+    cluster.node(home).pause();
+    cluster.expect_missed(leader);
     channel.put("source", "m");
     channel.discard(&channel.get_soon("source"));
     channel.sync();
-    trio.node(home).resume();
-    let consumer = trio.channel(home);
+    cluster.node(home).resume();
+    let consumer = cluster.channel(home);
     consumer.consume(&ConsumerSpec::of("target"));
     assert_eq!(consumer.expect_texts(1), ["m"]);
 }
 
 /// Runs `sluicectl` against node 1. Returns its exit code and all that it has printed.
-pub(crate) fn sluicectl(trio: &Trio, arguments: &str) -> (Option<i32>, String) {
-    let address = trio.node(1).management().expect("It is served.");
+pub(crate) fn sluicectl(cluster: &TestCluster, arguments: &str) -> (Option<i32>, String) {
+    let address = cluster.node(1).management().expect("It is served.");
     let mut command = Command::new(built("sluicectl"));
     command.args(["--host", "127.0.0.1", "--port", &address.port().to_string()]);
     command.args(arguments.split(' '));
@@ -101,18 +106,18 @@ pub(crate) fn sluicectl(trio: &Trio, arguments: &str) -> (Option<i32>, String) {
 
 #[test]
 fn a_queue_that_cannot_be_reached_has_no_counts_and_is_not_empty() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::durable("empty"));
-    trio.channel(1).declare(&QueueSpec::quorum("replicated"));
-    trio.channel(3).declare(&QueueSpec::durable("q"));
-    trio.channel(3).put_all("q", ["m"]);
-    let http = trio.http(1);
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::durable("empty"));
+    cluster.channel(1).declare(&QueueSpec::quorum("replicated"));
+    cluster.channel(3).declare(&QueueSpec::durable("q"));
+    cluster.channel(3).put_all("q", ["m"]);
+    let http = cluster.http(1);
     let get = |rest: &str| http.ok("GET", &format!("/api/queues/%2F{rest}"), None);
     let counts = |queue: &str| get(&format!("/{queue}?columns=state,messages,consumers"));
     let running = json!({"state": "running", "messages": 1, "consumers": 0});
     assert_eq!(counts("q"), running, "without waiting for a report");
 
-    trio.kill(3);
+    cluster.kill(3);
     expect_soon("no counts", &json!({"state": "down"}), || counts("q"));
     let sorted = json!([
         {"name": "q"},
@@ -129,15 +134,15 @@ fn a_queue_that_cannot_be_reached_has_no_counts_and_is_not_empty() {
         ("delete queue q --if-empty --if-there", 69, "is down"),
         ("status", 0, "the counts of 1 queue are unknown"),
     ] {
-        let (exit, text) = sluicectl(&trio, arguments);
+        let (exit, text) = sluicectl(&cluster, arguments);
         assert_eq!(exit, Some(code), "{arguments}: {text}");
         assert!(text.contains(words), "{arguments}: {text}");
     }
 
-    trio.restart(&[3]);
+    cluster.restart(&[3]);
     expect_soon("the counts", &running, || counts("q"));
-    trio.kill(2);
-    trio.kill(3);
+    cluster.kill(2);
+    cluster.kill(3);
     let minority = json!({"state": "minority"});
     expect_soon("no counts", &minority, || counts("replicated"));
 }

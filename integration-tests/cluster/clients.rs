@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{JoinHandle, sleep, spawn};
 use std::time::{Duration, Instant};
 
-use integration_tests::connection::{Incoming, publish_octets};
+use integration_tests::connection::{Incoming, encode_publish};
 use integration_tests::request::{basic_ack, basic_consume, basic_nack, basic_qos, confirm_select};
 use integration_tests::{Connection, ConsumerSpec, Method, Properties, Publication};
 
@@ -181,8 +181,8 @@ impl Publisher {
         self.history.note(self.node, id, What::Published);
         let publication = Publication::to_queue(&line(id.queue), id.body());
         let publication = publication.with(Properties::persistent());
-        let octets = publish_octets(1, &publication, connection.frame_max());
-        connection.try_send_octets(&octets).is_ok()
+        let octets = encode_publish(1, &publication, connection.frame_max());
+        connection.try_send_bytes(&octets).is_ok()
     }
 }
 

@@ -6,12 +6,12 @@ use integration_tests::expect_soon;
 use integration_tests::http::Http;
 use serde_json::json;
 
-use crate::local_cluster::{NODES, Trio, name_of};
+use crate::local_cluster::{NODES, TestCluster, name_of};
 
 /// Returns the values that the nodes have in a label of `rabbitmq_identity_info`.
-fn identity_labels(trio: &Trio, label: &str) -> BTreeSet<String> {
+fn identity_labels(cluster: &TestCluster, label: &str) -> BTreeSet<String> {
     let value_on = |node| {
-        let metrics = trio.node(node).metrics().expect("A metrics listener.");
+        let metrics = cluster.node(node).metrics().expect("A metrics listener.");
         let text = Http::new(metrics).send("GET", "/metrics", None).text;
         let mut lines = text.lines();
         let line = lines.find(|line| line.starts_with("rabbitmq_identity_info"));
@@ -23,33 +23,35 @@ fn identity_labels(trio: &Trio, label: &str) -> BTreeSet<String> {
 }
 
 #[track_caller]
-fn expect_name(trio: &Trio, name: &str) {
+fn expect_name(cluster: &TestCluster, name: &str) {
     expect_soon("the names", &BTreeSet::from([name.to_owned()]), || {
-        identity_labels(trio, "rabbitmq_cluster")
+        identity_labels(cluster, "rabbitmq_cluster")
     });
     for node in 1..=NODES {
-        let overview = trio.http(node).ok("GET", "/api/overview", None);
+        let overview = cluster.http(node).ok("GET", "/api/overview", None);
         assert_eq!(overview["cluster_name"], name);
     }
 }
 
 #[test]
 fn all_nodes_have_one_name_and_an_id_that_outlasts_it() {
-    let mut trio = Trio::start();
-    expect_name(&trio, &name_of(1));
-    let ids = |trio: &Trio| identity_labels(trio, "rabbitmq_cluster_permanent_id");
-    expect_soon("the number of ids", &1, || ids(&trio).len());
-    let id = ids(&trio);
+    let mut cluster = TestCluster::start();
+    expect_name(&cluster, &name_of(1));
+    let ids = |cluster: &TestCluster| identity_labels(cluster, "rabbitmq_cluster_permanent_id");
+    expect_soon("the number of ids", &1, || ids(&cluster).len());
+    let id = ids(&cluster);
     assert!(!id.contains(&name_of(1)), "{id:?}");
 
-    trio.terminate_nodes(&[3]);
-    trio.restart_with(3, &["--set", "node.cluster_name=production"]);
-    expect_name(&trio, "production");
-    trio.stop_and_start(2);
-    expect_name(&trio, "production");
+    cluster.terminate_nodes(&[3]);
+    cluster.restart_with(3, &["--set", "node.cluster_name=production"]);
+    expect_name(&cluster, "production");
+    cluster.stop_and_start(2);
+    expect_name(&cluster, "production");
 
     let renamed = json!({"name": "renamed"});
-    trio.http(2).ok("PUT", "/api/cluster-name", Some(&renamed));
-    expect_name(&trio, "renamed");
-    assert_eq!(ids(&trio), id);
+    cluster
+        .http(2)
+        .ok("PUT", "/api/cluster-name", Some(&renamed));
+    expect_name(&cluster, "renamed");
+    assert_eq!(ids(&cluster), id);
 }

@@ -2,7 +2,7 @@
 
 use integration_tests::{BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec};
 
-use crate::local_cluster::{SMALL, Trio};
+use crate::local_cluster::{SMALL, TestCluster};
 use crate::readiness::expect_readiness;
 
 const QUEUES: [&str; 2] = ["quorum", "classic"];
@@ -55,17 +55,17 @@ fn expect_bodies(channel: &Channel, queue: &str, numbers: std::ops::Range<u32>) 
 
 #[test]
 fn a_standalone_node_grows_into_a_cluster_with_its_messages() {
-    let mut trio = Trio::converted_from(killed_standalone_node());
-    let channel = trio.channel(3);
+    let mut cluster = TestCluster::converted_from(killed_standalone_node());
+    let channel = cluster.channel(3);
     channel.confirm_select();
     publish(&channel, 100..120);
-    trio.expect_voters(["quorum".to_owned()].into_iter());
-    trio.expect_equal_members(["quorum".to_owned()].into_iter());
+    cluster.expect_voters(["quorum".to_owned()].into_iter());
+    cluster.expect_equal_members(["quorum".to_owned()].into_iter());
 
-    (2..=3).for_each(|node| expect_readiness(&trio, node, 200, "ok"));
-    trio.kill(1);
-    trio.restart(&[1]);
-    expect_bodies(&trio.channel(2), "classic", 10..120);
-    trio.lose_disk(1);
-    expect_bodies(&trio.channel(2), "quorum", 10..120);
+    (2..=3).for_each(|node| expect_readiness(&cluster, node, 200, "ok"));
+    cluster.kill(1);
+    cluster.restart(&[1]);
+    expect_bodies(&cluster.channel(2), "classic", 10..120);
+    cluster.lose_disk(1);
+    expect_bodies(&cluster.channel(2), "quorum", 10..120);
 }

@@ -5,14 +5,14 @@ use integration_tests::{
 };
 use serde_json::json;
 
-use crate::local_cluster::{NODES, Trio, name_of};
+use crate::local_cluster::{NODES, TestCluster, name_of};
 
 #[test]
 fn a_direct_reply_finds_its_requester_on_any_node() {
-    let trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum("questions"));
+    let cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("questions"));
     for (asking, answering) in [(1, 2), (2, 3), (3, 1), (2, 2)] {
-        let (requester, responder) = (trio.channel(asking), trio.channel(answering));
+        let (requester, responder) = (cluster.channel(asking), cluster.channel(answering));
         requester.consume(&ConsumerSpec::of("amq.rabbitmq.reply-to").no_ack());
         let properties = Properties {
             reply_to: Some("amq.rabbitmq.reply-to".to_owned()),
@@ -29,8 +29,8 @@ fn a_direct_reply_finds_its_requester_on_any_node() {
 
 #[test]
 fn a_direct_reply_by_copy_or_dead_letter_finds_its_requester_on_another_node() {
-    let trio = Trio::start();
-    let (requester, responder) = (trio.channel(1), trio.channel(2));
+    let cluster = TestCluster::start();
+    let (requester, responder) = (cluster.channel(1), cluster.channel(2));
     responder.declare(&QueueSpec::quorum("questions"));
     requester.consume(&ConsumerSpec::of("amq.rabbitmq.reply-to").no_ack());
     let properties = Properties {
@@ -43,7 +43,7 @@ fn a_direct_reply_by_copy_or_dead_letter_finds_its_requester_on_another_node() {
     let wait = QueueSpec::durable("wait")
         .argument("x-dead-letter-exchange", "")
         .argument("x-dead-letter-routing-key", &address);
-    trio.channel(3).declare(&wait);
+    cluster.channel(3).declare(&wait);
 
     let blind_copy = Properties::default().header("BCC", vec![Value::from(&address)]);
     assert!(responder.publish_confirmed(&Publication::to_queue("wait", "!").with(blind_copy)));
@@ -63,14 +63,14 @@ fn a_direct_reply_by_copy_or_dead_letter_finds_its_requester_on_another_node() {
 
 #[test]
 fn a_binary_routing_key_is_unchanged_through_every_node() {
-    let trio = Trio::start();
+    let cluster = TestCluster::start();
     let classic = QueueSpec::durable("classic").argument("x-queue-master-locator", "client-local");
     for spec in [classic, QueueSpec::quorum("quorum")] {
-        let channel = trio.channel(1);
+        let channel = cluster.channel(1);
         channel.bind(&channel.declare(&spec).name, "amq.fanout", "");
     }
     for node in 1..=NODES {
-        let (publisher, reader) = (trio.channel(node), trio.channel(node % NODES + 1));
+        let (publisher, reader) = (cluster.channel(node), cluster.channel(node % NODES + 1));
         for key in [&[0xFF; 255][..], "\u{F7E9}".as_bytes()] {
             publisher.publish_with_key(&Publication::new("amq.fanout", "", "m"), key);
             for queue in ["classic", "quorum"] {
@@ -82,19 +82,19 @@ fn a_binary_routing_key_is_unchanged_through_every_node() {
 
 #[test]
 fn the_single_active_consumer_stays_the_one_when_the_leader_changes() {
-    let trio = Trio::start();
-    let publisher = trio.channel(1);
+    let cluster = TestCluster::start();
+    let publisher = cluster.channel(1);
     let spec = QueueSpec::quorum("sac").argument("x-single-active-consumer", true);
 
     publisher.declare(&spec);
-    let consumers: Vec<_> = (1..=NODES).map(|node| trio.channel(node)).collect();
+    let consumers: Vec<_> = (1..=NODES).map(|node| cluster.channel(node)).collect();
     for consumer in &consumers {
         consumer.consume(&ConsumerSpec::of("sac"));
     }
     publisher.put("sac", "1");
     let first = consumers[0].expect_delivery();
-    let next = trio.leader("sac", 1) % NODES + 1;
-    trio.move_leader("sac", next, 1);
+    let next = cluster.leader("sac", 1) % NODES + 1;
+    cluster.move_leader("sac", next, 1);
     publisher.put("sac", "2");
     let second = consumers[0].expect_delivery();
     assert_eq!(second.text(), "2");
@@ -103,8 +103,8 @@ fn the_single_active_consumer_stays_the_one_when_the_leader_changes() {
     consumers[0].sync();
     // It also stays when it has no unacknowledged delivery, whichever node takes over.
     for turn in 0..NODES {
-        let next = trio.leader("sac", 1) % NODES + 1;
-        trio.move_leader("sac", next, 1);
+        let next = cluster.leader("sac", 1) % NODES + 1;
+        cluster.move_leader("sac", next, 1);
         publisher.put("sac", &format!("idle {turn}"));
         let delivery = consumers[0].expect_delivery();
         assert_eq!(delivery.text(), format!("idle {turn}"));
@@ -115,20 +115,20 @@ fn the_single_active_consumer_stays_the_one_when_the_leader_changes() {
 
 #[test]
 fn an_alarm_of_one_node_holds_the_publishers_of_all() {
-    let trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
     let limits = format!("/api/nodes/{}/alarm-limits", name_of(1));
     let raise = |raised: bool| {
         let body = json!({"disk_alarm": raised});
-        trio.http(1).ok("PUT", &limits, Some(&body));
+        cluster.http(1).ok("PUT", &limits, Some(&body));
     };
     raise(true);
     let check = || {
-        let http = trio.http(3);
+        let http = cluster.http(3);
         http.send("GET", "/api/health/checks/alarms", None).status
     };
     expect_soon("the check of another node", &503, check);
-    let connection = Connection::open(trio.node(3).address());
+    let connection = Connection::open(cluster.node(3).address());
     let publisher = connection.channel(1);
     publisher.confirm_select();
     publisher.publish(&Publication::to_queue("q", "waits"));

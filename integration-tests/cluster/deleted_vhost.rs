@@ -5,16 +5,16 @@ use integration_tests::{
 };
 use serde_json::json;
 
-use crate::local_cluster::Trio;
+use crate::local_cluster::TestCluster;
 
 /// Creates the virtual host with a delayed exchange that leads to `q`, and publishes to it, all through one node.
-fn create_and_delay(trio: &Trio, node: u64, text: &str) -> Channel {
-    let http = trio.http(node);
+fn create_and_delay(cluster: &TestCluster, node: u64, text: &str) -> Channel {
+    let http = cluster.http(node);
     http.ok("PUT", "/api/vhosts/tenant", Some(&json!({})));
     let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
     http.ok("PUT", "/api/permissions/tenant/guest", Some(&all));
     let login = Login::in_vhost("tenant");
-    let channel = Connection::open_as(trio.node(node).address(), &login).channel(1);
+    let channel = Connection::open_as(cluster.node(node).address(), &login).channel(1);
     let exchange = ExchangeSpec::durable("x", "x-delayed-message");
     channel.declare_exchange(&exchange.argument("x-delayed-type", "fanout"));
     channel.declare(&QueueSpec::quorum("q"));
@@ -26,9 +26,9 @@ fn create_and_delay(trio: &Trio, node: u64, text: &str) -> Channel {
 
 #[test]
 fn delayed_messages_go_with_their_vhost_on_every_node() {
-    let trio = Trio::start();
-    let _old = create_and_delay(&trio, 1, "old");
-    trio.http(2).ok("DELETE", "/api/vhosts/tenant", None);
-    let new = create_and_delay(&trio, 3, "new");
+    let cluster = TestCluster::start();
+    let _old = create_and_delay(&cluster, 1, "old");
+    cluster.http(2).ok("DELETE", "/api/vhosts/tenant", None);
+    let new = create_and_delay(&cluster, 3, "new");
     assert_eq!(new.get_soon("q").text(), "new");
 }

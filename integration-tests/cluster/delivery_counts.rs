@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use integration_tests::{BrokerProcess, Connection, ConsumerSpec, Delivery, QueueSpec, Value};
 
-use crate::local_cluster::{Trio, others};
+use crate::local_cluster::{TestCluster, others};
 use crate::vhost_defaults::start_with_current_rules;
 
 fn count(delivery: &Delivery) -> i64 {
@@ -19,44 +19,44 @@ fn without_limit() -> QueueSpec {
 
 #[test]
 fn a_count_that_a_consumer_has_seen_outlives_the_leader() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&without_limit());
-    let leader = trio.leader("q", 1);
-    let consumer = trio.channel(leader);
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&without_limit());
+    let leader = cluster.leader("q", 1);
+    let consumer = cluster.channel(leader);
     consumer.consume(&ConsumerSpec::of("q"));
     consumer.put("q", "m");
     consumer.requeue(&consumer.expect_delivery());
     let second = consumer.expect_delivery();
-    others(leader).iter().for_each(|node| trio.kill(*node));
+    others(leader).iter().for_each(|node| cluster.kill(*node));
     // The leader still holds its lease, but can commit nothing.
     consumer.requeue(&second);
     let third = consumer.delivery_within(Duration::from_millis(300));
     let seen = count(&third.unwrap_or(second));
-    trio.kill(leader);
-    trio.restart(&others(leader));
-    let after = count(&trio.channel(others(leader)[0]).get_soon("q"));
+    cluster.kill(leader);
+    cluster.restart(&others(leader));
+    let after = count(&cluster.channel(others(leader)[0]).get_soon("q"));
     assert!(after >= seen, "the count went from {seen} to {after}");
 }
 
 #[test]
 fn a_delivery_counts_if_it_is_lost_with_the_leader_and_not_if_the_leader_only_moves() {
     // A cluster logs no delivery before it has switched to the current rules.
-    let (_folder, mut trio) = start_with_current_rules();
-    trio.channel(1).put_all("q", ["held", "behind"]);
-    let leader = trio.leader("q", 1);
+    let (_dir, mut cluster) = start_with_current_rules();
+    cluster.channel(1).put_all("q", ["held", "behind"]);
+    let leader = cluster.leader("q", 1);
     let [one, other] = others(leader);
-    let (lost, survivor) = (trio.channel(leader), trio.channel(one));
+    let (lost, survivor) = (cluster.channel(leader), cluster.channel(one));
     lost.get_soon("q");
-    trio.kill(leader);
+    cluster.kill(leader);
     survivor.expect_ready("q", 2);
     let held = survivor.get_soon("q");
     assert_eq!((held.text(), count(&held)), ("held".into(), 1));
-    let next = if trio.leader("q", one) == one {
+    let next = if cluster.leader("q", one) == one {
         other
     } else {
         one
     };
-    trio.move_leader("q", next, one);
+    cluster.move_leader("q", next, one);
     let behind = survivor.get_soon("q");
     assert_eq!((behind.text(), count(&behind)), ("behind".into(), 0));
     survivor.requeue(&held);
@@ -66,37 +66,37 @@ fn a_delivery_counts_if_it_is_lost_with_the_leader_and_not_if_the_leader_only_mo
 
 #[test]
 fn a_requeue_counts_although_its_leader_dies_before_reading_it() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&without_limit());
-    trio.expect_voters(["q".to_owned()].into_iter());
-    let leader = trio.leader("q", 1);
-    let client = trio.channel(others(leader)[0]);
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&without_limit());
+    cluster.expect_voters(["q".to_owned()].into_iter());
+    let leader = cluster.leader("q", 1);
+    let client = cluster.channel(others(leader)[0]);
     client.put("q", "m");
     client.requeue(&client.get_soon("q"));
     let second = client.get_soon("q");
     assert_eq!(count(&second), 1);
-    trio.node(leader).pause();
+    cluster.node(leader).pause();
     client.requeue(&second);
     client.sync();
-    trio.kill(leader);
+    cluster.kill(leader);
     client.expect_ready("q", 1);
     assert_eq!(count(&client.get_soon("q")), 2);
 }
 
 #[test]
 fn a_requeue_just_before_or_after_a_move_of_the_leader_counts_once() {
-    let trio = Trio::start();
-    let client = trio.channel(1);
+    let cluster = TestCluster::start();
+    let client = cluster.channel(1);
     client.declare(&without_limit());
-    trio.expect_voters(["q".to_owned()].into_iter());
+    cluster.expect_voters(["q".to_owned()].into_iter());
     client.put("q", "m");
     let mut held = client.get_soon("q");
     for (requeues, next) in (1..).zip([1, 2, 3, 1, 2, 3]) {
         if requeues % 2 == 0 {
             client.requeue(&held);
-            trio.move_leader("q", next, 1);
+            cluster.move_leader("q", next, 1);
         } else {
-            trio.move_leader("q", next, 1);
+            cluster.move_leader("q", next, 1);
             client.requeue(&held);
         }
         held = client.get_soon("q");

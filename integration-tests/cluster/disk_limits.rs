@@ -3,7 +3,7 @@
 use integration_tests::{Method, Properties, Publication, QueueSpec, expect_soon};
 use serde_json::json;
 
-use crate::local_cluster::Trio;
+use crate::local_cluster::TestCluster;
 
 fn message(queue: &str) -> Publication {
     Publication::to_queue(queue, vec![7; 10_000]).with(Properties::persistent())
@@ -11,15 +11,15 @@ fn message(queue: &str) -> Publication {
 
 #[test]
 fn a_node_at_its_limit_holds_remote_dead_letter_sources_but_no_neutral_commit() {
-    let trio = Trio::start();
-    let (home, worker) = (trio.channel(1), trio.channel(2));
+    let cluster = TestCluster::start();
+    let (home, worker) = (cluster.channel(1), cluster.channel(2));
     home.declare(&QueueSpec::durable("in"));
     home.declare(&QueueSpec::durable("out"));
     worker.declare(&QueueSpec::durable("source").argument("x-dead-letter-exchange", "amq.fanout"));
     for _ in 0..5 {
         assert!(home.publish_confirmed(&message("in")));
     }
-    let (http, limit) = (trio.http(2), json!({"value": 20_000}));
+    let (http, limit) = (cluster.http(2), json!({"value": 20_000}));
     http.ok("PUT", "/api/vhost-limits/%2F/max-disk", Some(&limit));
     expect_soon("the source is held", &true, || {
         let why = http.ok("GET", "/api/queues/%2F/source/why", None);

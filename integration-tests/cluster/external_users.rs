@@ -4,7 +4,7 @@ use integration_tests::QueueSpec;
 use integration_tests::auth_service::{AuthService, PASSWORD};
 use serde_json::{Value, json};
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 
 #[test]
 fn the_leader_of_a_queue_applies_the_permissions_of_a_forwarded_request() {
@@ -12,10 +12,10 @@ fn the_leader_of_a_queue_applies_the_permissions_of_a_forwarded_request() {
     let urls = service.settings();
     let mut settings = vec!["auth.backends=internal,http", "auth_http.timeout=1m"];
     settings.extend(urls.iter().map(String::as_str));
-    let trio = Trio::of_nodes(NODES, &settings);
+    let cluster = TestCluster::of_nodes(NODES, &settings);
     // A stored user of the same name must not lend its permissions.
-    trio.http(1).add_user("ann", "stored", ".*", ".*", ".*");
-    let home = trio.channel(1);
+    cluster.http(1).add_user("ann", "stored", ".*", ".*", ".*");
+    let home = cluster.channel(1);
     for queue in ["ann.from", "ann.to", "bob.jobs"] {
         home.declare(&QueueSpec::durable(queue));
     }
@@ -24,7 +24,7 @@ fn the_leader_of_a_queue_applies_the_permissions_of_a_forwarded_request() {
     home.expect_ready("ann.from", 1);
 
     let as_ann = |verb: &str, path: &str| {
-        let request = trio.http(2).request(verb, path);
+        let request = cluster.http(2).request(verb, path);
         request.as_user("ann", PASSWORD)
     };
     let peek = |queue: &str| as_ann("GET", &format!("/api/queues/%2F/{queue}/peek")).send();

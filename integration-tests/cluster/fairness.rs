@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use integration_tests::{ConsumerSpec, Publication, QueueSpec};
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 
 /// Messages that each publisher keeps unconsumed: many times the capacity.
 const BACKLOG: usize = 200;
@@ -14,7 +14,7 @@ const DELIVERIES: RangeInclusive<usize> = 360..=3_600;
 
 #[test]
 fn each_of_three_equal_publishers_gets_a_quarter_at_least() {
-    let trio = Trio::start();
+    let cluster = TestCluster::start();
     let capacities = [("x-capacity-messages", 20), ("x-capacity", 2_000)];
     for (is_quorum, (key, capacity)) in [true, false]
         .into_iter()
@@ -26,11 +26,11 @@ fn each_of_three_equal_publishers_gets_a_quarter_at_least() {
         } else {
             QueueSpec::durable(&name)
         };
-        let consumer = trio.channel(1);
+        let consumer = cluster.channel(1);
         consumer.declare(&spec.argument(key, capacity));
         let message = |node: usize| Publication::to_queue(&name, node.to_string().repeat(100));
         let publishers = Vec::from_iter((1..=NODES).map(|node| {
-            let publisher = trio.channel(node);
+            let publisher = cluster.channel(node);
             publisher.confirm_select();
             publisher.publish_at_once(&vec![message(node as usize); BACKLOG]);
             publisher.sync();

@@ -8,117 +8,117 @@ use integration_tests::{ConsumerSpec, Publication, QueueSpec, expect_soon};
 
 use crate::clients::{LINES, line};
 use crate::host::Machines;
-use crate::local_cluster::{NODES, Trio, others};
-use crate::scenario::{FAULT, Scene, turns};
+use crate::local_cluster::{NODES, TestCluster, others};
+use crate::scenario::{FAULT, Scenario, turns};
 
 /// The same on machines that have what the scenario needs.
-fn play_on(
+fn run_scenario_on(
     machines: Result<Machines, String>,
     turns_min: u64,
-    mut turn: impl FnMut(&mut Scene, u64),
+    mut turn: impl FnMut(&mut Scenario, u64),
 ) {
     let machines = match machines {
         Ok(machines) => machines,
         Err(why) => return integration_tests::say(&format!("SKIPPED: {why}")),
     };
-    let Some(mut scene) = Scene::begin_on(machines) else {
+    let Some(mut scenario) = Scenario::begin_on(machines) else {
         return;
     };
     for number in 0..turns_min.max(turns()) {
-        turn(&mut scene, number % NODES + 1);
+        turn(&mut scenario, number % NODES + 1);
     }
-    scene.end();
+    scenario.end();
 }
 
 /// Plays a scenario on one node after the other, at least so many times, or says that this machine
 /// cannot.
-fn play(turns_min: u64, turn: impl FnMut(&mut Scene, u64)) {
-    play_on(Ok(Machines::default()), turns_min, turn);
+fn run_scenario(turns_min: u64, turn: impl FnMut(&mut Scenario, u64)) {
+    run_scenario_on(Ok(Machines::default()), turns_min, turn);
 }
 
 #[test]
 fn nodes_are_killed_in_turn() {
-    play(3, |scene, node| {
-        scene.fault(|trio| {
-            trio.kill(node);
+    run_scenario(3, |scenario, node| {
+        scenario.fault(|cluster| {
+            cluster.kill(node);
             sleep(FAULT);
-            trio.restart(&[node]);
+            cluster.restart(&[node]);
         });
     });
 }
 
 #[test]
 fn a_node_comes_back_with_an_empty_disk() {
-    play(1, |scene, node| {
-        scene.fault(|trio| {
-            trio.lose_disk(node);
-            trio.restart(&[node]);
-            trio.expect_voters((0..LINES).map(line));
+    run_scenario(1, |scenario, node| {
+        scenario.fault(|cluster| {
+            cluster.lose_disk(node);
+            cluster.restart(&[node]);
+            cluster.expect_voters((0..LINES).map(line));
         });
     });
 }
 
 #[test]
 fn nodes_stand_still_in_turn() {
-    play(2, |scene, node| {
-        scene.fault(|trio| {
-            trio.node(node).pause();
+    run_scenario(2, |scenario, node| {
+        scenario.fault(|cluster| {
+            cluster.node(node).pause();
             sleep(FAULT);
-            trio.node(node).resume();
+            cluster.node(node).resume();
         });
     });
 }
 
 #[test]
 fn each_node_is_cut_off_from_the_others() {
-    play(1, |scene, node| {
-        scene.fault_alone(node, |trio| {
+    run_scenario(1, |scenario, node| {
+        scenario.fault_alone(node, |cluster| {
             others(node)
                 .into_iter()
-                .for_each(|other| trio.net().part(node, other));
+                .for_each(|other| cluster.net().part(node, other));
         });
     });
 }
 
 #[test]
 fn a_node_hears_nobody_and_is_heard() {
-    play(1, |scene, node| {
-        scene.fault_alone(node, |trio| {
+    run_scenario(1, |scenario, node| {
+        scenario.fault_alone(node, |cluster| {
             others(node)
                 .into_iter()
-                .for_each(|other| trio.net().cut(other, node));
+                .for_each(|other| cluster.net().cut(other, node));
         });
     });
 }
 
 #[test]
 fn a_node_hears_everybody_and_is_not_heard() {
-    play(1, |scene, node| {
-        scene.fault_alone(node, |trio| {
+    run_scenario(1, |scenario, node| {
+        scenario.fault_alone(node, |cluster| {
             others(node)
                 .into_iter()
-                .for_each(|other| trio.net().cut(node, other));
+                .for_each(|other| cluster.net().cut(node, other));
         });
     });
 }
 
 #[test]
 fn two_nodes_see_the_third_only() {
-    play(1, |scene, node| {
-        scene.fault(|trio| {
-            trio.net().part(node, node % NODES + 1);
+    run_scenario(1, |scenario, node| {
+        scenario.fault(|cluster| {
+            cluster.net().part(node, node % NODES + 1);
             sleep(FAULT);
-            trio.net().heal();
+            cluster.net().heal();
         });
     });
 }
 
 #[test]
 fn all_nodes_are_alone() {
-    play(1, |scene, _| {
-        scene.fault_alone(1, |trio| {
+    run_scenario(1, |scenario, _| {
+        scenario.fault_alone(1, |cluster| {
             for node in 1..=NODES {
-                trio.net().part(node, node % NODES + 1);
+                cluster.net().part(node, node % NODES + 1);
             }
         });
     });
@@ -126,52 +126,52 @@ fn all_nodes_are_alone() {
 
 #[test]
 fn all_nodes_are_killed_at_once() {
-    play(1, |scene, _| {
-        scene.fault(|trio| {
-            (1..=NODES).for_each(|node| trio.kill(node));
-            trio.restart(&[1, 2, 3]);
+    run_scenario(1, |scenario, _| {
+        scenario.fault(|cluster| {
+            (1..=NODES).for_each(|node| cluster.kill(node));
+            cluster.restart(&[1, 2, 3]);
         });
     });
 }
 
 #[test]
 fn nodes_are_restarted_in_turn() {
-    play(3, |scene, node| {
-        scene.fault(|trio| trio.stop_and_start(node));
+    run_scenario(3, |scenario, node| {
+        scenario.fault(|cluster| cluster.stop_and_start(node));
     });
 }
 
 #[test]
 fn the_network_is_slow_and_loses_frames() {
-    play(1, |scene, _| {
-        scene.fault(|trio| {
+    run_scenario(1, |scenario, _| {
+        scenario.fault(|cluster| {
             for node in 1..=NODES {
-                trio.net().weather(node, 50, 20);
+                cluster.net().weather(node, 50, 20);
             }
             sleep(FAULT);
-            trio.net().heal();
+            cluster.net().heal();
         });
     });
 }
 
 #[test]
 fn the_clocks_of_nodes_jump() {
-    play_on(Machines::with_clocks(), 1, |scene, node| {
-        scene.fault(|trio| {
-            trio.machines.set_clock(node, 3_600);
+    run_scenario_on(Machines::with_clocks(), 1, |scenario, node| {
+        scenario.fault(|cluster| {
+            cluster.machines.set_clock(node, 3_600);
             sleep(FAULT);
-            trio.machines.set_clock(node, -3_600);
+            cluster.machines.set_clock(node, -3_600);
             sleep(FAULT);
-            trio.machines.set_clock(node, 0);
+            cluster.machines.set_clock(node, 0);
         });
     });
 }
 
 #[test]
 fn the_disk_of_a_node_is_full_for_a_while() {
-    play_on(Machines::with_small_disks(), 1, |scene, node| {
-        scene.fault(|trio| {
-            let filled = trio.machines.fill_disk(trio.node(node));
+    run_scenario_on(Machines::with_small_disks(), 1, |scenario, node| {
+        scenario.fault(|cluster| {
+            let filled = cluster.machines.fill_disk(cluster.node(node));
             sleep(FAULT);
             drop(filled);
         });
@@ -180,9 +180,9 @@ fn the_disk_of_a_node_is_full_for_a_while() {
 
 #[test]
 fn the_disk_of_a_node_is_slow_for_a_while() {
-    play_on(Machines::with_slow_disks(), 1, |scene, node| {
-        scene.fault(|trio| {
-            let slowed = trio.machines.slow_disk(trio.node(node), 300);
+    run_scenario_on(Machines::with_slow_disks(), 1, |scenario, node| {
+        scenario.fault(|cluster| {
+            let slowed = cluster.machines.slow_disk(cluster.node(node), 300);
             sleep(FAULT);
             drop(slowed);
         });
@@ -192,64 +192,74 @@ fn the_disk_of_a_node_is_slow_for_a_while() {
 /// In a network of their own, where a name can be given to them.
 #[test]
 fn nodes_behind_one_name_find_each_other() {
-    let Some(mut trio) = Trio::behind_one_name() else {
+    let Some(mut cluster) = TestCluster::behind_one_name() else {
         return;
     };
-    let channel = trio.channel(1);
+    let channel = cluster.channel(1);
     channel.confirm_select();
     channel.declare(&QueueSpec::quorum("q"));
     assert!(channel.publish_confirmed(&Publication::to_queue("q", "a")));
-    trio.kill(3);
+    cluster.kill(3);
     // If it led, what is sent before it is missed is nacked.
     expect_soon("a confirm", &true, || {
         channel.publish_confirmed(&Publication::to_queue("q", "b"))
     });
-    trio.restart(&[3]);
-    trio.channel(3).expect_ready("q", 2);
+    cluster.restart(&[3]);
+    cluster.channel(3).expect_ready("q", 2);
 }
 
 #[test]
 fn a_deletion_whose_answer_is_lost_does_not_take_the_next_queue_of_that_name() {
-    let Some(trio) = Trio::in_own_network(Machines::default()) else {
+    let Some(cluster) = TestCluster::in_own_network(Machines::default()) else {
         return;
     };
-    let (deleting, other) = (trio.channel(2), trio.channel(1));
+    let (deleting, other) = (cluster.channel(2), cluster.channel(1));
     other.declare(&QueueSpec::durable("other"));
     deleting.declare(&QueueSpec::durable("q"));
     others(2)
         .into_iter()
-        .for_each(|node| trio.net().cut(node, 2));
+        .for_each(|node| cluster.net().cut(node, 2));
     deleting.send(&queue_delete("q"));
     // Until the link is given up, and the deletion with it.
     sleep(FAULT);
-    let has_arrived = trio.http(1).send("GET", "/api/queues/%2F/q", None).status == 404;
+    let has_arrived = cluster
+        .http(1)
+        .send("GET", "/api/queues/%2F/q", None)
+        .status
+        == 404;
     if has_arrived {
         other.declare(&QueueSpec::durable("q"));
     }
-    trio.net().heal();
+    cluster.net().heal();
     deleting.wait_for(&["queue.delete-ok"]);
     deleting.delete("other");
-    let is_there = || trio.http(1).send("GET", "/api/queues/%2F/q", None).status == 200;
+    let is_there = || {
+        cluster
+            .http(1)
+            .send("GET", "/api/queues/%2F/q", None)
+            .status
+            == 200
+    };
     expect_soon("the second queue", &has_arrived, is_there);
 }
 
 #[test]
 fn an_ack_that_is_lost_with_a_link_is_said_again_to_the_same_leader() {
-    let Some(trio) = Trio::in_own_network(Machines::default()) else {
+    let Some(cluster) = TestCluster::in_own_network(Machines::default()) else {
         return;
     };
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
-    let leader = trio.leader("q", 1);
-    let (watching, [follower, _]) = (trio.channel(leader), others(leader));
-    let channel = trio.channel(follower);
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = cluster.leader("q", 1);
+    let (watching, [follower, _]) = (cluster.channel(leader), others(leader));
+    let channel = cluster.channel(follower);
     channel.put("q", "m");
     let delivery = channel.get_soon("q");
     others(follower)
         .into_iter()
-        .for_each(|node| trio.net().part(node, follower));
+        .for_each(|node| cluster.net().part(node, follower));
     channel.ack(&delivery);
     watching.expect_ready("q", 1);
-    trio.net().heal();
+    cluster.net().heal();
     watching.expect_ready("q", 0);
 }
 
@@ -257,10 +267,10 @@ fn an_ack_that_is_lost_with_a_link_is_said_again_to_the_same_leader() {
 fn a_clock_that_is_set_makes_no_consumer_late_and_no_queue_unused() {
     let machines = Machines::with_clocks()
         .inspect_err(|why| integration_tests::say(&format!("SKIPPED: {why}")));
-    let Some(trio) = machines.ok().and_then(Trio::in_own_network) else {
+    let Some(cluster) = machines.ok().and_then(TestCluster::in_own_network) else {
         return;
     };
-    let channel = trio.channel(1);
+    let channel = cluster.channel(1);
     channel.declare(&QueueSpec::durable("idle").argument("x-expires", 600_000));
     channel.declare(&QueueSpec::durable("witness").argument("x-message-ttl", 3_000_000));
     channel.declare(&QueueSpec::quorum("q"));
@@ -269,7 +279,7 @@ fn a_clock_that_is_set_makes_no_consumer_late_and_no_queue_unused() {
         .for_each(|queue| channel.put_all(queue, ["m"]));
     channel.consume(&ConsumerSpec::of("q"));
     channel.expect_delivery();
-    (1..=NODES).for_each(|node| trio.machines.set_clock(node, 3_600));
+    (1..=NODES).for_each(|node| cluster.machines.set_clock(node, 3_600));
     channel.expect_ready("witness", 0);
     channel.expect_no_delivery();
     assert_eq!((channel.ready("idle"), channel.ready("q")), (1, 0));
@@ -277,13 +287,13 @@ fn a_clock_that_is_set_makes_no_consumer_late_and_no_queue_unused() {
 
 #[test]
 fn a_message_that_is_longer_on_the_wire_than_a_heartbeat_is_confirmed() {
-    let Some(trio) = Trio::in_own_network(Machines::default()) else {
+    let Some(cluster) = TestCluster::in_own_network(Machines::default()) else {
         return;
     };
-    let channel = trio.channel(1);
+    let channel = cluster.channel(1);
     channel.declare(&QueueSpec::quorum("q"));
-    (1..=NODES).for_each(|node| trio.net().narrow(node, 100));
+    (1..=NODES).for_each(|node| cluster.net().narrow(node, 100));
     let message = Publication::to_queue("q", vec![0; 3 << 20]);
-    assert!(channel.publish_confirmed(&message), "{}", trio.last_words());
-    trio.expect_equal_members(std::iter::once("q".to_owned()));
+    assert!(channel.publish_confirmed(&message), "{}", cluster.logs());
+    cluster.expect_equal_members(std::iter::once("q".to_owned()));
 }

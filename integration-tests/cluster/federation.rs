@@ -3,34 +3,34 @@
 use integration_tests::{BrokerProcess, Connection, ConsumerSpec, QueueSpec, expect_soon};
 use serde_json::json;
 
-use crate::local_cluster::{Trio, name_of, others};
+use crate::local_cluster::{TestCluster, name_of, others};
 
 #[test]
 fn a_federated_queue_serves_a_consumer_of_another_node_before_and_after_its_leader_dies() {
-    let (mut trio, upstream) = (Trio::start(), BrokerProcess::start());
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
-    trio.expect_voters(["q".to_owned()].into_iter());
-    let leader = trio.leader("q", 1);
+    let (mut cluster, upstream) = (TestCluster::start(), BrokerProcess::start());
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    cluster.expect_voters(["q".to_owned()].into_iter());
+    let leader = cluster.leader("q", 1);
     let [near, far] = others(leader);
     let remote = Connection::open(upstream.address()).channel(1);
     remote.declare(&QueueSpec::durable("q"));
     remote.put("q", "before");
 
-    let http = trio.http(far);
+    let http = cluster.http(far);
     let uri = format!("amqp://guest:guest@{}", upstream.address());
     let path = "/api/parameters/federation-upstream/%2F/up";
     http.ok("PUT", path, Some(&json!({"value": {"uri": uri}})));
     http.add_policy("q", &json!({"federation-upstream": "up"}));
-    let consumer = trio.channel(near);
+    let consumer = cluster.channel(near);
     consumer.consume(&ConsumerSpec::of("q").no_ack());
     assert_eq!(consumer.expect_texts(1), ["before"]);
     expect_soon("one link, on the leader", &true, || {
         let links = http.ok("GET", "/api/federation-links", None);
         links.as_array().map(Vec::len) == Some(1)
-            && links[0]["node"] == name_of(trio.leader("q", far))
+            && links[0]["node"] == name_of(cluster.leader("q", far))
     });
 
-    trio.kill(leader);
+    cluster.kill(leader);
     remote.expect_consumers("q", 1);
     remote.put("q", "after");
     // The first message is repeated if the dead node had not acknowledged it.

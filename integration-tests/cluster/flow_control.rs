@@ -10,23 +10,26 @@ use integration_tests::{
 
 use serde_json::json;
 
-use crate::local_cluster::{NODES, Trio, others};
+use crate::local_cluster::{NODES, TestCluster, others};
 
 const CAPACITY: u64 = 10;
 const PUBLISHED: u64 = 60;
 
 #[test]
 fn a_queue_of_one_node_holds_publishers_of_the_others() {
-    holds_on_every_node(&Trio::start(), true);
+    holds_on_every_node(&TestCluster::start(), true);
 }
 
 #[test]
 fn a_quorum_queue_holds_publishers_of_nodes_that_are_no_members() {
-    holds_on_every_node(&Trio::of_nodes(NODES, &["cluster.group_size=1"]), false);
+    holds_on_every_node(
+        &TestCluster::of_nodes(NODES, &["cluster.group_size=1"]),
+        false,
+    );
 }
 
-fn holds_on_every_node(trio: &Trio, are_all_members: bool) {
-    let home = trio.channel(1);
+fn holds_on_every_node(cluster: &TestCluster, are_all_members: bool) {
+    let home = cluster.channel(1);
     for (kind, spec) in [
         ("classic", QueueSpec::durable("classic")),
         ("quorum", QueueSpec::quorum("quorum")),
@@ -35,9 +38,9 @@ fn holds_on_every_node(trio: &Trio, are_all_members: bool) {
         for node in 1..=NODES {
             if kind == "quorum" && are_all_members {
                 // Each member holds by its own copy, which must know the end of what was there before.
-                trio.expect_equal_members(std::iter::once(kind.to_owned()));
+                cluster.expect_equal_members(std::iter::once(kind.to_owned()));
             }
-            let publisher = trio.channel(node);
+            let publisher = cluster.channel(node);
             publisher.confirm_select();
             for number in 0..PUBLISHED {
                 publisher.publish(&Publication::to_queue(kind, format!("{number}")));
@@ -67,15 +70,15 @@ fn holds_on_every_node(trio: &Trio, are_all_members: bool) {
 
 #[test]
 fn a_message_that_waits_for_one_queue_reaches_another_on_its_own_node() {
-    let trio = Trio::start();
-    let home = trio.channel(1);
+    let cluster = TestCluster::start();
+    let home = cluster.channel(1);
     home.declare(&QueueSpec::durable("elsewhere"));
     home.declare(&QueueSpec::quorum("limited").argument("x-capacity-messages", 1));
     home.declare_exchange(&ExchangeSpec::transient("both", "fanout"));
     for queue in ["elsewhere", "limited"] {
         home.bind(queue, "both", "");
     }
-    let publisher = trio.channel(2);
+    let publisher = cluster.channel(2);
     for text in ["a", "b", "c"] {
         publisher.publish(&Publication::new("both", "", text));
     }
@@ -85,15 +88,15 @@ fn a_message_that_waits_for_one_queue_reaches_another_on_its_own_node() {
 
 #[test]
 fn a_close_waits_for_a_full_queue_that_another_node_leads() {
-    let trio = Trio::start();
-    let home = trio.channel(1);
+    let cluster = TestCluster::start();
+    let home = cluster.channel(1);
     home.declare(&QueueSpec::durable("classic").argument("x-capacity-messages", 1));
     home.declare(&QueueSpec::quorum("quorum").argument("x-capacity-messages", 1));
     for (queue, node) in [
         ("classic", 2),
-        ("quorum", others(trio.leader("quorum", 1))[0]),
+        ("quorum", others(cluster.leader("quorum", 1))[0]),
     ] {
-        let publisher = trio.channel(node);
+        let publisher = cluster.channel(node);
         for text in ["a", "b", "c", "d"] {
             publisher.put(queue, text);
         }
@@ -108,12 +111,12 @@ fn a_close_waits_for_a_full_queue_that_another_node_leads() {
 
 #[test]
 fn a_close_fails_if_the_node_of_a_queue_was_lost_with_a_message() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::durable("classic"));
-    let publisher = trio.channel(2);
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::durable("classic"));
+    let publisher = cluster.channel(2);
     publisher.put("classic", "stored");
-    trio.channel(1).expect_ready("classic", 1);
-    trio.kill(1);
+    cluster.channel(1).expect_ready("classic", 1);
+    cluster.kill(1);
     publisher.put("classic", "lost");
     let close = publisher.refused(&channel_close());
     assert_eq!((close.scope, close.code), (Scope::Connection, 541));
@@ -122,14 +125,14 @@ fn a_close_fails_if_the_node_of_a_queue_was_lost_with_a_message() {
 
 #[test]
 fn a_commit_through_another_node_takes_effect_completely_or_not_at_all() {
-    let trio = Trio::start();
-    let home = trio.channel(1);
+    let cluster = TestCluster::start();
+    let home = cluster.channel(1);
     home.declare(&QueueSpec::quorum("free"));
     let commit = Method::new("tx.commit", vec![]);
     let limited = |spec: QueueSpec| spec.argument("x-capacity-messages", 1);
     let begin = |queue: &str, node: u64| {
         // A message that this node has sent itself is certain to be in its view of the queue.
-        let channel = trio.channel(node);
+        let channel = cluster.channel(node);
         channel.put_all(queue, ["first"]);
         let channel = channel.connection().channel(2);
         channel.call(&Method::new("tx.select", vec![]));
@@ -148,7 +151,7 @@ fn a_commit_through_another_node_takes_effect_completely_or_not_at_all() {
     assert_eq!((home.ready("classic"), home.ready("free")), (1, 0));
 
     home.declare(&limited(QueueSpec::quorum("quorum")));
-    let channel = begin("quorum", others(trio.leader("quorum", 1))[0]);
+    let channel = begin("quorum", others(cluster.leader("quorum", 1))[0]);
     channel.send(&commit);
     channel.sync();
     home.expect_ready("quorum", 1);
@@ -168,18 +171,19 @@ fn a_commit_through_another_node_takes_effect_completely_or_not_at_all() {
 
 #[test]
 fn a_disk_limit_blocks_the_publishers_of_other_nodes_until_the_queue_is_drained() {
-    let trio = Trio::start();
-    let home = trio.channel(1);
+    let cluster = TestCluster::start();
+    let home = cluster.channel(1);
     home.declare(&QueueSpec::durable("classic"));
     home.declare(&QueueSpec::quorum("quorum"));
     let limit = json!({"value": 5_000});
-    trio.http(3)
+    cluster
+        .http(3)
         .ok("PUT", "/api/vhost-limits/%2F/max-disk", Some(&limit));
     for (queue, node) in [
         ("classic", 2),
-        ("quorum", others(trio.leader("quorum", 1))[0]),
+        ("quorum", others(cluster.leader("quorum", 1))[0]),
     ] {
-        let (publisher, http) = (trio.channel(node), trio.http(node));
+        let (publisher, http) = (cluster.channel(node), cluster.http(node));
         publisher.confirm_select();
         let published = Cell::new(0);
         expect_soon(&format!("{queue} blocks its publisher"), &true, || {
@@ -201,8 +205,8 @@ fn a_disk_limit_blocks_the_publishers_of_other_nodes_until_the_queue_is_drained(
 /// What a queue holds and who consumes is known where it is led, and told everywhere.
 #[test]
 fn every_node_tells_the_same_of_a_queue() {
-    let trio = Trio::start();
-    let channel = trio.channel(1);
+    let cluster = TestCluster::start();
+    let channel = cluster.channel(1);
     for spec in [QueueSpec::durable("classic"), QueueSpec::quorum("quorum")] {
         channel.declare(&spec);
     }
@@ -215,7 +219,7 @@ fn every_node_tells_the_same_of_a_queue() {
     }
     channel.expect_deliveries(2);
     for node in 1..=NODES {
-        let http = trio.http(node);
+        let http = cluster.http(node);
         for queue in ["classic", "quorum"] {
             let path = format!("/api/queues/%2F/{queue}");
             let said = || {
@@ -231,17 +235,18 @@ fn every_node_tells_the_same_of_a_queue() {
 
 #[test]
 fn a_classic_queue_that_an_operator_declares_is_one_queue() {
-    let mut trio = Trio::start();
+    let mut cluster = TestCluster::start();
     let path = "/api/queues/%2F/by-hand";
-    trio.http(2)
+    cluster
+        .http(2)
         .ok("PUT", path, Some(&json!({"durable": true})));
-    let publisher = trio.channel(3);
+    let publisher = cluster.channel(3);
     assert!(publisher.publish_confirmed(&Publication::to_queue("by-hand", "m")));
     for node in 1..=NODES {
-        trio.channel(node).expect_ready("by-hand", 1);
+        cluster.channel(node).expect_ready("by-hand", 1);
     }
-    trio.kill(2);
-    let http = trio.http(1);
+    cluster.kill(2);
+    let http = cluster.http(1);
     let state = || http.ok("GET", path, None)["state"].clone();
     expect_soon("the state", &json!("down"), state);
 }

@@ -14,7 +14,7 @@ use integration_tests::BrokerProcess;
 /// Where Debian puts the library, for each architecture.
 const LIBRARIES: &str = "/usr/lib";
 const FAKE_CLOCK: &str = "faketime/libfaketimeMT.so.1";
-/// Room for the journal of a node under the load of a scene, and for what stays free besides.
+/// Room for the journal of a node under the load of a scenario, and for what stays free besides.
 const SMALL_DISK: &str = "size=256m";
 const BALLAST: &str = "ballast";
 const BALLAST_PIECE: usize = 64 << 10;
@@ -29,7 +29,7 @@ pub(crate) struct Machines {
 struct Clocks {
     library: PathBuf,
     /// One file a node, with how far its clock is ahead.
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Machines {
@@ -38,12 +38,12 @@ impl Machines {
         let architectures = fs::read_dir(LIBRARIES).map_err(|error| error.to_string())?;
         let mut libraries = architectures
             .flatten()
-            .map(|folder| folder.path().join(FAKE_CLOCK));
+            .map(|dir| dir.path().join(FAKE_CLOCK));
         let library = libraries
             .find(|library| library.exists())
             .ok_or("clocks that jump need libfaketime (Debian's package faketime)")?;
-        let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-        let clocks = Some(Clocks { library, folder });
+        let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
+        let clocks = Some(Clocks { library, dir });
         Ok(Machines {
             clocks,
             small_disks: false,
@@ -102,9 +102,9 @@ impl Machines {
     pub(crate) fn fill_disk(&self, node: &BrokerProcess) -> Ballast {
         assert!(self.small_disks, "an ordinary disk is not filled");
         let root = PathBuf::from(format!("/proc/{}/root", node.pid()));
-        let folder = node.data_dir();
-        let folder = folder.strip_prefix("/").unwrap_or(folder);
-        let path = root.join(folder).join(BALLAST);
+        let dir = node.data_dir();
+        let dir = dir.strip_prefix("/").unwrap_or(dir);
+        let path = root.join(dir).join(BALLAST);
         let mut file = File::create(&path).expect("The disk takes a file.");
         let piece = [1; BALLAST_PIECE];
         // Until it is full.
@@ -128,7 +128,7 @@ impl Machines {
 
 impl Clocks {
     fn file(&self, node: u64) -> PathBuf {
-        self.folder.path().join(node.to_string())
+        self.dir.path().join(node.to_string())
     }
 }
 

@@ -6,12 +6,12 @@ use std::process::Command;
 use integration_tests::ports::free_addresses;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 
-use crate::local_cluster::Trio;
+use crate::local_cluster::TestCluster;
 use crate::readiness::expect_readiness;
 
 /// Declares a queue through node 1 and fills it with confirmed messages.
-fn fill(trio: &Trio, queue: &QueueSpec, name: &str, count: u64) {
-    let channel = trio.channel(1);
+fn fill(cluster: &TestCluster, queue: &QueueSpec, name: &str, count: u64) {
+    let channel = cluster.channel(1);
     channel.declare(queue);
     channel.confirm_select();
     for _ in 0..count {
@@ -23,100 +23,103 @@ fn fill(trio: &Trio, queue: &QueueSpec, name: &str, count: u64) {
 }
 
 /// A cluster that began as node 1; nodes 2 and 3 are configured with that one only.
-fn grown_from_one_node() -> Trio {
-    let mut trio = Trio::of_nodes(1, &[]);
-    fill(&trio, &QueueSpec::quorum("q"), "q", 20);
-    trio.start_one_more(&[1], &[]);
-    trio.start_one_more(&[1], &[]);
-    trio.expect_voters(["q".to_owned()].into_iter());
-    trio.expect_equal_members(["q".to_owned()].into_iter());
+fn grown_from_one_node() -> TestCluster {
+    let mut cluster = TestCluster::of_nodes(1, &[]);
+    fill(&cluster, &QueueSpec::quorum("q"), "q", 20);
+    cluster.start_one_more(&[1], &[]);
+    cluster.start_one_more(&[1], &[]);
+    cluster.expect_voters(["q".to_owned()].into_iter());
+    cluster.expect_equal_members(["q".to_owned()].into_iter());
     // Only then do they vote on the metadata too.
-    (2..=3).for_each(|node| expect_readiness(&trio, node, 200, "ok"));
-    trio
+    (2..=3).for_each(|node| expect_readiness(&cluster, node, 200, "ok"));
+    cluster
 }
 
 #[test]
 fn a_data_directory_of_another_cluster_is_refused_and_changes_nothing() {
-    let mut earlier = Trio::start();
+    let mut earlier = TestCluster::start();
     fill(&earlier, &QueueSpec::quorum("q"), "q", 30);
     earlier.terminate();
-    let mut trio = Trio::start();
-    fill(&trio, &QueueSpec::quorum("q"), "q", 10);
-    trio.kill(3);
+    let mut cluster = TestCluster::start();
+    fill(&cluster, &QueueSpec::quorum("q"), "q", 10);
+    cluster.kill(3);
     let leftover = Some(earlier.node(3).data_dir());
-    trio.node(3)
+    cluster
+        .node(3)
         .expect_unready_start(leftover, &[], "belongs to cluster");
-    trio.channel(1).expect_ready("q", 10);
-    trio.restart(&[3]);
-    trio.channel(3).expect_ready("q", 10);
+    cluster.channel(1).expect_ready("q", 10);
+    cluster.restart(&[3]);
+    cluster.channel(3).expect_ready("q", 10);
 }
 
 #[test]
 fn swapped_data_directories_are_refused_and_classic_queues_survive() {
-    let mut trio = Trio::start();
-    fill(&trio, &QueueSpec::durable("classic"), "classic", 10);
-    trio.terminate();
-    trio.swap_disks([1, 2]);
+    let mut cluster = TestCluster::start();
+    fill(&cluster, &QueueSpec::durable("classic"), "classic", 10);
+    cluster.terminate();
+    cluster.swap_disks([1, 2]);
     let words = "belongs to node 1 of its cluster, but `cluster.node` is 2";
-    trio.node(2).expect_unready_start(None, &[], words);
-    trio.swap_disks([1, 2]);
-    trio.restart(&[1, 2, 3]);
-    trio.channel(1).expect_ready("classic", 10);
+    cluster.node(2).expect_unready_start(None, &[], words);
+    cluster.swap_disks([1, 2]);
+    cluster.restart(&[1, 2, 3]);
+    cluster.channel(1).expect_ready("classic", 10);
 }
 
 #[test]
 fn a_second_process_with_the_number_of_a_running_node_is_refused() {
-    let trio = Trio::start();
-    fill(&trio, &QueueSpec::quorum("q"), "q", 5);
+    let cluster = TestCluster::start();
+    fill(&cluster, &QueueSpec::quorum("q"), "q", 5);
     let address = free_addresses(1)[0];
-    let (one, two) = (trio.address(1), trio.address(2));
+    let (one, two) = (cluster.address(1), cluster.address(2));
     let nodes = format!("cluster.nodes=1@{one},2@{two},3@{address}");
     let listener = format!("listeners.cluster={address}");
     let empty = tempfile::tempdir().expect("A temporary directory.");
     let words = "two running processes claim to be node 3";
     let options = ["--set", &nodes, "--set", &listener];
-    trio.node(3)
+    cluster
+        .node(3)
         .expect_unready_start(Some(empty.path()), &options, words);
-    let channel = trio.channel(3);
+    let channel = cluster.channel(3);
     channel.confirm_select();
     assert!(channel.publish_confirmed(&Publication::to_queue("q", "body")));
 }
 
 #[test]
 fn an_intact_node_stops_rather_than_follow_a_node_that_was_restored_from_an_older_copy() {
-    let mut trio = Trio::start();
+    let mut cluster = TestCluster::start();
     let spec = QueueSpec::quorum("q");
-    fill(&trio, &spec, "q", 10);
-    trio.terminate();
+    fill(&cluster, &spec, "q", 10);
+    cluster.terminate();
     let copy = tempfile::tempdir().expect("A temporary directory.");
-    copy_directory(trio.node(3).data_dir(), copy.path());
-    trio.restart(&[1, 3]);
-    fill(&trio, &spec, "q", 90);
-    let term = |trio: &Trio| {
-        let members = trio
+    copy_directory(cluster.node(3).data_dir(), copy.path());
+    cluster.restart(&[1, 3]);
+    fill(&cluster, &spec, "q", 90);
+    let term = |cluster: &TestCluster| {
+        let members = cluster
             .http(3)
             .ok("GET", "/api/queues/quorum/%2F/q/status", None);
         let members = members.as_array().expect("A list.").iter();
         members.filter_map(|member| member["Term"].as_u64()).max()
     };
-    let intact_term = term(&trio).expect("A term.");
-    trio.terminate_nodes(&[1, 3]);
-    trio.empty_disk(3);
-    copy_directory(copy.path(), trio.node(3).data_dir());
-    trio.restart(&[2, 3]);
-    trio.channel(2).expect_ready("q", 10);
+    let intact_term = term(&cluster).expect("A term.");
+    cluster.terminate_nodes(&[1, 3]);
+    cluster.empty_disk(3);
+    copy_directory(copy.path(), cluster.node(3).data_dir());
+    cluster.restart(&[2, 3]);
+    cluster.channel(2).expect_ready("q", 10);
     // The side with the earlier terms is the one that stops. Each restart raises them in all groups.
-    while term(&trio) < Some(intact_term + 6) {
-        trio.terminate_nodes(&[2, 3]);
-        trio.restart(&[2, 3]);
-        trio.channel(2).expect_ready("q", 10);
+    while term(&cluster) < Some(intact_term + 6) {
+        cluster.terminate_nodes(&[2, 3]);
+        cluster.restart(&[2, 3]);
+        cluster.channel(2).expect_ready("q", 10);
     }
 
-    trio.node(1)
+    cluster
+        .node(1)
         .start_until_logged(None, &[], "restored from an older copy");
-    trio.terminate_nodes(&[2, 3]);
-    trio.restart_with(1, &["--forget-others", "ACCEPT-LOSS"]);
-    trio.channel(1).expect_ready("q", 100);
+    cluster.terminate_nodes(&[2, 3]);
+    cluster.restart_with(1, &["--forget-others", "ACCEPT-LOSS"]);
+    cluster.channel(1).expect_ready("q", 100);
 }
 
 fn copy_directory(from: &Path, to: &Path) {
@@ -130,28 +133,32 @@ fn copy_directory(from: &Path, to: &Path) {
 
 #[test]
 fn a_majority_starts_without_the_node_that_the_others_joined_through() {
-    let mut trio = grown_from_one_node();
-    (1..=3).for_each(|node| trio.kill(node));
-    trio.restart(&[2, 3]);
-    trio.channel(2).expect_ready("q", 20);
+    let mut cluster = grown_from_one_node();
+    (1..=3).for_each(|node| cluster.kill(node));
+    cluster.restart(&[2, 3]);
+    cluster.channel(2).expect_ready("q", 20);
 }
 
 #[test]
 fn a_second_cluster_founded_by_the_first_node_does_not_overwrite_the_others() {
-    let mut trio = grown_from_one_node();
-    (2..=3).for_each(|node| trio.kill(node));
-    trio.lose_disk(1);
-    trio.restart(&[1]);
-    fill(&trio, &QueueSpec::quorum("q"), "q", 100);
-    trio.restart(&[2, 3]);
+    let mut cluster = grown_from_one_node();
+    (2..=3).for_each(|node| cluster.kill(node));
+    cluster.lose_disk(1);
+    cluster.restart(&[1]);
+    fill(&cluster, &QueueSpec::quorum("q"), "q", 100);
+    cluster.restart(&[2, 3]);
     expect_soon("whether the refusal is logged", &true, || {
-        trio.node(1).stderr_tail().contains("belongs to cluster")
+        cluster.node(1).stderr_tail().contains("belongs to cluster")
     });
-    trio.channel(2).expect_ready("q", 20);
-    trio.channel(1).expect_ready("q", 100);
+    cluster.channel(2).expect_ready("q", 20);
+    cluster.channel(1).expect_ready("q", 100);
 
-    trio.lose_disk(1);
-    let nodes = format!("cluster.nodes=1@{},2@{}", trio.address(1), trio.address(2));
-    trio.restart_with(1, &["--set", &nodes]);
-    trio.channel(1).expect_ready("q", 20);
+    cluster.lose_disk(1);
+    let nodes = format!(
+        "cluster.nodes=1@{},2@{}",
+        cluster.address(1),
+        cluster.address(2)
+    );
+    cluster.restart_with(1, &["--set", &nodes]);
+    cluster.channel(1).expect_ready("q", 20);
 }

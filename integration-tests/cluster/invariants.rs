@@ -7,4 +7,4 @@ pub(crate) mod order_is_kept;
 pub(crate) mod settled_stays_settled;
 
 /// Faults that are told one by one; more would drown the first.
-pub(crate) const TOLD_MAX: usize = 10;
+pub(crate) const SHOWN_MAX: usize = 10;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use integration_tests::{Connection, ConsumerSpec, Publication, QueueSpec, expect_soon};
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 use crate::scenario::turns;
 
 const QUEUE: &str = "cluster.0";
@@ -18,7 +18,7 @@ const PREFETCH: u16 = 20;
 /// Deliveries that a consumer keeps before it acks them all.
 const KEPT: usize = 7;
 /// How long a consumer waits before it acks what it has.
-const PATIENCE: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_millis(20);
 /// What waits when the leader is asked to go: more than is consumed until it is gone.
 const BACKLOG: usize = 20_000;
 /// So many clients, that some are sure to ask at the very moment of a change.
@@ -29,12 +29,12 @@ type Came = Arc<Mutex<HashMap<String, Vec<String>>>>;
 
 /// Takes messages and acks them in runs, if they need it, until it is told to stop.
 fn consume(
-    trio: &Trio,
+    cluster: &TestCluster,
     (node, acks): (u64, bool),
     go_on: &Arc<AtomicBool>,
     came: &Came,
 ) -> JoinHandle<()> {
-    let (address, go_on, came) = (trio.node(node).address(), go_on.clone(), came.clone());
+    let (address, go_on, came) = (cluster.node(node).address(), go_on.clone(), came.clone());
     let (ready, begun) = std::sync::mpsc::channel();
     let consumer = spawn(move || {
         let channel = Connection::open(address).channel(1);
@@ -47,7 +47,7 @@ fn consume(
         ready.send(()).expect("The test waits.");
         let mut kept = Vec::new();
         while go_on.load(Ordering::Acquire) || !kept.is_empty() {
-            let delivery = channel.delivery_within(PATIENCE);
+            let delivery = channel.delivery_within(TIMEOUT);
             let idle = delivery.is_none();
             if let Some(delivery) = delivery {
                 let how = format!("node {node}, redelivered {}", delivery.redelivered);
@@ -88,18 +88,18 @@ fn come_and_go(address: SocketAddr, go_on: &AtomicBool) {
 
 #[test]
 fn consumers_that_come_and_go_meanwhile_leave_nothing_behind() {
-    let trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum(QUEUE));
+    let cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum(QUEUE));
     // Each change is judged by itself: the next one would tidy up, too.
     for _ in 0..(4 * NODES).max(turns()) {
         let go_on = Arc::new(AtomicBool::new(true));
         let nodes = (1..=NODES).cycle().take(COMING_AND_GOING);
         let clients: Vec<_> = nodes
-            .map(|node| (trio.node(node).address(), go_on.clone()))
+            .map(|node| (cluster.node(node).address(), go_on.clone()))
             .map(|(address, go_on)| spawn(move || come_and_go(address, &go_on)))
             .collect();
-        let next = ask_leader_to_go(&trio);
-        expect_soon("the leader", &next, || trio.leader(QUEUE, 1));
+        let next = ask_leader_to_go(&cluster);
+        expect_soon("the leader", &next, || cluster.leader(QUEUE, 1));
         go_on.store(false, Ordering::Release);
         for client in clients {
             client.join().expect("No client panics.");
@@ -108,21 +108,21 @@ fn consumers_that_come_and_go_meanwhile_leave_nothing_behind() {
 }
 
 /// Answers who is to lead next.
-fn ask_leader_to_go(trio: &Trio) -> u64 {
-    let next = trio.leader(QUEUE, 1) % NODES + 1;
-    trio.move_leader(QUEUE, next, 1);
+fn ask_leader_to_go(cluster: &TestCluster) -> u64 {
+    let next = cluster.leader(QUEUE, 1) % NODES + 1;
+    cluster.move_leader(QUEUE, next, 1);
     next
 }
 
 #[track_caller]
 fn change_leaders(acks: bool) {
-    let trio = Trio::start();
-    let publisher = trio.channel(1);
+    let cluster = TestCluster::start();
+    let publisher = cluster.channel(1);
     publisher.declare(&QueueSpec::quorum(QUEUE));
     publisher.confirm_select();
     let (go_on, came) = (Arc::new(AtomicBool::new(true)), Came::default());
     let consumers: Vec<_> = (1..=NODES)
-        .map(|node| consume(&trio, (node, acks), &go_on, &came))
+        .map(|node| consume(&cluster, (node, acks), &go_on, &came))
         .collect();
     let mut published = 0;
     for turn in 0..(2 * NODES).max(turns()) {
@@ -130,15 +130,15 @@ fn change_leaders(acks: bool) {
             publisher.publish(&Publication::to_queue(QUEUE, format!("{published}")));
             published += 1;
         }
-        let next = ask_leader_to_go(&trio);
+        let next = ask_leader_to_go(&cluster);
         let refused = publisher.outcomes().iter().filter(|(_, ok)| !ok).count();
         assert_eq!(
             refused,
             0,
             "nothing is refused in turn {turn}\n{}",
-            trio.last_words()
+            cluster.logs()
         );
-        expect_soon("the leader", &next, || trio.leader(QUEUE, 1));
+        expect_soon("the leader", &next, || cluster.leader(QUEUE, 1));
     }
     let arrived = || came.lock().expect("No consumer panics.").len();
     // A busy machine may need long for the backlog, so only a lack of progress fails.
@@ -162,6 +162,6 @@ fn change_leaders(acks: bool) {
         "{} of {published} messages came again: {:?}\n{}",
         twice.len(),
         &twice[..twice.len().min(5)],
-        trio.last_words()
+        cluster.logs()
     );
 }

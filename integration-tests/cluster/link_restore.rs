@@ -4,11 +4,11 @@ use integration_tests::{BrokerProcess, Connection, QueueSpec, expect_soon};
 use serde_json::json;
 
 use crate::backup::Archive;
-use crate::local_cluster::Trio;
+use crate::local_cluster::TestCluster;
 
 #[test]
 fn a_node_that_was_left_out_of_the_backup_takes_nothing_from_a_remote_source() {
-    let (mut trio, far) = (Trio::start(), BrokerProcess::start());
+    let (mut cluster, far) = (TestCluster::start(), BrokerProcess::start());
     let remote = Connection::open(far.address()).channel(1);
     remote.declare(&QueueSpec::durable("in"));
     let uri = format!("amqp://{}", far.address());
@@ -16,23 +16,23 @@ fn a_node_that_was_left_out_of_the_backup_takes_nothing_from_a_remote_source() {
         "src-uri": uri, "src-queue": "in", "dest-uri": uri, "dest-queue": "out",
     }});
     let path = "/api/parameters/shovel/%2F/s";
-    trio.http(1).ok("PUT", path, Some(&shovel));
-    trio.lose_disk(3);
-    trio.expect_missed(1);
+    cluster.http(1).ok("PUT", path, Some(&shovel));
+    cluster.lose_disk(3);
+    cluster.expect_missed(1);
     let archive = Archive::new();
-    let saved = archive.try_save(trio.node(1), &["--skip-unreachable"]);
+    let saved = archive.try_save(cluster.node(1), &["--skip-unreachable"]);
     assert!(saved.status.success(), "{saved:?}");
     for node in 1..=2 {
-        trio.lose_disk(node);
-        let restored = archive.try_restore(trio.node(node), &["--new-cluster"]);
+        cluster.lose_disk(node);
+        let restored = archive.try_restore(cluster.node(node), &["--new-cluster"]);
         assert!(restored.status.success(), "{restored:?}");
     }
     remote.expect_consumers("in", 0);
     remote.put("in", "of the original");
 
-    trio.restart(&[1, 2, 3]);
+    cluster.restart(&[1, 2, 3]);
     expect_soon("a paused shovel", &json!(true), || {
-        trio.http(3).ok("GET", "/api/shovels", None)[0]["paused"].clone()
+        cluster.http(3).ok("GET", "/api/shovels", None)[0]["paused"].clone()
     });
     assert_eq!(remote.take_all("in"), ["of the original"]);
 }

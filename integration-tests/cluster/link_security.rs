@@ -6,14 +6,14 @@ use std::net::TcpStream;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
-use crate::local_cluster::Trio;
+use crate::local_cluster::TestCluster;
 
 /// Files of an authority and of a certificate for this machine.
 struct Certificates(tempfile::TempDir);
 
 impl Certificates {
     fn make() -> Certificates {
-        let folder = tempfile::tempdir().expect("The temporary folder must take a folder.");
+        let dir = tempfile::tempdir().expect("The temporary folder must take a folder.");
         let key = || KeyPair::generate().expect("A key can be made.");
         let mut params = CertificateParams::new(Vec::new()).expect("No names are no fault.");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -24,13 +24,13 @@ impl Certificates {
             .signed_by(&own_key, &authority)
             .expect("The authority signs.");
         let write = |name: &str, pem: String| {
-            let written = std::fs::write(folder.path().join(name), pem);
+            let written = std::fs::write(dir.path().join(name), pem);
             written.expect("The folder takes files.");
         };
         write("authority.pem", authority.pem());
         write("certificate.pem", own.pem());
         write("key.pem", own_key.serialize_pem());
-        Certificates(folder)
+        Certificates(dir)
     }
 
     fn settings(&self) -> Vec<String> {
@@ -49,16 +49,16 @@ fn nodes_talk_through_tls_and_nobody_else_gets_a_word_in() {
     let certificates = Certificates::make();
     let settings = certificates.settings();
     let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
-    let trio = Trio::of_nodes(3, &settings);
-    let channel = trio.channel(2);
+    let cluster = TestCluster::of_nodes(3, &settings);
+    let channel = cluster.channel(2);
     channel.confirm_select();
     channel.declare(&QueueSpec::quorum("q"));
     for text in ["a", "b", "c"] {
         assert!(channel.publish_confirmed(&Publication::to_queue("q", text)));
     }
-    trio.channel(3).expect_ready("q", 3);
+    cluster.channel(3).expect_ready("q", 3);
     // The listener answers nothing to whoever speaks in the clear.
-    let mut stream = TcpStream::connect(trio.address(1)).expect("It listens.");
+    let mut stream = TcpStream::connect(cluster.address(1)).expect("It listens.");
     let patience = std::time::Duration::from_millis(500);
     stream.set_read_timeout(Some(patience)).expect("A socket.");
     let mut hello = [0; 4];
@@ -70,8 +70,8 @@ fn nodes_talk_through_tls_and_nobody_else_gets_a_word_in() {
 
 #[test]
 fn a_node_with_another_secret_is_not_let_in() {
-    let trio = Trio::of_nodes(1, &[]);
-    let mut stream = TcpStream::connect(trio.address(1)).expect("It listens.");
+    let cluster = TestCluster::of_nodes(1, &[]);
+    let mut stream = TcpStream::connect(cluster.address(1)).expect("It listens.");
     // "SLMQ" · version min u16 · max u16 · node u64 · nonce 32
     let mut hello = [0; 48];
     stream.read_exact(&mut hello).expect("It greets.");
@@ -86,7 +86,7 @@ fn a_node_with_another_secret_is_not_let_in() {
     stream.read_to_end(&mut end).expect("It hangs up.");
     assert_eq!(end, b"", "it proves nothing to a stranger");
     let told = || {
-        let log = trio.node(1).stderr_tail();
+        let log = cluster.node(1).stderr_tail();
         log.contains("cluster.secret must be the same on every node")
     };
     expect_soon("it is told why", &true, told);

@@ -5,7 +5,7 @@ use integration_tests::{BrokerProcess, Connection, QueueSpec, expect_soon};
 use serde_json::{Value, json};
 
 use crate::backup::Archive;
-use crate::local_cluster::Trio;
+use crate::local_cluster::TestCluster;
 
 fn http(broker: &BrokerProcess) -> Http {
     Http::new(broker.management().expect("The broker serves HTTP."))
@@ -90,8 +90,8 @@ fn a_restore_pauses_the_links_to_other_brokers_unless_it_is_told_to_resume_them(
 #[test]
 fn a_node_that_waits_for_its_start_is_assigned_no_shovel() {
     const SHOVELS: usize = 12;
-    let (mut trio, far) = (Trio::of_nodes(5, &[]), BrokerProcess::start());
-    let (api, uri) = (trio.http(1), format!("amqp://{}", far.address()));
+    let (mut cluster, far) = (TestCluster::of_nodes(5, &[]), BrokerProcess::start());
+    let (api, uri) = (cluster.http(1), format!("amqp://{}", far.address()));
     let remote = Connection::open(far.address()).channel(1);
     remote.declare(&QueueSpec::durable("in"));
     for number in 0..SHOVELS {
@@ -103,8 +103,8 @@ fn a_node_that_waits_for_its_start_is_assigned_no_shovel() {
         });
     };
     expect_running();
-    trio.kill(5);
-    trio.lose_disk(4);
+    cluster.kill(5);
+    cluster.lose_disk(4);
     expect_running();
 
     // With an empty directory, node 4 waits for node 5.
@@ -120,6 +120,6 @@ fn a_node_that_waits_for_its_start_is_assigned_no_shovel() {
         api.ok("DELETE", "/api/parameters/shovel/%2F/t", None);
         expect_running();
     };
-    trio.restart_ahead(4, meanwhile, &[5]);
+    cluster.restart_ahead(4, meanwhile, &[5]);
     remote.expect_consumers("in", SHOVELS as u64);
 }

@@ -5,25 +5,27 @@ use integration_tests::{
 };
 use serde_json::json;
 
-use crate::local_cluster::Trio;
+use crate::local_cluster::TestCluster;
 
 const COUNT: u64 = 200;
 
 #[test]
 fn a_queue_whose_node_is_down_neither_stops_nor_floods_the_others() {
-    let (mut trio, upstream) = (Trio::start(), BrokerProcess::start());
+    let (mut cluster, upstream) = (TestCluster::start(), BrokerProcess::start());
     let classic = QueueSpec::durable("classic").argument("x-queue-master-locator", "client-local");
-    trio.channel(3).declare(&classic);
-    let (channel, api) = (trio.channel(1), trio.http(1));
+    cluster.channel(3).declare(&classic);
+    let (channel, api) = (cluster.channel(1), cluster.http(1));
     channel.declare(&QueueSpec::quorum("quorum"));
     channel.declare_exchange(&ExchangeSpec::durable("x", "fanout"));
     for queue in ["classic", "quorum"] {
         channel.bind(queue, "x", "");
     }
-    trio.expect_voters(["quorum".to_owned()].into_iter());
-    trio.kill(3);
-    trio.expect_missed(1);
-    expect_soon("a running leader", &true, || trio.leader("quorum", 1) != 3);
+    cluster.expect_voters(["quorum".to_owned()].into_iter());
+    cluster.kill(3);
+    cluster.expect_missed(1);
+    expect_soon("a running leader", &true, || {
+        cluster.leader("quorum", 1) != 3
+    });
 
     // The link starts only now, so that it does not move and publish a message twice.
     let uri = format!("amqp://guest:guest@{}", upstream.address());
@@ -45,8 +47,8 @@ fn a_queue_whose_node_is_down_neither_stops_nor_floods_the_others() {
     let wanted: Vec<String> = (0..COUNT).map(|number| number.to_string()).collect();
     assert_eq!(channel.take_all("quorum"), wanted);
 
-    trio.restart(&[3]);
-    let returned = trio.channel(3);
+    cluster.restart(&[3]);
+    let returned = cluster.channel(3);
     expect_soon("the kept messages", &true, || {
         returned.ready("classic") >= COUNT
     });

@@ -22,7 +22,7 @@ const SECRET: &str = "what the nodes of the test know";
 /// Journals whose files are flushed all the time.
 pub(crate) const SMALL: [&str; 2] = ["storage.journal_file_size=1MiB", "storage.journal_cap=4MiB"];
 
-pub(crate) struct Trio {
+pub(crate) struct TestCluster {
     /// In the order of their numbers, from 1.
     nodes: Vec<BrokerProcess>,
     addresses: Vec<SocketAddr>,
@@ -35,39 +35,42 @@ pub(crate) struct Trio {
 const CLUSTER_PORT: u16 = 25672;
 const AMQP_PORT: u16 = 5672;
 
-impl Trio {
+impl TestCluster {
     /// Starts the nodes side by side: none is ready before a majority is there.
-    pub(crate) fn start() -> Trio {
-        Trio::of_nodes(NODES, &[])
+    pub(crate) fn start() -> TestCluster {
+        TestCluster::of_nodes(NODES, &[])
     }
 
     /// Starts another number of nodes, with further settings.
-    pub(crate) fn of_nodes(nodes: u64, settings: &[&str]) -> Trio {
+    pub(crate) fn of_nodes(nodes: u64, settings: &[&str]) -> TestCluster {
         let addresses = free_addresses(nodes);
         let members = named_one_by_one(&addresses);
-        Trio::of(addresses, &members, None, Machines::default(), settings)
+        TestCluster::of(addresses, &members, None, Machines::default(), settings)
     }
 
     /// Starts nodes that reach each other through one proxy in front of each node.
-    pub(crate) fn behind_proxies() -> (Trio, Vec<DelayProxy>) {
+    pub(crate) fn behind_proxies() -> (TestCluster, Vec<DelayProxy>) {
         let addresses = free_addresses(NODES);
         let proxies = Vec::from_iter(addresses.iter().copied().map(DelayProxy::start));
         let members = named_one_by_one(&Vec::from_iter(proxies.iter().map(|own| own.address)));
-        let trio = Trio::of(addresses, &members, None, Machines::default(), &[]);
-        (trio, proxies)
+        let cluster = TestCluster::of(addresses, &members, None, Machines::default(), &[]);
+        (cluster, proxies)
     }
 
     /// Starts the nodes in namespaces of their own, where they can be cut off from each other. Says
     /// so where that cannot be had.
-    pub(crate) fn in_own_network(machines: Machines) -> Option<Trio> {
-        Trio::in_own_network_with(machines, &SMALL)
+    pub(crate) fn in_own_network(machines: Machines) -> Option<TestCluster> {
+        TestCluster::in_own_network_with(machines, &SMALL)
     }
 
     /// As `in_own_network`, with these settings instead of small journals.
-    pub(crate) fn in_own_network_with(machines: Machines, settings: &[&str]) -> Option<Trio> {
+    pub(crate) fn in_own_network_with(
+        machines: Machines,
+        settings: &[&str],
+    ) -> Option<TestCluster> {
         let net = own_network()?;
         let members = named_one_by_one(&addresses_in_own_network());
-        Some(Trio::of(
+        Some(TestCluster::of(
             addresses_in_own_network(),
             &members,
             Some(net),
@@ -78,11 +81,17 @@ impl Trio {
 
     /// As `in_own_network`, with nodes that know of each other no more than a name that has all their
     /// addresses.
-    pub(crate) fn behind_one_name() -> Option<Trio> {
+    pub(crate) fn behind_one_name() -> Option<TestCluster> {
         let net = own_network()?;
         let members = format!("1-{NODES}@{ALL_NODES}:{CLUSTER_PORT}");
         let (addresses, machines) = (addresses_in_own_network(), Machines::default());
-        Some(Trio::of(addresses, &members, Some(net), machines, &[]))
+        Some(TestCluster::of(
+            addresses,
+            &members,
+            Some(net),
+            machines,
+            &[],
+        ))
     }
 
     fn of(
@@ -91,7 +100,7 @@ impl Trio {
         net: Option<Net>,
         machines: Machines,
         settings: &[&str],
-    ) -> Trio {
+    ) -> TestCluster {
         let (apart, machines_of_all) = (net.is_some(), &machines);
         let nodes = thread::scope(|scope| {
             let starting: Vec<_> = (1..)
@@ -106,7 +115,7 @@ impl Trio {
                 .map(|node| node.expect("The node must start."))
                 .collect()
         });
-        Trio {
+        TestCluster {
             nodes,
             addresses,
             net,
@@ -115,24 +124,24 @@ impl Trio {
     }
 
     /// Converts a stopped standalone node into node 1, and starts it with two empty nodes.
-    pub(crate) fn converted_from(mut first: BrokerProcess) -> Trio {
-        let mut trio = Trio::of_nodes(0, &[]);
-        trio.addresses = free_addresses(NODES);
-        let members = trio.members(1..=NODES);
+    pub(crate) fn converted_from(mut first: BrokerProcess) -> TestCluster {
+        let mut cluster = TestCluster::of_nodes(0, &[]);
+        cluster.addresses = free_addresses(NODES);
+        let members = cluster.members(1..=NODES);
         first.add_settings([
             "cluster.node=1".to_owned(),
             format!("cluster.nodes={members}"),
             format!("cluster.secret={SECRET}"),
-            format!("listeners.cluster={}", trio.address(1)),
+            format!("listeners.cluster={}", cluster.address(1)),
         ]);
         first.expect_unready_start(None, &[], "run `sluicemq convert-to-cluster`");
         for words in ["is now node 1", "already belongs to a cluster"] {
             assert!(first.run_task("convert-to-cluster").contains(words));
         }
         first.restart();
-        trio.nodes.push(first);
-        trio.start_more_at_once(0, |_| 1..=NODES);
-        trio
+        cluster.nodes.push(first);
+        cluster.start_more_at_once(0, |_| 1..=NODES);
+        cluster
     }
 
     /// Starts one more node, which knows those with these numbers and itself.
@@ -147,10 +156,10 @@ impl Trio {
     }
 
     /// Starts nodes side by side, each of which knows itself and the one before it.
-    pub(crate) fn in_a_chain() -> Trio {
-        let mut trio = Trio::of_nodes(0, &[]);
-        trio.start_more_at_once(NODES, |number| number.max(2) - 1..=number);
-        trio
+    pub(crate) fn in_a_chain() -> TestCluster {
+        let mut cluster = TestCluster::of_nodes(0, &[]);
+        cluster.start_more_at_once(NODES, |number| number.max(2) - 1..=number);
+        cluster
     }
 
     /// Starts so many further nodes side by side, and tells each of those that `known` names for it.
@@ -440,8 +449,8 @@ impl Trio {
         self.http(asked_at).ok("POST", &path, Some(&next));
     }
 
-    /// The nodes' last words, for a failure.
-    pub(crate) fn last_words(&self) -> String {
+    /// The ends of the nodes' logs, for a failure.
+    pub(crate) fn logs(&self) -> String {
         let words = (1..).zip(&self.nodes);
         words
             .map(|(number, node)| format!("node {number}:\n{}\n", node.stderr_tail()))

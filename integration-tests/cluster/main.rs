@@ -69,7 +69,7 @@ use std::time::{Duration, Instant};
 use integration_tests::request::queue_declare;
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_soon};
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 
 /// Queues enough that each node leads some.
 const QUEUES: usize = 8;
@@ -101,7 +101,11 @@ fn publish_all(channel: &Channel, prefix: &str, count: usize) -> Vec<String> {
 
 /// Takes messages until all of these have come.
 #[track_caller]
-fn expect_all(trio: &Trio, channel: &Channel, mut wanted: BTreeSet<String>) -> Vec<String> {
+fn expect_all(
+    cluster: &TestCluster,
+    channel: &Channel,
+    mut wanted: BTreeSet<String>,
+) -> Vec<String> {
     let end = Instant::now() + Duration::from_secs(30);
     let mut taken = Vec::new();
     while !wanted.is_empty() {
@@ -110,7 +114,7 @@ fn expect_all(trio: &Trio, channel: &Channel, mut wanted: BTreeSet<String>) -> V
             "{} confirmed messages do not come: {:?}\n{}",
             wanted.len(),
             wanted.iter().take(5).collect::<Vec<_>>(),
-            trio.last_words()
+            cluster.logs()
         );
         if let Some(delivery) = channel.delivery_within(Duration::from_millis(200)) {
             channel.ack(&delivery);
@@ -129,9 +133,9 @@ fn consume_all(channel: &Channel) {
 }
 
 /// All nodes say the same of each queue.
-fn expect_equal_counts(trio: &Trio, wanted: u64) {
+fn expect_equal_counts(cluster: &TestCluster, wanted: u64) {
     for node in 1..=NODES {
-        let channel = trio.channel(node);
+        let channel = cluster.channel(node);
         let total = || {
             queues()
                 .iter()
@@ -148,20 +152,20 @@ fn expect_equal_counts(trio: &Trio, wanted: u64) {
 
 #[test]
 fn clients_of_every_node_use_the_same_queues() {
-    let trio = Trio::start();
-    declare_all(&trio.channel(1));
+    let cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
     let mut wanted = BTreeSet::new();
     for node in 1..=NODES {
-        let channel = trio.channel(node);
+        let channel = cluster.channel(node);
         channel.confirm_select();
         let confirmed = publish_all(&channel, &format!("from {node}: "), 40);
         assert_eq!(confirmed.len(), 40, "all are confirmed through node {node}");
         wanted.extend(confirmed);
     }
-    expect_equal_counts(&trio, 120);
-    let consumer = trio.channel(3);
+    expect_equal_counts(&cluster, 120);
+    let consumer = cluster.channel(3);
     consume_all(&consumer);
-    let taken = expect_all(&trio, &consumer, wanted);
+    let taken = expect_all(&cluster, &consumer, wanted);
     assert_eq!(taken.len(), 120, "none comes twice");
     // What one publisher sent to one queue comes in its order.
     for queue in 0..QUEUES {
@@ -175,66 +179,70 @@ fn clients_of_every_node_use_the_same_queues() {
             assert!(numbers.is_sorted(), "queue {queue}: {numbers:?}");
         }
     }
-    expect_equal_counts(&trio, 0);
+    expect_equal_counts(&cluster, 0);
 }
 
 #[test]
 fn a_classic_queue_is_served_through_every_node_and_is_away_with_its_own() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::durable("classic"));
-    trio.channel(1).declare(&QueueSpec::transient("fleeting"));
-    let publisher = trio.channel(2);
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::durable("classic"));
+    cluster
+        .channel(1)
+        .declare(&QueueSpec::transient("fleeting"));
+    let publisher = cluster.channel(2);
     publisher.confirm_select();
     for text in ["a", "b"] {
         assert!(publisher.publish_confirmed(&Publication::to_queue("classic", text)));
     }
-    let consumer = trio.channel(3);
+    let consumer = cluster.channel(3);
     let tag = consumer.consume(&ConsumerSpec::of("classic"));
     assert_eq!(consumer.expect_texts(2), ["a", "b"]);
-    trio.kill(1);
+    cluster.kill(1);
     let confirmed = publisher.publish_confirmed(&Publication::to_queue("classic", "c"));
     assert!(!confirmed, "nobody has stored it");
-    let close = trio
+    let close = cluster
         .channel(2)
         .refused(&queue_declare(&QueueSpec::passive("classic")));
     assert_eq!(close.code, 404, "{close:?}");
     assert!(close.text.contains("is down or inaccessible"), "{close:?}");
-    trio.channel(2).declare(&QueueSpec::transient("fleeting"));
+    cluster
+        .channel(2)
+        .declare(&QueueSpec::transient("fleeting"));
     assert_eq!(consumer.expect_cancel(), tag);
     assert!(!publisher.publish_confirmed(&Publication::to_queue("classic", "d")));
-    let log = trio.node(2).stderr_tail();
+    let log = cluster.node(2).stderr_tail();
     assert!(!log.contains("failed to write a batch"), "{log}");
 }
 
 #[test]
 fn what_was_confirmed_outlives_the_leader_and_consumers_go_on() {
-    let mut trio = Trio::start();
-    declare_all(&trio.channel(1));
-    let victim = trio.leader("cluster.0", 1);
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    let victim = cluster.leader("cluster.0", 1);
     let (one, other) = (victim % NODES + 1, (victim + 1) % NODES + 1);
-    let publisher = trio.channel(one);
+    let publisher = cluster.channel(one);
     publisher.confirm_select();
     let mut wanted: BTreeSet<String> = publish_all(&publisher, "before ", 80).into_iter().collect();
-    let consumer = trio.channel(other);
+    let consumer = cluster.channel(other);
     consume_all(&consumer);
-    trio.kill(victim);
+    cluster.kill(victim);
     // The connections live on; what the dead leader had in hand is refused or confirmed.
     wanted.extend(publish_all(&publisher, "after ", 80));
     let after = wanted.iter().filter(|text| text.starts_with("after"));
     assert!(after.count() > 40, "the others take over");
-    expect_all(&trio, &consumer, wanted);
-    trio.restart(&[victim]);
-    expect_equal_counts(&trio, 0);
+    expect_all(&cluster, &consumer, wanted);
+    cluster.restart(&[victim]);
+    expect_equal_counts(&cluster, 0);
 }
 
 #[test]
 fn a_minority_confirms_nothing_says_why_and_goes_on_with_the_majority() {
-    let mut trio = Trio::start();
-    declare_all(&trio.channel(1));
-    trio.channel(1).declare(&QueueSpec::durable("on one"));
-    trio.kill(1);
-    trio.kill(3);
-    let http = trio.http(2);
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    cluster.channel(1).declare(&QueueSpec::durable("on one"));
+    cluster.kill(1);
+    cluster.kill(3);
+    let http = cluster.http(2);
     let why = |queue| {
         let why = http.ok("GET", &format!("/api/queues/%2F/{queue}/why"), None);
         why["verdict"].as_str().unwrap_or_default().to_owned()
@@ -246,10 +254,10 @@ fn a_minority_confirms_nothing_says_why_and_goes_on_with_the_majority() {
     let said = http.ok("GET", "/api/queues/%2F/cluster.0/why", None);
     let text = said["text"].as_str().unwrap_or_default();
     assert!(text.contains("1 of 3 members"), "{text}");
-    let publisher = trio.channel(2);
+    let publisher = cluster.channel(2);
     publisher.confirm_select();
     publisher.publish(&Publication::to_queue("cluster.0", "held"));
-    trio.restart(&[1, 3]);
+    cluster.restart(&[1, 3]);
     let outcomes = publisher.outcomes();
     assert_eq!(
         outcomes.len(),
@@ -259,41 +267,41 @@ fn a_minority_confirms_nothing_says_why_and_goes_on_with_the_majority() {
     // A nack would be an honest outcome as well; what was confirmed is there.
     let confirmed = outcomes.iter().filter(|(_, confirmed)| *confirmed).count();
     expect_soon("the message", &true, || {
-        trio.channel(1).ready("cluster.0") >= confirmed as u64
+        cluster.channel(1).ready("cluster.0") >= confirmed as u64
     });
 }
 
 #[test]
 fn a_node_may_go_as_soon_as_all_are_ready_for_the_first_time() {
-    let mut trio = Trio::start();
-    trio.kill(1);
-    declare_all(&trio.channel(2));
+    let mut cluster = TestCluster::start();
+    cluster.kill(1);
+    declare_all(&cluster.channel(2));
 }
 
 #[test]
 fn all_nodes_stop_and_come_back_with_everything() {
-    let mut trio = Trio::start();
-    declare_all(&trio.channel(1));
-    let publisher = trio.channel(2);
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    let publisher = cluster.channel(2);
     publisher.confirm_select();
     assert_eq!(publish_all(&publisher, "kept ", 80).len(), 80);
-    trio.terminate();
-    trio.restart(&[1, 2, 3]);
-    expect_equal_counts(&trio, 80);
+    cluster.terminate();
+    cluster.restart(&[1, 2, 3]);
+    expect_equal_counts(&cluster, 80);
 }
 
 #[test]
 fn all_nodes_come_back_at_other_addresses_and_find_each_other() {
-    let mut trio = Trio::start();
-    declare_all(&trio.channel(1));
-    let publisher = trio.channel(2);
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    let publisher = cluster.channel(2);
     publisher.confirm_select();
     assert_eq!(publish_all(&publisher, "kept ", 80).len(), 80);
-    trio.terminate();
-    trio.restart_elsewhere();
-    expect_equal_counts(&trio, 80);
+    cluster.terminate();
+    cluster.restart_elsewhere();
+    expect_equal_counts(&cluster, 80);
     // What they say of themselves is written down: one may move alone as well.
-    let http = trio.http(2);
+    let http = cluster.http(2);
     let listed = || {
         let nodes = http.ok("GET", "/api/cluster/nodes", None);
         let nodes = nodes.as_array().cloned().unwrap_or_default();
@@ -301,7 +309,7 @@ fn all_nodes_come_back_at_other_addresses_and_find_each_other() {
         addresses.map(str::to_owned).collect::<Vec<_>>()
     };
     let wanted: Vec<String> = (1..=NODES)
-        .map(|node| trio.address(node).to_string())
+        .map(|node| cluster.address(node).to_string())
         .collect();
     expect_soon("where the nodes are", &wanted, listed);
 }

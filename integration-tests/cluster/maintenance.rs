@@ -5,17 +5,17 @@ use std::net::TcpStream;
 use integration_tests::expect_soon;
 use serde_json::json;
 
-use crate::local_cluster::{Trio, name_of};
+use crate::local_cluster::{TestCluster, name_of};
 use crate::{declare_all, publish_all, queues};
 
 #[test]
 fn a_drained_node_sends_its_clients_away_and_leads_nothing_until_it_is_revived() {
-    let trio = Trio::start();
-    declare_all(&trio.channel(1));
-    let publisher = trio.channel(2);
+    let cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    let publisher = cluster.channel(2);
     publisher.confirm_select();
-    let guest = trio.channel(1);
-    let http = trio.http(1);
+    let guest = cluster.channel(1);
+    let http = cluster.http(1);
     let own = format!("/api/nodes/{}", name_of(1));
     let act = |action: &str| {
         let actions = format!("{own}/actions");
@@ -25,12 +25,12 @@ fn a_drained_node_sends_its_clients_away_and_leads_nothing_until_it_is_revived()
     let close = guest.connection().expect_close(0);
     let reason = "CONNECTION_FORCED - Node was put into maintenance mode";
     assert_eq!((close.code, close.text.as_str()), (320, reason));
-    let lets_in = || TcpStream::connect(trio.node(1).address()).is_ok();
+    let lets_in = || TcpStream::connect(cluster.node(1).address()).is_ok();
     expect_soon("whether it lets clients in", &false, lets_in);
     let led = || {
         queues()
             .iter()
-            .filter(|queue| trio.leader(queue, 2) == 1)
+            .filter(|queue| cluster.leader(queue, 2) == 1)
             .count()
     };
     expect_soon("queues that it leads", &0, led);
@@ -41,25 +41,25 @@ fn a_drained_node_sends_its_clients_away_and_leads_nothing_until_it_is_revived()
     act("revive");
     expect_soon("whether it lets clients in", &true, lets_in);
     assert_eq!(http.send("GET", service, None).status, 200);
-    let back = trio.channel(1);
+    let back = cluster.channel(1);
     back.expect_ready("cluster.0", 10);
 }
 
 #[test]
 fn a_node_that_is_in_service_keeps_listening_when_it_is_revived_or_resumed() {
-    let trio = Trio::start();
+    let cluster = TestCluster::start();
     let actions = format!("/api/nodes/{}/actions", name_of(1));
     for action in ["resume_listeners", "revive", "resume_listeners"] {
         let body = json!({"action": action});
-        trio.http(1).ok("POST", &actions, Some(&body));
-        declare_all(&trio.channel(1));
+        cluster.http(1).ok("POST", &actions, Some(&body));
+        declare_all(&cluster.channel(1));
     }
 }
 
 #[test]
 fn a_node_is_drained_and_revived_through_another_node() {
-    let trio = Trio::start();
-    let http = trio.http(2);
+    let cluster = TestCluster::start();
+    let http = cluster.http(2);
     let actions = format!("/api/nodes/{}/actions", name_of(1));
     let is_drained = |node| {
         let own = format!("/api/nodes/{}", name_of(node));

@@ -6,21 +6,23 @@ use integration_tests::request::queue_declare;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 use serde_json::{Value, json};
 
-use crate::local_cluster::{NODES, Trio, name_of, others};
+use crate::local_cluster::{NODES, TestCluster, name_of, others};
 use crate::{consume_all, declare_all, expect_all, publish_all, queues};
 
 /// Which nodes the cluster has, as this node knows it.
-fn nodes(trio: &Trio, seen_from: u64) -> BTreeSet<u64> {
-    let listed = trio.http(seen_from).ok("GET", "/api/cluster/nodes", None);
+fn nodes(cluster: &TestCluster, seen_from: u64) -> BTreeSet<u64> {
+    let listed = cluster
+        .http(seen_from)
+        .ok("GET", "/api/cluster/nodes", None);
     let listed = listed.as_array().cloned().unwrap_or_default();
     let numbers = listed.iter().filter_map(|node| node["number"].as_u64());
     numbers.collect()
 }
 
 /// The members of a queue that have a vote.
-fn voters(trio: &Trio, seen_from: u64, queue: &str) -> BTreeSet<u64> {
+fn voters(cluster: &TestCluster, seen_from: u64, queue: &str) -> BTreeSet<u64> {
     let path = format!("/api/queues/quorum/%2F/{queue}/status");
-    let said = trio.http(seen_from).ok("GET", &path, None);
+    let said = cluster.http(seen_from).ok("GET", &path, None);
     let members = said.as_array().cloned().unwrap_or_default();
     let voting = members
         .iter()
@@ -38,77 +40,77 @@ fn number(member: &Value) -> Option<u64> {
 }
 
 #[track_caller]
-pub(crate) fn expect_voters(trio: &Trio, seen_from: u64, queue: &str, wanted: &[u64]) {
+pub(crate) fn expect_voters(cluster: &TestCluster, seen_from: u64, queue: &str, wanted: &[u64]) {
     expect_soon(
         &format!("members of {queue}"),
         &wanted.iter().copied().collect(),
-        || voters(trio, seen_from, queue),
+        || voters(cluster, seen_from, queue),
     );
 }
 
 #[track_caller]
-fn expect_voters_everywhere(trio: &Trio, seen_from: u64, wanted: &[u64]) {
+fn expect_voters_everywhere(cluster: &TestCluster, seen_from: u64, wanted: &[u64]) {
     for queue in queues() {
-        expect_voters(trio, seen_from, &queue, wanted);
+        expect_voters(cluster, seen_from, &queue, wanted);
     }
 }
 
 #[test]
 fn a_cluster_of_one_grows_to_three_that_outlive_the_first() {
-    let mut trio = Trio::of_nodes(1, &[]);
-    declare_all(&trio.channel(1));
-    let publisher = trio.channel(1);
+    let mut cluster = TestCluster::of_nodes(1, &[]);
+    declare_all(&cluster.channel(1));
+    let publisher = cluster.channel(1);
     publisher.confirm_select();
     let mut wanted: BTreeSet<String> = publish_all(&publisher, "alone ", 80).into_iter().collect();
-    assert_eq!(trio.start_one_more(&[1], &[]), 2);
+    assert_eq!(cluster.start_one_more(&[1], &[]), 2);
     // One that is in is enough to know.
-    assert_eq!(trio.start_one_more(&[2], &[]), 3);
+    assert_eq!(cluster.start_one_more(&[2], &[]), 3);
     let three = BTreeSet::from([1, 2, 3]);
     for node in 1..=3 {
-        expect_soon("the nodes", &three, || nodes(&trio, node));
+        expect_soon("the nodes", &three, || nodes(&cluster, node));
     }
-    expect_voters_everywhere(&trio, 3, &[1, 2, 3]);
-    let publisher = trio.channel(3);
+    expect_voters_everywhere(&cluster, 3, &[1, 2, 3]);
+    let publisher = cluster.channel(3);
     publisher.confirm_select();
     wanted.extend(publish_all(&publisher, "together ", 80));
     assert_eq!(wanted.len(), 160, "all are confirmed");
-    trio.kill(1);
-    let consumer = trio.channel(2);
+    cluster.kill(1);
+    let consumer = cluster.channel(2);
     consume_all(&consumer);
-    let taken = expect_all(&trio, &consumer, wanted);
+    let taken = expect_all(&cluster, &consumer, wanted);
     assert_eq!(taken.len(), 160, "none comes twice");
 }
 
 /// The first node's configuration knows of no other, and its log says so again after each start.
 #[test]
 fn a_cluster_that_grew_from_one_starts_again_when_all_have_stopped() {
-    let mut trio = Trio::of_nodes(1, &[]);
-    declare_all(&trio.channel(1));
-    let publisher = trio.channel(1);
+    let mut cluster = TestCluster::of_nodes(1, &[]);
+    declare_all(&cluster.channel(1));
+    let publisher = cluster.channel(1);
     publisher.confirm_select();
     let wanted: BTreeSet<String> = publish_all(&publisher, "m", 80).into_iter().collect();
-    trio.start_one_more(&[1], &[]);
-    trio.start_one_more(&[1], &[]);
-    expect_voters_everywhere(&trio, 3, &[1, 2, 3]);
+    cluster.start_one_more(&[1], &[]);
+    cluster.start_one_more(&[1], &[]);
+    expect_voters_everywhere(&cluster, 3, &[1, 2, 3]);
     for _ in 0..2 {
-        trio.terminate();
-        trio.restart(&[1, 2, 3]);
+        cluster.terminate();
+        cluster.restart(&[1, 2, 3]);
     }
-    let consumer = trio.channel(1);
+    let consumer = cluster.channel(1);
     consume_all(&consumer);
-    let taken = expect_all(&trio, &consumer, wanted);
+    let taken = expect_all(&cluster, &consumer, wanted);
     assert_eq!(taken.len(), 80, "none comes twice");
 }
 
 #[test]
 fn a_node_that_is_gone_is_forgotten_and_another_takes_its_place() {
-    let mut trio = Trio::start();
-    declare_all(&trio.channel(1));
-    trio.channel(3).declare(&QueueSpec::durable("on three"));
-    let publisher = trio.channel(1);
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    cluster.channel(3).declare(&QueueSpec::durable("on three"));
+    let publisher = cluster.channel(1);
     publisher.confirm_select();
     let wanted: BTreeSet<String> = publish_all(&publisher, "before ", 80).into_iter().collect();
-    let http = trio.http(1);
+    let http = cluster.http(1);
     let third = "/api/cluster/nodes/rabbit-3@127.0.0.1";
     let refused = http.send("DELETE", third, None);
     assert_eq!(refused.status, 400, "{:?}", refused.body);
@@ -117,101 +119,101 @@ fn a_node_that_is_gone_is_forgotten_and_another_takes_its_place() {
             .as_str()
             .is_some_and(|why| why.contains("is running"))
     );
-    trio.kill(3);
+    cluster.kill(3);
     let forgotten = || http.send("DELETE", third, None).status;
     expect_soon("it is noticed that it is down", &204, forgotten);
     assert_eq!(http.send("DELETE", third, None).status, 404);
-    expect_soon("the nodes", &BTreeSet::from([1, 2]), || nodes(&trio, 2));
-    expect_voters_everywhere(&trio, 2, &[1, 2]);
-    let close = trio
+    expect_soon("the nodes", &BTreeSet::from([1, 2]), || nodes(&cluster, 2));
+    expect_voters_everywhere(&cluster, 2, &[1, 2]);
+    let close = cluster
         .channel(2)
         .refused(&queue_declare(&QueueSpec::passive("on three")));
     assert_eq!(close.code, 404, "what lived on it alone is gone: {close:?}");
     assert!(close.text.starts_with("NOT_FOUND - no queue"), "{close:?}");
-    assert_eq!(trio.start_one_more(&[1], &[]), 4);
-    expect_voters_everywhere(&trio, 4, &[1, 2, 4]);
-    trio.kill(1);
-    let consumer = trio.channel(4);
+    assert_eq!(cluster.start_one_more(&[1], &[]), 4);
+    expect_voters_everywhere(&cluster, 4, &[1, 2, 4]);
+    cluster.kill(1);
+    let consumer = cluster.channel(4);
     consume_all(&consumer);
-    let taken = expect_all(&trio, &consumer, wanted);
+    let taken = expect_all(&cluster, &consumer, wanted);
     assert_eq!(taken.len(), 80, "none comes twice");
 }
 
 #[test]
 fn a_forgotten_node_comes_back_when_an_operator_lets_it_in() {
-    let mut trio = Trio::start();
-    declare_all(&trio.channel(1));
-    trio.lose_disk(3);
-    let http = trio.http(1);
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    cluster.lose_disk(3);
+    let http = cluster.http(1);
     let forgotten = || http.send("DELETE", "/api/cluster/nodes/3", None).status;
     expect_soon("it is noticed that it is down", &204, forgotten);
-    expect_voters_everywhere(&trio, 1, &[1, 2]);
+    expect_voters_everywhere(&cluster, 1, &[1, 2]);
     let malformed = http.send(
         "PUT",
         "/api/cluster/nodes/3",
         Some(&json!({"address": "nowhere"})),
     );
     assert_eq!(malformed.status, 400);
-    let address = json!({"address": trio.address(3).to_string()});
+    let address = json!({"address": cluster.address(3).to_string()});
     assert_eq!(
         http.send("PUT", "/api/cluster/nodes/3", Some(&address))
             .status,
         201
     );
-    trio.restart(&[3]);
-    expect_voters_everywhere(&trio, 3, &[1, 2, 3]);
+    cluster.restart(&[3]);
+    expect_voters_everywhere(&cluster, 3, &[1, 2, 3]);
 }
 
 #[test]
 fn the_last_of_three_goes_on_alone_when_it_is_told_to_and_others_join_it_anew() {
-    let mut trio = Trio::start();
-    declare_all(&trio.channel(1));
-    let publisher = trio.channel(1);
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    let publisher = cluster.channel(1);
     publisher.confirm_select();
     let mut wanted: BTreeSet<String> = publish_all(&publisher, "of three ", 80)
         .into_iter()
         .collect();
-    trio.expect_equal_members(queues().into_iter());
-    trio.lose_disk(2);
-    trio.lose_disk(3);
-    trio.kill(1);
-    trio.restart_with(1, &["--forget-others", "ACCEPT-LOSS"]);
-    expect_soon("the nodes", &BTreeSet::from([1]), || nodes(&trio, 1));
-    let publisher = trio.channel(1);
+    cluster.expect_equal_members(queues().into_iter());
+    cluster.lose_disk(2);
+    cluster.lose_disk(3);
+    cluster.kill(1);
+    cluster.restart_with(1, &["--forget-others", "ACCEPT-LOSS"]);
+    expect_soon("the nodes", &BTreeSet::from([1]), || nodes(&cluster, 1));
+    let publisher = cluster.channel(1);
     publisher.confirm_select();
     wanted.extend(publish_all(&publisher, "alone ", 80));
     assert_eq!(wanted.len(), 160, "all are confirmed");
     // It stays alone without being told again.
-    trio.kill(1);
-    trio.restart(&[1]);
-    let http = trio.http(1);
+    cluster.kill(1);
+    cluster.restart(&[1]);
+    let http = cluster.http(1);
     for node in [2, 3] {
-        let address = json!({"address": trio.address(node).to_string()});
+        let address = json!({"address": cluster.address(node).to_string()});
         let path = format!("/api/cluster/nodes/{node}");
         assert_eq!(http.send("PUT", &path, Some(&address)).status, 201);
     }
-    trio.restart(&[2, 3]);
-    expect_voters_everywhere(&trio, 2, &[1, 2, 3]);
-    trio.kill(1);
-    let consumer = trio.channel(3);
+    cluster.restart(&[2, 3]);
+    expect_voters_everywhere(&cluster, 2, &[1, 2, 3]);
+    cluster.kill(1);
+    let consumer = cluster.channel(3);
     consume_all(&consumer);
-    let taken = expect_all(&trio, &consumer, wanted);
+    let taken = expect_all(&cluster, &consumer, wanted);
     assert_eq!(taken.len(), 160, "none comes twice");
 }
 
 #[test]
 fn members_change_under_load_and_nothing_is_lost() {
-    let mut trio = Trio::start();
-    declare_all(&trio.channel(1));
-    let publisher = trio.channel(1);
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    let publisher = cluster.channel(1);
     publisher.confirm_select();
     let mut wanted = BTreeSet::new();
     for round in 0..4 {
         wanted.extend(publish_all(&publisher, &format!("round {round}: "), 80));
         match round {
-            0 => assert_eq!(trio.start_one_more(&[1], &[]), 4),
+            0 => assert_eq!(cluster.start_one_more(&[1], &[]), 4),
             1 => {
-                let grown = trio.http(1).ok(
+                let grown = cluster.http(1).ok(
                     "POST",
                     "/api/queues/quorum/replicas/on/rabbit-4@127.0.0.1/grow",
                     Some(&json!({"strategy": "all"})),
@@ -220,47 +222,47 @@ fn members_change_under_load_and_nothing_is_lost() {
                 assert!(grown.iter().all(|one| one["result"] == "ok"), "{grown:?}");
             }
             2 => {
-                trio.http(1).ok(
+                cluster.http(1).ok(
                     "DELETE",
                     "/api/queues/quorum/replicas/on/rabbit-2@127.0.0.1/shrink",
                     None,
                 );
-                trio.kill(2);
+                cluster.kill(2);
             }
             _ => {}
         }
     }
     assert_eq!(wanted.len(), 320, "all are confirmed");
-    expect_voters_everywhere(&trio, 4, &[1, 3, 4]);
-    let consumer = trio.channel(4);
+    expect_voters_everywhere(&cluster, 4, &[1, 3, 4]);
+    let consumer = cluster.channel(4);
     consume_all(&consumer);
-    expect_all(&trio, &consumer, wanted);
+    expect_all(&cluster, &consumer, wanted);
 }
 
 /// A new member follows another leader only when all members have told it what they remember.
 #[test]
 fn a_new_member_gets_its_vote_although_it_missed_the_removal_of_one_that_is_gone() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
-    let http = trio.http(1);
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    let http = cluster.http(1);
     let ask = |method, what: &str, node| {
         let path = format!("/api/queues/quorum/%2F/q/{what}");
         http.ok(method, &path, Some(&json!({"node": name_of(node)})));
     };
     ask("POST", "leader", 2);
-    trio.start_one_more(&[1], &[]);
+    cluster.start_one_more(&[1], &[]);
     ask("POST", "replicas/add", 4);
-    trio.node(4).pause();
+    cluster.node(4).pause();
     ask("DELETE", "replicas/delete", 2);
-    trio.kill(2);
-    trio.node(4).resume();
+    cluster.kill(2);
+    cluster.node(4).resume();
     expect_soon("members", &BTreeSet::from([1, 3, 4]), || {
-        voters(&trio, 1, "q")
+        voters(&cluster, 1, "q")
     });
 }
 
-fn fill_all(trio: &Trio) -> BTreeSet<String> {
-    let publisher = trio.channel(1);
+fn fill_all(cluster: &TestCluster) -> BTreeSet<String> {
+    let publisher = cluster.channel(1);
     declare_all(&publisher);
     publisher.confirm_select();
     publish_all(&publisher, "m", 80).into_iter().collect()
@@ -268,25 +270,25 @@ fn fill_all(trio: &Trio) -> BTreeSet<String> {
 
 #[test]
 fn nodes_that_start_with_the_first_one_join_it() {
-    let trio = Trio::in_a_chain();
-    fill_all(&trio);
-    expect_voters_everywhere(&trio, 3, &[1, 2, 3]);
+    let cluster = TestCluster::in_a_chain();
+    fill_all(&cluster);
+    expect_voters_everywhere(&cluster, 3, &[1, 2, 3]);
 }
 
 #[test]
 fn nodes_that_come_together_begin_no_group_of_their_own() {
-    let mut trio = Trio::start();
-    fill_all(&trio);
-    trio.start_more_at_once(3, |_| 1..=6);
+    let mut cluster = TestCluster::start();
+    fill_all(&cluster);
+    cluster.start_more_at_once(3, |_| 1..=6);
     for node in 1..=6 {
-        expect_voters_everywhere(&trio, node, &[1, 2, 3]);
+        expect_voters_everywhere(&cluster, node, &[1, 2, 3]);
     }
-    let publisher = trio.channel(4);
+    let publisher = cluster.channel(4);
     publisher.confirm_select();
     // A group of their own would show when the true one is silent.
-    (1..=3).for_each(|node| trio.kill(node));
+    (1..=3).for_each(|node| cluster.kill(node));
     let leaderless = || {
-        let said = trio.http(4).send(
+        let said = cluster.http(4).send(
             "GET",
             "/api/health/checks/quorum-queues-without-elected-leaders/all-vhosts",
             None,
@@ -301,42 +303,42 @@ fn nodes_that_come_together_begin_no_group_of_their_own() {
 
 #[test]
 fn the_node_that_began_alone_comes_back_to_the_others_with_an_empty_disk() {
-    let mut trio = Trio::of_nodes(1, &[]);
-    let wanted = fill_all(&trio);
-    trio.start_more_at_once(2, |_| 1..=3);
-    expect_voters_everywhere(&trio, 3, &[1, 2, 3]);
-    trio.lose_disk(1);
-    trio.restart(&[1]);
-    let consumer = trio.channel(1);
+    let mut cluster = TestCluster::of_nodes(1, &[]);
+    let wanted = fill_all(&cluster);
+    cluster.start_more_at_once(2, |_| 1..=3);
+    expect_voters_everywhere(&cluster, 3, &[1, 2, 3]);
+    cluster.lose_disk(1);
+    cluster.restart(&[1]);
+    let consumer = cluster.channel(1);
     consume_all(&consumer);
-    expect_all(&trio, &consumer, wanted);
-    expect_voters_everywhere(&trio, 1, &[1, 2, 3]);
+    expect_all(&cluster, &consumer, wanted);
+    expect_voters_everywhere(&cluster, 1, &[1, 2, 3]);
 }
 
 #[test]
 fn groups_stay_shrunk_through_a_restart_and_for_queues_that_come_later() {
-    let mut trio = Trio::start();
-    trio.http(1).ok(
+    let mut cluster = TestCluster::start();
+    cluster.http(1).ok(
         "DELETE",
         "/api/queues/quorum/replicas/on/rabbit-3@127.0.0.1/shrink",
         None,
     );
-    trio.terminate();
-    trio.restart(&[1, 2, 3]);
-    fill_all(&trio);
-    expect_voters_everywhere(&trio, 1, &[1, 2]);
-    trio.start_one_more(&[1], &[]);
-    expect_voters_everywhere(&trio, 1, &[1, 2, 4]);
+    cluster.terminate();
+    cluster.restart(&[1, 2, 3]);
+    fill_all(&cluster);
+    expect_voters_everywhere(&cluster, 1, &[1, 2]);
+    cluster.start_one_more(&[1], &[]);
+    expect_voters_everywhere(&cluster, 1, &[1, 2, 4]);
 }
 
 #[test]
 fn a_new_member_that_does_not_catch_up_holds_up_nobody() {
-    let mut trio = Trio::of_nodes(NODES, &["cluster.group_size=1"]);
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
-    let leader = trio.leader("q", 1);
+    let mut cluster = TestCluster::of_nodes(NODES, &["cluster.group_size=1"]);
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = cluster.leader("q", 1);
     let [new, _] = others(leader);
-    let (http, publisher) = (trio.http(leader), trio.channel(leader));
-    trio.node(new).pause();
+    let (http, publisher) = (cluster.http(leader), cluster.channel(leader));
+    cluster.node(new).pause();
     let member = json!({"node": name_of(new)});
     std::thread::spawn(move || {
         http.send(
@@ -345,8 +347,8 @@ fn a_new_member_that_does_not_catch_up_holds_up_nobody() {
             Some(&member),
         )
     });
-    trio.expect_missed(leader);
-    trio.kill(new);
+    cluster.expect_missed(leader);
+    cluster.kill(new);
     publisher.confirm_select();
     assert!(publisher.publish_confirmed(&Publication::to_queue("q", "m")));
 }

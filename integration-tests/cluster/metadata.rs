@@ -5,7 +5,7 @@ use std::sync::Barrier;
 use integration_tests::request::queue_declare;
 use integration_tests::{Channel, ExchangeSpec, Publication, QueueSpec, expect_soon};
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 
 fn subscribe(channel: &Channel, queue: &str, exchange: &str) {
     channel.declare(&QueueSpec::durable(queue));
@@ -15,12 +15,12 @@ fn subscribe(channel: &Channel, queue: &str, exchange: &str) {
 /// Each node in turn, so that one of them leads the metadata.
 #[test]
 fn a_node_that_stood_still_serves_by_what_was_declared_and_bound_meanwhile() {
-    let trio = Trio::start();
+    let cluster = TestCluster::start();
     for still in 1..=NODES {
         let [old, new, first, second] =
             ["old", "new", "first", "second"].map(|name| format!("{name}-{still}"));
-        let declaring = trio.channel(still % NODES + 1);
-        let [to_old, to_new, asking] = [(); 3].map(|()| trio.channel(still));
+        let declaring = cluster.channel(still % NODES + 1);
+        let [to_old, to_new, asking] = [(); 3].map(|()| cluster.channel(still));
         to_old.declare_exchange(&ExchangeSpec::durable(&old, "fanout"));
         // Both live where they are published to, so that no link has to take a message.
         subscribe(&to_old, &first, &old);
@@ -28,7 +28,7 @@ fn a_node_that_stood_still_serves_by_what_was_declared_and_bound_meanwhile() {
         to_old.confirm_select();
         to_new.confirm_select();
 
-        trio.node(still).pause();
+        cluster.node(still).pause();
         declaring.bind(&second, &old, "");
         declaring.declare_exchange(&ExchangeSpec::durable(&new, "fanout"));
         declaring.bind(&second, &new, "");
@@ -36,10 +36,10 @@ fn a_node_that_stood_still_serves_by_what_was_declared_and_bound_meanwhile() {
         to_old.publish(&Publication::new(&old, "", "for both"));
         to_new.publish(&Publication::new(&new, "", "for the second"));
         asking.send(&queue_declare(&QueueSpec::passive(&new)));
-        trio.node(still).resume();
+        cluster.node(still).resume();
 
-        assert_eq!(to_old.outcomes(), [(1, true)], "{}", trio.last_words());
-        assert_eq!(to_new.outcomes(), [(1, true)], "{}", trio.last_words());
+        assert_eq!(to_old.outcomes(), [(1, true)], "{}", cluster.logs());
+        assert_eq!(to_new.outcomes(), [(1, true)], "{}", cluster.logs());
         asking.wait_for(&["queue.declare-ok"]);
         assert_eq!((to_old.ready(&first), to_old.ready(&second)), (1, 2));
     }
@@ -47,12 +47,12 @@ fn a_node_that_stood_still_serves_by_what_was_declared_and_bound_meanwhile() {
 
 #[test]
 fn a_node_that_is_cut_off_confirms_nothing_that_bindings_route_and_says_why() {
-    let mut trio = Trio::start();
-    let channel = trio.channel(2);
+    let mut cluster = TestCluster::start();
+    let channel = cluster.channel(2);
     subscribe(&channel, "own", "amq.fanout");
     channel.confirm_select();
-    trio.kill(1);
-    trio.kill(3);
+    cluster.kill(1);
+    cluster.kill(3);
     let publish = || channel.publish_confirmed(&Publication::new("amq.fanout", "", "!"));
     expect_soon("a confirm", &false, publish);
     let stored = channel.ready("own");
@@ -60,24 +60,24 @@ fn a_node_that_is_cut_off_confirms_nothing_that_bindings_route_and_says_why() {
     assert!(!channel.publish_confirmed(&Publication::to_queue("unheard of", "!")));
     assert!(channel.publish_confirmed(&Publication::to_queue("own", "!")));
     assert_eq!(channel.ready("own"), stored + 1);
-    let why = trio
+    let why = cluster
         .http(2)
         .ok("GET", "/api/publishers/127.0.0.1/why", None);
     assert!(why["reasons"].to_string().contains("cut off"), "{why}");
-    trio.restart(&[1]);
+    cluster.restart(&[1]);
     expect_soon("a confirm", &true, publish);
 }
 
 #[test]
 fn clients_that_declare_the_same_queues_on_all_nodes_at_once_get_one_of_each() {
-    let trio = Trio::start();
+    let cluster = TestCluster::start();
     let queues = [QueueSpec::quorum, QueueSpec::durable]
         .into_iter()
         .zip(["quorum", "classic"]);
     for (spec, queue) in queues {
         let together = &Barrier::new(NODES as usize);
         std::thread::scope(|scope| {
-            for address in (1..=NODES).map(|node| trio.node(node).address()) {
+            for address in (1..=NODES).map(|node| cluster.node(node).address()) {
                 scope.spawn(move || {
                     let channel = integration_tests::Connection::open(address).channel(1);
                     channel.confirm_select();
@@ -87,6 +87,6 @@ fn clients_that_declare_the_same_queues_on_all_nodes_at_once_get_one_of_each() {
                 });
             }
         });
-        (1..=NODES).for_each(|node| assert_eq!(trio.channel(node).ready(queue), NODES));
+        (1..=NODES).for_each(|node| assert_eq!(cluster.channel(node).ready(queue), NODES));
     }
 }

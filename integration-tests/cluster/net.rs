@@ -196,9 +196,9 @@ impl Net {
             )?;
             let hosts =
                 (1..=self.nodes).map(|node| format!("{} {ALL_NODES}\n", Net::address(node)));
-            let folder = Path::new(FILES).join(&space);
-            let written = fs::create_dir_all(&folder)
-                .and_then(|()| fs::write(folder.join("hosts"), hosts.collect::<String>()));
+            let dir = Path::new(FILES).join(&space);
+            let written = fs::create_dir_all(&dir)
+                .and_then(|()| fs::write(dir.join("hosts"), hosts.collect::<String>()));
             written.map_err(|error| format!("the nodes cannot be named: {error}"))?;
         }
         Ok(())

@@ -9,7 +9,7 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::local_cluster::{NODES, Trio, name_of};
+use crate::local_cluster::{NODES, TestCluster, name_of};
 
 fn list(http: &Http, path: &str) -> Vec<Value> {
     let listed = http.ok("GET", path, None);
@@ -27,10 +27,10 @@ fn nodes_in(http: &Http, path: &str) -> Vec<String> {
 
 #[test]
 fn every_node_lists_the_connections_of_all_and_closes_them() {
-    let trio = Trio::start();
+    let cluster = TestCluster::start();
     let connections: Vec<Connection> = (1..=NODES)
         .map(|node| {
-            let connection = Connection::open(trio.node(node).address());
+            let connection = Connection::open(cluster.node(node).address());
             drop(connection.channel(1));
             connection
         })
@@ -39,7 +39,7 @@ fn every_node_lists_the_connections_of_all_and_closes_them() {
         .map(|node| format!("rabbit-{node}@127.0.0.1"))
         .collect();
     for node in 1..=NODES {
-        let http = trio.http(node);
+        let http = cluster.http(node);
         for path in ["/api/connections", "/api/vhosts/%2F/connections"] {
             expect_soon(path, &names, || nodes_in(&http, path));
         }
@@ -51,7 +51,7 @@ fn every_node_lists_the_connections_of_all_and_closes_them() {
             (&3.into(), &2.into())
         );
     }
-    let http = trio.http(1);
+    let http = cluster.http(1);
     let rows = list(&http, "/api/connections");
     let last = rows.iter().find(|row| row["node"] == names[2].as_str());
     let name = last.and_then(|row| row["name"].as_str());
@@ -68,9 +68,9 @@ fn every_node_lists_the_connections_of_all_and_closes_them() {
 
 #[test]
 fn every_node_tells_of_the_machines_of_all() {
-    let mut trio = Trio::start();
+    let mut cluster = TestCluster::start();
     let memory = |node: u64| -> Vec<bool> {
-        let nodes = list(&trio.http(node), "/api/nodes");
+        let nodes = list(&cluster.http(node), "/api/nodes");
         let known = nodes.iter().map(|node| node["mem_used"].as_u64());
         known
             .map(|bytes| bytes.is_some_and(|bytes| bytes > 0))
@@ -79,17 +79,21 @@ fn every_node_tells_of_the_machines_of_all() {
     for node in 1..=NODES {
         assert_eq!(memory(node), [true; 3], "as seen from node {node}");
     }
-    let one = trio
+    let one = cluster
         .http(1)
         .ok("GET", "/api/nodes/rabbit-3@127.0.0.1", None);
     assert!(one["disk_free"].is_u64(), "{one}");
-    let http = trio.http(1);
+    let http = cluster.http(1);
     let overview = http.ok("GET", "/api/overview", None);
     let mut listeners = overview["listeners"].as_array().into_iter().flatten();
     let for_nodes = listeners.find(|listener| listener["protocol"] == "clustering");
     let port = for_nodes.and_then(|listener| listener["port"].as_u64());
-    assert_eq!(port, Some(u64::from(trio.address(1).port())), "{overview}");
-    trio.kill(3);
+    assert_eq!(
+        port,
+        Some(u64::from(cluster.address(1).port())),
+        "{overview}"
+    );
+    cluster.kill(3);
     let running = || {
         let nodes = list(&http, "/api/nodes");
         let running = nodes.iter().map(|node| node["running"].as_bool());
@@ -103,8 +107,8 @@ fn every_node_tells_of_the_machines_of_all() {
 
 #[test]
 fn every_node_tells_whose_consumers_a_queue_has_and_which_of_them_is_stuck() {
-    let trio = Trio::start();
-    let channels: Vec<_> = (1..=NODES).map(|node| trio.channel(node)).collect();
+    let cluster = TestCluster::start();
+    let channels: Vec<_> = (1..=NODES).map(|node| cluster.channel(node)).collect();
     let queue = QueueSpec::quorum("jobs").argument("x-single-active-consumer", true);
     channels[0].declare(&queue);
     let stuck = |node: u64| format!("worker-{node}");
@@ -141,7 +145,7 @@ fn every_node_tells_whose_consumers_a_queue_has_and_which_of_them_is_stuck() {
         })
         .collect();
     for node in 1..=NODES {
-        let http = trio.http(node);
+        let http = cluster.http(node);
         let seen = |rows: &Value| {
             let rows = rows.as_array().cloned().unwrap_or_default();
             let mut seen: Vec<_> = rows.iter().map(known).collect();
@@ -158,7 +162,7 @@ fn every_node_tells_whose_consumers_a_queue_has_and_which_of_them_is_stuck() {
         let holder = holds.next().map(|consumer| &consumer["consumer_tag"]);
         assert_eq!(holder, Some(&Value::from(stuck(1))), "{why}");
     }
-    let http = trio.http(3);
+    let http = cluster.http(3);
     let channels = list(&http, "/api/channels");
     let one = channels
         .iter()
@@ -172,13 +176,13 @@ fn every_node_tells_whose_consumers_a_queue_has_and_which_of_them_is_stuck() {
 }
 
 /// Waits until every node reports these values for these fields of an object.
-fn expect_on_every_node(trio: &Trio, path: &str, wanted: &Value) {
+fn expect_on_every_node(cluster: &TestCluster, path: &str, wanted: &Value) {
     let fields = wanted
         .as_object()
         .expect("The fields are given as an object.");
     for node in 1..=NODES {
         expect_soon(&format!("{path} on node {node}"), wanted, || {
-            let shown = trio.http(node).ok("GET", path, None);
+            let shown = cluster.http(node).ok("GET", path, None);
             let picked = fields.keys().map(|key| (key.clone(), shown[key].clone()));
             Value::Object(picked.collect())
         });
@@ -187,7 +191,7 @@ fn expect_on_every_node(trio: &Trio, path: &str, wanted: &Value) {
 
 #[test]
 fn every_node_counts_delayed_messages_and_names_the_author_of_their_exchange() {
-    let mut trio = Trio::start();
+    let mut cluster = TestCluster::start();
     let wanted = json!({"messages_delayed": NODES, "user_who_performed_action": "guest"});
     let exchanges = [
         (
@@ -202,34 +206,36 @@ fn every_node_counts_delayed_messages_and_names_the_author_of_their_exchange() {
     for (name, spec) in exchanges {
         let spec = spec.argument("x-delayed-type", "direct");
         for node in 1..=NODES {
-            let channel = trio.channel(node);
+            let channel = cluster.channel(node);
             channel.declare_exchange(&spec);
             let delayed = Properties::persistent().header("x-delay", 600_000);
             assert!(channel.publish_confirmed(&Publication::new(name, "k", "!").with(delayed)));
         }
-        expect_on_every_node(&trio, &format!("/api/exchanges/%2F/{name}"), &wanted);
+        expect_on_every_node(&cluster, &format!("/api/exchanges/%2F/{name}"), &wanted);
         for node in 1..=NODES {
             let path = format!("/api/exchanges/%2F/{name}/delayed");
-            expect_soon(&path, &NODES, || list(&trio.http(node), &path).len() as u64);
+            expect_soon(&path, &NODES, || {
+                list(&cluster.http(node), &path).len() as u64
+            });
         }
     }
-    trio.stop_and_start(2);
-    expect_on_every_node(&trio, "/api/exchanges/%2F/durable", &wanted);
+    cluster.stop_and_start(2);
+    expect_on_every_node(&cluster, "/api/exchanges/%2F/durable", &wanted);
 }
 
 #[test]
 fn every_node_counts_messages_in_memory_and_what_a_transaction_holds() {
-    let trio = Trio::start();
-    let channel = trio.channel(1);
+    let cluster = TestCluster::start();
+    let channel = cluster.channel(1);
     channel.declare(&QueueSpec::durable("q"));
     // A channel in confirm mode cannot become transactional.
-    trio.channel(1).put_all("q", ["one", "two", "six"]);
+    cluster.channel(1).put_all("q", ["one", "two", "six"]);
     let delivery = channel.get_soon("q");
     let in_memory = json!({
         "messages_ram": 3, "messages_ready_ram": 2,
         "messages_unacknowledged_ram": 1, "message_bytes_ram": 9,
     });
-    expect_on_every_node(&trio, "/api/queues/%2F/q", &in_memory);
+    expect_on_every_node(&cluster, "/api/queues/%2F/q", &in_memory);
     channel.call(&Method::new("tx.select", vec![]));
     channel.ack(&delivery);
     for text in ["a", "b"] {
@@ -237,7 +243,7 @@ fn every_node_counts_messages_in_memory_and_what_a_transaction_holds() {
     }
     for node in 1..=NODES {
         expect_soon("uncommitted publishes and acks", &json!([[2, 1]]), || {
-            let rows = list(&trio.http(node), "/api/channels");
+            let rows = list(&cluster.http(node), "/api/channels");
             let open = rows.iter().filter(|row| row["transactional"] == true);
             open.map(|row| json!([row["messages_uncommitted"], row["acks_uncommitted"]]))
                 .collect::<Value>()
@@ -250,15 +256,16 @@ fn every_node_has_the_history_of_the_cluster_and_the_reports_of_the_others() {
     const MINUTE: &str = "lengths_age=60&lengths_incr=5&msg_rates_age=60&msg_rates_incr=5";
     // Samples are 5 s apart, and the first may come too early to show that the queue blocks.
     const SAMPLED_AFTER: Duration = Duration::from_secs(10);
-    let trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
     for node in 1..=NODES {
-        trio.channel(node).put_all("q", ["!"]);
+        cluster.channel(node).put_all("q", ["!"]);
     }
-    trio.http(1)
+    cluster
+        .http(1)
         .add_policy("q", &json!({"capacity-messages": 2}));
     for node in 1..=NODES {
-        let http = trio.http(node);
+        let http = cluster.http(node);
         let get = |path: &str| http.ok("GET", &format!("/api/{path}?{MINUTE}"), None);
         let newest = |details: &Value| details["samples"][0]["sample"].clone();
         let wanted = json!([3, 2, true, 3, 3, 3]);
@@ -275,7 +282,7 @@ fn every_node_has_the_history_of_the_cluster_and_the_reports_of_the_others() {
             ])
         });
     }
-    let http = trio.http(1);
+    let http = cluster.http(1);
     for report in ["memory/tree", "disk"] {
         let shown = http.ok("GET", &format!("/api/nodes/{}/{report}", name_of(2)), None);
         assert_eq!(shown["node"], name_of(2), "{report}");

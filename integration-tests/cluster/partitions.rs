@@ -5,20 +5,20 @@ use std::thread::sleep;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 
 use crate::host::Machines;
-use crate::local_cluster::{Trio, others};
+use crate::local_cluster::{TestCluster, others};
 use crate::scenario::FAULT;
 
 #[test]
 fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
-    let Some(trio) = Trio::in_own_network(Machines::default()) else {
+    let Some(cluster) = TestCluster::in_own_network(Machines::default()) else {
         return;
     };
-    let (here, there) = (trio.channel(1), trio.channel(2));
+    let (here, there) = (cluster.channel(1), cluster.channel(2));
     here.declare(&QueueSpec::durable("here"));
     there.declare(&QueueSpec::durable("there"));
     here.confirm_select();
     there.confirm_select();
-    trio.net().part(1, 2);
+    cluster.net().part(1, 2);
     // It takes a while until they notice, and messages that were under way meanwhile are refused.
     for (channel, queue) in [(&here, "there"), (&there, "here")] {
         let message = Publication::to_queue(queue, "!");
@@ -27,14 +27,14 @@ fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
         assert_eq!(channel.get_soon(queue).text(), "!");
     }
     let partitions = || {
-        let http = trio.http(1);
+        let http = cluster.http(1);
         let own = http.ok("GET", "/api/overview", None)["node"].take();
         let path = format!("/api/nodes/{}", own.as_str().expect("A node has a name."));
         let listed = http.ok("GET", &path, None)["partitions"].take();
         listed.as_array().map(Vec::len)
     };
     expect_soon("the broken link is reported", &Some(1), partitions);
-    trio.net().heal();
+    cluster.net().heal();
     sleep(FAULT);
     for (channel, queue) in [(&here, "there"), (&there, "here")] {
         let publish = || channel.publish_confirmed(&Publication::to_queue(queue, "?"));
@@ -46,35 +46,35 @@ fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
 #[test]
 fn an_ack_that_was_lost_with_its_link_is_sent_again_by_a_node_outside_the_group() {
     let settings = ["cluster.group_size=1"];
-    let Some(trio) = Trio::in_own_network_with(Machines::default(), &settings) else {
+    let Some(cluster) = TestCluster::in_own_network_with(Machines::default(), &settings) else {
         return;
     };
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
-    trio.channel(1).put_all("q", ["m"]);
-    let leader = trio.leader("q", 1);
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    cluster.channel(1).put_all("q", ["m"]);
+    let leader = cluster.leader("q", 1);
     let [outside, third] = others(leader);
-    let (consumer, watcher) = (trio.channel(outside), trio.channel(leader));
+    let (consumer, watcher) = (cluster.channel(outside), cluster.channel(leader));
     let held = consumer.get_soon("q");
-    trio.net().part(outside, leader);
-    trio.net().part(outside, third);
+    cluster.net().part(outside, leader);
+    cluster.net().part(outside, third);
     consumer.ack(&held);
     watcher.expect_ready("q", 1);
-    trio.expect_missed(outside);
-    trio.net().heal();
+    cluster.expect_missed(outside);
+    cluster.net().heal();
     watcher.expect_ready("q", 0);
 }
 
 #[test]
 fn a_node_that_stood_still_drops_no_message_whose_queue_it_has_not_heard_of() {
-    let trio = Trio::start();
-    let (declaring, publishing) = (trio.channel(1), trio.channel(3));
+    let cluster = TestCluster::start();
+    let (declaring, publishing) = (cluster.channel(1), cluster.channel(3));
     publishing.confirm_select();
     for turn in 0..4 {
         let queue = format!("new-{turn}");
-        trio.node(3).pause();
+        cluster.node(3).pause();
         declaring.declare(&QueueSpec::quorum(&queue));
         publishing.publish(&Publication::to_queue(&queue, "early"));
-        trio.node(3).resume();
+        cluster.node(3).resume();
         let confirmed = publishing.outcomes().iter().all(|(_, taken)| *taken);
         // Refused or stored; never taken and dropped.
         let stored = u64::from(confirmed);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
 
-use crate::local_cluster::{NODES, Trio, others};
+use crate::local_cluster::{NODES, TestCluster, others};
 
 /// Longer than a leader decides without an answer of the others, shorter than they wait for it.
 const STANDSTILL: Duration = Duration::from_millis(900);
@@ -13,16 +13,16 @@ const TURNS: usize = 3;
 
 #[test]
 fn consumers_of_every_node_go_on_when_their_leader_has_faltered() {
-    let trio = Trio::start();
-    let publisher = trio.channel(1);
+    let cluster = TestCluster::start();
+    let publisher = cluster.channel(1);
     publisher.declare(&QueueSpec::quorum("q"));
     publisher.confirm_select();
-    let consumers: Vec<Channel> = (1..=NODES).map(|node| trio.channel(node)).collect();
+    let consumers: Vec<Channel> = (1..=NODES).map(|node| cluster.channel(node)).collect();
     for consumer in &consumers {
         consumer.prefetch(1);
         consumer.consume(&ConsumerSpec::of("q"));
     }
-    let leader = trio.node(trio.leader("q", 1));
+    let leader = cluster.node(cluster.leader("q", 1));
     for _ in 0..TURNS {
         leader.pause();
         sleep(STANDSTILL);
@@ -41,22 +41,22 @@ fn consumers_of_every_node_go_on_when_their_leader_has_faltered() {
 
 #[test]
 fn a_leader_that_was_replaced_unawares_hands_out_nothing_that_is_acknowledged_meanwhile() {
-    let trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
-    let leader = trio.leader("q", 1);
-    let (own, other) = (trio.channel(leader), trio.channel(others(leader)[0]));
+    let cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = cluster.leader("q", 1);
+    let (own, other) = (cluster.channel(leader), cluster.channel(others(leader)[0]));
     own.put_all("q", ["first", "second"]);
     own.prefetch(1);
     own.consume(&ConsumerSpec::of("q"));
     let first = own.expect_delivery();
-    trio.node(leader).pause();
+    cluster.node(leader).pause();
     // It is read at once when the leader goes on, and makes room for the next.
     own.ack(&first);
     other.consume(&ConsumerSpec::of("q"));
     let taken = other.expect_deliveries(2);
     taken.iter().for_each(|delivery| other.ack(delivery));
     other.close();
-    trio.node(leader).resume();
-    trio.channel(others(leader)[0]).put("q", "third");
+    cluster.node(leader).resume();
+    cluster.channel(others(leader)[0]).put("q", "third");
     assert_eq!(own.expect_texts(1), ["third"]);
 }

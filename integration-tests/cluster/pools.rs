@@ -3,13 +3,13 @@
 use integration_tests::{Connection, ConsumerSpec, Login, QueueSpec, Table, expect_soon};
 use serde_json::{Value, json};
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 
 #[test]
 fn a_client_of_another_node_is_named_and_measured() {
-    let trio = Trio::start();
+    let cluster = TestCluster::start();
     // Classic queues stay on node 1, whereas a quorum queue's leader may move to the client's node.
-    let home = trio.channel(1);
+    let home = cluster.channel(1);
     home.declare(&QueueSpec::durable("jobs").argument("x-poison-loop-returns", 1));
     home.declare(&QueueSpec::durable("slow"));
     home.put_all("jobs", ["done", "poison", "waiting"]);
@@ -18,7 +18,7 @@ fn a_client_of_another_node_is_named_and_measured() {
         properties: Table::default().with("connection_name", "billing"),
         ..Login::default()
     };
-    let connection = Connection::open_as(trio.node(2).address(), &login);
+    let connection = Connection::open_as(cluster.node(2).address(), &login);
     let worker = connection.channel(1);
     worker.prefetch(1);
     worker.consume(&ConsumerSpec::of("jobs"));
@@ -30,7 +30,7 @@ fn a_client_of_another_node_is_named_and_measured() {
     for node in 1..=NODES {
         let wanted = json!(["billing", 1, true, true, true, true]);
         expect_soon(&format!("the load on node {node}"), &wanted, || {
-            let queue = trio.http(node).ok("GET", "/api/queues/%2F/jobs", None);
+            let queue = cluster.http(node).ok("GET", "/api/queues/%2F/jobs", None);
             let consumer = &queue["consumer_details"][0];
             json!([
                 consumer["client_name"],
@@ -47,7 +47,7 @@ fn a_client_of_another_node_is_named_and_measured() {
     getter.get_soon("slow");
     // A round trip to node 1, so that it has the name before the delivery can time out.
     assert_eq!(getter.ready("slow"), 0);
-    let http = trio.http(1);
+    let http = cluster.http(1);
     http.add_policy("slow", &json!({"consumer-timeout": 1}));
     let wanted = json!([
         ["delivery-timed-out", "billing", 7],

@@ -7,7 +7,7 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::local_cluster::{NODES, Trio, name_of};
+use crate::local_cluster::{NODES, TestCluster, name_of};
 
 /// A client has 10 s for its first ack, and the last check may be a second old.
 const FOUND_AFTER: Duration = Duration::from_secs(11);
@@ -16,8 +16,8 @@ const SHARED_AFTER: Duration = Duration::from_secs(10);
 
 #[test]
 fn problems_are_found_on_one_node_and_listed_by_all() {
-    let mut trio = Trio::start();
-    let home = trio.channel(1);
+    let mut cluster = TestCluster::start();
+    let home = cluster.channel(1);
     home.declare(&QueueSpec::durable("jobs"));
     home.declare(&QueueSpec::durable("full").argument("x-capacity-messages", 1));
     home.put_all("jobs", ["fetched", "held"]);
@@ -26,11 +26,11 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
         properties: Table::default().with("connection_name", "billing"),
         ..Login::default()
     };
-    let connection = Connection::open_as(trio.node(2).address(), &login);
+    let connection = Connection::open_as(cluster.node(2).address(), &login);
     let worker = connection.channel(1);
     worker.consume(&ConsumerSpec::of("jobs"));
     worker.expect_delivery();
-    let publishers = [trio.channel(2), trio.channel(3)];
+    let publishers = [cluster.channel(2), cluster.channel(3)];
     for publisher in &publishers {
         publisher.confirm_select();
         for _ in 0..5 {
@@ -44,7 +44,7 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
         ["unacked-without-consumer", "jobs", null, false],
     ]);
     for node in 1..=NODES {
-        let http = trio.http(node);
+        let http = cluster.http(node);
         let what = format!("the problems on node {node}");
         expect_after(FOUND_AFTER, &what, &wanted, || {
             let list = http.ok("GET", "/api/problems", None);
@@ -63,16 +63,16 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
         });
     }
     // Node 3 has neither the queue nor its consumer.
-    let http = trio.http(3);
+    let http = cluster.http(3);
     let kinds = json!(["consumer-stuck", "unacked-without-consumer"]);
     expect_after(SHARED_AFTER, "the queue's problems", &kinds, || {
         http.ok("GET", "/api/queues/%2F/jobs", None)["problems"].clone()
     });
 
-    trio.channel(3).declare(&QueueSpec::quorum("replicated"));
+    cluster.channel(3).declare(&QueueSpec::quorum("replicated"));
 
-    trio.kill(1);
-    trio.kill(2);
+    cluster.kill(1);
+    cluster.kill(2);
     let wanted = [
         ("no-majority", "0".to_owned()),
         ("node-unreachable", name_of(1)),

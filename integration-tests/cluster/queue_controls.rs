@@ -5,16 +5,16 @@ use integration_tests::request::{basic_consume, basic_qos_global};
 use integration_tests::{ConsumerSpec, QueueSpec};
 use serde_json::json;
 
-use crate::local_cluster::{Trio, others};
+use crate::local_cluster::{TestCluster, others};
 
 #[test]
 fn a_pause_a_consumer_limit_and_a_changed_prefetch_outlive_the_leader() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
-    trio.expect_voters(["q".to_owned()].into_iter());
-    let leader = trio.leader("q", 1);
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    cluster.expect_voters(["q".to_owned()].into_iter());
+    let leader = cluster.leader("q", 1);
     let [near, far] = others(leader);
-    let (worker, idle) = (trio.channel(near), trio.channel(far));
+    let (worker, idle) = (cluster.channel(near), cluster.channel(far));
     worker.put_all("q", ["a", "b", "c", "d", "e"]);
     worker.expect_ready("q", 5);
     worker.prefetch(1);
@@ -23,16 +23,16 @@ fn a_pause_a_consumer_limit_and_a_changed_prefetch_outlive_the_leader() {
     worker.call(&basic_qos_global(2));
     assert_eq!(worker.expect_texts(1), ["b"]);
 
-    let http = trio.http(far);
+    let http = cluster.http(far);
     http.ok("PUT", "/api/queues/%2F/q/pause", None);
     worker.call(&basic_qos_global(3));
     let second = idle.consume(&ConsumerSpec::of("q"));
     // The queue now has more consumers than it allows, and must keep them.
     http.add_policy("q", &json!({"max-consumers": 1}));
 
-    trio.kill(leader);
+    cluster.kill(leader);
     idle.expect_consumers("q", 2);
-    let refused = trio
+    let refused = cluster
         .channel(far)
         .refused(&basic_consume(&ConsumerSpec::of("q")));
     assert_eq!(refused.code, 403, "{refused:?}");
@@ -41,7 +41,9 @@ fn a_pause_a_consumer_limit_and_a_changed_prefetch_outlive_the_leader() {
     idle.cancel(&second);
     idle.expect_consumers("q", 1);
 
-    trio.http(near).ok("PUT", "/api/queues/%2F/q/resume", None);
+    cluster
+        .http(near)
+        .ok("PUT", "/api/queues/%2F/q/resume", None);
     assert_eq!(worker.expect_texts(1), ["c"]);
     worker.expect_ready("q", 2);
     worker.call(&basic_qos_global(4));

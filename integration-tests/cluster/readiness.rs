@@ -4,55 +4,55 @@ use integration_tests::expect_soon;
 use integration_tests::http::{Answer, Http};
 use serde_json::json;
 
-use crate::local_cluster::{Trio, name_of};
+use crate::local_cluster::{TestCluster, name_of};
 use crate::{declare_all, queues};
 
-fn probe(trio: &Trio, node: u64, path: &str) -> Answer {
-    let metrics = trio.node(node).metrics().expect("a metrics listener");
+fn probe(cluster: &TestCluster, node: u64, path: &str) -> Answer {
+    let metrics = cluster.node(node).metrics().expect("a metrics listener");
     Http::new(metrics).send("GET", path, None)
 }
 
 #[track_caller]
-pub(crate) fn expect_readiness(trio: &Trio, node: u64, status: u16, words: &str) {
+pub(crate) fn expect_readiness(cluster: &TestCluster, node: u64, status: u16, words: &str) {
     expect_soon("the readiness probe", &(status, true), || {
-        let answer = probe(trio, node, "/healthz/ready");
+        let answer = probe(cluster, node, "/healthz/ready");
         (answer.status, answer.text.contains(words))
     });
-    assert_eq!(probe(trio, node, "/healthz/live").status, 200);
+    assert_eq!(probe(cluster, node, "/healthz/live").status, 200);
 }
 
 #[test]
 fn a_node_is_not_ready_while_it_is_drained_or_has_no_majority() {
-    let mut trio = Trio::start();
+    let mut cluster = TestCluster::start();
     let actions = format!("/api/nodes/{}/actions", name_of(1));
     for (action, status, words) in [("drain", 503, "maintenance mode"), ("revive", 200, "ok")] {
         let action = json!({"action": action});
-        trio.http(1).ok("POST", &actions, Some(&action));
-        expect_readiness(&trio, 1, status, words);
+        cluster.http(1).ok("POST", &actions, Some(&action));
+        expect_readiness(&cluster, 1, status, words);
     }
-    trio.kill(2);
-    trio.expect_missed(1);
-    expect_readiness(&trio, 1, 200, "ok");
+    cluster.kill(2);
+    cluster.expect_missed(1);
+    expect_readiness(&cluster, 1, 200, "ok");
     // There is no quorum queue, but the metadata store needs this node now.
     let critical = "/api/health/checks/node-is-quorum-critical";
-    assert_eq!(trio.http(1).send("GET", critical, None).status, 503);
-    trio.kill(3);
-    expect_readiness(&trio, 1, 503, "majority");
-    trio.restart(&[2]);
-    expect_readiness(&trio, 1, 200, "ok");
+    assert_eq!(cluster.http(1).send("GET", critical, None).status, 503);
+    cluster.kill(3);
+    expect_readiness(&cluster, 1, 503, "majority");
+    cluster.restart(&[2]);
+    expect_readiness(&cluster, 1, 200, "ok");
 }
 
 #[test]
 fn a_node_that_lost_its_disk_is_not_ready_before_it_votes() {
-    let mut trio = Trio::start();
-    declare_all(&trio.channel(1));
-    trio.expect_voters(queues().into_iter());
-    trio.lose_disk(3);
-    trio.restart(&[3]);
-    expect_readiness(&trio, 3, 200, "ok");
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    cluster.expect_voters(queues().into_iter());
+    cluster.lose_disk(3);
+    cluster.restart(&[3]);
+    expect_readiness(&cluster, 3, 200, "ok");
     for queue in queues() {
         let path = format!("/api/queues/quorum/%2F/{queue}/status");
-        let members = trio.http(3).ok("GET", &path, None);
+        let members = cluster.http(3).ok("GET", &path, None);
         let mut members = members.as_array().expect("a list").iter();
         let own = members.find(|member| member["Node Name"] == name_of(3));
         assert_eq!(own.expect("a member")["Membership"], "voter", "{queue}");
@@ -61,24 +61,24 @@ fn a_node_that_lost_its_disk_is_not_ready_before_it_votes() {
 
 #[test]
 fn a_node_that_is_not_a_member_of_every_group_is_ready() {
-    let trio = Trio::of_nodes(4, &[]);
-    declare_all(&trio.channel(1));
+    let cluster = TestCluster::of_nodes(4, &[]);
+    declare_all(&cluster.channel(1));
     for node in 1..=4 {
-        expect_readiness(&trio, node, 200, "ok");
+        expect_readiness(&cluster, node, 200, "ok");
     }
 }
 
 #[test]
 fn the_metrics_count_the_nodes_that_are_down() {
-    let mut trio = Trio::start();
-    let expect_unreachable = |trio: &Trio, count: u64| {
+    let mut cluster = TestCluster::start();
+    let expect_unreachable = |cluster: &TestCluster, count: u64| {
         let wanted = format!("rabbitmq_unreachable_cluster_peers_count {count}");
         expect_soon(&wanted, &true, || {
-            let metrics = probe(trio, 1, "/metrics").text;
+            let metrics = probe(cluster, 1, "/metrics").text;
             metrics.lines().any(|line| line == wanted)
         });
     };
-    expect_unreachable(&trio, 0);
-    trio.kill(3);
-    expect_unreachable(&trio, 1);
+    expect_unreachable(&cluster, 0);
+    cluster.kill(3);
+    expect_unreachable(&cluster, 1);
 }

@@ -6,7 +6,7 @@ use integration_tests::http::Http;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 use serde_json::json;
 
-use crate::local_cluster::{NODES, Trio, name_of};
+use crate::local_cluster::{NODES, TestCluster, name_of};
 use crate::{consume_all, declare_all, expect_all, publish_all, queues};
 
 fn status_path(queue: &str) -> String {
@@ -24,12 +24,12 @@ pub(crate) fn members(http: &Http, queue: &str) -> BTreeSet<String> {
 
 #[test]
 fn a_member_leaves_a_group_and_comes_back_to_all_of_it() {
-    let trio = Trio::start();
-    declare_all(&trio.channel(1));
-    let publisher = trio.channel(2);
+    let cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    let publisher = cluster.channel(2);
     publisher.confirm_select();
     assert_eq!(publish_all(&publisher, "before ", 80).len(), 80);
-    let http = trio.http(1);
+    let http = cluster.http(1);
     let group = "/api/queues/quorum/%2F/cluster.0/replicas";
     let third = json!({"node": name_of(3)});
     http.ok("DELETE", &format!("{group}/delete"), Some(&third));
@@ -37,14 +37,14 @@ fn a_member_leaves_a_group_and_comes_back_to_all_of_it() {
     expect_soon("the members", &two, || members(&http, "cluster.0"));
     assert_eq!(publish_all(&publisher, "between ", 80).len(), 80);
     // Clients of the node that is no member any more are served all the same.
-    let outside = trio.channel(3);
+    let outside = cluster.channel(3);
     outside.confirm_select();
     assert!(outside.publish_confirmed(&Publication::to_queue("cluster.0", "from outside")));
     outside.expect_ready("cluster.0", 21);
     http.ok("POST", &format!("{group}/add"), Some(&third));
     let three: BTreeSet<String> = (1..=NODES).map(name_of).collect();
     expect_soon("the members", &three, || members(&http, "cluster.0"));
-    trio.expect_equal_members(queues().into_iter());
+    cluster.expect_equal_members(queues().into_iter());
     let refused = http.send(
         "POST",
         &format!("{group}/add"),
@@ -55,26 +55,26 @@ fn a_member_leaves_a_group_and_comes_back_to_all_of_it() {
 
 #[test]
 fn leadership_goes_where_it_is_asked_to_and_nothing_is_refused_meanwhile() {
-    let trio = Trio::start();
-    declare_all(&trio.channel(1));
-    let (publisher, consumer) = (trio.channel(2), trio.channel(3));
+    let cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    let (publisher, consumer) = (cluster.channel(2), cluster.channel(3));
     publisher.confirm_select();
     consume_all(&consumer);
     let mut wanted = BTreeSet::new();
     for node in 1..=NODES {
-        trio.move_leader("cluster.0", node, 1);
+        cluster.move_leader("cluster.0", node, 1);
         let confirmed = publish_all(&publisher, &format!("led by {node}: "), 80);
         assert_eq!(confirmed.len(), 80, "all are confirmed under node {node}");
         wanted.extend(confirmed);
-        expect_soon("the leader", &node, || trio.leader("cluster.0", 1));
+        expect_soon("the leader", &node, || cluster.leader("cluster.0", 1));
     }
-    let taken = expect_all(&trio, &consumer, wanted);
+    let taken = expect_all(&cluster, &consumer, wanted);
     assert_eq!(taken.len(), 80 * NODES as usize, "none comes twice");
 }
 
 #[test]
 fn a_cluster_may_be_larger_than_its_groups() {
-    let mut five = Trio::of_nodes(5, &["cluster.group_size=3"]);
+    let mut five = TestCluster::of_nodes(5, &["cluster.group_size=3"]);
     declare_all(&five.channel(1));
     let http = five.http(1);
     for queue in queues() {
@@ -107,9 +107,9 @@ fn health_checks_tell_what_a_cluster_cannot_lose_and_what_it_lacks() {
     const WHOLE: &str = "reached-target-cluster-size";
     const CRITICAL: &str = "node-is-quorum-critical";
     const LED: &str = "quorum-queues-without-elected-leaders/all-vhosts";
-    let mut trio = Trio::start();
-    declare_all(&trio.channel(1));
-    let http = trio.http(2);
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    let http = cluster.http(2);
     let statuses = || {
         [WHOLE, CRITICAL, LED].map(|check| {
             let path = format!("/api/health/checks/{check}");
@@ -117,9 +117,9 @@ fn health_checks_tell_what_a_cluster_cannot_lose_and_what_it_lacks() {
         })
     };
     expect_soon("all is well", &[200, 200, 200], statuses);
-    trio.kill(1);
+    cluster.kill(1);
     expect_soon("one more must not go", &[503, 503, 200], statuses);
-    trio.kill(3);
+    cluster.kill(3);
     expect_soon("nobody can lead", &[503, 503, 503], statuses);
     let leaderless = http.send("GET", &format!("/api/health/checks/{LED}"), None);
     let names = leaderless.body["queues"].as_array().cloned();
@@ -129,13 +129,13 @@ fn health_checks_tell_what_a_cluster_cannot_lose_and_what_it_lacks() {
         .filter_map(|queue| queue["name"].as_str().map(str::to_owned))
         .collect();
     assert_eq!(names, queues().into_iter().collect::<BTreeSet<String>>());
-    trio.restart(&[1, 3]);
+    cluster.restart(&[1, 3]);
     expect_soon("all is well again", &[200, 200, 200], statuses);
 }
 
 #[test]
 fn a_queue_has_as_many_members_as_it_asks_for_and_others_keep_theirs() {
-    let mut five = Trio::of_nodes(5, &[]);
+    let mut five = TestCluster::of_nodes(5, &[]);
     let (channel, http) = (five.channel(3), five.http(3));
     declare_all(&channel);
     for (queue, asked, wanted) in [
@@ -163,21 +163,21 @@ fn a_queue_has_as_many_members_as_it_asks_for_and_others_keep_theirs() {
 
 #[test]
 fn a_node_that_was_just_added_removes_another_and_not_itself() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
     let ask = |http: Http, method, what: &str, node| {
         let path = format!("/api/queues/quorum/%2F/q/{what}");
         http.ok(method, &path, Some(&json!({"node": name_of(node)})));
     };
-    ask(trio.http(1), "POST", "leader", 1);
+    ask(cluster.http(1), "POST", "leader", 1);
     // So it knows the members from what the leader shows to outsiders.
-    trio.kill(3);
-    ask(trio.http(1), "DELETE", "replicas/delete", 3);
-    trio.restart(&[3]);
-    expect_soon("members", &2, || members(&trio.http(3), "q").len());
-    ask(trio.http(1), "POST", "replicas/add", 3);
-    ask(trio.http(3), "DELETE", "replicas/delete", 2);
+    cluster.kill(3);
+    ask(cluster.http(1), "DELETE", "replicas/delete", 3);
+    cluster.restart(&[3]);
+    expect_soon("members", &2, || members(&cluster.http(3), "q").len());
+    ask(cluster.http(1), "POST", "replicas/add", 3);
+    ask(cluster.http(3), "DELETE", "replicas/delete", 2);
     expect_soon("members", &[1, 3].map(name_of).into(), || {
-        members(&trio.http(1), "q")
+        members(&cluster.http(1), "q")
     });
 }

@@ -2,16 +2,16 @@
 
 use integration_tests::{ExchangeSpec, QueueSpec};
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 
 #[test]
 fn a_dead_letter_is_retried_only_for_the_targets_that_refused_it_on_any_node() {
-    let trio = Trio::start();
-    let channel = trio.channel(1);
+    let cluster = TestCluster::start();
+    let channel = cluster.channel(1);
     channel.declare_exchange(&ExchangeSpec::durable("fan", "fanout"));
     let mut targets = Vec::new();
     for node in 1..=NODES {
-        let home = trio.channel(node);
+        let home = cluster.channel(node);
         let (audit, full) = (format!("audit.{node}"), format!("full.{node}"));
         home.declare(&QueueSpec::durable(&audit));
         let limited = QueueSpec::durable(&full).argument("x-max-length", 1);
@@ -29,7 +29,7 @@ fn a_dead_letter_is_retried_only_for_the_targets_that_refused_it_on_any_node() {
         .argument("x-dead-letter-strategy", "at-least-once")
         .argument("x-dead-letter-exchange", "fan");
     channel.declare(&source);
-    trio.expect_led(["source", "audit.quorum"].into_iter().map(str::to_owned));
+    cluster.expect_led(["source", "audit.quorum"].into_iter().map(str::to_owned));
     let texts = ["a", "b", "c"];
     channel.put_all("source", texts);
     for _ in texts {

@@ -10,10 +10,10 @@ use crate::clients::{Clients, LINES, line};
 use crate::history::History;
 use crate::host::Machines;
 use crate::invariants::{
-    TOLD_MAX, confirmed_is_not_lost, minority_confirms_nothing, order_is_kept,
+    SHOWN_MAX, confirmed_is_not_lost, minority_confirms_nothing, order_is_kept,
     settled_stays_settled,
 };
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 use crate::soak::Soak;
 
 /// How long the cluster is left alone between two faults.
@@ -30,8 +30,8 @@ pub(crate) fn turns() -> u64 {
     turns.map_or(1, |turns| turns.parse().expect("A number of turns."))
 }
 
-pub(crate) struct Scene {
-    pub(crate) trio: Trio,
+pub(crate) struct Scenario {
+    pub(crate) cluster: TestCluster,
     history: History,
     clients: Clients,
     soak: Soak,
@@ -39,24 +39,24 @@ pub(crate) struct Scene {
     alone: Vec<(u64, Range<Instant>)>,
 }
 
-impl Scene {
+impl Scenario {
     /// Starts cluster and load in a network of their own, on machines like these; `None` where that
     /// cannot be had.
-    pub(crate) fn begin_on(machines: Machines) -> Option<Scene> {
-        let trio = Trio::in_own_network(machines)?;
-        let channel = trio.channel(1);
+    pub(crate) fn begin_on(machines: Machines) -> Option<Scenario> {
+        let cluster = TestCluster::in_own_network(machines)?;
+        let channel = cluster.channel(1);
         for number in 0..LINES {
             channel.declare(&QueueSpec::quorum(&line(number)));
         }
         let history = History::default();
         let nodes: Vec<_> = (1..=NODES)
-            .map(|node| (node, trio.node(node).address()))
+            .map(|node| (node, cluster.node(node).address()))
             .collect();
         let clients = Clients::start(&nodes, &history);
         let addresses = nodes.iter().map(|(_, address)| *address);
         let soak = Soak::start(addresses);
-        Some(Scene {
-            trio,
+        Some(Scenario {
+            cluster,
             history,
             clients,
             soak,
@@ -66,23 +66,23 @@ impl Scene {
 
     /// Something happens to the cluster and is over when this returns: all members have found their leaders
     /// again, however slow the machine is.
-    pub(crate) fn fault(&mut self, happens: impl FnOnce(&mut Trio)) {
+    pub(crate) fn fault(&mut self, happens: impl FnOnce(&mut TestCluster)) {
         sleep(CALM);
         self.history.fault_begins();
-        happens(&mut self.trio);
-        self.trio.expect_led((0..LINES).map(line));
+        happens(&mut self.cluster);
+        self.cluster.expect_led((0..LINES).map(line));
         self.history.fault_ends();
     }
 
     /// As `fault`: once `cut_off` has returned, `node` reaches no majority for a while.
-    pub(crate) fn fault_alone(&mut self, node: u64, cut_off: impl FnOnce(&mut Trio)) {
+    pub(crate) fn fault_alone(&mut self, node: u64, cut_off: impl FnOnce(&mut TestCluster)) {
         let mut alone = None;
-        self.fault(|trio| {
-            cut_off(trio);
+        self.fault(|cluster| {
+            cut_off(cluster);
             let begun = Instant::now();
             sleep(FAULT);
             alone = Some((node, begun..Instant::now()));
-            trio.net().heal();
+            cluster.net().heal();
         });
         self.alone.extend(alone);
     }
@@ -92,8 +92,8 @@ impl Scene {
     #[track_caller]
     pub(crate) fn end(self) {
         sleep(CALM);
-        let Scene {
-            trio,
+        let Scenario {
+            cluster,
             history,
             clients,
             soak,
@@ -102,7 +102,7 @@ impl Scene {
         assert!(
             clients.stop_publishing(COMES_RIGHT_WITHIN),
             "some publishes have no outcome\n{}",
-            trio.last_words()
+            cluster.logs()
         );
         let end = Instant::now() + COMES_RIGHT_WITHIN;
         let mut lost = confirmed_is_not_lost::judge(&history.events());
@@ -122,12 +122,12 @@ impl Scene {
             wrong.is_empty(),
             "{} rules are broken, among them:\n{}\n{}{}",
             wrong.len(),
-            wrong[..wrong.len().min(TOLD_MAX)].join("\n"),
-            trio.queues_now(),
-            trio.last_words()
+            wrong[..wrong.len().min(SHOWN_MAX)].join("\n"),
+            cluster.queues_now(),
+            cluster.logs()
         );
         for node in 1..=NODES {
-            let channel = trio.channel(node);
+            let channel = cluster.channel(node);
             let left = || {
                 (0..LINES)
                     .map(|number| channel.ready(&line(number)))
@@ -135,8 +135,8 @@ impl Scene {
             };
             expect_soon(&format!("messages left as node {node} sees it"), &0, left);
         }
-        trio.expect_equal_members((0..LINES).map(line));
-        let words = trio.last_words();
+        cluster.expect_equal_members((0..LINES).map(line));
+        let words = cluster.logs();
         assert!(!words.contains("task panicked"), "{words}");
         let confirmed = events
             .iter()

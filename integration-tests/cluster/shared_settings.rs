@@ -5,14 +5,14 @@ use std::time::Duration;
 use integration_tests::{Publication, QueueSpec, expect_after};
 use serde_json::{Value, json};
 
-use crate::local_cluster::{Trio, name_of};
+use crate::local_cluster::{TestCluster, name_of};
 
 /// The last check of a node may be a second old.
 const FOUND_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the node and the cause of each problem about settings.
-fn differences(trio: &Trio) -> Value {
-    let list = trio.http(1).ok("GET", "/api/problems", None);
+fn differences(cluster: &TestCluster) -> Value {
+    let list = cluster.http(1).ok("GET", "/api/problems", None);
     let items = list["items"].as_array().into_iter().flatten();
     items
         .filter(|item| item["kind"] == "settings-differ")
@@ -22,30 +22,32 @@ fn differences(trio: &Trio) -> Value {
 
 #[test]
 fn a_shared_setting_that_differs_is_a_problem_of_the_node_that_deviates() {
-    let mut trio = Trio::start();
-    trio.terminate_nodes(&[3]);
+    let mut cluster = TestCluster::start();
+    cluster.terminate_nodes(&[3]);
     let (shared, local) = ("quorum.delivery_limit=5", "limits.heartbeat=30s");
-    trio.restart_with(3, &["--set", shared, "--set", local]);
+    cluster.restart_with(3, &["--set", shared, "--set", local]);
     let cause = "quorum.delivery_limit is 5, but 20 on node 1, node 2";
     let wanted = json!([[name_of(3), cause]]);
-    expect_after(FOUND_AFTER, "the problems", &wanted, || differences(&trio));
-    trio.stop_and_start(3);
+    expect_after(FOUND_AFTER, "the problems", &wanted, || {
+        differences(&cluster)
+    });
+    cluster.stop_and_start(3);
     expect_after(FOUND_AFTER, "the problems", &json!([]), || {
-        differences(&trio)
+        differences(&cluster)
     });
 }
 
 #[test]
 fn a_message_above_the_size_limit_of_the_other_nodes_is_replicated() {
-    let mut trio = Trio::start();
-    trio.terminate_nodes(&[3]);
-    trio.restart_with(3, &["--set", "limits.max_message_size=64MiB"]);
-    let channel = trio.channel(3);
+    let mut cluster = TestCluster::start();
+    cluster.terminate_nodes(&[3]);
+    cluster.restart_with(3, &["--set", "limits.max_message_size=64MiB"]);
+    let channel = cluster.channel(3);
     channel.declare(&QueueSpec::quorum("q"));
-    trio.expect_led(["q".to_owned()].into_iter());
+    cluster.expect_led(["q".to_owned()].into_iter());
     channel.confirm_select();
     let body = vec![0_u8; 33 << 20];
     assert!(channel.publish_confirmed(&Publication::to_queue("q", &body[..])));
-    trio.expect_equal_members(["q".to_owned()].into_iter());
-    trio.channel(1).expect_ready("q", 1);
+    cluster.expect_equal_members(["q".to_owned()].into_iter());
+    cluster.channel(1).expect_ready("q", 1);
 }

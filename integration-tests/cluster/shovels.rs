@@ -3,42 +3,42 @@
 use integration_tests::{BrokerProcess, Connection, ConsumerSpec, QueueSpec, expect_soon};
 use serde_json::json;
 
-use crate::local_cluster::{Trio, name_of, others};
+use crate::local_cluster::{TestCluster, name_of, others};
 
 #[test]
 fn a_shovel_runs_once_and_moves_when_its_node_dies() {
-    let (mut trio, far) = (Trio::start(), BrokerProcess::start());
+    let (mut cluster, far) = (TestCluster::start(), BrokerProcess::start());
     let remote = Connection::open(far.address()).channel(1);
     remote.declare(&QueueSpec::durable("in"));
-    trio.channel(1).declare(&QueueSpec::quorum("out"));
-    trio.expect_voters(["out".to_owned()].into_iter());
+    cluster.channel(1).declare(&QueueSpec::quorum("out"));
+    cluster.expect_voters(["out".to_owned()].into_iter());
     let shovel = json!({"value": {
         "src-uri": format!("amqp://{}", far.address()), "src-queue": "in",
         "dest-uri": "amqp://", "dest-queue": "out", "reconnect-delay": 0.1,
     }});
     let path = "/api/parameters/shovel/%2F/s";
-    trio.http(1).ok("PUT", path, Some(&shovel));
+    cluster.http(1).ok("PUT", path, Some(&shovel));
 
     // Returns the node that runs the shovel, as the node `asked` reports it.
-    let runner = |trio: &Trio, asked: u64| {
-        let listed = trio.http(asked).ok("GET", "/api/shovels", None);
+    let runner = |cluster: &TestCluster, asked: u64| {
+        let listed = cluster.http(asked).ok("GET", "/api/shovels", None);
         let is_running = listed[0]["state"] == "running";
         (1..=3).find(|node| is_running && listed[0]["node"] == name_of(*node))
     };
     expect_soon("one running shovel on all nodes", &true, || {
-        let seen = [1, 2, 3].map(|asked| runner(&trio, asked));
+        let seen = [1, 2, 3].map(|asked| runner(&cluster, asked));
         seen[0].is_some() && seen.iter().all(|node| *node == seen[0])
     });
     remote.expect_consumers("in", 1);
-    let first = runner(&trio, 1).expect("It is running.");
+    let first = runner(&cluster, 1).expect("It is running.");
     let [survivor, _] = others(first);
 
-    trio.kill(first);
+    cluster.kill(first);
     remote.put_all("in", ["after"]);
     expect_soon("the shovel on another node", &true, || {
-        runner(&trio, survivor).is_some_and(|node| node != first)
+        runner(&cluster, survivor).is_some_and(|node| node != first)
     });
-    let consumer = trio.channel(survivor);
+    let consumer = cluster.channel(survivor);
     consumer.consume(&ConsumerSpec::of("out").no_ack());
     assert_eq!(consumer.expect_delivery().text(), "after");
     remote.expect_consumers("in", 1);

@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
 
-use crate::local_cluster::{NODES, SMALL, Trio, name_of, others};
+use crate::local_cluster::{NODES, SMALL, TestCluster, name_of, others};
 use crate::replicas::members;
 use crate::scenario::turns;
 
@@ -30,9 +30,9 @@ struct Line {
 }
 
 impl Line {
-    fn declare(trio: &Trio, node: u64, spec: &QueueSpec) -> Line {
+    fn declare(cluster: &TestCluster, node: u64, spec: &QueueSpec) -> Line {
         Line {
-            name: trio.channel(node).declare(spec).name,
+            name: cluster.channel(node).declare(spec).name,
             confirmed: BTreeSet::new(),
             published: 0,
         }
@@ -49,8 +49,8 @@ impl Line {
         self.published += count;
     }
 
-    fn fill(&mut self, trio: &Trio, node: u64, count: u64) {
-        let (channel, before) = (trio.channel(node), self.published);
+    fn fill(&mut self, cluster: &TestCluster, node: u64, count: u64) {
+        let (channel, before) = (cluster.channel(node), self.published);
         channel.confirm_select();
         self.pour(&channel, count);
         let acks = channel.outcomes().into_iter().filter(|(_, ack)| *ack);
@@ -58,8 +58,8 @@ impl Line {
     }
 
     /// So many of the confirmed ones come. Others may be in between, and what comes again may come anywhere.
-    fn take(&mut self, trio: &Trio, node: u64, count: usize) {
-        let channel = trio.channel(node);
+    fn take(&mut self, cluster: &TestCluster, node: u64, count: usize) {
+        let channel = cluster.channel(node);
         channel.prefetch(100);
         channel.consume(&ConsumerSpec::of(&self.name));
         let (left, mut last) = (self.confirmed.len() - count, 0);
@@ -69,7 +69,7 @@ impl Line {
                     "{} has lost {:?}\n{}",
                     self.name,
                     self.confirmed,
-                    trio.last_words()
+                    cluster.logs()
                 );
             };
             let number: u64 = delivery.text().trim().parse().expect("A number.");
@@ -82,9 +82,9 @@ impl Line {
         channel.close();
     }
 
-    fn expect_whole(mut self, trio: &Trio) {
-        trio.expect_equal_members(std::iter::once(self.name.clone()));
-        self.take(trio, 1, self.confirmed.len());
+    fn expect_whole(mut self, cluster: &TestCluster) {
+        cluster.expect_equal_members(std::iter::once(self.name.clone()));
+        self.take(cluster, 1, self.confirmed.len());
     }
 }
 
@@ -92,115 +92,115 @@ fn paging(name: &str) -> QueueSpec {
     QueueSpec::quorum(name).argument("x-memory-limit", 200_000)
 }
 
-fn kill_and_start(trio: &mut Trio, nodes: &[u64]) {
-    nodes.iter().for_each(|node| trio.kill(*node));
-    trio.restart(nodes);
+fn kill_and_start(cluster: &mut TestCluster, nodes: &[u64]) {
+    nodes.iter().for_each(|node| cluster.kill(*node));
+    cluster.restart(nodes);
 }
 
 #[test]
 fn a_queue_that_has_paged_out_keeps_its_first_messages_through_a_restart() {
-    let mut trio = Trio::start();
-    let mut line = Line::declare(&trio, 1, &paging("q"));
-    line.fill(&trio, 1, 500);
+    let mut cluster = TestCluster::start();
+    let mut line = Line::declare(&cluster, 1, &paging("q"));
+    line.fill(&cluster, 1, 500);
     for node in ALL {
-        let segments = trio.node(node).data_dir().join("segments");
+        let segments = cluster.node(node).data_dir().join("segments");
         let has_any = || segments.read_dir().is_ok_and(|files| files.count() > 0);
         expect_soon("it has paged out", &true, has_any);
     }
-    trio.terminate();
-    trio.restart(&ALL);
-    line.expect_whole(&trio);
+    cluster.terminate();
+    cluster.restart(&ALL);
+    line.expect_whole(&cluster);
 }
 
 #[test]
 fn a_member_keeps_what_it_had_before_a_snapshot_through_a_restart() {
-    let mut trio = Trio::of_nodes(NODES, &SMALL);
-    let mut line = Line::declare(&trio, 1, &QueueSpec::quorum("q"));
-    line.fill(&trio, 1, 50);
-    trio.expect_equal_members(std::iter::once(line.name.clone()));
-    trio.node(3).pause();
+    let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
+    let mut line = Line::declare(&cluster, 1, &QueueSpec::quorum("q"));
+    line.fill(&cluster, 1, 50);
+    cluster.expect_equal_members(std::iter::once(line.name.clone()));
+    cluster.node(3).pause();
     // What the first ones find of leaders may be out of date.
     while line.confirmed.len() < 2 * JOURNAL_OF_MESSAGES as usize {
-        line.fill(&trio, 1, 500);
+        line.fill(&cluster, 1, 500);
     }
-    trio.node(3).resume();
-    trio.expect_equal_members(std::iter::once(line.name.clone()));
-    kill_and_start(&mut trio, &[3]);
-    line.expect_whole(&trio);
+    cluster.node(3).resume();
+    cluster.expect_equal_members(std::iter::once(line.name.clone()));
+    kill_and_start(&mut cluster, &[3]);
+    line.expect_whole(&cluster);
 }
 
 #[test]
 fn a_purge_that_no_majority_has_heard_of_leaves_no_trace_on_the_disk_of_its_leader() {
-    let mut trio = Trio::of_nodes(NODES, &SMALL);
-    let mut line = Line::declare(&trio, 1, &QueueSpec::quorum("q"));
-    line.fill(&trio, 1, 2 * JOURNAL_OF_MESSAGES);
-    let leader = trio.leader("q", 1);
-    let mut other = Line::declare(&trio, leader, &QueueSpec::durable("other"));
-    let (purging, followers) = (trio.channel(leader), others(leader));
-    followers.iter().for_each(|node| trio.kill(*node));
+    let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
+    let mut line = Line::declare(&cluster, 1, &QueueSpec::quorum("q"));
+    line.fill(&cluster, 1, 2 * JOURNAL_OF_MESSAGES);
+    let leader = cluster.leader("q", 1);
+    let mut other = Line::declare(&cluster, leader, &QueueSpec::durable("other"));
+    let (purging, followers) = (cluster.channel(leader), others(leader));
+    followers.iter().for_each(|node| cluster.kill(*node));
     let answer = purging
         .connection()
         .try_call(1, &queue_purge("q"), Duration::from_secs(1));
     assert!(answer.is_none(), "{answer:?}");
     // The files before the purge are flushed.
-    other.fill(&trio, leader, JOURNAL_OF_MESSAGES / 2);
-    trio.kill(leader);
-    trio.restart(&followers);
-    line.fill(&trio, followers[0], 1);
-    trio.restart(&[leader]);
-    line.expect_whole(&trio);
+    other.fill(&cluster, leader, JOURNAL_OF_MESSAGES / 2);
+    cluster.kill(leader);
+    cluster.restart(&followers);
+    line.fill(&cluster, followers[0], 1);
+    cluster.restart(&[leader]);
+    line.expect_whole(&cluster);
 }
 
 /// No file can go before its entries are applied, which takes an election, whose votes take a file.
 #[test]
 fn nodes_that_start_with_full_journals_elect_a_leader() {
-    let mut trio = Trio::of_nodes(NODES, &[SMALL[0], "storage.journal_cap=2MiB"]);
-    let mut line = Line::declare(&trio, 1, &QueueSpec::quorum("q"));
+    let mut cluster = TestCluster::of_nodes(NODES, &[SMALL[0], "storage.journal_cap=2MiB"]);
+    let mut line = Line::declare(&cluster, 1, &QueueSpec::quorum("q"));
     for _ in 0..2 {
-        line.fill(&trio, 1, 100);
-        kill_and_start(&mut trio, &ALL);
+        line.fill(&cluster, 1, 100);
+        kill_and_start(&mut cluster, &ALL);
     }
-    line.fill(&trio, 1, JOURNAL_OF_MESSAGES);
-    line.expect_whole(&trio);
+    line.fill(&cluster, 1, JOURNAL_OF_MESSAGES);
+    line.expect_whole(&cluster);
 }
 
 #[test]
 fn a_member_that_was_removed_while_it_was_away_serves_other_queues_and_can_come_back() {
-    let mut trio = Trio::of_nodes(NODES, &SMALL);
-    let mut left = Line::declare(&trio, 1, &QueueSpec::quorum("left"));
-    let mut other = Line::declare(&trio, 1, &QueueSpec::quorum("other"));
-    trio.expect_voters(["left", "other"].map(String::from).into_iter());
-    left.fill(&trio, 1, 50);
-    trio.expect_equal_members(std::iter::once(left.name.clone()));
-    trio.kill(3);
-    left.fill(&trio, 1, 50);
-    let (http, third) = (trio.http(1), json!({"node": name_of(3)}));
+    let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
+    let mut left = Line::declare(&cluster, 1, &QueueSpec::quorum("left"));
+    let mut other = Line::declare(&cluster, 1, &QueueSpec::quorum("other"));
+    cluster.expect_voters(["left", "other"].map(String::from).into_iter());
+    left.fill(&cluster, 1, 50);
+    cluster.expect_equal_members(std::iter::once(left.name.clone()));
+    cluster.kill(3);
+    left.fill(&cluster, 1, 50);
+    let (http, third) = (cluster.http(1), json!({"node": name_of(3)}));
     let replicas = "/api/queues/quorum/%2F/left/replicas";
     expect_soon("members", &2, || {
         http.send("DELETE", &format!("{replicas}/delete"), Some(&third));
         members(&http, "left").len()
     });
-    trio.restart(&[3]);
+    cluster.restart(&[3]);
     for _ in 0..3 {
-        other.fill(&trio, 3, JOURNAL_OF_MESSAGES);
+        other.fill(&cluster, 3, JOURNAL_OF_MESSAGES);
     }
-    other.expect_whole(&trio);
+    other.expect_whole(&cluster);
 
     http.ok("POST", &format!("{replicas}/add"), Some(&third));
-    trio.expect_voters(std::iter::once(left.name.clone()));
-    kill_and_start(&mut trio, &[3]);
-    left.expect_whole(&trio);
+    cluster.expect_voters(std::iter::once(left.name.clone()));
+    kill_and_start(&mut cluster, &[3]);
+    left.expect_whole(&cluster);
 }
 
 #[test]
 fn a_member_is_removed_under_load_and_added_again_by_the_same_leader() {
-    let trio = Trio::of_nodes(NODES, &SMALL);
-    let mut left = Line::declare(&trio, 1, &QueueSpec::quorum("left"));
-    let mut other = Line::declare(&trio, 1, &QueueSpec::quorum("other"));
-    trio.expect_voters(["left", "other"].map(String::from).into_iter());
-    let leader = trio.leader("left", 1);
+    let cluster = TestCluster::of_nodes(NODES, &SMALL);
+    let mut left = Line::declare(&cluster, 1, &QueueSpec::quorum("left"));
+    let mut other = Line::declare(&cluster, 1, &QueueSpec::quorum("other"));
+    cluster.expect_voters(["left", "other"].map(String::from).into_iter());
+    let leader = cluster.leader("left", 1);
     let follower = leader % NODES + 1;
-    let (http, member) = (trio.http(leader), json!({"node": name_of(follower)}));
+    let (http, member) = (cluster.http(leader), json!({"node": name_of(follower)}));
     let replicas = "/api/queues/quorum/%2F/left/replicas";
     std::thread::scope(|scope| {
         let removing = scope.spawn(|| {
@@ -208,15 +208,15 @@ fn a_member_is_removed_under_load_and_added_again_by_the_same_leader() {
             expect_soon("members", &2, || members(&http, "left").len());
         });
         while !removing.is_finished() {
-            left.fill(&trio, leader, 100);
+            left.fill(&cluster, leader, 100);
         }
     });
     for _ in 0..3 {
-        other.fill(&trio, follower, JOURNAL_OF_MESSAGES);
+        other.fill(&cluster, follower, JOURNAL_OF_MESSAGES);
     }
     http.ok("POST", &format!("{replicas}/add"), Some(&member));
-    trio.expect_voters(std::iter::once(left.name.clone()));
-    left.expect_whole(&trio);
+    cluster.expect_voters(std::iter::once(left.name.clone()));
+    left.expect_whole(&cluster);
 }
 
 #[test]
@@ -225,32 +225,34 @@ fn members_are_killed_at_random_while_backlogs_grow_and_shrink() {
     let seed = seed.map_or_else(rand::random, |seed| seed.parse().expect("A number."));
     say(&format!("small journals: SLUICEMQ_TEST_SEED={seed}"));
     let mut dice = SmallRng::seed_from_u64(seed);
-    let mut trio = Trio::of_nodes(NODES, &SMALL);
+    let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
 
-    let mut lines = vec![Line::declare(&trio, 1, &paging("paging"))];
+    let mut lines = vec![Line::declare(&cluster, 1, &paging("paging"))];
     for round in 0..3 * turns() {
         let away = dice.random_range(1..=NODES);
         let there = away % NODES + 1;
         let any = dice.random_range(0..lines.len());
-        let pouring = trio.channel(away);
+        let pouring = cluster.channel(away);
         lines[any].pour(&pouring, 500);
-        trio.kill(away);
+        cluster.kill(away);
         lines.push(Line::declare(
-            &trio,
+            &cluster,
             there,
             &QueueSpec::quorum(&format!("q{round}")),
         ));
         for any in [0, any, lines.len() - 1] {
             let line = &mut lines[any];
-            line.fill(&trio, there, dice.random_range(1..JOURNAL_OF_MESSAGES));
-            line.take(&trio, there, dice.random_range(0..=line.confirmed.len()));
+            line.fill(&cluster, there, dice.random_range(1..JOURNAL_OF_MESSAGES));
+            line.take(&cluster, there, dice.random_range(0..=line.confirmed.len()));
         }
-        trio.restart(&[away]);
+        cluster.restart(&[away]);
         // While it catches up.
-        lines[any].fill(&trio, there, dice.random_range(1..500));
+        lines[any].fill(&cluster, there, dice.random_range(1..500));
         let victims = [&[away][..], &[there], &ALL];
-        kill_and_start(&mut trio, victims[dice.random_range(0..victims.len())]);
+        kill_and_start(&mut cluster, victims[dice.random_range(0..victims.len())]);
     }
     // A member's messages are seen only when it leads, but its count tells.
-    lines.into_iter().for_each(|line| line.expect_whole(&trio));
+    lines
+        .into_iter()
+        .for_each(|line| line.expect_whole(&cluster));
 }

@@ -2,7 +2,7 @@
 
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_soon};
 
-use crate::local_cluster::{NODES, SMALL, Trio, others};
+use crate::local_cluster::{NODES, SMALL, TestCluster, others};
 
 const QUEUE: &str = "q";
 const BODY_BYTES: usize = 20_000;
@@ -24,65 +24,65 @@ fn fill(channel: &Channel, count: usize) {
     }
 }
 
-fn confirming(trio: &Trio, node: u64) -> Channel {
-    let channel = trio.channel(node);
+fn confirming(cluster: &TestCluster, node: u64) -> Channel {
+    let channel = cluster.channel(node);
     channel.confirm_select();
     channel
 }
 
 #[test]
 fn an_empty_member_catches_up_while_messages_arrive_and_leave() {
-    let mut trio = Trio::of_nodes(NODES, &SMALL);
-    let channel = confirming(&trio, 1);
+    let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
+    let channel = confirming(&cluster, 1);
     channel.declare(&QueueSpec::quorum(QUEUE).argument("x-max-length", BACKLOG as i32));
-    trio.expect_voters(names());
-    trio.lose_disk(3);
+    cluster.expect_voters(names());
+    cluster.lose_disk(3);
     fill(&channel, BACKLOG);
     std::thread::scope(|scope| {
         let catching_up = scope.spawn(|| {
-            trio.restart(&[3]);
-            trio.expect_voters(names());
+            cluster.restart(&[3]);
+            cluster.expect_voters(names());
         });
         while !catching_up.is_finished() {
             fill(&channel, 1);
         }
     });
-    trio.expect_equal_members(names());
+    cluster.expect_equal_members(names());
 }
 
 /// A receiver that lacked the messages would not log their removal when it leads, and the other
 /// member would deliver them again whenever it leads next.
 #[test]
 fn members_agree_on_uncommitted_acks_if_the_leader_dies_during_a_snapshot() {
-    let mut trio = Trio::of_nodes(NODES, &[SMALL[0], SMALL[1], "log.level=info"]);
-    trio.channel(1).declare(&QueueSpec::quorum(QUEUE));
-    trio.expect_voters(names());
-    trio.expect_led(names());
-    let leader = trio.leader(QUEUE, 1);
+    let mut cluster = TestCluster::of_nodes(NODES, &[SMALL[0], SMALL[1], "log.level=info"]);
+    cluster.channel(1).declare(&QueueSpec::quorum(QUEUE));
+    cluster.expect_voters(names());
+    cluster.expect_led(names());
+    let leader = cluster.leader(QUEUE, 1);
     let [receiver, other] = others(leader);
-    trio.node(receiver).pause();
-    trio.expect_missed(leader);
-    fill(&confirming(&trio, leader), BACKLOG);
+    cluster.node(receiver).pause();
+    cluster.expect_missed(leader);
+    fill(&confirming(&cluster, leader), BACKLOG);
 
-    let consumer = trio.channel(leader);
+    let consumer = cluster.channel(leader);
     consumer.prefetch(20);
     consumer.consume(&ConsumerSpec::of(QUEUE));
     let deliveries = consumer.expect_deliveries(20);
     // The leader takes the acks while its lease lasts, and has no majority to commit them.
-    trio.kill(other);
+    cluster.kill(other);
     deliveries
         .iter()
         .for_each(|delivery| consumer.ack(delivery));
-    trio.node(receiver).resume();
+    cluster.node(receiver).resume();
     expect_soon("the queue's snapshot is being installed", &true, || {
-        let log = trio.node(receiver).stderr_tail();
+        let log = cluster.node(receiver).stderr_tail();
         log.lines()
             .any(|line| line.contains("installing a snapshot") && !line.contains("chunks=1 "))
     });
-    trio.kill(leader);
+    cluster.kill(leader);
 
-    trio.restart(&[other]);
-    fill(&confirming(&trio, other), 1);
-    trio.restart(&[leader]);
-    trio.expect_equal_members(names());
+    cluster.restart(&[other]);
+    fill(&confirming(&cluster, other), 1);
+    cluster.restart(&[leader]);
+    cluster.expect_equal_members(names());
 }

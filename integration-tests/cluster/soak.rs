@@ -1,4 +1,4 @@
-//! `sluicemq-perf soak` beside a scene's own clients: a second judge, with an oracle that shares nothing with
+//! `sluicemq-perf soak` beside a scenario's own clients: a second judge, with an oracle that shares nothing with
 //! `invariants`, and with clients that return messages and drop their connections. Must not know what happens to the cluster.
 
 use std::io::{self, BufRead, BufReader};
@@ -9,7 +9,7 @@ use std::thread;
 use integration_tests::programs;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Light, and longer than any scene. `--idle` is the time that the cluster has to come right.
+/// Light, and longer than any scenario. `--idle` is the time that the cluster has to come right.
 const LOAD: &str = "soak --time 86400 --queues 2 --rate 50 --idle 60 --keep";
 
 pub(crate) struct Soak(Child);

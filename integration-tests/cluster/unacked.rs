@@ -5,26 +5,29 @@ use std::time::Duration;
 use integration_tests::request::channel_close;
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
 
-use crate::local_cluster::{Trio, others};
+use crate::local_cluster::{TestCluster, others};
 
 /// The leader of a new queue `q`, and a consumer of it on another node.
-fn consume(trio: &Trio, spec: &QueueSpec) -> (u64, Channel) {
-    trio.channel(1).declare(spec);
-    let leader = trio.leader("q", 1);
-    let consumer = trio.channel(others(leader)[0]);
+fn consume(cluster: &TestCluster, spec: &QueueSpec) -> (u64, Channel) {
+    cluster.channel(1).declare(spec);
+    let leader = cluster.leader("q", 1);
+    let consumer = cluster.channel(others(leader)[0]);
     consumer.consume(&ConsumerSpec::of("q"));
     (leader, consumer)
 }
 
 #[test]
 fn a_length_limit_does_not_count_it() {
-    let mut trio = Trio::start();
-    let (leader, consumer) = consume(&trio, &QueueSpec::quorum("q").argument("x-max-length", 3));
+    let mut cluster = TestCluster::start();
+    let (leader, consumer) = consume(
+        &cluster,
+        &QueueSpec::quorum("q").argument("x-max-length", 3),
+    );
     consumer.put_all("q", (0..20).map(|number| number.to_string()));
     let held = consumer.expect_deliveries(20);
-    let publishers = others(leader).map(|node| trio.channel(node));
-    trio.kill(leader);
-    trio.expect_missed(others(leader)[0]);
+    let publishers = others(leader).map(|node| cluster.channel(node));
+    cluster.kill(leader);
+    cluster.expect_missed(others(leader)[0]);
     // They wait for the next leader, and are the first that it hears of.
     publishers
         .iter()
@@ -36,15 +39,15 @@ fn a_length_limit_does_not_count_it() {
 
 #[test]
 fn a_delay_that_has_passed_does_not_give_it_to_another() {
-    let mut trio = Trio::start();
+    let mut cluster = TestCluster::start();
     let spec = QueueSpec::quorum("q")
         .argument("x-delayed-retry-type", "all")
         .argument("x-delayed-retry-min", 200);
-    let (leader, consumer) = consume(&trio, &spec);
+    let (leader, consumer) = consume(&cluster, &spec);
     consumer.put("q", "first");
     consumer.requeue(&consumer.expect_delivery());
     consumer.expect_delivery();
-    trio.kill(leader);
+    cluster.kill(leader);
     consumer.expect_consumers("q", 1);
     consumer.expect_no_delivery();
     consumer.put("q", "second");
@@ -54,19 +57,19 @@ fn a_delay_that_has_passed_does_not_give_it_to_another() {
 #[test]
 fn what_a_leader_without_a_majority_handed_out_is_redelivered_and_the_rest_of_the_backlog_is_not() {
     const MESSAGES: usize = 1_000;
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
-    let leader = trio.leader("q", 1);
-    let channel = trio.channel(leader);
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = cluster.leader("q", 1);
+    let channel = cluster.channel(leader);
     channel.prefetch(1);
     channel.consume(&ConsumerSpec::of("q"));
     (0..MESSAGES).for_each(|number| channel.put_all("q", [number.to_string()]));
-    others(leader).iter().for_each(|node| trio.kill(*node));
+    others(leader).iter().for_each(|node| cluster.kill(*node));
     let taken = std::iter::from_fn(|| channel.delivery_within(Duration::from_millis(300)));
     let taken = taken.inspect(|delivery| channel.ack(delivery)).count();
-    trio.kill(leader);
-    trio.restart(&others(leader));
-    let next = trio.channel(others(leader)[0]);
+    cluster.kill(leader);
+    cluster.restart(&others(leader));
+    let next = cluster.channel(others(leader)[0]);
     next.consume(&ConsumerSpec::of("q"));
     let again = next.expect_deliveries(MESSAGES);
     let marked = again
@@ -81,21 +84,21 @@ fn what_a_leader_without_a_majority_handed_out_is_redelivered_and_the_rest_of_th
 
 #[test]
 fn what_was_acknowledged_before_a_channel_of_a_follower_closed_outlives_all_nodes() {
-    let mut trio = Trio::start();
-    let (leader, consumer) = consume(&trio, &QueueSpec::quorum("q"));
+    let mut cluster = TestCluster::start();
+    let (leader, consumer) = consume(&cluster, &QueueSpec::quorum("q"));
     consumer.put("q", "m");
     consumer.ack(&consumer.expect_delivery());
     consumer.close();
-    trio.kill(leader);
-    others(leader).iter().for_each(|node| trio.kill(*node));
-    trio.restart(&[1, 2, 3]);
-    assert_eq!(trio.channel(1).ready("q"), 0);
+    cluster.kill(leader);
+    others(leader).iter().for_each(|node| cluster.kill(*node));
+    cluster.restart(&[1, 2, 3]);
+    assert_eq!(cluster.channel(1).ready("q"), 0);
 }
 
 /// Two of four nodes are no majority for the metadata, while the only member of a group elects itself.
 #[test]
 fn an_ack_counts_though_the_leader_is_back_before_it_knows_the_queue() {
-    let mut nodes = Trio::of_nodes(4, &[]);
+    let mut nodes = TestCluster::of_nodes(4, &[]);
     let spec = QueueSpec::quorum("q").argument("x-quorum-initial-group-size", 1);
     let (leader, consumer) = consume(&nodes, &spec);
     let staying = others(leader)[0];
@@ -112,11 +115,11 @@ fn an_ack_counts_though_the_leader_is_back_before_it_knows_the_queue() {
 
 #[test]
 fn an_ack_counts_though_the_leader_has_given_the_message_to_another_meanwhile() {
-    let trio = Trio::start();
-    let (leader, consumer) = consume(&trio, &QueueSpec::quorum("q"));
+    let cluster = TestCluster::start();
+    let (leader, consumer) = consume(&cluster, &QueueSpec::quorum("q"));
     consumer.put_all("q", ["m"]);
     let held = consumer.expect_delivery();
-    let (away, other) = (trio.node(others(leader)[0]), trio.channel(leader));
+    let (away, other) = (cluster.node(others(leader)[0]), cluster.channel(leader));
     away.pause();
     other.consume(&ConsumerSpec::of("q"));
     assert!(other.expect_delivery().redelivered);
@@ -125,18 +128,18 @@ fn an_ack_counts_though_the_leader_has_given_the_message_to_another_meanwhile() 
     consumer.ack(&held);
     consumer.close();
     other.close();
-    assert_eq!(trio.channel(leader).take_all("q"), [""; 0]);
+    assert_eq!(cluster.channel(leader).take_all("q"), [""; 0]);
 }
 
 #[test]
 fn a_close_waits_for_its_acks_however_long_the_group_has_been_stalled() {
-    let mut trio = Trio::start();
-    trio.channel(1).declare(&QueueSpec::quorum("q"));
-    let leader = trio.leader("q", 1);
-    let [first, second] = [(); 2].map(|()| trio.channel(leader));
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    let leader = cluster.leader("q", 1);
+    let [first, second] = [(); 2].map(|()| cluster.channel(leader));
     first.put_all("q", ["a", "b"]);
     let held = [&first, &second].map(|channel| channel.get_soon("q"));
-    others(leader).iter().for_each(|node| trio.kill(*node));
+    others(leader).iter().for_each(|node| cluster.kill(*node));
     first.ack(&held[0]);
     first.close();
     second.ack(&held[1]);

@@ -6,11 +6,11 @@ use integration_tests::{QueueSpec, expect_soon};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::local_cluster::{NODES, Trio};
+use crate::local_cluster::{NODES, TestCluster};
 
 /// Returns a setting of the queue `q` and its origin, as a node computes them.
-fn setting(trio: &Trio, node: u64, key: &str) -> Value {
-    let answer = trio
+fn setting(cluster: &TestCluster, node: u64, key: &str) -> Value {
+    let answer = cluster
         .http(node)
         .ok("GET", "/api/queues/%2F/q/settings", None);
     let mut settings = answer["settings"].as_array().into_iter().flatten();
@@ -22,39 +22,40 @@ fn setting(trio: &Trio, node: u64, key: &str) -> Value {
 
 /// Starts a cluster with the quorum queue `q`, and waits until every node has switched to the rules
 /// of this release, which can happen after the nodes are ready. The directory has the policy file.
-pub(crate) fn start_with_current_rules() -> (TempDir, Trio) {
-    let folder = tempfile::tempdir().expect("There is a temporary directory.");
-    let file = folder.path().join("policies.yaml");
+pub(crate) fn start_with_current_rules() -> (TempDir, TestCluster) {
+    let dir = tempfile::tempdir().expect("There is a temporary directory.");
+    let file = dir.path().join("policies.yaml");
     let defaults = "vhosts:\n  /:\n    defaults: {max-length: 1, max-consumers: 4}\n";
     fs::write(&file, defaults).expect("It is writable.");
-    let trio = Trio::of_nodes(NODES, &[&format!("policies.path={}", file.display())]);
-    trio.channel(1)
+    let cluster = TestCluster::of_nodes(NODES, &[&format!("policies.path={}", file.display())]);
+    cluster
+        .channel(1)
         .declare(&QueueSpec::quorum("q").argument("x-max-length", 10));
     for node in 1..=NODES {
         expect_soon("the queue's own limit", &json!([10, "argument"]), || {
-            setting(&trio, node, "max-length")
+            setting(&cluster, node, "max-length")
         });
     }
-    (folder, trio)
+    (dir, cluster)
 }
 
 #[test]
 fn an_argument_overrides_a_vhost_default_on_every_node_and_after_a_kill() {
-    let (_folder, mut trio) = start_with_current_rules();
+    let (_dir, mut cluster) = start_with_current_rules();
     for node in 1..=NODES {
         assert_eq!(
-            setting(&trio, node, "max-consumers")[0],
+            setting(&cluster, node, "max-consumers")[0],
             4,
             "the file applies at once"
         );
     }
-    trio.expect_voters(["q".to_owned()].into_iter());
-    trio.channel(1).put_all("q", ["a", "b", "c"]);
-    trio.kill(3);
-    trio.kill(2);
-    trio.restart(&[2]);
-    assert_eq!(setting(&trio, 2, "max-length"), json!([10, "argument"]));
-    trio.channel(2).expect_ready("q", 3);
+    cluster.expect_voters(["q".to_owned()].into_iter());
+    cluster.channel(1).put_all("q", ["a", "b", "c"]);
+    cluster.kill(3);
+    cluster.kill(2);
+    cluster.restart(&[2]);
+    assert_eq!(setting(&cluster, 2, "max-length"), json!([10, "argument"]));
+    cluster.channel(2).expect_ready("q", 3);
     // Node 2 has not seen node 3 since its start. The log tells it that node 3 is upgraded.
-    trio.http(2).ok("PUT", "/api/queues/%2F/q/pause", None);
+    cluster.http(2).ok("PUT", "/api/queues/%2F/q/pause", None);
 }

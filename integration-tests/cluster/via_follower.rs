@@ -6,20 +6,20 @@ use integration_tests::wire::Method;
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
 use serde_json::json;
 
-use crate::local_cluster::{Trio, others};
+use crate::local_cluster::{TestCluster, others};
 
 /// A channel on the leader of a new queue, and one on a follower.
-fn at_both(trio: &Trio, queue: &str) -> (Channel, Channel) {
-    trio.channel(1).declare(&QueueSpec::quorum(queue));
-    let leader = trio.leader(queue, 1);
-    (trio.channel(leader), trio.channel(others(leader)[0]))
+fn at_both(cluster: &TestCluster, queue: &str) -> (Channel, Channel) {
+    cluster.channel(1).declare(&QueueSpec::quorum(queue));
+    let leader = cluster.leader(queue, 1);
+    (cluster.channel(leader), cluster.channel(others(leader)[0]))
 }
 
 #[test]
 fn what_is_on_the_link_when_a_consumer_is_cancelled_is_not_lost() {
     const MESSAGES: u64 = 5_000;
-    let trio = Trio::start();
-    let (leading, following) = at_both(&trio, "q");
+    let cluster = TestCluster::start();
+    let (leading, following) = at_both(&cluster, "q");
     leading.publish_at_once(&vec![
         Publication::to_queue("q", [0; 1_000]);
         MESSAGES as usize
@@ -32,10 +32,10 @@ fn what_is_on_the_link_when_a_consumer_is_cancelled_is_not_lost() {
 
 #[test]
 fn nothing_is_confirmed_into_a_queue_that_another_node_deletes_for_being_empty() {
-    let trio = Trio::start();
+    let cluster = TestCluster::start();
     for round in 0..30 {
         let queue = format!("q{round}");
-        let (leading, following) = (trio.channel(1), trio.channel(2));
+        let (leading, following) = (cluster.channel(1), cluster.channel(2));
         // It confirms faster than anything is committed.
         leading.declare(&QueueSpec::durable(&queue));
         leading.confirm_select();
@@ -47,7 +47,7 @@ fn nothing_is_confirmed_into_a_queue_that_another_node_deletes_for_being_empty()
         let deleted = following.connection().wait_within(
             1,
             &["queue.delete-ok"],
-            integration_tests::connection::PATIENCE,
+            integration_tests::connection::TIMEOUT,
         );
         if is_confirmed && deleted.is_ok() {
             leading.expect_return();
@@ -57,8 +57,8 @@ fn nothing_is_confirmed_into_a_queue_that_another_node_deletes_for_being_empty()
 
 #[test]
 fn the_tag_of_a_consumer_whose_queue_was_deleted_is_free_on_any_node() {
-    let trio = Trio::start();
-    let (leading, following) = at_both(&trio, "q");
+    let cluster = TestCluster::start();
+    let (leading, following) = at_both(&cluster, "q");
     for _ in 0..2 {
         leading.declare(&QueueSpec::quorum("q"));
         let tags =
@@ -70,13 +70,13 @@ fn the_tag_of_a_consumer_whose_queue_was_deleted_is_free_on_any_node() {
 
 #[test]
 fn an_ack_in_an_open_transaction_outlives_the_leader() {
-    let trio = Trio::start();
-    let (leading, following) = at_both(&trio, "q");
+    let cluster = TestCluster::start();
+    let (leading, following) = at_both(&cluster, "q");
     leading.put("q", "m");
     following.call(&Method::new("tx.select", vec![]));
     following.ack(&following.get_soon("q"));
     following.sync();
-    trio.move_leader("q", others(trio.leader("q", 1))[1], 1);
+    cluster.move_leader("q", others(cluster.leader("q", 1))[1], 1);
     assert!(leading.get("q").is_none());
     following.call(&Method::new("tx.commit", vec![]));
     following.close();
@@ -85,14 +85,14 @@ fn an_ack_in_an_open_transaction_outlives_the_leader() {
 
 #[test]
 fn messages_are_looked_at_and_moved_through_any_node() {
-    let trio = Trio::start();
-    let (leading, following) = at_both(&trio, "q");
+    let cluster = TestCluster::start();
+    let (leading, following) = at_both(&cluster, "q");
     leading.declare(&QueueSpec::durable("target"));
     leading.put_all("q", ["held", "a", "b"]);
     following.prefetch(1);
     following.consume(&ConsumerSpec::of("q").tag("worker"));
     following.expect_delivery();
-    let http = trio.http(others(trio.leader("q", 1))[1]);
+    let http = cluster.http(others(cluster.leader("q", 1))[1]);
     let report = http.ok(
         "POST",
         "/api/queues/%2F/q/move",

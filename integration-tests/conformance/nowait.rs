@@ -24,10 +24,10 @@ fn send_silently(channel: &Channel, method: Method) {
 // amqp: no-wait of every method that has it
 #[test]
 fn everything_takes_effect_without_an_answer() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let (queue, exchange) = (trial.queue("silent"), trial.exchange("silent"));
-        let source = trial.exchange("source");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let (queue, exchange) = (ctx.queue("silent"), ctx.exchange("silent"));
+        let source = ctx.exchange("source");
         send_silently(&channel, queue_declare(&QueueSpec::durable(&queue)));
         for name in [&exchange, &source] {
             let spec = ExchangeSpec::durable(name, "fanout");
@@ -58,7 +58,7 @@ fn everything_takes_effect_without_an_answer() {
         channel.connection().expect_quiet();
         let queue = channel.refused(&queue_declare(&QueueSpec::passive(&queue)));
         assert_eq!(queue.code, 404);
-        let other = trial.channel();
+        let other = ctx.channel();
         let exchange = ExchangeSpec::passive(&exchange, "fanout");
         assert_eq!(other.refused(&exchange_declare(&exchange)).code, 404);
     });
@@ -67,8 +67,8 @@ fn everything_takes_effect_without_an_answer() {
 // amqp: an error is told even without waiting.
 #[test]
 fn errors_are_told_without_waiting() {
-    conformance(|trial| {
-        let missing = trial.name("missing");
+    conformance(|ctx| {
+        let missing = ctx.name("missing");
         let bogus = ExchangeSpec::durable(&missing, "bogus");
         let cases = [
             (
@@ -82,7 +82,7 @@ fn errors_are_told_without_waiting() {
             (exchange_delete("amq.direct"), 403),
         ];
         for (method, code) in cases {
-            let channel = trial.channel();
+            let channel = ctx.channel();
             let name = method.name;
             send_silently(&channel, method);
             assert_eq!(channel.expect_close().code, code, "{name}");

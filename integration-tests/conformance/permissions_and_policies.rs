@@ -7,21 +7,25 @@ use integration_tests::request::{
 use integration_tests::wire::Argument;
 use integration_tests::{
     Channel, Close, ConsumerSpec, ExchangeSpec, Login, Method, Publication, QueueSpec, Table,
-    Trial, conformance, expect_soon,
+    TestContext, conformance, expect_soon,
 };
 use serde_json::{Value as Json, json};
 
 /// Runs a test with a user who may configure, write and read just what these patterns match.
-fn with_user(test: &str, rights: [&str; 3], body: impl Fn(&Trial, &str, &dyn Fn() -> Channel)) {
-    conformance(|trial| {
-        let Some(http) = trial.http(test) else {
+fn with_user(
+    test: &str,
+    rights: [&str; 3],
+    body: impl Fn(&TestContext, &str, &dyn Fn() -> Channel),
+) {
+    conformance(|ctx| {
+        let Some(http) = ctx.http(test) else {
             return;
         };
-        let user = trial.name("user");
+        let user = ctx.name("user");
         let [configure, write, read] = rights;
         http.add_user(&user, "secret", configure, write, read);
         let login = Login::of(&user, "secret");
-        body(trial, &user, &|| trial.connect_as(&login).channel(1));
+        body(ctx, &user, &|| ctx.connect_as(&login).channel(1));
         http.remove_user(&user);
     });
 }
@@ -38,20 +42,20 @@ fn declaring_and_deleting_need_configure() {
     with_user(
         "declaring_and_deleting_need_configure",
         ["^mine", "", ""],
-        |trial, user, channel| {
-            let name = trial.queue("other");
+        |ctx, user, channel| {
+            let name = ctx.queue("other");
             let of = format!("queue '{name}'");
             let close = channel().refused(&queue_declare(&QueueSpec::durable(&name)));
             assert_eq!(close, refusal("configure", &of, user, "queue.declare"));
             let close = channel().refused(&queue_delete(&name));
             assert_eq!(close, refusal("configure", &of, user, "queue.delete"));
-            let exchange = trial.exchange("other");
+            let exchange = ctx.exchange("other");
             let close = channel().refused(&exchange_declare(&ExchangeSpec::durable(
                 &exchange, "fanout",
             )));
             let of = format!("exchange '{exchange}'");
             assert_eq!(close, refusal("configure", &of, user, "exchange.declare"));
-            let mine = trial.queue("mine");
+            let mine = ctx.queue("mine");
             channel().declare(&QueueSpec::durable(&mine));
         },
     );
@@ -80,9 +84,9 @@ fn getting_needs_read() {
     with_user(
         "getting_needs_read",
         ["", "", "^mine"],
-        |trial, user, channel| {
-            let name = trial.queue("other");
-            trial.channel().declare(&QueueSpec::durable(&name));
+        |ctx, user, channel| {
+            let name = ctx.queue("other");
+            ctx.channel().declare(&QueueSpec::durable(&name));
             let close = channel().refused(&basic_get(&name, false));
             assert_eq!(
                 close,
@@ -99,10 +103,10 @@ fn binding_needs_write_on_the_queue_and_read_on_the_exchange() {
     with_user(
         test,
         ["", "^mine", "^amq\\.topic$"],
-        |trial, user, channel| {
-            let (mine, other) = (trial.queue("mine"), trial.queue("other"));
+        |ctx, user, channel| {
+            let (mine, other) = (ctx.queue("mine"), ctx.queue("other"));
             for name in [&mine, &other] {
-                trial.channel().declare(&QueueSpec::durable(name));
+                ctx.channel().declare(&QueueSpec::durable(name));
             }
             let bind =
                 |queue: &str, exchange: &str| queue_bind(queue, exchange, "k", &Table::default());
@@ -125,10 +129,10 @@ fn binding_needs_write_on_the_queue_and_read_on_the_exchange() {
 #[test]
 fn what_is_missing_is_refused_like_what_is_forbidden() {
     let test = "what_is_missing_is_refused_like_what_is_forbidden";
-    with_user(test, ["", "", "^mine"], |trial, _, channel| {
+    with_user(test, ["", "", "^mine"], |ctx, _, channel| {
         assert_eq!(
             channel()
-                .refused(&basic_get(&trial.name("missing"), false))
+                .refused(&basic_get(&ctx.name("missing"), false))
                 .code,
             403
         );
@@ -139,15 +143,15 @@ fn what_is_missing_is_refused_like_what_is_forbidden() {
 #[test]
 fn declaring_what_is_there_needs_configure_only() {
     let test = "declaring_what_is_there_needs_configure_only";
-    with_user(test, ["^mine", "", ""], |trial, _, channel| {
-        let queue = QueueSpec::durable(&trial.queue("mine"))
-            .argument("x-dead-letter-exchange", "amq.fanout");
-        let exchange = ExchangeSpec::durable(&trial.exchange("mine"), "fanout")
+    with_user(test, ["^mine", "", ""], |ctx, _, channel| {
+        let queue =
+            QueueSpec::durable(&ctx.queue("mine")).argument("x-dead-letter-exchange", "amq.fanout");
+        let exchange = ExchangeSpec::durable(&ctx.exchange("mine"), "fanout")
             .argument("alternate-exchange", "amq.fanout");
         assert_eq!(channel().refused(&queue_declare(&queue)).code, 403);
         assert_eq!(channel().refused(&exchange_declare(&exchange)).code, 403);
-        trial.channel().declare(&queue);
-        trial.channel().declare_exchange(&exchange);
+        ctx.channel().declare(&queue);
+        ctx.channel().declare_exchange(&exchange);
         channel().declare(&queue);
         channel().declare_exchange(&exchange);
     });
@@ -156,13 +160,13 @@ fn declaring_what_is_there_needs_configure_only() {
 // rabbitmq: a policy limits a queue that is there already, and the limit goes with it.
 #[test]
 fn a_policy_limits_a_queue_as_long_as_it_is_there() {
-    conformance(|trial| {
-        let Some(http) = trial.http("a_policy_limits_a_queue_as_long_as_it_is_there") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("a_policy_limits_a_queue_as_long_as_it_is_there") else {
             return;
         };
         for kind in ["classic", "quorum"] {
-            let channel = trial.channel();
-            let queue = trial.queue(kind);
+            let channel = ctx.channel();
+            let queue = ctx.queue(kind);
             channel.declare(&QueueSpec::durable(&queue).argument("x-queue-type", kind));
             channel.put_all(&queue, ["a", "b", "c"]);
             http.add_policy(&queue, &json!({"max-length": 1}));
@@ -177,13 +181,13 @@ fn a_policy_limits_a_queue_as_long_as_it_is_there() {
 // rabbitmq: of a policy and an argument the smaller limit counts.
 #[test]
 fn the_smaller_of_policy_and_argument_counts() {
-    conformance(|trial| {
-        let Some(http) = trial.http("the_smaller_of_policy_and_argument_counts") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("the_smaller_of_policy_and_argument_counts") else {
             return;
         };
         for (argument, policy) in [(1, 5), (5, 1)] {
-            let channel = trial.channel();
-            let queue = trial.queue("smaller");
+            let channel = ctx.channel();
+            let queue = ctx.queue("smaller");
             http.add_policy(&queue, &json!({"max-length": policy}));
             channel.declare(&QueueSpec::durable(&queue).argument("x-max-length", argument));
             channel.put_all(&queue, ["a", "b"]);
@@ -208,9 +212,9 @@ fn a_consumer_without_read_is_cancelled_by_update_secret() {
     with_user(
         "a_consumer_without_read_is_cancelled_by_update_secret",
         ["", "", ".*"],
-        |trial, user, channel| {
-            let queue = trial.queue("readable");
-            trial.channel().declare(&QueueSpec::durable(&queue));
+        |ctx, user, channel| {
+            let queue = ctx.queue("readable");
+            ctx.channel().declare(&QueueSpec::durable(&queue));
             let channel = channel();
             let tag = channel.consume(&ConsumerSpec::of(&queue));
             channel.connection().send(0, &update_secret());
@@ -218,7 +222,7 @@ fn a_consumer_without_read_is_cancelled_by_update_secret() {
                 .connection()
                 .wait_for(0, &["connection.update-secret-ok"]);
             channel.expect_no_delivery();
-            let Some(http) = trial.http("the rights were set over HTTP before") else {
+            let Some(http) = ctx.http("the rights were set over HTTP before") else {
                 return;
             };
             http.add_user(user, "secret", "", "", "^none$");
@@ -240,14 +244,13 @@ fn put_policy(http: Http, kind: &str, name: &str, queue: &str, priority: i32, de
 // rabbitmq: one policy, the whole of it, by priority
 #[test]
 fn of_two_policies_the_one_of_higher_priority_counts_whole() {
-    conformance(|trial| {
-        let Some(http) = trial.http("of_two_policies_the_one_of_higher_priority_counts_whole")
-        else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("of_two_policies_the_one_of_higher_priority_counts_whole") else {
             return;
         };
-        let channel = trial.channel();
-        let queue = trial.queue("chosen");
-        let (low, high) = (trial.name("low"), trial.name("high"));
+        let channel = ctx.channel();
+        let queue = ctx.queue("chosen");
+        let (low, high) = (ctx.name("low"), ctx.name("high"));
         let rejecting = json!({"max-length": 3, "overflow": "reject-publish"});
         put_policy(http, "policies", &low, &queue, 1, &rejecting);
         put_policy(
@@ -277,14 +280,14 @@ fn of_two_policies_the_one_of_higher_priority_counts_whole() {
 // rabbitmq: operator policies
 #[test]
 fn of_a_policy_and_an_operators_the_smaller_limit_counts() {
-    conformance(|trial| {
-        let Some(http) = trial.http("of_a_policy_and_an_operators_the_smaller_limit_counts") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("of_a_policy_and_an_operators_the_smaller_limit_counts") else {
             return;
         };
         for (policy, operators) in [(1, 5), (5, 1)] {
-            let channel = trial.channel();
-            let queue = trial.queue("operated");
-            let name = trial.name("limit");
+            let channel = ctx.channel();
+            let queue = ctx.queue("operated");
+            let name = ctx.name("limit");
             let limit = |limit: i32| json!({"max-length": limit});
             put_policy(http, "policies", &name, &queue, 0, &limit(policy));
             put_policy(
@@ -318,9 +321,9 @@ fn a_passive_declare_needs_any_right() {
         with_user(
             "a_passive_declare_needs_any_right",
             rights,
-            |trial, _, channel| {
-                let queue = trial.queue("seen");
-                trial.channel().declare(&QueueSpec::durable(&queue));
+            |ctx, _, channel| {
+                let queue = ctx.queue("seen");
+                ctx.channel().declare(&QueueSpec::durable(&queue));
                 let method = queue_declare(&QueueSpec::passive(&queue));
                 let permitted = rights.iter().any(|right| !right.is_empty());
                 if permitted {

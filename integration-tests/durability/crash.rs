@@ -127,7 +127,7 @@ fn complain(broker: &BrokerProcess, when: &str, wrong: &[String]) {
         .collect::<Vec<_>>()
         .join("\n");
     panic!(
-        "{when}: {} promises were broken:\n{shown}\nThe broker's last words:\n{}",
+        "{when}: {} promises were broken:\n{shown}\nThe end of the broker's log:\n{}",
         wrong.len(),
         broker.stderr_tail()
     );

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::net::TcpStream;
 
 use integration_tests::broker_process::is_clean_exit;
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::{
     BrokerProcess, Channel, Connection, Publication, QueueSpec, expect_soon, own_broker,
 };
@@ -51,7 +51,7 @@ fn connections_cannot_take_the_descriptors_that_the_storage_needs() {
         let idle_http: Vec<_> = http.repeat(60).into_iter().map(connect).collect();
         let mut idle: Vec<_> = (0..300).map(|_| connect(broker.address())).collect();
         let last = idle.last_mut().unwrap();
-        last.set_read_timeout(Some(PATIENCE)).unwrap();
+        last.set_read_timeout(Some(TIMEOUT)).unwrap();
         assert_eq!(last.read(&mut [0]).unwrap(), 0, "closed by the broker");
         publish_confirmed(&channel);
         drop((idle, idle_http, channel));

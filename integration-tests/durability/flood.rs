@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use integration_tests::connection::{PATIENCE, publish_octets};
+use integration_tests::connection::{TIMEOUT, encode_publish};
 use integration_tests::request::basic_ack;
 use integration_tests::wire::frame::{ENVELOPE_BYTES, METHOD, frame};
 use integration_tests::{
@@ -39,7 +39,7 @@ pub(crate) struct Scanner {
 impl Scanner {
     pub(crate) fn new(stream: TcpStream) -> Scanner {
         stream
-            .set_read_timeout(Some(PATIENCE))
+            .set_read_timeout(Some(TIMEOUT))
             .expect("A positive time is a valid one.");
         Scanner {
             stream,
@@ -91,7 +91,7 @@ pub(crate) fn publish(address: SocketAddr, queue: &str, messages: u64) {
     let connection = Connection::open(address);
     connection.channel(1).confirm_select();
     let publication = Publication::to_queue(queue, [7; 16]).with(Properties::persistent());
-    let one = publish_octets(1, &publication, connection.frame_max());
+    let one = encode_publish(1, &publication, connection.frame_max());
     let batch = one.repeat(usize::try_from(BATCH).expect("A batch is small."));
     let mut writing = connection.into_stream();
     let reading = writing.try_clone().expect("A socket can be cloned.");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use integration_tests::connection::{Incoming, PATIENCE, publish_octets};
+use integration_tests::connection::{Incoming, TIMEOUT, encode_publish};
 use integration_tests::request::{basic_ack, basic_nack, basic_reject};
 use integration_tests::{Connection, ConsumerSpec, Properties, Publication};
 use rand::RngExt;
@@ -104,7 +104,7 @@ impl Publisher {
                 // Confirm numbers count from 1, ours from 0.
                 open.insert(self.next);
             }
-            if self.connection.try_send_octets(&octets).is_err() {
+            if self.connection.try_send_bytes(&octets).is_err() {
                 return self.finish(seen, &mut open);
             }
             if !self.take_confirms(TURN, &mut open, &mut seen) {
@@ -128,7 +128,7 @@ impl Publisher {
         let publication = Publication::to_queue(&self.queue, body_of(id, random)).with(properties);
         seen.published.push((id, transient));
         self.next += 1;
-        publish_octets(1, &publication, self.connection.frame_max())
+        encode_publish(1, &publication, self.connection.frame_max())
     }
 
     /// Takes the confirms that came before the socket ended.
@@ -251,7 +251,7 @@ pub(super) fn drain(
     let mut found = Vec::new();
     let mut acked = Vec::new();
     for n in 0..ready {
-        let Some(delivery) = channel.delivery_within(PATIENCE) else {
+        let Some(delivery) = channel.delivery_within(TIMEOUT) else {
             let left = Connection::open(address).channel(1).ready(queue);
             panic!("{queue} had {ready} messages ready; only {n} came, and {left} are ready now");
         };

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use integration_tests::connection::{PATIENCE, publish_octets};
+use integration_tests::connection::{TIMEOUT, encode_publish};
 use integration_tests::http::Http;
 use integration_tests::ports::free_addresses;
 use integration_tests::request::confirm_select;
@@ -107,16 +107,16 @@ impl Load {
         address: SocketAddr,
         confirmed: &mpsc::Sender<u64>,
     ) -> Option<()> {
-        let connection = Connection::try_open(address, PATIENCE)?;
-        connection.try_call(1, &confirm_select(), PATIENCE)?;
+        let connection = Connection::try_open(address, TIMEOUT)?;
+        connection.try_call(1, &confirm_select(), TIMEOUT)?;
         while !self.is_stopped.load(Ordering::SeqCst) {
             let number = self.next.fetch_add(1, Ordering::SeqCst);
             let message =
                 Publication::new("events", QUEUES[number as usize % 2], number.to_string());
             let message = message.with(Properties::persistent());
-            let octets = publish_octets(1, &message, connection.frame_max());
-            connection.try_send_octets(&octets).ok()?;
-            connection.wait_within(1, &["basic.ack"], PATIENCE).ok()?;
+            let octets = encode_publish(1, &message, connection.frame_max());
+            connection.try_send_bytes(&octets).ok()?;
+            connection.wait_within(1, &["basic.ack"], TIMEOUT).ok()?;
             if confirmed.send(number).is_err() {
                 // The test has failed.
                 self.is_stopped.store(true, Ordering::SeqCst);

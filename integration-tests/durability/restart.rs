@@ -35,7 +35,7 @@ fn exists(channel: &Channel, method: &Method) -> bool {
     let asking = channel.connection().channel(99);
     asking.send(method);
     let answer = format!("{}-ok", method.name);
-    let patience = integration_tests::connection::PATIENCE;
+    let patience = integration_tests::connection::TIMEOUT;
     let came = channel.connection().wait_within(99, &[&answer], patience);
     if came.is_ok() {
         asking.close();

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use integration_tests::broker_process::is_clean_exit;
-use integration_tests::connection::{Incoming, PATIENCE};
+use integration_tests::connection::{Incoming, TIMEOUT};
 use integration_tests::{
     BrokerProcess, Close, Connection, ConsumerSpec, Properties, Publication, QueueSpec, own_broker,
 };
@@ -81,17 +81,17 @@ fn a_publisher_in_flight_keeps_what_was_confirmed() {
                 if sent < PUBLISHES {
                     let publication = Publication::to_queue("flight", sent.to_string());
                     let publication = publication.with(Properties::persistent());
-                    let octets = integration_tests::connection::publish_octets(
+                    let octets = integration_tests::connection::encode_publish(
                         1,
                         &publication,
                         connection.frame_max(),
                     );
-                    sent += u64::from(connection.try_send_octets(&octets).is_ok());
+                    sent += u64::from(connection.try_send_bytes(&octets).is_ok());
                 }
                 let limit = if sent < PUBLISHES {
                     std::time::Duration::ZERO
                 } else {
-                    PATIENCE
+                    TIMEOUT
                 };
                 match connection.receive(limit) {
                     None if limit.is_zero() => {}

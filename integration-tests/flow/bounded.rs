@@ -4,7 +4,7 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use integration_tests::connection::publish_octets;
+use integration_tests::connection::encode_publish;
 use integration_tests::{
     BrokerProcess, Connection, ConsumerSpec, Publication, QueueSpec, own_broker,
 };
@@ -27,7 +27,7 @@ fn flood(connection: Connection, confirm: bool) -> u64 {
     if confirm {
         channel.confirm_select();
     }
-    let octets = publish_octets(
+    let octets = encode_publish(
         1,
         &Publication::to_queue("q", vec![b'x'; BODY_BYTES]),
         connection.frame_max(),
@@ -111,7 +111,7 @@ fn the_alarm_of_memory_ends_when_the_queue_that_filled_it_is_empty() {
         // The smaller the messages, the more of the memory is what the broker knows of them.
         let connection = Connection::open(broker.address());
         let message = Publication::to_queue("deep", "x");
-        let octets = publish_octets(1, &message, connection.frame_max()).repeat(1_000);
+        let octets = encode_publish(1, &message, connection.frame_max()).repeat(1_000);
         drop(connection.channel(1));
         let mut stream = connection.into_stream();
         let patience = Some(Duration::from_secs(2));
@@ -147,7 +147,7 @@ fn ignore_everything(broker: &BrokerProcess, confirm: bool, shared: bool, end: I
             consumer.consume(&ConsumerSpec::of("mine"));
         }
         let publication = Publication::to_queue("q", vec![b'x'; 16 << 10]);
-        let octets = publish_octets(1, &publication, connection.frame_max());
+        let octets = encode_publish(1, &publication, connection.frame_max());
         drop((channel, consumer));
         let mut stream = connection.into_stream();
         stream

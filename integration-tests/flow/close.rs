@@ -1,6 +1,6 @@
 //! `close-ok` means that everything published without confirms is stored.
 
-use integration_tests::connection::{Incoming, PATIENCE, Scope};
+use integration_tests::connection::{Incoming, Scope, TIMEOUT};
 use integration_tests::request::{channel_close, connection_close};
 use integration_tests::{
     BrokerProcess, Channel, Close, Connection, ConsumerSpec, Login, QueueSpec, SettingsFile,
@@ -24,7 +24,7 @@ fn fill(broker: &BrokerProcess) -> Channel {
 fn methods_until_end(connection: &Connection) -> Vec<&'static str> {
     let mut names = Vec::new();
     loop {
-        match connection.receive(PATIENCE).expect("The socket must end.") {
+        match connection.receive(TIMEOUT).expect("The socket must end.") {
             Incoming::Method { method, .. } => names.push(method.name),
             Incoming::Heartbeat => {}
             Incoming::Gone => return names,
@@ -92,7 +92,7 @@ fn a_close_waits_for_the_end_of_an_alarm_and_heartbeats_continue() {
     connection.wait_for(0, &["connection.blocked"]);
     connection.send(0, &connection_close());
     for _ in 0..4 {
-        let came = connection.receive(PATIENCE);
+        let came = connection.receive(TIMEOUT);
         assert!(matches!(came, Some(Incoming::Heartbeat)), "{came:?}");
     }
     settings.write("");

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use integration_tests::connection::{header_payload, publish_octets};
+use integration_tests::connection::{encode_publish, header_payload};
 use integration_tests::http::Http;
 use integration_tests::request::basic_publish;
 use integration_tests::wire::frame;
@@ -16,7 +16,7 @@ use serde_json::json;
 
 pub(crate) const MIB: usize = 1 << 20;
 pub(crate) const WATERMARK: usize = 128 * MIB;
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) fn start() -> BrokerProcess {
     // An allocation beyond this cap aborts the broker. The cap counts writable address space,
@@ -49,12 +49,12 @@ fn announce(channel: &Channel, bytes: u64) {
     let header = header_payload(bytes, &Properties::default());
     channel
         .connection()
-        .send_octets(&frame::frame(frame::HEADER, 1, &header));
+        .send_bytes(&frame::frame(frame::HEADER, 1, &header));
 }
 
 #[track_caller]
 fn await_method(channel: &Channel, name: &str) {
-    let came = channel.connection().wait_within(1, &[name], PATIENCE);
+    let came = channel.connection().wait_within(1, &[name], TIMEOUT);
     came.unwrap_or_else(|instead| panic!("expected {name}; came {instead:?}"));
 }
 
@@ -62,9 +62,9 @@ fn publish_large(address: SocketAddr, count: usize) {
     let channel = open(address);
     channel.confirm_select();
     let message = Publication::to_queue("sink", vec![7; 16_000_000]);
-    let octets = publish_octets(1, &message, channel.connection().frame_max());
+    let octets = encode_publish(1, &message, channel.connection().frame_max());
     for _ in 0..count {
-        channel.connection().send_octets(&octets);
+        channel.connection().send_bytes(&octets);
         await_method(&channel, "basic.ack");
     }
 }
@@ -114,7 +114,7 @@ fn hostile_clients_stay_within_the_documented_peak_while_a_bystander_is_served()
     let broker = start();
     let (address, http) = (
         broker.address(),
-        Http::new(broker.management().expect("It is served.")).with_timeout(PATIENCE),
+        Http::new(broker.management().expect("It is served.")).with_timeout(TIMEOUT),
     );
     let bystander = open(address);
     bystander.declare(&QueueSpec::durable("sink").argument("x-max-length", 0));

@@ -14,7 +14,7 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::hostile_memory::{MIB, PATIENCE, WATERMARK, peak_bytes, start};
+use crate::hostile_memory::{MIB, TIMEOUT, WATERMARK, peak_bytes, start};
 use crate::{api, open};
 
 /// How long the broker lets a client keep memory that others wait for.
@@ -37,9 +37,7 @@ fn publish(channel: &Channel, queue: &str, count: usize, bytes: usize) {
     channel.confirm_select();
     for _ in 0..count {
         channel.publish(&message);
-        let confirm = channel
-            .connection()
-            .wait_within(1, &["basic.ack"], PATIENCE);
+        let confirm = channel.connection().wait_within(1, &["basic.ack"], TIMEOUT);
         confirm.unwrap_or_else(|instead| panic!("expected a confirm; came {instead:?}"));
     }
 }
@@ -62,7 +60,7 @@ fn not_reading(
 
 #[track_caller]
 fn expect_message(channel: &Channel, bytes: usize) {
-    let delivery = channel.delivery_within(PATIENCE).expect("A delivery.");
+    let delivery = channel.delivery_within(TIMEOUT).expect("A delivery.");
     assert_eq!(delivery.body.len(), bytes);
     channel.ack(&delivery);
 }
@@ -119,7 +117,7 @@ fn federate(broker: &BrokerProcess, queues: usize) {
     channel.send(&queue_declare(&last));
     let declared = channel
         .connection()
-        .wait_within(1, &["queue.declare-ok"], PATIENCE);
+        .wait_within(1, &["queue.declare-ok"], TIMEOUT);
     assert!(declared.is_ok());
     let uri = format!("amqp://{}", free_addresses(1)[0]);
     let upstream = json!({"value": {"uri": uri, "reconnect-delay": 600}});
@@ -176,7 +174,7 @@ fn readers_of_large_stream_messages_all_get_their_turns() {
     let read_all = || {
         let channel = start_reading(open_in(address, "/"), 1, &reader("log", "first"));
         for offset in 0..3 {
-            let delivery = channel.delivery_within(PATIENCE).expect("A delivery.");
+            let delivery = channel.delivery_within(TIMEOUT).expect("A delivery.");
             assert_eq!((offset_of(&delivery), delivery.body.len()), (offset, LARGE));
             channel.ack(&delivery);
         }

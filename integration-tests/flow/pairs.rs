@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 use std::sync::Mutex;
 
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::http::Http;
 use integration_tests::request::{basic_nack, connection_close};
 use integration_tests::{
@@ -122,7 +122,7 @@ impl Pair {
     }
 }
 
-struct Scene {
+struct Fixture {
     pair: Pair,
     settings: SettingsFile,
     broker: BrokerProcess,
@@ -131,7 +131,7 @@ struct Scene {
     publisher: Channel,
 }
 
-impl Scene {
+impl Fixture {
     /// Returns a broker whose queue has `STORED` confirmed messages, all held by the worker.
     fn new(pair: Pair) -> Self {
         let settings = SettingsFile::new("{}");
@@ -139,7 +139,7 @@ impl Scene {
         let (http, worker, publisher) = (api(&broker), open(&broker), open(&broker));
         worker.declare(&pair.queue());
         let tag = worker.consume(&ConsumerSpec::of("q"));
-        let scene = Self {
+        let fixture = Self {
             pair,
             settings,
             broker,
@@ -147,17 +147,17 @@ impl Scene {
             worker,
             publisher,
         };
-        let mut message = scene.message();
+        let mut message = fixture.message();
         if pair.2 == Removal::MessageTtl {
             message.properties = message.properties.expires("3000");
         }
-        let first = open(&scene.broker);
+        let first = open(&fixture.broker);
         for _ in 0..STORED {
             assert!(first.publish_confirmed(&message));
-            scene.worker.expect_delivery();
+            fixture.worker.expect_delivery();
         }
-        scene.worker.cancel(&tag);
-        scene
+        fixture.worker.cancel(&tag);
+        fixture
     }
 
     fn message(&self) -> Publication {
@@ -381,7 +381,7 @@ impl Scene {
         self.broker.send_term();
         assert_eq!(self.worker.expect_close().code, 320);
         let connection = self.publisher.connection();
-        let ack = connection.wait_within(1, &["basic.ack"], PATIENCE);
+        let ack = connection.wait_within(1, &["basic.ack"], TIMEOUT);
         assert!(ack.is_err(), "a blocked message was confirmed: {ack:?}");
         assert!(self.broker.wait_for_end().success());
         self.broker.restart();
@@ -400,13 +400,13 @@ impl Scene {
 }
 
 fn check(pair: Pair) {
-    let scene = Scene::new(pair);
-    scene.begin_block();
-    scene.publish_into_block();
+    let fixture = Fixture::new(pair);
+    fixture.begin_block();
+    fixture.publish_into_block();
     match pair.2 {
-        Removal::QueueExpiry => scene.check_queue_expiry(),
-        Removal::Stop => scene.check_stop(),
-        _ => scene.check_removal_from_queue(),
+        Removal::QueueExpiry => fixture.check_queue_expiry(),
+        Removal::Stop => fixture.check_stop(),
+        _ => fixture.check_removal_from_queue(),
     }
 }
 

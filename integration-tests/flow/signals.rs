@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::{
     BrokerProcess, Connection, ConsumerSpec, Login, Method, Properties, Publication, QueueSpec,
     SettingsFile, expect_soon, own_broker,
@@ -243,7 +243,7 @@ fn a_commit_is_answered_when_the_queue_has_room() {
         assert_eq!(other.expect_texts(4).len(), 4);
         channel
             .connection()
-            .wait_within(1, &["tx.commit-ok"], PATIENCE)
+            .wait_within(1, &["tx.commit-ok"], TIMEOUT)
             .expect("The commit must be answered.");
     });
 }

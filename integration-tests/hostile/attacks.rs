@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use integration_tests::connection::{
-    Incoming, PROTOCOL_HEADER, header_payload, open, publish_octets,
+    Incoming, PROTOCOL_HEADER, encode_publish, header_payload, open,
 };
 use integration_tests::request::{
     basic_consume, basic_publish, basic_qos, channel_close, channel_open, queue_declare,
@@ -31,7 +31,7 @@ fn session(address: SocketAddr) -> Connection {
 /// Sends octets, waits for what the broker has to say, and goes.
 fn send_and_go(connection: &Connection, octets: &[u8]) {
     // The broker may end the socket while the octets still go out.
-    let _ = connection.try_send_octets(octets);
+    let _ = connection.try_send_bytes(octets);
     listen(connection);
 }
 
@@ -58,7 +58,7 @@ pub(super) fn garbage_header(address: SocketAddr, random: &mut SmallRng) {
     let mut octets = garbage(random, 64);
     // Never the header by accident.
     octets[0] = b'!';
-    let _ = connection.try_send_octets(&octets);
+    let _ = connection.try_send_bytes(&octets);
     // Raw octets come back, which are no frames: the attacker does not look at them.
     connection.drop_socket();
 }
@@ -67,7 +67,7 @@ pub(super) fn garbage_header(address: SocketAddr, random: &mut SmallRng) {
 pub(super) fn half_header(address: SocketAddr, random: &mut SmallRng) {
     let connection = Connection::dial(address);
     let length = random.random_range(0..PROTOCOL_HEADER.len());
-    let _ = connection.try_send_octets(&PROTOCOL_HEADER[..length]);
+    let _ = connection.try_send_bytes(&PROTOCOL_HEADER[..length]);
     connection.drop_socket();
 }
 
@@ -91,9 +91,9 @@ pub(super) fn wrong_password(address: SocketAddr, random: &mut SmallRng) {
 /// A frame that ends in the middle.
 pub(super) fn half_frame(address: SocketAddr, random: &mut SmallRng) {
     let connection = session(address);
-    let whole = publish_octets(1, &Publication::new("", "nowhere", [7; 5000]), FRAME_MAX);
+    let whole = encode_publish(1, &Publication::new("", "nowhere", [7; 5000]), FRAME_MAX);
     let length = random.random_range(1..whole.len());
-    let _ = connection.try_send_octets(&whole[..length]);
+    let _ = connection.try_send_bytes(&whole[..length]);
     connection.drop_socket();
 }
 
@@ -129,7 +129,7 @@ pub(super) fn huge_bodies(address: SocketAddr, random: &mut SmallRng) {
         octets.extend(frame(HEADER, channel, &header));
         octets.extend(frame(BODY, channel, &[0; 100]));
     }
-    let _ = connection.try_send_octets(&octets);
+    let _ = connection.try_send_bytes(&octets);
     connection.wait_for(20, &["channel.open-ok"]);
     connection.drop_socket();
 }
@@ -262,7 +262,7 @@ pub(super) fn changed_octets(address: SocketAddr, random: &mut SmallRng) {
         .header("key", "value")
         .expires("1000");
     let publication = Publication::new("amq.topic", "a.b", "some body").with(properties);
-    octets.extend(publish_octets(1, &publication.mandatory(), FRAME_MAX));
+    octets.extend(encode_publish(1, &publication.mandatory(), FRAME_MAX));
     for _ in 0..random.random_range(1..4) {
         let index = random.random_range(0..octets.len());
         octets[index] = random.random();
@@ -273,7 +273,7 @@ pub(super) fn changed_octets(address: SocketAddr, random: &mut SmallRng) {
 /// Sends octets and goes as soon as nothing comes for a moment: a changed length may make the
 /// broker wait for more, which is right.
 fn send_until_quiet(connection: &Connection, octets: &[u8]) {
-    let _ = connection.try_send_octets(octets);
+    let _ = connection.try_send_bytes(octets);
     loop {
         match connection.receive(Duration::from_millis(5)) {
             None | Some(Incoming::Gone) => return,
@@ -288,7 +288,7 @@ pub(super) fn open_channels(address: SocketAddr, _random: &mut SmallRng) {
     let octets: Vec<u8> = (1..=50)
         .flat_map(|number| frame(METHOD, number, &channel_open().encode()))
         .collect();
-    let _ = connection.try_send_octets(&octets);
+    let _ = connection.try_send_bytes(&octets);
     connection.wait_for(50, &["channel.open-ok"]);
     connection.drop_socket();
 }

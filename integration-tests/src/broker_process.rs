@@ -66,16 +66,16 @@ struct ReadyLine {
 
 /// A file of settings that a test writes while its broker runs.
 pub struct SettingsFile {
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl SettingsFile {
     /// With its first text.
     #[track_caller]
     pub fn new(text: &str) -> SettingsFile {
-        let folder = tempfile::Builder::new().prefix("sluicemq-test-").tempdir();
+        let dir = tempfile::Builder::new().prefix("sluicemq-test-").tempdir();
         let file = SettingsFile {
-            folder: folder.expect("The temporary folder must take a folder."),
+            dir: dir.expect("The temporary folder must take a folder."),
         };
         file.write(text);
         file
@@ -90,9 +90,9 @@ impl SettingsFile {
     /// Writes another file beside it, such as that of policies.
     #[track_caller]
     pub fn write_beside(&self, name: &str, text: &str) {
-        let written = self.folder.path().join("written");
+        let written = self.dir.path().join("written");
         std::fs::write(&written, text).expect("The temporary folder must take a file.");
-        std::fs::rename(&written, self.folder.path().join(name))
+        std::fs::rename(&written, self.dir.path().join(name))
             .expect("A file can be renamed in its folder.");
     }
 
@@ -103,7 +103,7 @@ impl SettingsFile {
     }
 
     fn path(&self) -> PathBuf {
-        self.folder.path().join(SETTINGS_FILE)
+        self.dir.path().join(SETTINGS_FILE)
     }
 }
 
@@ -601,9 +601,9 @@ fn end_watch(mut watch: Child) {
     let _ = watch.wait();
 }
 
-fn disk_bytes(folder: &Path) -> u64 {
+fn disk_bytes(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
-    let Ok(entries) = fs::read_dir(folder) else {
+    let Ok(entries) = fs::read_dir(dir) else {
         return 0;
     };
     let bytes = entries.flatten().map(|entry| match entry.metadata() {

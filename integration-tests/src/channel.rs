@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::connection::{Close, Connection, Content, Instead, PATIENCE, QUIET, publish_octets};
+use crate::connection::{Close, Connection, Content, Instead, QUIET, TIMEOUT, encode_publish};
 use crate::request::{self, ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
 use crate::wire::{Argument, Method, Properties, Table, frame};
 
@@ -242,9 +242,9 @@ impl Channel {
         let replaced = frame::ENVELOPE_BYTES + method.encode().len();
         method.arguments[2] = Argument::ShortString(routing_key.to_vec());
         let mut octets = frame::frame(frame::METHOD, self.number, &method.encode());
-        let whole = publish_octets(self.number, publication, self.connection.frame_max());
+        let whole = encode_publish(self.number, publication, self.connection.frame_max());
         octets.extend_from_slice(&whole[replaced..]);
-        self.connection.send_octets(&octets);
+        self.connection.send_bytes(&octets);
         assert!(self.outcomes().iter().all(|(_, ack)| *ack), "a nack");
     }
 
@@ -270,9 +270,9 @@ impl Channel {
     #[track_caller]
     pub fn publish_at_once(&self, publications: &[Publication]) {
         self.count_published(publications.len() as u64);
-        let octets = |one| publish_octets(self.number, one, self.connection.frame_max());
+        let octets = |one| encode_publish(self.number, one, self.connection.frame_max());
         self.connection
-            .send_octets(&publications.iter().flat_map(octets).collect::<Vec<_>>());
+            .send_bytes(&publications.iter().flat_map(octets).collect::<Vec<_>>());
     }
 
     /// Sends methods in one write.
@@ -280,7 +280,7 @@ impl Channel {
     pub fn send_at_once(&self, methods: impl IntoIterator<Item = Method>) {
         let octets = |one: Method| frame::frame(frame::METHOD, self.number, &one.encode());
         self.connection
-            .send_octets(&methods.into_iter().flat_map(octets).collect::<Vec<_>>());
+            .send_bytes(&methods.into_iter().flat_map(octets).collect::<Vec<_>>());
     }
 
     fn count_published(&self, count: u64) {
@@ -405,7 +405,7 @@ impl Channel {
     /// basic.get until there is a message.
     #[track_caller]
     pub fn get_soon(&self, queue: &str) -> Delivery {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(delivery) = self.get(queue) {
                 return delivery;
@@ -571,7 +571,7 @@ pub fn expect_after<T: PartialEq + std::fmt::Debug>(
     wanted: &T,
     look: impl Fn() -> T,
 ) {
-    let deadline = Instant::now() + delay + PATIENCE;
+    let deadline = Instant::now() + delay + TIMEOUT;
     loop {
         let came = look();
         if came == *wanted {

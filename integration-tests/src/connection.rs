@@ -19,7 +19,7 @@ use crate::wire::method::id_of;
 use crate::wire::{Method, Properties, Table};
 
 /// How long a test waits for something that must come.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long nothing may come before a test believes that nothing comes.
 pub const QUIET: Duration = Duration::from_millis(300);
 /// The header that opens AMQP 0-9-1.
@@ -136,7 +136,7 @@ impl Connection {
     pub fn try_open_as(address: SocketAddr, login: &Login, limit: Duration) -> Option<Connection> {
         let connection = Connection::try_dial(address).ok()?;
         let answer = |to: &str| connection.wait_within(0, &[to], limit).ok();
-        connection.try_send_octets(&PROTOCOL_HEADER).ok()?;
+        connection.try_send_bytes(&PROTOCOL_HEADER).ok()?;
         answer("connection.start")?;
         connection.try_send(0, &login.start_ok()).then_some(())?;
         let (tune, _) = answer("connection.tune")?;
@@ -172,7 +172,7 @@ impl Connection {
     /// Sends the protocol header and takes connection.start.
     #[track_caller]
     pub fn start(&self) -> Method {
-        self.send_octets(&PROTOCOL_HEADER);
+        self.send_bytes(&PROTOCOL_HEADER);
         let (start, _) = self.wait_for(0, &["connection.start"]);
         self.wire_mut().server_properties = start.table(2).clone();
         start
@@ -211,25 +211,25 @@ impl Connection {
     /// Sends a method.
     #[track_caller]
     pub fn send(&self, channel: u16, method: &Method) {
-        self.send_octets(&frame::frame(frame::METHOD, channel, &method.encode()));
+        self.send_bytes(&frame::frame(frame::METHOD, channel, &method.encode()));
     }
 
     /// Sends octets as they are.
     #[track_caller]
-    pub fn send_octets(&self, octets: &[u8]) {
-        self.try_send_octets(octets)
+    pub fn send_bytes(&self, octets: &[u8]) {
+        self.try_send_bytes(octets)
             .expect("The broker must keep the socket open for this.");
     }
 
     /// Sends octets as they are; an ended socket is an answer, not a failure.
-    pub fn try_send_octets(&self, octets: &[u8]) -> io::Result<()> {
+    pub fn try_send_bytes(&self, octets: &[u8]) -> io::Result<()> {
         self.wire_mut().stream.write_all(octets)
     }
 
     /// Sends a method; whether the socket took it.
     pub fn try_send(&self, channel: u16, method: &Method) -> bool {
         let octets = frame::frame(frame::METHOD, channel, &method.encode());
-        self.try_send_octets(&octets).is_ok()
+        self.try_send_bytes(&octets).is_ok()
     }
 
     /// The socket itself, for floods that have no time for whole methods; what was received and
@@ -246,8 +246,8 @@ impl Connection {
     /// Sends a message, its body cut at the agreed frame size.
     #[track_caller]
     pub fn publish(&self, channel: u16, publication: &Publication) {
-        let octets = publish_octets(channel, publication, self.frame_max());
-        self.send_octets(&octets);
+        let octets = encode_publish(channel, publication, self.frame_max());
+        self.send_bytes(&octets);
     }
 
     /// What came next, within `limit`; what is set aside comes first.
@@ -265,7 +265,7 @@ impl Connection {
     /// When a close or the end of the socket comes instead, or nothing in time.
     #[track_caller]
     pub fn wait_for(&self, channel: u16, names: &[&str]) -> (Method, Option<Content>) {
-        match self.wait_within(channel, names, PATIENCE) {
+        match self.wait_within(channel, names, TIMEOUT) {
             Ok(came) => came,
             Err(instead) => panic!("expected {names:?} on channel {channel}; came: {instead}"),
         }
@@ -319,14 +319,14 @@ impl Connection {
         };
         // The broker may have ended the socket right behind its close.
         let answer = Method::new(answer, vec![]);
-        let _ = self.try_send_octets(&frame::frame(frame::METHOD, on, &answer.encode()));
+        let _ = self.try_send_bytes(&frame::frame(frame::METHOD, on, &answer.encode()));
         Some(Close::read(scope, method))
     }
 
     /// Waits until the broker closes `channel` or the connection.
     #[track_caller]
     pub fn expect_close(&self, channel: u16) -> Close {
-        match self.wait_within(channel, &[], PATIENCE) {
+        match self.wait_within(channel, &[], TIMEOUT) {
             Err(Instead::Closed(close)) => close,
             Err(instead) => panic!("expected a close on channel {channel}; came: {instead}"),
             Ok(_) => unreachable!("No method was asked for."),
@@ -336,7 +336,7 @@ impl Connection {
     /// Waits until the socket ends without a close method.
     #[track_caller]
     pub fn expect_gone(&self) {
-        match self.wait_within(0, &[], PATIENCE) {
+        match self.wait_within(0, &[], TIMEOUT) {
             Err(Instead::Gone(_)) => {}
             Err(instead) => panic!("expected the end of the socket; came: {instead}"),
             Ok(_) => unreachable!("No method was asked for."),
@@ -354,11 +354,11 @@ impl Connection {
 
     /// The first raw octets that came, before they are taken for frames.
     #[track_caller]
-    pub fn receive_octets(&self, count: usize) -> Vec<u8> {
+    pub fn receive_bytes(&self, count: usize) -> Vec<u8> {
         let mut octets = vec![0; count];
         let mut wire = self.wire_mut();
         wire.stream
-            .set_read_timeout(Some(PATIENCE))
+            .set_read_timeout(Some(TIMEOUT))
             .expect("A positive time is a valid one.");
         let read = wire.stream.read_exact(&mut octets);
         read.unwrap_or_else(|error| panic!("expected {count} octets; came: {error}"));
@@ -435,7 +435,7 @@ pub fn header_payload(body_bytes: u64, properties: &Properties) -> Vec<u8> {
 }
 
 /// All frames of a publish.
-pub fn publish_octets(channel: u16, publication: &Publication, frame_max: usize) -> Vec<u8> {
+pub fn encode_publish(channel: u16, publication: &Publication, frame_max: usize) -> Vec<u8> {
     let method = request::basic_publish(publication).encode();
     let mut octets = frame::frame(frame::METHOD, channel, &method);
     let header = header_payload(publication.body.len() as u64, &publication.properties);

@@ -91,9 +91,9 @@ pub fn is_foreign() -> bool {
     env::var_os(ADDRESS).is_some()
 }
 
-/// The scene of one test.
+/// The broker and the unique names of one test.
 #[derive(Debug)]
-pub struct Trial {
+pub struct TestContext {
     address: SocketAddr,
     http: Option<SocketAddr>,
     suffix: String,
@@ -107,7 +107,7 @@ pub struct Trial {
 /// Runs one conformance test against the shared broker, or against the one that the environment
 /// names; there, a test that is listed as a wanted difference must fail.
 #[track_caller]
-pub fn conformance<F: Fn(&Trial)>(body: F) {
+pub fn conformance<F: Fn(&TestContext)>(body: F) {
     run(&test_name::<F>(), &body);
 }
 
@@ -116,18 +116,18 @@ pub fn conformance<F: Fn(&Trial)>(body: F) {
 #[track_caller]
 pub fn conformance_in_vhost<F: Fn(&Vhost<'_>)>(body: F) {
     let name = test_name::<F>();
-    run(&name, &|trial| {
-        if let Some(http) = trial.http(&name) {
-            body(&trial.vhost(http));
+    run(&name, &|ctx| {
+        if let Some(http) = ctx.http(&name) {
+            body(&ctx.vhost(http));
         }
     });
 }
 
 #[track_caller]
-fn run(name: &str, body: &dyn Fn(&Trial)) {
-    let trial = Trial::shared();
-    let outcome = panic::catch_unwind(AssertUnwindSafe(|| body(&trial)));
-    trial.clear_up();
+fn run(name: &str, body: &dyn Fn(&TestContext)) {
+    let ctx = TestContext::shared();
+    let outcome = panic::catch_unwind(AssertUnwindSafe(|| body(&ctx)));
+    ctx.clear_up();
     match (outcome, is_foreign().then(|| difference_of(name)).flatten()) {
         (Ok(()), None) => {}
         (Ok(()), Some(difference)) if difference.by_chance => {}
@@ -143,7 +143,7 @@ fn run(name: &str, body: &dyn Fn(&Trial)) {
         (Err(cause), None) => {
             if let Target::Own(broker) = target() {
                 say(&format!(
-                    "The broker's last words:\n{}",
+                    "The end of the broker's log:\n{}",
                     broker.stderr_tail()
                 ));
             }
@@ -180,17 +180,17 @@ pub fn say(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-impl Trial {
-    /// A scene on the shared broker.
-    pub fn shared() -> Trial {
+impl TestContext {
+    /// A context on the shared broker.
+    pub fn shared() -> TestContext {
         match target() {
-            Target::Own(broker) => Trial::new(broker.address(), broker.management()),
-            Target::Foreign { amqp, http, .. } => Trial::new(*amqp, *http),
+            Target::Own(broker) => TestContext::new(broker.address(), broker.management()),
+            Target::Foreign { amqp, http, .. } => TestContext::new(*amqp, *http),
         }
     }
 
-    /// A scene on the broker at `address`.
-    pub fn new(address: SocketAddr, http: Option<SocketAddr>) -> Trial {
+    /// A context on the broker at `address`.
+    pub fn new(address: SocketAddr, http: Option<SocketAddr>) -> TestContext {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let suffix = format!(
@@ -198,7 +198,7 @@ impl Trial {
             std::process::id(),
             rand::random::<u32>()
         );
-        Trial {
+        TestContext {
             address,
             http,
             suffix,
@@ -245,8 +245,8 @@ impl Trial {
         let name = self.name("vhost");
         self.vhosts.borrow_mut().push(name.clone());
         http.ok("PUT", &format!("/api/vhosts/{name}"), None);
-        let trial = self;
-        Vhost { trial, http, name }
+        let ctx = self;
+        Vhost { ctx, http, name }
     }
 
     /// A user name that nobody else uses; the user is deleted after the test.
@@ -316,7 +316,7 @@ impl Trial {
                 let answer = format!("{}-ok", method.name);
                 channel.send(&method);
                 // A queue that a dying connection still owns goes with that connection.
-                let _ = connection.wait_within(number, &[&answer], crate::connection::PATIENCE);
+                let _ = connection.wait_within(number, &[&answer], crate::connection::TIMEOUT);
             }
             connection.close();
         }));

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::Value as Json;
 
-use crate::connection::PATIENCE;
+use crate::connection::TIMEOUT;
 
 /// The HTTP API at one address, as guest.
 #[derive(Clone, Copy, Debug)]
@@ -152,11 +152,11 @@ impl Http {
     pub fn new(address: SocketAddr) -> Http {
         Http {
             address,
-            timeout: PATIENCE,
+            timeout: TIMEOUT,
         }
     }
 
-    /// Waits this long for each answer instead of [`PATIENCE`].
+    /// Waits this long for each answer instead of [`TIMEOUT`].
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Http {
         Http { timeout, ..self }

@@ -1,5 +1,5 @@
-//! The test kit: a broker as a child process, a raw AMQP client for exact octets, and the scene that
-//! a conformance test plays in.
+//! Support for the integration tests: a broker as a child process, a raw AMQP client that sends
+//! exact bytes, and the context of a conformance test.
 //! It looks at the broker from outside only: no crate of the broker is used here, its codec least
 //! of all, so that the tests and the broker cannot share a mistake.
 
@@ -23,7 +23,7 @@ pub mod wire;
 pub use broker_process::{BrokerProcess, SettingsFile};
 pub use channel::{Channel, Declared, Delivery, Return, expect_after, expect_soon};
 pub use connection::{Close, Connection};
-pub use fixture::{Trial, conformance, conformance_in_vhost, own_broker, say};
+pub use fixture::{TestContext, conformance, conformance_in_vhost, own_broker, say};
 pub use login::Login;
 pub use request::{ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
 pub use vhost::Vhost;

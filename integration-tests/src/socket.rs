@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use crate::connection::PATIENCE;
+use crate::connection::TIMEOUT;
 use crate::wire::frame::{self, Frame};
 use crate::wire::{Method, Properties, Reader, Table};
 
@@ -72,7 +72,7 @@ impl Wire {
     pub(crate) fn connect(address: SocketAddr) -> io::Result<Wire> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         Ok(Wire {
             stream,
             buffer: Vec::new(),

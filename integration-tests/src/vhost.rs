@@ -5,15 +5,15 @@ use serde_json::{Value as Json, json};
 
 use crate::channel::{Channel, expect_soon};
 use crate::connection::Connection;
-use crate::fixture::Trial;
+use crate::fixture::TestContext;
 use crate::http::{Answer, Http, Request};
 use crate::login::Login;
 
 /// A virtual host that is deleted after its test.
 #[derive(Debug)]
 pub struct Vhost<'a> {
-    /// The scene that it belongs to.
-    pub trial: &'a Trial,
+    /// The context that it belongs to.
+    pub ctx: &'a TestContext,
     /// The HTTP API as guest.
     pub http: Http,
     /// Its name, which needs no escapes in a path.
@@ -105,7 +105,7 @@ impl Vhost<'_> {
     /// A fresh connection as guest.
     #[track_caller]
     pub fn connect(&self) -> Connection {
-        self.trial.connect_as(&self.login())
+        self.ctx.connect_as(&self.login())
     }
 
     /// Channel 1 of a fresh connection as guest.
@@ -123,7 +123,7 @@ impl Vhost<'_> {
     /// A user with these tags, and with rights to configure, write and read in this virtual host.
     #[track_caller]
     pub fn user_with(&self, tags: &str, [configure, write, read]: [&str; 3]) -> String {
-        let user = self.trial.user("user");
+        let user = self.ctx.user("user");
         let body = json!({"password": PASSWORD, "tags": tags});
         self.http
             .ok("PUT", &format!("/api/users/{user}"), Some(&body));

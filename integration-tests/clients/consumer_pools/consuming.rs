@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::expect_soon;
 use sluicemq_listener::{Error, ListenerOptions, ListenerState};
 
@@ -45,7 +45,7 @@ fn exactly_as_many_handlers_run_as_are_allowed_also_after_a_resize() {
         listener.resume().await?;
         expect_soon("acks", &200, || listener.snapshot().handled.ack);
 
-        assert_eq!(listener.drain(PATIENCE).await, 0);
+        assert_eq!(listener.drain(TIMEOUT).await, 0);
         let snapshot = listener.snapshot();
         assert_eq!((snapshot.received, snapshot.redelivered), (200, 0));
         assert_eq!(snapshot.handlers.acquires.total(), 200);
@@ -137,7 +137,7 @@ fn a_cancelled_start_leaves_no_consumer() {
         let start = listeners.listen("q", ListenerOptions::default(), Gate::default().handler());
         // The first poll spawns the listener. On a busy machine it can even see it started.
         if let Some(started) = start.now_or_never() {
-            started?.drain(PATIENCE).await;
+            started?.drain(TIMEOUT).await;
         }
         expect_soon("the state", &ListenerState::Stopped, || {
             listeners.snapshot().listeners[0].state

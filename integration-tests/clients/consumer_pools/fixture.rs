@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, Channel, Connection, QueueSpec, own_broker};
 use serde_json::Value as Json;
@@ -26,7 +26,7 @@ pub(super) fn with_broker(test: impl AsyncFnOnce(Fixture) -> Result<(), BoxError
         let channel = Connection::open(broker.address()).channel(1);
         let runtime = tokio::runtime::Runtime::new().expect("a runtime needs only threads");
         let test = test(Fixture { broker, channel });
-        let result = runtime.block_on(async { tokio::time::timeout(3 * PATIENCE, test).await });
+        let result = runtime.block_on(async { tokio::time::timeout(3 * TIMEOUT, test).await });
         result
             .expect("the test must end in time")
             .expect("the library must do as asked");

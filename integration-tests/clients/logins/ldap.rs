@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command};
 
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::http::Http;
 use integration_tests::ports::free_addresses;
 use integration_tests::{
@@ -23,7 +23,7 @@ const ENTRIES: &str = include_str!("directory.ldif");
 
 /// A running `slapd` with its own files.
 struct Directory {
-    folder: TempDir,
+    dir: TempDir,
     process: Child,
     plain: SocketAddr,
     secure: SocketAddr,
@@ -35,11 +35,11 @@ impl Directory {
             say("SKIPPED: LDAP logins need slapd");
             return None;
         }
-        let folder = tempfile::tempdir().expect("A temporary directory can be made.");
-        write_files(folder.path());
+        let dir = tempfile::tempdir().expect("A temporary directory can be made.");
+        write_files(dir.path());
         let slapd = || {
             let mut command = Command::new(SLAPD);
-            command.current_dir(folder.path());
+            command.current_dir(dir.path());
             command
         };
         let loaded = slapd()
@@ -55,7 +55,7 @@ impl Directory {
             .spawn()
             .expect("slapd runs.");
         let directory = Directory {
-            folder,
+            dir,
             process,
             plain,
             secure,
@@ -66,7 +66,7 @@ impl Directory {
 
     /// Returns the setting that makes a broker trust the certificate in this file.
     fn trusting(&self, file: &str) -> String {
-        let path = self.folder.path().join(file);
+        let path = self.dir.path().join(file);
         format!("auth_ldap.authorities={}", path.display())
     }
 
@@ -83,7 +83,7 @@ impl Drop for Directory {
     }
 }
 
-fn write_files(folder: &Path) {
+fn write_files(dir: &Path) {
     let key = || KeyPair::generate().expect("A key can be made.");
     let authority = |name: &str| {
         let mut params = CertificateParams::new(Vec::new()).expect("It needs no names.");
@@ -104,12 +104,12 @@ fn write_files(folder: &Path) {
         ("certificate.pem", certificate.pem()),
         ("key.pem", server_key.serialize_pem()),
     ] {
-        std::fs::write(folder.join(name), text).expect("The directory takes files.");
+        std::fs::write(dir.join(name), text).expect("The directory takes files.");
     }
 }
 
 fn accepts(broker: &BrokerProcess, user: &str, password: &str) -> bool {
-    Connection::try_open_as(broker.address(), &Login::of(user, password), PATIENCE).is_some()
+    Connection::try_open_as(broker.address(), &Login::of(user, password), TIMEOUT).is_some()
 }
 
 fn http(broker: &BrokerProcess) -> Http {

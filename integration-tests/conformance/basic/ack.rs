@@ -14,14 +14,14 @@ fn unknown(method: &Method, tag: u64) -> Close {
 // amqp 1.8.3.13
 #[test]
 fn an_unknown_tag_closes_the_channel_with_406() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for method in [
             basic_ack(5, false),
             basic_nack(5, false, true),
             basic_reject(5, true),
             basic_ack(5, true),
         ] {
-            let close = trial.channel().refused(&method);
+            let close = ctx.channel().refused(&method);
             assert_eq!(close, unknown(&method, 5));
         }
     });
@@ -30,9 +30,9 @@ fn an_unknown_tag_closes_the_channel_with_406() {
 // amqp 1.8.3.13
 #[test]
 fn a_tag_that_is_settled_closes_the_channel_with_406() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a"]);
+            let (channel, queue) = filled(ctx, kind, &["a"]);
             let delivery = channel.get_soon(&queue);
             channel.ack(&delivery);
             let again = basic_ack(delivery.tag, false);
@@ -48,13 +48,13 @@ fn a_tag_that_is_settled_closes_the_channel_with_406() {
 // amqp 1.8.3.13: an ack takes the message out for good.
 #[test]
 fn an_acked_message_does_not_come_back() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b"]);
             let delivery = channel.get_soon(&queue);
             channel.ack(&delivery);
             channel.close();
-            let other = trial.channel();
+            let other = ctx.channel();
             other.expect_ready(&queue, 1);
             assert_eq!(other.take_all(&queue), ["b"], "{kind}");
         }
@@ -64,13 +64,13 @@ fn an_acked_message_does_not_come_back() {
 // amqp 1.8.3.13: multiple means up to and including.
 #[test]
 fn multiple_settles_up_to_the_tag() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c", "d"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c", "d"]);
             let held: Vec<_> = (0..4).map(|_| channel.get_soon(&queue)).collect();
             channel.send(&basic_ack(held[2].tag, true));
             channel.close();
-            let other = trial.channel();
+            let other = ctx.channel();
             other.expect_ready(&queue, 1);
             assert_eq!(other.take_all(&queue), ["d"], "{kind}");
         }
@@ -80,16 +80,16 @@ fn multiple_settles_up_to_the_tag() {
 // amqp 1.8.3.13: multiple passes over what is settled already.
 #[test]
 fn multiple_passes_over_settled_tags() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c", "d"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c", "d"]);
             let held: Vec<_> = (0..4).map(|_| channel.get_soon(&queue)).collect();
             channel.ack(&held[1]);
             channel.send(&basic_ack(held[2].tag, true));
             channel.ack(&held[3]);
             channel.sync();
             channel.close();
-            assert_eq!(trial.channel().get(&queue), None, "{kind}");
+            assert_eq!(ctx.channel().get(&queue), None, "{kind}");
         }
     });
 }
@@ -97,9 +97,9 @@ fn multiple_passes_over_settled_tags() {
 // amqp 1.8.3.13: tag zero with multiple means all.
 #[test]
 fn tag_zero_with_multiple_settles_everything() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c"]);
             channel.consume(&ConsumerSpec::of(&queue));
             channel.expect_deliveries(3);
             channel.send(&basic_ack(0, true));
@@ -107,7 +107,7 @@ fn tag_zero_with_multiple_settles_everything() {
             channel.send(&basic_ack(0, true));
             channel.sync();
             channel.close();
-            assert_eq!(trial.channel().get(&queue), None, "{kind}");
+            assert_eq!(ctx.channel().get(&queue), None, "{kind}");
         }
     });
 }
@@ -115,8 +115,8 @@ fn tag_zero_with_multiple_settles_everything() {
 // amqp 1.8.3.13: tag zero alone means nothing.
 #[test]
 fn tag_zero_without_multiple_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &["a"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &["a"]);
         channel.get_soon(&queue);
         let ack = basic_ack(0, false);
         assert_eq!(channel.refused(&ack), unknown(&ack, 0));
@@ -126,8 +126,8 @@ fn tag_zero_without_multiple_closes_the_channel_with_406() {
 // amqp 1.8.3: tags are the channel's own.
 #[test]
 fn a_tag_of_another_channel_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &["a"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &["a"]);
         let delivery = channel.get_soon(&queue);
         let ack = basic_ack(delivery.tag, false);
         let close = channel.connection().channel(2).refused(&ack);
@@ -140,15 +140,15 @@ fn a_tag_of_another_channel_closes_the_channel_with_406() {
 // rabbitmq: nack with requeue=false and reject are the same without a dead-letter exchange.
 #[test]
 fn discarded_messages_are_gone() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c"]);
             let held: Vec<_> = (0..3).map(|_| channel.get_soon(&queue)).collect();
             channel.discard(&held[0]);
             channel.send(&basic_nack(held[2].tag, true, false));
             channel.sync();
             channel.close();
-            assert_eq!(trial.channel().get(&queue), None, "{kind}");
+            assert_eq!(ctx.channel().get(&queue), None, "{kind}");
         }
     });
 }
@@ -156,15 +156,15 @@ fn discarded_messages_are_gone() {
 // amqp 1.8.3.13: acks of one multiple may reach over queues.
 #[test]
 fn multiple_reaches_over_queues() {
-    conformance(|trial| {
-        let (channel, classic) = filled(trial, "classic", &["a"]);
-        let (_, quorum) = filled(trial, "quorum", &["b"]);
+    conformance(|ctx| {
+        let (channel, classic) = filled(ctx, "classic", &["a"]);
+        let (_, quorum) = filled(ctx, "quorum", &["b"]);
         channel.get_soon(&classic);
         let last = channel.get_soon(&quorum);
         channel.send(&basic_ack(last.tag, true));
         channel.sync();
         channel.close();
-        let other = trial.channel();
+        let other = ctx.channel();
         assert_eq!((other.get(&classic), other.get(&quorum)), (None, None));
     });
 }
@@ -172,12 +172,12 @@ fn multiple_reaches_over_queues() {
 // rabbitmq: a channel that is closed for a bad tag gives its messages back.
 #[test]
 fn a_bad_tag_gives_unacked_messages_back() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a"]);
+            let (channel, queue) = filled(ctx, kind, &["a"]);
             channel.get_soon(&queue);
             channel.refused(&basic_ack(99, false));
-            let other = trial.channel();
+            let other = ctx.channel();
             assert!(other.get_soon(&queue).redelivered, "{kind}");
         }
     });

@@ -8,9 +8,9 @@ use super::{BOTH, filled};
 // amqp 1.8.3.5
 #[test]
 fn a_cancelled_consumer_gets_nothing_more() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &[]);
+            let (channel, queue) = filled(ctx, kind, &[]);
             let tag = channel.consume(&ConsumerSpec::of(&queue));
             channel.cancel(&tag);
             channel.put_all(&queue, ["a"]);
@@ -23,8 +23,8 @@ fn a_cancelled_consumer_gets_nothing_more() {
 // amqp 1.8.3.5: cancel-ok repeats the tag.
 #[test]
 fn cancel_ok_repeats_the_tag() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue).tag("mine"));
         assert_eq!(channel.call(&basic_cancel("mine")).text(0), "mine");
     });
@@ -33,9 +33,9 @@ fn cancel_ok_repeats_the_tag() {
 // amqp 1.8.3.5: cancelling nobody
 #[test]
 fn cancelling_an_unknown_tag_is_fine() {
-    conformance(|trial| {
+    conformance(|ctx| {
         assert_eq!(
-            trial.channel().call(&basic_cancel("nobody")).text(0),
+            ctx.channel().call(&basic_cancel("nobody")).text(0),
             "nobody"
         );
     });
@@ -44,9 +44,9 @@ fn cancelling_an_unknown_tag_is_fine() {
 // rabbitmq: unacked messages stay with the channel.
 #[test]
 fn a_cancelled_consumers_messages_stay_unacked() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b"]);
             let tag = channel.consume(&ConsumerSpec::of(&queue));
             let held = channel.expect_deliveries(2);
             channel.cancel(&tag);
@@ -62,9 +62,9 @@ fn a_cancelled_consumers_messages_stay_unacked() {
 // amqp 1.8.3.5: the tag is free then.
 #[test]
 fn a_tag_may_be_used_again_after_cancel() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &[]);
+            let (channel, queue) = filled(ctx, kind, &[]);
             for _ in 0..3 {
                 channel.consume(&ConsumerSpec::of(&queue).tag("mine"));
                 channel.cancel("mine");
@@ -76,8 +76,8 @@ fn a_tag_may_be_used_again_after_cancel() {
 // amqp 1.8.3.5: no-wait has no answer.
 #[test]
 fn a_cancel_without_waiting_has_no_answer() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue).tag("mine"));
         let cancel = vec!["mine".into(), true.into()];
         channel.send(&integration_tests::Method::new("basic.cancel", cancel));
@@ -89,10 +89,10 @@ fn a_cancel_without_waiting_has_no_answer() {
 // rabbitmq: what nobody holds goes to the other consumers.
 #[test]
 fn other_consumers_go_on_after_a_cancel() {
-    conformance(|trial| {
-        let (first, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (first, queue) = filled(ctx, "classic", &[]);
         let tag = first.consume(&ConsumerSpec::of(&queue));
-        let second = trial.channel();
+        let second = ctx.channel();
         second.consume(&ConsumerSpec::of(&queue));
         first.cancel(&tag);
         first.put_all(&queue, ["a", "b"]);
@@ -103,11 +103,11 @@ fn other_consumers_go_on_after_a_cancel() {
 // amqp 1.8.3.5: messages may be on their way until cancel-ok, and none comes behind it.
 #[test]
 fn no_delivery_comes_behind_cancel_ok() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (publisher, queue) = filled(trial, kind, &[]);
+            let (publisher, queue) = filled(ctx, kind, &[]);
             publisher.confirm_select();
-            let channel = trial.channel();
+            let channel = ctx.channel();
             channel.consume(&ConsumerSpec::of(&queue).tag("mine").no_ack());
             (0..300).for_each(|n| publisher.put(&queue, &n.to_string()));
             channel.expect_delivery();
@@ -135,8 +135,8 @@ fn no_delivery_comes_behind_cancel_ok() {
 // rabbitmq: cancel-ok from a client cancels the consumer; no answer.
 #[test]
 fn a_cancel_ok_from_the_client_cancels_its_consumer() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue).tag("mine"));
         channel.send(&integration_tests::Method::new(
             "basic.cancel-ok",

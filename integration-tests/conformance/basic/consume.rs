@@ -8,9 +8,9 @@ use super::{BOTH, filled};
 // amqp 1.8.3.4: consume-ok comes before the first delivery.
 #[test]
 fn consume_ok_comes_before_the_first_delivery() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b"]);
             let tag = channel.consume(&ConsumerSpec::of(&queue).tag("mine"));
             assert_eq!(tag, "mine");
             let deliveries = channel.expect_deliveries(2);
@@ -27,8 +27,8 @@ fn consume_ok_comes_before_the_first_delivery() {
 // amqp 1.8.3.3: the broker makes up tags.
 #[test]
 fn an_empty_tag_gets_one_from_the_broker() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         let tags = [0, 1].map(|_| channel.consume(&ConsumerSpec::of(&queue)));
         for tag in &tags {
             let made_up = tag.strip_prefix("amq.ctag-").map(str::len);
@@ -41,8 +41,8 @@ fn an_empty_tag_gets_one_from_the_broker() {
 // amqp 1.8.3.3: tags are unique on their channel.
 #[test]
 fn a_tag_in_use_closes_with_530() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue).tag("mine"));
         let close = channel.refused(&basic_consume(&ConsumerSpec::of(&queue).tag("mine")));
         let text = "NOT_ALLOWED - attempt to reuse consumer tag 'mine'";
@@ -53,8 +53,8 @@ fn a_tag_in_use_closes_with_530() {
 // amqp 1.8.3.3: tags are local to a channel.
 #[test]
 fn two_channels_may_use_the_same_tag() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue).tag("mine"));
         channel
             .connection()
@@ -66,9 +66,9 @@ fn two_channels_may_use_the_same_tag() {
 // amqp 1.8.3.3: a missing queue
 #[test]
 fn consuming_from_a_missing_queue_closes_the_channel_with_404() {
-    conformance(|trial| {
-        let missing = trial.name("missing");
-        let close = trial
+    conformance(|ctx| {
+        let missing = ctx.name("missing");
+        let close = ctx
             .channel()
             .refused(&basic_consume(&ConsumerSpec::of(&missing)));
         let text = format!("NOT_FOUND - no queue '{missing}' in vhost '/'");
@@ -79,10 +79,10 @@ fn consuming_from_a_missing_queue_closes_the_channel_with_404() {
 // amqp 1.8.3.3: exclusive
 #[test]
 fn an_exclusive_consumer_keeps_others_out() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue).exclusive());
-        let close = trial
+        let close = ctx
             .channel()
             .refused(&basic_consume(&ConsumerSpec::of(&queue)));
         let text = format!("ACCESS_REFUSED - queue '{queue}' in vhost '/' in exclusive use");
@@ -93,11 +93,11 @@ fn an_exclusive_consumer_keeps_others_out() {
 // amqp 1.8.3.3: exclusive
 #[test]
 fn an_exclusive_consumer_is_refused_beside_others() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue));
         let exclusive = ConsumerSpec::of(&queue).exclusive();
-        let close = trial.channel().refused(&basic_consume(&exclusive));
+        let close = ctx.channel().refused(&basic_consume(&exclusive));
         assert_eq!(close.code, 403, "{close:?}");
     });
 }
@@ -105,19 +105,19 @@ fn an_exclusive_consumer_is_refused_beside_others() {
 // amqp 1.8.3.5: the end of an exclusive consumer lets others in.
 #[test]
 fn others_may_consume_when_the_exclusive_consumer_is_gone() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         let tag = channel.consume(&ConsumerSpec::of(&queue).exclusive());
         channel.cancel(&tag);
-        trial.channel().consume(&ConsumerSpec::of(&queue));
+        ctx.channel().consume(&ConsumerSpec::of(&queue));
     });
 }
 
 // rabbitmq: no-local means nothing.
 #[test]
 fn no_local_means_nothing() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue).no_local());
         channel.put_all(&queue, ["own"]);
         assert_eq!(channel.expect_delivery().text(), "own");
@@ -127,13 +127,13 @@ fn no_local_means_nothing() {
 // amqp 1.8.3.3: no-ack settles with the delivery.
 #[test]
 fn a_consumer_without_acks_settles_with_the_delivery() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b"]);
             channel.consume(&ConsumerSpec::of(&queue).no_ack());
             assert_eq!(channel.expect_texts(2), ["a", "b"], "{kind}");
             channel.close();
-            let watcher = trial.channel();
+            let watcher = ctx.channel();
             watcher.expect_consumers(&queue, 0);
             assert_eq!(watcher.get(&queue), None, "{kind}");
         }
@@ -143,10 +143,10 @@ fn a_consumer_without_acks_settles_with_the_delivery() {
 // amqp 4.7: messages are handed round.
 #[test]
 fn consumers_take_turns() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (publisher, queue) = filled(trial, kind, &[]);
-            let consumers = [0, 1, 2].map(|_| trial.channel());
+            let (publisher, queue) = filled(ctx, kind, &[]);
+            let consumers = [0, 1, 2].map(|_| ctx.channel());
             for consumer in &consumers {
                 consumer.prefetch(10);
                 consumer.consume(&ConsumerSpec::of(&queue));
@@ -163,10 +163,10 @@ fn consumers_take_turns() {
 // rabbitmq: consumer priorities
 #[test]
 fn the_consumer_of_higher_priority_gets_messages_first() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (publisher, queue) = filled(trial, kind, &[]);
-            let (low, high) = (trial.channel(), trial.channel());
+            let (publisher, queue) = filled(ctx, kind, &[]);
+            let (low, high) = (ctx.channel(), ctx.channel());
             for (channel, priority) in [(&low, -1), (&high, 5)] {
                 channel.prefetch(2);
                 channel.consume(&ConsumerSpec::of(&queue).argument("x-priority", priority));
@@ -183,8 +183,8 @@ fn the_consumer_of_higher_priority_gets_messages_first() {
 // rabbitmq: text
 #[test]
 fn a_consumer_priority_that_is_no_number_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         let spec = ConsumerSpec::of(&queue).argument("x-priority", "high");
         let close = channel.refused(&basic_consume(&spec));
         let text = format!(
@@ -198,9 +198,9 @@ fn a_consumer_priority_that_is_no_number_closes_the_channel_with_406() {
 // amqp 1.8.3.3: several consumers on one channel
 #[test]
 fn a_channel_may_consume_from_several_queues() {
-    conformance(|trial| {
-        let (channel, one) = filled(trial, "classic", &["1"]);
-        let (_, two) = filled(trial, "quorum", &["2"]);
+    conformance(|ctx| {
+        let (channel, one) = filled(ctx, "classic", &["1"]);
+        let (_, two) = filled(ctx, "quorum", &["2"]);
         channel.consume(&ConsumerSpec::of(&one).tag("one"));
         channel.consume(&ConsumerSpec::of(&two).tag("two"));
         let mut seen: Vec<_> = channel
@@ -217,12 +217,12 @@ fn a_channel_may_consume_from_several_queues() {
 // amqp 1.8.3.3: a consumer gets what comes later, too.
 #[test]
 fn a_consumer_gets_what_is_published_later() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &[]);
+            let (channel, queue) = filled(ctx, kind, &[]);
             channel.consume(&ConsumerSpec::of(&queue));
             let texts: Vec<String> = (0..100).map(|n| n.to_string()).collect();
-            trial.channel().put_all(&queue, &texts);
+            ctx.channel().put_all(&queue, &texts);
             assert_eq!(channel.expect_texts(100), texts, "{kind}");
         }
     });
@@ -231,9 +231,9 @@ fn a_consumer_gets_what_is_published_later() {
 // rabbitmq: unlimited prefetch hands out everything.
 #[test]
 fn without_prefetch_a_consumer_gets_everything() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &[]);
+            let (channel, queue) = filled(ctx, kind, &[]);
             let texts: Vec<String> = (0..1500).map(|n| n.to_string()).collect();
             channel.put_all(&queue, &texts);
             channel.consume(&ConsumerSpec::of(&queue));
@@ -245,9 +245,9 @@ fn without_prefetch_a_consumer_gets_everything() {
 // amqp 1.8.3.3: an empty queue name means the last one.
 #[test]
 fn an_empty_queue_name_consumes_from_the_last_queue() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let queue = trial.queue("last");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let queue = ctx.queue("last");
         channel.declare(&QueueSpec::durable(&queue));
         channel.consume(&ConsumerSpec::of(""));
         channel.put(&queue, "a");
@@ -258,8 +258,8 @@ fn an_empty_queue_name_consumes_from_the_last_queue() {
 // rabbitmq: get works beside consumers.
 #[test]
 fn get_finds_nothing_where_a_consumer_took_all() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &["a"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &["a"]);
         channel.consume(&ConsumerSpec::of(&queue));
         channel.expect_delivery();
         channel.send(&basic_get(&queue, false));

@@ -8,9 +8,9 @@ use super::{BOTH, filled};
 // amqp 1.8.3.10
 #[test]
 fn get_from_an_empty_queue_answers_get_empty() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &[]);
+            let (channel, queue) = filled(ctx, kind, &[]);
             channel.send(&basic_get(&queue, false));
             let (empty, _) = channel.wait_for(&["basic.get-empty"]);
             assert_eq!(empty.text(0), "", "{kind}");
@@ -21,9 +21,9 @@ fn get_from_an_empty_queue_answers_get_empty() {
 // rabbitmq: basic.get of a missing queue
 #[test]
 fn get_from_a_missing_queue_closes_the_channel_with_404() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let queue = trial.name("missing");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let queue = ctx.name("missing");
         let close = channel.refused(&basic_get(&queue, false));
         let text = format!("NOT_FOUND - no queue '{queue}' in vhost '/'");
         assert_eq!(close, Close::channel(404, text, "basic.get"));
@@ -33,9 +33,9 @@ fn get_from_a_missing_queue_closes_the_channel_with_404() {
 // amqp 1.8.3.10: message-count is what is left behind the message.
 #[test]
 fn get_tells_how_many_messages_are_ready_behind() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["one", "two", "three"]);
+            let (channel, queue) = filled(ctx, kind, &["one", "two", "three"]);
             let behind = |_| {
                 channel
                     .get(&queue)
@@ -50,10 +50,10 @@ fn get_tells_how_many_messages_are_ready_behind() {
 // amqp 1.8.3.10: order of arrival
 #[test]
 fn messages_come_in_the_order_of_their_arrival() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
             let texts: Vec<String> = (0..200).map(|n| n.to_string()).collect();
-            let (channel, queue) = filled(trial, kind, &[]);
+            let (channel, queue) = filled(ctx, kind, &[]);
             channel.put_all(&queue, &texts);
             assert_eq!(channel.take_all(&queue), texts, "{kind}");
         }
@@ -63,14 +63,14 @@ fn messages_come_in_the_order_of_their_arrival() {
 // amqp 1.8.3.10: with no-ack the message is settled at once.
 #[test]
 fn get_without_ack_settles_at_once() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a"]);
+            let (channel, queue) = filled(ctx, kind, &["a"]);
             let taken = channel.take(&queue).expect("A message is there.");
             let close = channel.refused(&basic_ack(taken.tag, false));
             let text = format!("PRECONDITION_FAILED - unknown delivery tag {}", taken.tag);
             assert_eq!(close, Close::channel(406, text, "basic.ack"), "{kind}");
-            assert_eq!(trial.channel().get(&queue), None, "{kind}");
+            assert_eq!(ctx.channel().get(&queue), None, "{kind}");
         }
     });
 }
@@ -78,8 +78,8 @@ fn get_without_ack_settles_at_once() {
 // rabbitmq: delivery tags of get and deliver are one sequence.
 #[test]
 fn get_and_deliver_count_tags_together() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &["a", "b", "c"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &["a", "b", "c"]);
         assert_eq!(channel.get_soon(&queue).tag, 1);
         channel.consume(&integration_tests::ConsumerSpec::of(&queue));
         assert_eq!(
@@ -96,9 +96,9 @@ fn get_and_deliver_count_tags_together() {
 // amqp 1.8.3.10: a first delivery is none again.
 #[test]
 fn a_message_that_was_never_out_is_not_redelivered() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a"]);
+            let (channel, queue) = filled(ctx, kind, &["a"]);
             assert!(!channel.get_soon(&queue).redelivered, "{kind}");
         }
     });
@@ -107,9 +107,9 @@ fn a_message_that_was_never_out_is_not_redelivered() {
 // amqp 1.8.3.10: a queue without messages answers even while others hold some.
 #[test]
 fn unacked_messages_are_not_got_again() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a"]);
+            let (channel, queue) = filled(ctx, kind, &["a"]);
             channel.get_soon(&queue);
             assert_eq!(channel.get(&queue), None, "{kind}");
             assert_eq!(
@@ -124,9 +124,9 @@ fn unacked_messages_are_not_got_again() {
 // rabbitmq: what has expired leaves as soon as nothing is before it.
 #[test]
 fn expired_messages_are_not_counted_behind_what_was_got() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let (queue, clock) = (trial.queue("counted"), trial.queue("clock"));
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let (queue, clock) = (ctx.queue("counted"), ctx.queue("clock"));
         for name in [&queue, &clock] {
             channel.declare(&QueueSpec::durable(name));
         }

@@ -7,15 +7,15 @@ use super::{BOTH, filled};
 
 #[test]
 fn small_large_and_unroutable_publishes_keep_their_order_and_their_numbers() {
-    conformance(|trial| {
-        let (channel, queue) = (trial.channel(), trial.queue("short"));
+    conformance(|ctx| {
+        let (channel, queue) = (ctx.channel(), ctx.queue("short"));
         let spec = QueueSpec::durable(&queue).argument("x-max-length", 4);
         channel.declare(&spec.argument("x-overflow", "reject-publish"));
         channel.confirm_select();
         let large = "c".repeat(10_000);
         let texts = ["a", "b", &large, "d", "e", "f"];
         let mut row = Vec::from(texts.map(|text| Publication::to_queue(&queue, text)));
-        row.insert(5, Publication::to_queue(&trial.queue("missing"), "lost"));
+        row.insert(5, Publication::to_queue(&ctx.queue("missing"), "lost"));
         channel.publish_at_once(&row);
         let refused = channel.outcomes().into_iter().filter(|(_, taken)| !taken);
         assert_eq!(refused.collect::<Vec<_>>(), [(5, false), (7, false)]);
@@ -25,12 +25,8 @@ fn small_large_and_unroutable_publishes_keep_their_order_and_their_numbers() {
 
 #[test]
 fn each_publish_is_judged_by_its_own_properties() {
-    conformance(|trial| {
-        let (channel, queue, copies) = (
-            trial.channel(),
-            trial.queue("ranked"),
-            trial.queue("copies"),
-        );
+    conformance(|ctx| {
+        let (channel, queue, copies) = (ctx.channel(), ctx.queue("ranked"), ctx.queue("copies"));
         channel.declare(&QueueSpec::durable(&queue).argument("x-max-priority", 5));
         channel.declare(&QueueSpec::durable(&copies));
         channel.confirm_select();
@@ -58,9 +54,9 @@ fn each_publish_is_judged_by_its_own_properties() {
 
 #[test]
 fn each_publish_keeps_its_own_body_and_properties_however_long_the_row_is() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &[]);
+            let (channel, queue) = filled(ctx, kind, &[]);
             channel.confirm_select();
             let text = |n: usize| "x".repeat(n * n % 5_000);
             let properties = |n: usize| match n % 7 {
@@ -81,13 +77,13 @@ fn each_publish_keeps_its_own_body_and_properties_however_long_the_row_is() {
 
 #[test]
 fn publishes_before_a_faulty_one_count_once_and_those_behind_it_not_at_all() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         let mut row = ["a", "b", "c", "d"].map(|text| Publication::to_queue(&queue, text));
         row[2] = row[2].clone().with(Properties::default().expires("soon"));
         channel.publish_at_once(&row);
         assert_eq!(channel.expect_close().code, 406);
-        let other = trial.channel();
+        let other = ctx.channel();
         other.expect_ready(&queue, 2);
         assert_eq!(other.take_all(&queue), ["a", "b"]);
     });
@@ -95,16 +91,16 @@ fn publishes_before_a_faulty_one_count_once_and_those_behind_it_not_at_all() {
 
 #[test]
 fn acks_before_an_unknown_tag_count_and_those_behind_it_do_not() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c", "d"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c", "d"]);
             channel.consume(&ConsumerSpec::of(&queue));
             channel.expect_deliveries(4);
             channel.send_at_once(
                 [(3, true), (9, false), (4, false)].map(|(tag, multiple)| basic_ack(tag, multiple)),
             );
             assert!(channel.expect_close().text.ends_with("tag 9"));
-            let other = trial.channel();
+            let other = ctx.channel();
             other.expect_ready(&queue, 1);
             assert_eq!(other.take_all(&queue), ["d"]);
         }

@@ -8,9 +8,9 @@ use super::{BOTH, filled};
 // amqp 1.8.3.1: prefetch-count
 #[test]
 fn a_consumer_holds_no_more_than_its_prefetch() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c", "d"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c", "d"]);
             channel.prefetch(2);
             channel.consume(&ConsumerSpec::of(&queue));
             let held = channel.expect_deliveries(2);
@@ -25,9 +25,9 @@ fn a_consumer_holds_no_more_than_its_prefetch() {
 // rabbitmq: each settlement gives room, not only acks.
 #[test]
 fn every_settlement_makes_room() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c"]);
             channel.prefetch(1);
             channel.consume(&ConsumerSpec::of(&queue));
             let a = channel.expect_delivery();
@@ -42,8 +42,8 @@ fn every_settlement_makes_room() {
 // rabbitmq: the limit is each consumer's own.
 #[test]
 fn each_consumer_of_a_channel_has_its_own_limit() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &["a", "b", "c", "d", "e"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &["a", "b", "c", "d", "e"]);
         channel.prefetch(2);
         channel.consume(&ConsumerSpec::of(&queue).tag("one"));
         channel.consume(&ConsumerSpec::of(&queue).tag("two"));
@@ -57,8 +57,8 @@ fn each_consumer_of_a_channel_has_its_own_limit() {
 // rabbitmq: a limit is for consumers that start later.
 #[test]
 fn a_limit_is_for_consumers_that_start_later() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &[]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
         channel.prefetch(1);
         channel.consume(&ConsumerSpec::of(&queue).tag("tight"));
         channel.prefetch(3);
@@ -77,8 +77,8 @@ fn a_limit_is_for_consumers_that_start_later() {
 // rabbitmq: global limits are taken for limits of each consumer.
 #[test]
 fn a_global_limit_is_taken_for_one_of_each_consumer() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &["a", "b", "c"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &["a", "b", "c"]);
         channel.call(&basic_qos_global(1));
         channel.consume(&ConsumerSpec::of(&queue));
         channel.consume(&ConsumerSpec::of(&queue));
@@ -90,9 +90,9 @@ fn a_global_limit_is_taken_for_one_of_each_consumer() {
 // RabbitMQ 4.3 leaves existing consumers as they are.
 #[test]
 fn a_global_limit_raises_and_lowers_that_of_existing_consumers() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c", "d", "e", "f"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c", "d", "e", "f"]);
             channel.call(&basic_qos_global(1));
             channel.consume(&ConsumerSpec::of(&queue));
             let first = channel.expect_delivery();
@@ -112,9 +112,9 @@ fn a_global_limit_raises_and_lowers_that_of_existing_consumers() {
 // rabbitmq: a limit on octets is not there.
 #[test]
 fn a_prefetch_size_closes_with_540() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let octets = Method::new("basic.qos", vec![1u32.into(), 0u16.into(), false.into()]);
-        let close = trial.channel().refused(&octets);
+        let close = ctx.channel().refused(&octets);
         let text = "NOT_IMPLEMENTED - prefetch_size!=0 (1)";
         assert_eq!(close, Close::connection(540, text, "basic.qos"));
     });
@@ -123,9 +123,9 @@ fn a_prefetch_size_closes_with_540() {
 // amqp 1.8.3.1: no-ack consumers have no limit.
 #[test]
 fn a_consumer_without_acks_has_no_limit() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c"]);
             channel.prefetch(1);
             channel.consume(&ConsumerSpec::of(&queue).no_ack());
             assert_eq!(channel.expect_texts(3), ["a", "b", "c"], "{kind}");
@@ -136,8 +136,8 @@ fn a_consumer_without_acks_has_no_limit() {
 // amqp 1.8.3.1: basic.get asks for itself.
 #[test]
 fn get_is_not_limited_by_prefetch() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &["a", "b"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &["a", "b"]);
         channel.call(&basic_qos(1));
         channel.get_soon(&queue);
         channel.get_soon(&queue);
@@ -147,17 +147,15 @@ fn get_is_not_limited_by_prefetch() {
 // rabbitmq: messages stay in the queue until somebody has room.
 #[test]
 fn a_slow_consumer_leaves_messages_to_others() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (slow, queue) = filled(trial, kind, &[]);
+            let (slow, queue) = filled(ctx, kind, &[]);
             slow.prefetch(1);
             slow.consume(&ConsumerSpec::of(&queue));
-            let quick = trial.channel();
+            let quick = ctx.channel();
             quick.prefetch(1);
             quick.consume(&ConsumerSpec::of(&queue));
-            trial
-                .channel()
-                .put_all(&queue, (0..6).map(|n| n.to_string()));
+            ctx.channel().put_all(&queue, (0..6).map(|n| n.to_string()));
             slow.expect_delivery();
             for _ in 0..5 {
                 let delivery = quick.expect_delivery();
@@ -171,8 +169,8 @@ fn a_slow_consumer_leaves_messages_to_others() {
 // rabbitmq: quorum queues know a consumer by its channel and tag
 #[test]
 fn a_consumer_that_comes_again_under_its_tag_counts_what_it_left() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "quorum", &["a", "b", "c", "d", "e"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "quorum", &["a", "b", "c", "d", "e"]);
         channel.prefetch(3);
         let tag = channel.consume(&ConsumerSpec::of(&queue).tag("tag"));
         let held = channel.expect_deliveries(3);

@@ -1,18 +1,18 @@
 //! basic.publish: what is refused, what is returned.
 
-use integration_tests::connection::publish_octets;
+use integration_tests::connection::encode_publish;
 use integration_tests::request::basic_get;
 use integration_tests::wire::Argument;
 use integration_tests::{
-    Close, Properties, Publication, QueueSpec, Trial, conformance, expect_soon,
+    Close, Properties, Publication, QueueSpec, TestContext, conformance, expect_soon,
 };
 
 // amqp 1.8.3.7: a missing exchange
 #[test]
 fn publishing_to_a_missing_exchange_closes_the_channel_with_404() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let missing = trial.name("missing");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let missing = ctx.name("missing");
         channel.publish(&Publication::new(&missing, "k", "body"));
         let text = format!("NOT_FOUND - no exchange '{missing}' in vhost '/'");
         assert_eq!(
@@ -25,8 +25,8 @@ fn publishing_to_a_missing_exchange_closes_the_channel_with_404() {
 // rabbitmq: immediate is not there.
 #[test]
 fn an_immediate_publish_closes_with_540() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         let publication = Publication {
             immediate: true,
             ..Publication::new("", "k", "body")
@@ -43,15 +43,15 @@ fn an_immediate_publish_closes_with_540() {
 // amqp 1.8.3.7: mandatory
 #[test]
 fn a_mandatory_message_without_a_route_is_returned_whole() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         let properties = Properties {
             content_type: Some("text/plain".to_owned()),
             message_id: Some("id".to_owned()),
             ..Properties::persistent()
         };
         let properties = properties.header("key", "value");
-        let key = trial.name("nowhere");
+        let key = ctx.name("nowhere");
         let publication = Publication::new("amq.direct", &key, "body")
             .with(properties.clone())
             .mandatory();
@@ -72,9 +72,9 @@ fn a_mandatory_message_without_a_route_is_returned_whole() {
 // amqp 1.8.3.7: an empty body is returned as one.
 #[test]
 fn an_empty_mandatory_message_is_returned() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        channel.publish(&Publication::new("", &trial.name("nowhere"), "").mandatory());
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        channel.publish(&Publication::new("", &ctx.name("nowhere"), "").mandatory());
         assert_eq!(channel.expect_return().body, b"");
     });
 }
@@ -82,9 +82,9 @@ fn an_empty_mandatory_message_is_returned() {
 // amqp 1.8.3.7: mandatory says nothing about routed messages.
 #[test]
 fn a_mandatory_message_with_a_route_is_not_returned() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let queue = trial.queue("route");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let queue = ctx.queue("route");
         channel.declare(&QueueSpec::durable(&queue));
         assert!(channel.publish_confirmed(&Publication::to_queue(&queue, "a").mandatory()));
         channel.connection().expect_quiet();
@@ -94,9 +94,9 @@ fn a_mandatory_message_with_a_route_is_not_returned() {
 // amqp 1.8.3.7: without mandatory a message without a route is dropped.
 #[test]
 fn a_message_without_a_route_is_dropped_silently() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        channel.publish(&Publication::new("", &trial.name("nowhere"), "body"));
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        channel.publish(&Publication::new("", &ctx.name("nowhere"), "body"));
         channel.sync();
         channel.connection().expect_quiet();
     });
@@ -105,8 +105,8 @@ fn a_message_without_a_route_is_dropped_silently() {
 // rabbitmq: validated user-id
 #[test]
 fn a_user_id_of_somebody_else_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         let properties = Properties {
             user_id: Some("bob".to_owned()),
             ..Properties::default()
@@ -124,9 +124,9 @@ fn a_user_id_of_somebody_else_closes_the_channel_with_406() {
 // amqp 4.7: publishes of one channel keep their order.
 #[test]
 fn publishes_of_one_channel_keep_their_order() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let queue = trial.queue("order");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let queue = ctx.queue("order");
         channel.declare(&QueueSpec::durable(&queue));
         let texts: Vec<String> = (0..500).map(|n| n.to_string()).collect();
         for (index, text) in texts.iter().enumerate() {
@@ -146,10 +146,10 @@ fn publishes_of_one_channel_keep_their_order() {
 // amqp 4.2.6: bodies of any size come back as they went.
 #[test]
 fn bodies_of_all_sizes_come_back_as_they_went() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in super::BOTH {
-            let channel = trial.channel();
-            let queue = trial.queue(kind);
+            let channel = ctx.channel();
+            let queue = ctx.queue(kind);
             channel.declare(&QueueSpec::durable(&queue).argument("x-queue-type", kind));
             // Around the sizes at which frames and stores change their ways.
             for length in [
@@ -173,10 +173,10 @@ fn bodies_of_all_sizes_come_back_as_they_went() {
 // amqp 1.8.3.7: the empty exchange name is the default exchange.
 #[test]
 fn a_declared_queue_is_reachable_by_its_name_at_once() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in super::BOTH {
-            let channel = trial.channel();
-            let queue = trial.queue(kind);
+            let channel = ctx.channel();
+            let queue = ctx.queue(kind);
             channel.declare(&QueueSpec::durable(&queue).argument("x-queue-type", kind));
             channel.publish(&Publication::to_queue(&queue, "a").mandatory());
             assert_eq!(channel.get_soon(&queue).text(), "a", "{kind}");
@@ -185,8 +185,8 @@ fn a_declared_queue_is_reachable_by_its_name_at_once() {
 }
 
 /// What a publish with all of these faults is refused for.
-fn told(trial: &Trial, exchange: &str, properties: Properties) -> Close {
-    let channel = trial.channel();
+fn told(ctx: &TestContext, exchange: &str, properties: Properties) -> Close {
+    let channel = ctx.channel();
     channel.publish(&Publication::new(exchange, "nowhere", "body").with(properties));
     channel.expect_close()
 }
@@ -226,12 +226,12 @@ fn faulty() -> [(Properties, &'static str); 4] {
 // rabbitmq: which of several faults is told
 #[test]
 fn a_fault_of_the_exchange_is_told_before_those_of_the_properties() {
-    conformance(|trial| {
-        let missing = trial.name("missing");
+    conformance(|ctx| {
+        let missing = ctx.name("missing");
         for (properties, _) in faulty() {
             let text = format!("NOT_FOUND - no exchange '{missing}' in vhost '/'");
             let wanted = Close::channel(404, text, "basic.publish");
-            assert_eq!(told(trial, &missing, properties), wanted);
+            assert_eq!(told(ctx, &missing, properties), wanted);
         }
     });
 }
@@ -239,11 +239,11 @@ fn a_fault_of_the_exchange_is_told_before_those_of_the_properties() {
 // rabbitmq: which of several faults is told
 #[test]
 fn faults_of_the_properties_are_told_in_their_order() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for (properties, text) in faulty() {
             let text = format!("PRECONDITION_FAILED - {text}");
             let wanted = Close::channel(406, text, "basic.publish");
-            assert_eq!(told(trial, "amq.direct", properties), wanted);
+            assert_eq!(told(ctx, "amq.direct", properties), wanted);
         }
     });
 }
@@ -251,10 +251,10 @@ fn faults_of_the_properties_are_told_in_their_order() {
 // rabbitmq: a channel does one thing after the other
 #[test]
 fn an_answer_stands_for_everything_that_was_published_before() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in ["classic", "quorum"] {
-            let (publisher, reader) = (trial.channel(), trial.channel());
-            let queue = trial.queue(kind);
+            let (publisher, reader) = (ctx.channel(), ctx.channel());
+            let queue = ctx.queue(kind);
             publisher.declare(&QueueSpec::durable(&queue).argument("x-queue-type", kind));
             for round in 1..=15 {
                 publisher.put(&queue, "x");
@@ -271,28 +271,28 @@ fn an_answer_stands_for_everything_that_was_published_before() {
 // rabbitmq: keys of messages are octets; clients send host names in Latin-1, and random identifiers.
 #[test]
 fn a_routing_key_that_is_no_utf8_comes_out_as_it_went_in() {
-    conformance(|trial| {
-        let (channel, queue) = (trial.channel(), trial.queue("odd-keys"));
+    conformance(|ctx| {
+        let (channel, queue) = (ctx.channel(), ctx.queue("odd-keys"));
         channel.declare(&QueueSpec::transient(&queue));
         channel.bind(&queue, "amq.fanout", "");
-        let connection = trial.connect();
+        let connection = ctx.connect();
         connection.channel(1);
         let octets_to = |exchange: &str| {
             let publication = Publication {
                 mandatory: true,
                 ..Publication::new(exchange, "caf?.log", "x")
             };
-            let mut octets = publish_octets(1, &publication, 131_072);
+            let mut octets = encode_publish(1, &publication, 131_072);
             let place = octets.windows(8).position(|octets| octets == b"caf?.log");
             octets[place.expect("It is in there.") + 3] = 0xE9;
             octets
         };
         let sent = Argument::ShortString(b"caf\xe9.log".to_vec());
-        connection.send_octets(&octets_to("amq.fanout"));
+        connection.send_bytes(&octets_to("amq.fanout"));
         expect_soon("a message", &1, || channel.ready(&queue));
         let got = channel.call(&basic_get(&queue, true));
         assert_eq!((got.name, &got.arguments[3]), ("basic.get-ok", &sent));
-        connection.send_octets(&octets_to(""));
+        connection.send_bytes(&octets_to(""));
         let (returned, _) = connection.wait_for(1, &["basic.return"]);
         assert_eq!(returned.arguments[3], sent);
     });

@@ -8,9 +8,9 @@ use super::{BOTH, filled};
 // amqp 1.8.3.16
 #[test]
 fn recover_puts_all_unacked_messages_back() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b"]);
             channel.get_soon(&queue);
             channel.get_soon(&queue);
             channel.call(&basic_recover(true));
@@ -29,8 +29,8 @@ fn recover_puts_all_unacked_messages_back() {
 // amqp 1.8.3.16: the tags of before are forgotten.
 #[test]
 fn tags_from_before_a_recover_are_unknown() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &["a"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &["a"]);
         let delivery = channel.get_soon(&queue);
         channel.call(&basic_recover(true));
         let close = channel.refused(&integration_tests::request::basic_ack(delivery.tag, false));
@@ -41,9 +41,9 @@ fn tags_from_before_a_recover_are_unknown() {
 // amqp 1.8.3.16: consumers of the channel get messages again.
 #[test]
 fn a_consumer_gets_recovered_messages_again() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a"]);
+            let (channel, queue) = filled(ctx, kind, &["a"]);
             channel.consume(&ConsumerSpec::of(&queue));
             channel.expect_delivery();
             channel.call(&basic_recover(true));
@@ -60,9 +60,9 @@ fn a_consumer_gets_recovered_messages_again() {
 // amqp 1.8.3.16: a consumer at its limit has room again after a recover.
 #[test]
 fn recover_makes_room_for_a_consumer_at_its_limit() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a"]);
+            let (channel, queue) = filled(ctx, kind, &["a"]);
             channel.prefetch(1);
             channel.consume(&ConsumerSpec::of(&queue));
             for _ in 0..3 {
@@ -78,9 +78,9 @@ fn recover_makes_room_for_a_consumer_at_its_limit() {
 // again may come before it.
 #[test]
 fn recover_ok_comes_before_the_messages_that_come_again() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c"]);
             channel.prefetch(3);
             channel.consume(&ConsumerSpec::of(&queue));
             channel.expect_deliveries(3);
@@ -97,8 +97,8 @@ fn recover_ok_comes_before_the_messages_that_come_again() {
 // rabbitmq: keeping messages with their consumer is not there.
 #[test]
 fn recover_without_requeue_closes_with_540() {
-    conformance(|trial| {
-        let close = trial.channel().refused(&basic_recover(false));
+    conformance(|ctx| {
+        let close = ctx.channel().refused(&basic_recover(false));
         let text = "NOT_IMPLEMENTED - requeue=false";
         assert_eq!(close, Close::connection(540, text, "basic.recover"));
     });
@@ -107,8 +107,8 @@ fn recover_without_requeue_closes_with_540() {
 // amqp 1.8.3.15: the old form has no answer.
 #[test]
 fn recover_async_puts_messages_back_without_an_answer() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &["a"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &["a"]);
         channel.get_soon(&queue);
         channel.send(&Method::new("basic.recover-async", vec![true.into()]));
         channel.expect_ready(&queue, 1);
@@ -119,7 +119,7 @@ fn recover_async_puts_messages_back_without_an_answer() {
 // amqp 1.8.3.16: with nothing unacked there is nothing to do.
 #[test]
 fn recover_with_nothing_unacked_is_answered() {
-    conformance(|trial| {
-        trial.channel().call(&basic_recover(true));
+    conformance(|ctx| {
+        ctx.channel().call(&basic_recover(true));
     });
 }

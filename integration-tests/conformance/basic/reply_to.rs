@@ -2,7 +2,7 @@
 
 use integration_tests::request::{basic_consume, basic_get};
 use integration_tests::{
-    Channel, Close, ConsumerSpec, Delivery, Properties, Publication, QueueSpec, Trial, Value,
+    Channel, Close, ConsumerSpec, Delivery, Properties, Publication, QueueSpec, TestContext, Value,
     conformance,
 };
 
@@ -18,9 +18,9 @@ fn wants_reply() -> Properties {
 }
 
 /// A requester that consumes replies, a responder, and the request that came to it.
-fn request(trial: &Trial) -> (Channel, Channel, Delivery) {
-    let (requester, responder) = (trial.channel(), trial.channel());
-    let queue = trial.queue("requests");
+fn request(ctx: &TestContext) -> (Channel, Channel, Delivery) {
+    let (requester, responder) = (ctx.channel(), ctx.channel());
+    let queue = ctx.queue("requests");
     responder.declare(&QueueSpec::durable(&queue));
     requester.consume(&ConsumerSpec::of(REPLY_TO).tag("replies").no_ack());
     requester.publish(&Publication::to_queue(&queue, "question").with(wants_reply()));
@@ -31,8 +31,8 @@ fn request(trial: &Trial) -> (Channel, Channel, Delivery) {
 // rabbitmq: direct reply-to
 #[test]
 fn a_reply_comes_without_a_queue() {
-    conformance(|trial| {
-        let (requester, responder, request) = request(trial);
+    conformance(|ctx| {
+        let (requester, responder, request) = request(ctx);
         let reply_to = request
             .properties
             .reply_to
@@ -58,8 +58,8 @@ fn a_reply_comes_without_a_queue() {
 // rabbitmq: replies are not acknowledged.
 #[test]
 fn a_reply_consumer_with_acks_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let close = trial
+    conformance(|ctx| {
+        let close = ctx
             .channel()
             .refused(&basic_consume(&ConsumerSpec::of(REPLY_TO)));
         let text = "PRECONDITION_FAILED - reply consumer cannot acknowledge";
@@ -70,8 +70,8 @@ fn a_reply_consumer_with_acks_closes_the_channel_with_406() {
 // rabbitmq: one reply consumer a channel
 #[test]
 fn a_second_reply_consumer_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.consume(&ConsumerSpec::of(REPLY_TO).no_ack());
         let close = channel.refused(&basic_consume(&ConsumerSpec::of(REPLY_TO).no_ack()));
         let text = "PRECONDITION_FAILED - reply consumer already set";
@@ -82,8 +82,8 @@ fn a_second_reply_consumer_closes_the_channel_with_406() {
 // rabbitmq: asking for replies without listening
 #[test]
 fn a_request_without_a_reply_consumer_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.publish(&Publication::new("amq.direct", "k", "question").with(wants_reply()));
         let text = "PRECONDITION_FAILED - fast reply consumer does not exist";
         assert_eq!(
@@ -96,8 +96,8 @@ fn a_request_without_a_reply_consumer_closes_the_channel_with_406() {
 // rabbitmq: a live reply name looks like a queue.
 #[test]
 fn a_live_reply_name_can_be_declared_and_a_dead_one_not() {
-    conformance(|trial| {
-        let (requester, responder, request) = request(trial);
+    conformance(|ctx| {
+        let (requester, responder, request) = request(ctx);
         let reply_to = request
             .properties
             .reply_to
@@ -113,8 +113,8 @@ fn a_live_reply_name_can_be_declared_and_a_dead_one_not() {
 // rabbitmq: late replies are dropped.
 #[test]
 fn a_reply_to_a_closed_channel_is_dropped() {
-    conformance(|trial| {
-        let (requester, responder, request) = request(trial);
+    conformance(|ctx| {
+        let (requester, responder, request) = request(ctx);
         let reply_to = request
             .properties
             .reply_to
@@ -128,8 +128,8 @@ fn a_reply_to_a_closed_channel_is_dropped() {
 // rabbitmq: replies are delivered to whoever asked for them and to nobody else.
 #[test]
 fn a_reply_name_is_no_queue_to_take_from() {
-    conformance(|trial| {
-        let (_requester, responder, request) = request(trial);
+    conformance(|ctx| {
+        let (_requester, responder, request) = request(ctx);
         let reply_to = request
             .properties
             .reply_to
@@ -141,7 +141,7 @@ fn a_reply_name_is_no_queue_to_take_from() {
              vhost '/'"
         );
         assert_eq!(close, Close::channel(406, text, "basic.consume"));
-        let channel = trial.channel();
+        let channel = ctx.channel();
         channel.send(&basic_get(&reply_to, true));
         let close = channel.connection().expect_close(0);
         let text = format!(
@@ -154,10 +154,10 @@ fn a_reply_name_is_no_queue_to_take_from() {
 // rabbitmq: a reply is routed like any message.
 #[test]
 fn a_reply_reaches_its_requester_once_and_the_queues_of_its_copies() {
-    conformance(|trial| {
-        let (requester, responder, request) = request(trial);
+    conformance(|ctx| {
+        let (requester, responder, request) = request(ctx);
         let address = request.properties.reply_to.expect("A reply address.");
-        let queues = ["open", "blind"].map(|stem| trial.queue(stem));
+        let queues = ["open", "blind"].map(|stem| ctx.queue(stem));
         for queue in &queues {
             responder.declare(&QueueSpec::durable(queue));
         }
@@ -188,12 +188,12 @@ fn a_reply_reaches_its_requester_once_and_the_queues_of_its_copies() {
 // rabbitmq: a reply that waits in a delay queue
 #[test]
 fn a_dead_letter_reaches_a_reply_address() {
-    conformance(|trial| {
-        let (requester, responder, request) = request(trial);
+    conformance(|ctx| {
+        let (requester, responder, request) = request(ctx);
         let address = request.properties.reply_to.expect("A reply address.");
         for spec in [
-            QueueSpec::durable(&trial.queue("wait")),
-            QueueSpec::quorum(&trial.queue("wait-safely"))
+            QueueSpec::durable(&ctx.queue("wait")),
+            QueueSpec::quorum(&ctx.queue("wait-safely"))
                 .argument("x-dead-letter-strategy", "at-least-once")
                 .argument("x-overflow", "reject-publish"),
         ] {

@@ -8,9 +8,9 @@ use super::{BOTH, filled};
 // amqp 1.8.3.14: a message that comes again says so.
 #[test]
 fn a_requeued_message_is_redelivered() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a"]);
+            let (channel, queue) = filled(ctx, kind, &["a"]);
             let first = channel.get_soon(&queue);
             channel.send(&basic_reject(first.tag, true));
             let second = channel.get_soon(&queue);
@@ -25,8 +25,8 @@ fn a_requeued_message_is_redelivered() {
 // rabbitmq: a classic queue puts a message back where it was.
 #[test]
 fn a_classic_queue_puts_messages_back_in_their_place() {
-    conformance(|trial| {
-        let (channel, queue) = filled(trial, "classic", &["a", "b", "c", "d", "e"]);
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &["a", "b", "c", "d", "e"]);
         let held: Vec<_> = (0..4).map(|_| channel.get_soon(&queue)).collect();
         // Out of order and in pieces.
         channel.requeue(&held[3]);
@@ -40,13 +40,13 @@ fn a_classic_queue_puts_messages_back_in_their_place() {
 // amqp 1.8.3.14: other consumers may get a message that comes back.
 #[test]
 fn a_requeued_message_may_go_to_another_consumer() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (first, queue) = filled(trial, kind, &["a"]);
+            let (first, queue) = filled(ctx, kind, &["a"]);
             first.prefetch(1);
             let tag = first.consume(&ConsumerSpec::of(&queue));
             let held = first.expect_delivery();
-            let second = trial.channel();
+            let second = ctx.channel();
             second.consume(&ConsumerSpec::of(&queue));
             first.cancel(&tag);
             first.requeue(&held);
@@ -58,9 +58,9 @@ fn a_requeued_message_may_go_to_another_consumer() {
 // rabbitmq: nack multiple with requeue
 #[test]
 fn nack_multiple_puts_all_back() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a", "b", "c"]);
+            let (channel, queue) = filled(ctx, kind, &["a", "b", "c"]);
             let held: Vec<_> = (0..3).map(|_| channel.get_soon(&queue)).collect();
             channel.send(&basic_nack(held[2].tag, true, true));
             channel.expect_ready(&queue, 3);
@@ -72,9 +72,9 @@ fn nack_multiple_puts_all_back() {
 // rabbitmq: a consumer may get its own message again at once.
 #[test]
 fn a_lone_consumer_gets_its_own_message_again() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = filled(trial, kind, &["a"]);
+            let (channel, queue) = filled(ctx, kind, &["a"]);
             channel.prefetch(1);
             channel.consume(&ConsumerSpec::of(&queue));
             for n in 0..10 {

@@ -1,7 +1,7 @@
 //! Routing keys are bytes: whatever is published comes out unchanged.
 
 use integration_tests::{
-    Channel, ConsumerSpec, ExchangeSpec, Properties, Publication, QueueSpec, Trial, Value,
+    Channel, ConsumerSpec, ExchangeSpec, Properties, Publication, QueueSpec, TestContext, Value,
     conformance, conformance_in_vhost,
 };
 use serde_json::json;
@@ -23,11 +23,11 @@ fn keys() -> [Vec<u8>; 5] {
 
 /// A fanout exchange, and a queue that is bound to it.
 fn bound(
-    trial: &Trial,
+    ctx: &TestContext,
     channel: &Channel,
     describe: impl FnOnce(QueueSpec) -> QueueSpec,
 ) -> (String, String) {
-    let (exchange, queue) = (trial.exchange("keys"), trial.queue("keys"));
+    let (exchange, queue) = (ctx.exchange("keys"), ctx.queue("keys"));
     channel.declare_exchange(&ExchangeSpec::durable(&exchange, "fanout"));
     channel.declare(&describe(QueueSpec::durable(&queue)));
     channel.bind(&queue, &exchange, "");
@@ -36,11 +36,11 @@ fn bound(
 
 #[test]
 fn any_key_is_unchanged_in_gets_and_deliveries() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let channel = trial.channel();
+            let channel = ctx.channel();
             let (exchange, queue) =
-                bound(trial, &channel, |spec| spec.argument("x-queue-type", kind));
+                bound(ctx, &channel, |spec| spec.argument("x-queue-type", kind));
             let publication = Publication::new(&exchange, "", "m");
             for key in keys() {
                 channel.publish_with_key(&publication, &key);
@@ -59,8 +59,8 @@ fn any_key_is_unchanged_in_gets_and_deliveries() {
 
 #[test]
 fn any_key_is_unchanged_in_a_return() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         for key in keys() {
             channel.publish_with_key(&Publication::new("", "", "m").mandatory(), &key);
             assert_eq!(channel.expect_key("basic.return"), key);
@@ -70,9 +70,9 @@ fn any_key_is_unchanged_in_a_return() {
 
 #[test]
 fn a_binding_matches_its_own_bytes_only() {
-    conformance(|trial| {
-        let (channel, queue) = (trial.channel(), trial.queue("private-use"));
-        let (exchange, key) = (trial.exchange("direct"), "s\u{F7F8}r.log");
+    conformance(|ctx| {
+        let (channel, queue) = (ctx.channel(), ctx.queue("private-use"));
+        let (exchange, key) = (ctx.exchange("direct"), "s\u{F7F8}r.log");
         channel.declare_exchange(&ExchangeSpec::durable(&exchange, "direct"));
         channel.declare(&QueueSpec::durable(&queue));
         channel.bind(&queue, &exchange, key);
@@ -84,10 +84,10 @@ fn a_binding_matches_its_own_bytes_only() {
 
 #[test]
 fn x_death_has_the_bytes_of_the_key_and_of_its_copies() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let (dead_exchange, dead) = bound(trial, &channel, |spec| spec);
-        let (exchange, queue) = bound(trial, &channel, |spec| {
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let (dead_exchange, dead) = bound(ctx, &channel, |spec| spec);
+        let (exchange, queue) = bound(ctx, &channel, |spec| {
             spec.argument("x-dead-letter-exchange", &dead_exchange)
         });
         let copy = Value::Text(b"\xff".to_vec());
@@ -113,11 +113,11 @@ fn x_death_has_the_bytes_of_the_key_and_of_its_copies() {
 
 #[test]
 fn a_dead_letter_routing_key_may_be_any_bytes() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let (dead_exchange, dead) = bound(trial, &channel, |spec| spec);
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let (dead_exchange, dead) = bound(ctx, &channel, |spec| spec);
         for key in keys() {
-            let (_, queue) = bound(trial, &channel, |spec| {
+            let (_, queue) = bound(ctx, &channel, |spec| {
                 spec.argument("x-dead-letter-exchange", &dead_exchange)
                     .argument("x-dead-letter-routing-key", Value::Text(key.clone()))
             });

@@ -1,6 +1,6 @@
 //! Class channel: opening, closing and flow.
 
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::request::{
     basic_get, basic_qos, channel_close, channel_flow, channel_open, queue_declare,
 };
@@ -11,8 +11,8 @@ use integration_tests::{Close, ConsumerSpec, Method, Publication, QueueSpec, con
 // amqp 1.5.2.2: open-ok carries an empty long string.
 #[test]
 fn open_is_answered_with_an_empty_open_ok() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         connection.send(7, &channel_open());
         let (open_ok, _) = connection.wait_for(7, &["channel.open-ok"]);
         assert_eq!(open_ok.text(0), "");
@@ -22,8 +22,8 @@ fn open_is_answered_with_an_empty_open_ok() {
 // amqp 1.5.2.5
 #[test]
 fn a_closed_channel_may_be_opened_again() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         for _ in 0..3 {
             let channel = connection.channel(1);
             channel.sync();
@@ -35,12 +35,12 @@ fn a_closed_channel_may_be_opened_again() {
 // amqp 1.5.2.5: the number is free as soon as the close was sent; answers keep their order.
 #[test]
 fn a_channel_may_be_opened_right_behind_its_close() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let channel = connection.channel(1);
         let mut octets = frame(METHOD, 1, &channel_close().encode());
         octets.extend(frame(METHOD, 1, &channel_open().encode()));
-        connection.send_octets(&octets);
+        connection.send_bytes(&octets);
         channel.wait_for(&["channel.close-ok"]);
         channel.wait_for(&["channel.open-ok"]);
         channel.sync();
@@ -50,15 +50,15 @@ fn a_channel_may_be_opened_right_behind_its_close() {
 // rabbitmq: what another thread of the client had sent behind the close is ignored, and a second close answered.
 #[test]
 fn methods_right_behind_the_clients_close_are_ignored() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let channel = connection.channel(1);
-        let queue = trial.queue("q");
+        let queue = ctx.queue("q");
         channel.declare(&QueueSpec::durable(&queue));
         let mut octets = frame(METHOD, 1, &channel_close().encode());
         octets.extend(frame(METHOD, 1, &basic_get(&queue, false).encode()));
         octets.extend(frame(METHOD, 1, &channel_close().encode()));
-        connection.send_octets(&octets);
+        connection.send_bytes(&octets);
         channel.wait_for(&["channel.close-ok"]);
         channel.wait_for(&["channel.close-ok"]);
         connection.channel(2).sync();
@@ -68,10 +68,10 @@ fn methods_right_behind_the_clients_close_are_ignored() {
 // amqp 1.5.2.5: after the broker's close everything but close and close-ok is ignored.
 #[test]
 fn methods_after_the_brokers_close_are_ignored_until_close_ok() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let channel = connection.channel(1);
-        let missing = trial.name("missing");
+        let missing = ctx.name("missing");
         // All leave before the first can have been answered.
         for _ in 0..5 {
             channel.send(&basic_get(&missing, false));
@@ -85,10 +85,10 @@ fn methods_after_the_brokers_close_are_ignored_until_close_ok() {
 // amqp 1.5.2.5: a close that crosses the broker's is answered.
 #[test]
 fn a_close_that_crosses_the_brokers_close_is_answered() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let channel = connection.channel(1);
-        channel.send(&basic_get(&trial.name("missing"), false));
+        channel.send(&basic_get(&ctx.name("missing"), false));
         channel.send(&channel_close());
         assert_eq!(channel.expect_close().code, 404);
         channel.wait_for(&["channel.close-ok"]);
@@ -99,10 +99,10 @@ fn a_close_that_crosses_the_brokers_close_is_answered() {
 // amqp 1.5.2.5: a channel is closed, not its connection.
 #[test]
 fn a_channel_error_leaves_other_channels_alone() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let (first, second) = (connection.channel(1), connection.channel(2));
-        let close = first.refused(&basic_get(&trial.name("missing"), false));
+        let close = first.refused(&basic_get(&ctx.name("missing"), false));
         assert_eq!(close.code, 404);
         second.sync();
     });
@@ -111,10 +111,10 @@ fn a_channel_error_leaves_other_channels_alone() {
 // rabbitmq: closing a channel gives its unacked messages back.
 #[test]
 fn closing_a_channel_requeues_its_unacked_messages_in_their_old_order() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let (first, second) = (connection.channel(1), connection.channel(2));
-        let queue = trial.queue("back");
+        let queue = ctx.queue("back");
         first.declare(&QueueSpec::durable(&queue));
         first.put_all(&queue, ["a", "b", "c"]);
         first.get_soon(&queue);
@@ -128,10 +128,10 @@ fn closing_a_channel_requeues_its_unacked_messages_in_their_old_order() {
 // amqp 1.5.2.5: what was published before the close counts.
 #[test]
 fn publishes_before_the_close_of_a_channel_count() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let (first, second) = (connection.channel(1), connection.channel(2));
-        let queue = trial.queue("last");
+        let queue = ctx.queue("last");
         first.declare(&QueueSpec::durable(&queue));
         (0..50).for_each(|n| first.put(&queue, &n.to_string()));
         first.close();
@@ -142,10 +142,10 @@ fn publishes_before_the_close_of_a_channel_count() {
 // rabbitmq: closing a channel ends its consumers.
 #[test]
 fn closing_a_channel_ends_its_consumers() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let (first, second) = (connection.channel(1), connection.channel(2));
-        let queue = trial.queue("left");
+        let queue = ctx.queue("left");
         first.declare(&QueueSpec::durable(&queue));
         first.consume(&ConsumerSpec::of(&queue));
         second.expect_consumers(&queue, 1);
@@ -157,9 +157,9 @@ fn closing_a_channel_ends_its_consumers() {
 // amqp 1.8.3: delivery tags are the channel's own.
 #[test]
 fn delivery_tags_start_from_one_on_each_channel() {
-    conformance(|trial| {
-        let connection = trial.connect();
-        let queue = trial.queue("tags");
+    conformance(|ctx| {
+        let connection = ctx.connect();
+        let queue = ctx.queue("tags");
         let channel = connection.channel(1);
         channel.declare(&QueueSpec::durable(&queue));
         channel.put_all(&queue, ["a", "b", "c", "d"]);
@@ -172,8 +172,8 @@ fn delivery_tags_start_from_one_on_each_channel() {
 // amqp 1.5.2.3: flow that is active already
 #[test]
 fn flow_on_is_answered_with_flow_ok() {
-    conformance(|trial| {
-        let answer = trial.channel().call(&channel_flow(true));
+    conformance(|ctx| {
+        let answer = ctx.channel().call(&channel_flow(true));
         assert!(answer.bit(0));
     });
 }
@@ -181,10 +181,10 @@ fn flow_on_is_answered_with_flow_ok() {
 // amqp 1.5.2.3: a client may stop the content that comes to it.
 #[test]
 fn flow_off_pauses_deliveries_until_flow_on() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let (receiver, sender) = (connection.channel(1), connection.channel(2));
-        let queue = trial.queue("paused");
+        let queue = ctx.queue("paused");
         sender.declare(&QueueSpec::durable(&queue));
         receiver.consume(&ConsumerSpec::of(&queue));
         assert!(!receiver.call(&channel_flow(false)).bit(0));
@@ -198,7 +198,7 @@ fn flow_off_pauses_deliveries_until_flow_on() {
 // rabbitmq: access tickets are handed out and mean nothing.
 #[test]
 fn access_request_is_answered_with_a_ticket() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let bits = [
             true.into(),
             false.into(),
@@ -208,7 +208,7 @@ fn access_request_is_answered_with_a_ticket() {
         ];
         let mut arguments = vec!["/data".into()];
         arguments.extend(bits);
-        let answer = trial
+        let answer = ctx
             .channel()
             .call(&Method::new("access.request", arguments));
         assert_eq!(answer.number(0), 1);
@@ -218,16 +218,16 @@ fn access_request_is_answered_with_a_ticket() {
 // amqp 2.3.5.1: answers keep the order of the questions.
 #[test]
 fn pipelined_methods_are_answered_in_order() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let queue = trial.queue("order");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let queue = ctx.queue("order");
         channel.send(&queue_declare(&QueueSpec::durable(&queue)));
         channel.send(&basic_qos(1));
         channel.send(&basic_get(&queue, true));
         for wanted in ["queue.declare-ok", "basic.qos-ok", "basic.get-empty"] {
             let came = channel
                 .connection()
-                .receive(integration_tests::connection::PATIENCE);
+                .receive(integration_tests::connection::TIMEOUT);
             let Some(integration_tests::connection::Incoming::Method { method, .. }) = came else {
                 panic!("expected {wanted}; came: {came:?}");
             };
@@ -239,9 +239,9 @@ fn pipelined_methods_are_answered_in_order() {
 // rabbitmq: a failed publish closes its channel only.
 #[test]
 fn a_channel_closed_for_a_publish_can_be_opened_again() {
-    conformance(|trial| {
-        let connection = trial.connect();
-        let missing = trial.name("missing");
+    conformance(|ctx| {
+        let connection = ctx.connect();
+        let missing = ctx.name("missing");
         let channel = connection.channel(1);
         channel.publish(&integration_tests::Publication::new(&missing, "k", "body"));
         let text = format!("NOT_FOUND - no exchange '{missing}' in vhost '/'");
@@ -256,19 +256,19 @@ fn a_channel_closed_for_a_publish_can_be_opened_again() {
 // rabbitmq: after its channel.close the broker says nothing more on the channel.
 #[test]
 fn nothing_is_delivered_behind_the_brokers_close() {
-    conformance(|trial| {
-        let queue = trial.queue("busy");
-        let publisher = trial.channel();
+    conformance(|ctx| {
+        let queue = ctx.queue("busy");
+        let publisher = ctx.channel();
         publisher.declare(&QueueSpec::durable(&queue));
         let texts: Vec<String> = (0..400).map(|number| number.to_string()).collect();
         publisher.put_all(&queue, &texts);
         publisher.sync();
-        let consumer = trial.channel();
+        let consumer = ctx.channel();
         consumer.consume(&ConsumerSpec::of(&queue));
-        let missing = trial.name("missing");
+        let missing = ctx.name("missing");
         consumer.publish(&Publication::new(&missing, "", "bad"));
         loop {
-            match consumer.connection().receive(PATIENCE) {
+            match consumer.connection().receive(TIMEOUT) {
                 Some(Incoming::Method { method, .. }) if method.name == "channel.close" => break,
                 Some(Incoming::Method { .. } | Incoming::Heartbeat) => {}
                 other => panic!("expected a close; came: {other:?}"),

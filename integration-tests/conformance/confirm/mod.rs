@@ -1,6 +1,6 @@
 //! Class confirm: what a publisher hears, and when.
 
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::request::{channel_close, confirm_select, queue_delete};
 use integration_tests::socket::Incoming;
 use integration_tests::{
@@ -14,8 +14,8 @@ const KINDS: [&str; 2] = ["classic", "quorum"];
 // rabbitmq: confirm.select
 #[test]
 fn select_may_be_repeated() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.call(&confirm_select());
         channel.call(&confirm_select());
     });
@@ -24,10 +24,10 @@ fn select_may_be_repeated() {
 // rabbitmq: no-wait
 #[test]
 fn select_without_waiting_has_no_answer_and_counts() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.send(&Method::new("confirm.select", vec![true.into()]));
-        channel.publish(&Publication::new("", &trial.name("nowhere"), "body"));
+        channel.publish(&Publication::new("", &ctx.name("nowhere"), "body"));
         let (ack, _) = channel.wait_for(&["basic.ack"]);
         assert_eq!(ack.number(0), 1);
     });
@@ -36,10 +36,10 @@ fn select_without_waiting_has_no_answer_and_counts() {
 // rabbitmq: every publish is confirmed once.
 #[test]
 fn every_publish_is_confirmed_once() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in KINDS {
-            let channel = trial.channel();
-            let queue = trial.queue(kind);
+            let channel = ctx.channel();
+            let queue = ctx.queue(kind);
             channel.declare(&QueueSpec::durable(&queue).argument("x-queue-type", kind));
             channel.confirm_select();
             (0..1000).for_each(|n| channel.put(&queue, &n.to_string()));
@@ -54,8 +54,8 @@ fn every_publish_is_confirmed_once() {
 // rabbitmq: a transient message is confirmed as well.
 #[test]
 fn transient_messages_and_queues_are_confirmed() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         let queue = channel.declare(&QueueSpec::transient("").exclusive()).name;
         assert!(channel.publish_confirmed(&Publication::to_queue(&queue, "a")));
         let persistent = Publication::to_queue(&queue, "b").with(Properties::persistent());
@@ -66,19 +66,19 @@ fn transient_messages_and_queues_are_confirmed() {
 // rabbitmq: a message without a route is confirmed.
 #[test]
 fn a_message_without_a_route_is_confirmed() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        assert!(channel.publish_confirmed(&Publication::new("", &trial.name("nowhere"), "a")));
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        assert!(channel.publish_confirmed(&Publication::new("", &ctx.name("nowhere"), "a")));
     });
 }
 
 // rabbitmq: the return comes before the confirm.
 #[test]
 fn a_return_comes_before_its_confirm() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.confirm_select();
-        channel.publish(&Publication::new("", &trial.name("nowhere"), "a").mandatory());
+        channel.publish(&Publication::new("", &ctx.name("nowhere"), "a").mandatory());
         let came = channel.wait_for(&["basic.return", "basic.ack"]).0;
         assert_eq!(came.name, "basic.return");
         assert_eq!(channel.outcomes(), [(1, true)]);
@@ -88,10 +88,10 @@ fn a_return_comes_before_its_confirm() {
 // rabbitmq: what finds no queue is confirmed at once. Clients take the ack behind a return for its.
 #[test]
 fn each_return_is_followed_by_the_ack_of_its_message() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.confirm_select();
-        let lost = Publication::new("", &trial.name("nowhere"), "a").mandatory();
+        let lost = Publication::new("", &ctx.name("nowhere"), "a").mandatory();
         (1..=20).for_each(|_| channel.publish(&lost));
         for number in 1..=20 {
             let next = || channel.wait_for(&["basic.return", "basic.ack"]).0;
@@ -105,7 +105,7 @@ fn each_return_is_followed_by_the_ack_of_its_message() {
 /// Reads until this method comes; what came before it is dropped.
 fn skip_to(connection: &Connection, name: &str) {
     loop {
-        match connection.receive(PATIENCE) {
+        match connection.receive(TIMEOUT) {
             Some(Incoming::Method { method, .. }) if method.name == name => return,
             Some(Incoming::Method { .. } | Incoming::Heartbeat) => {}
             other => panic!("expected {name}; came: {other:?}"),
@@ -116,20 +116,20 @@ fn skip_to(connection: &Connection, name: &str) {
 // A late ack would confirm a publish of whoever opened the number again.
 #[test]
 fn a_channel_opened_again_hears_no_confirms_of_the_one_before() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         for (kind, is_refused) in KINDS
             .into_iter()
             .flat_map(|kind| [(kind, false), (kind, true)])
         {
-            let queue = trial.queue(kind);
+            let queue = ctx.queue(kind);
             let spec = QueueSpec::durable(&queue).argument("x-queue-type", kind);
             connection.channel(1).declare(&spec);
             connection.channel(2).confirm_select();
             let message = Publication::to_queue(&queue, "a").with(Properties::persistent());
             (0..50).for_each(|_| connection.publish(2, &message));
             if is_refused {
-                let lost = Publication::new(&trial.name("missing"), "", "a");
+                let lost = Publication::new(&ctx.name("missing"), "", "a");
                 connection.publish(2, &lost);
                 skip_to(&connection, "channel.close");
                 connection.send(2, &Method::new("channel.close-ok", vec![]));
@@ -149,16 +149,16 @@ fn a_channel_opened_again_hears_no_confirms_of_the_one_before() {
 // rabbitmq: several queues confirm a message together.
 #[test]
 fn a_message_for_several_queues_is_confirmed_once() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let exchange = trial.exchange("fanout");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let exchange = ctx.exchange("fanout");
         channel.declare_exchange(&ExchangeSpec::durable(&exchange, "fanout"));
         let queues = ["classic", "quorum"].map(|kind| {
-            let queue = trial.queue(kind);
+            let queue = ctx.queue(kind);
             channel.declare(&QueueSpec::durable(&queue).argument("x-queue-type", kind));
             queue
         });
-        let transient = trial.queue("transient");
+        let transient = ctx.queue("transient");
         channel.declare(&QueueSpec::transient(&transient));
         for queue in queues.iter().chain([&transient]) {
             channel.bind(queue, &exchange, "");
@@ -175,11 +175,11 @@ fn a_message_for_several_queues_is_confirmed_once() {
 // rabbitmq: numbers count from the select on.
 #[test]
 fn numbers_count_from_the_select() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        channel.publish(&Publication::new("", &trial.name("nowhere"), "before"));
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        channel.publish(&Publication::new("", &ctx.name("nowhere"), "before"));
         channel.confirm_select();
-        channel.publish(&Publication::new("", &trial.name("nowhere"), "after"));
+        channel.publish(&Publication::new("", &ctx.name("nowhere"), "after"));
         assert_eq!(channel.outcomes(), [(1, true)]);
     });
 }
@@ -187,11 +187,11 @@ fn numbers_count_from_the_select() {
 // rabbitmq: each channel counts for itself.
 #[test]
 fn each_channel_counts_for_itself() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         for channel in [connection.channel(1), connection.channel(2)] {
             channel.confirm_select();
-            channel.publish(&Publication::new("", &trial.name("nowhere"), "a"));
+            channel.publish(&Publication::new("", &ctx.name("nowhere"), "a"));
             assert_eq!(channel.outcomes(), [(1, true)]);
         }
     });
@@ -200,12 +200,12 @@ fn each_channel_counts_for_itself() {
 // rabbitmq: a confirm does not wait for a consumer's ack.
 #[test]
 fn a_publish_is_confirmed_while_its_message_is_unacked() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in KINDS {
-            let channel = trial.channel();
-            let queue = trial.queue(kind);
+            let channel = ctx.channel();
+            let queue = ctx.queue(kind);
             channel.declare(&QueueSpec::durable(&queue).argument("x-queue-type", kind));
-            let consumer = trial.channel();
+            let consumer = ctx.channel();
             consumer.consume(&ConsumerSpec::of(&queue));
             channel.put_all(&queue, ["a"]);
             consumer.expect_delivery();
@@ -216,13 +216,13 @@ fn a_publish_is_confirmed_while_its_message_is_unacked() {
 // rabbitmq: publishes to a queue that goes are settled one way or the other.
 #[test]
 fn publishes_are_settled_when_their_queue_goes() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in KINDS {
-            let channel = trial.channel();
-            let queue = trial.queue(kind);
+            let channel = ctx.channel();
+            let queue = ctx.queue(kind);
             channel.declare(&QueueSpec::durable(&queue).argument("x-queue-type", kind));
             channel.confirm_select();
-            let other = trial.channel();
+            let other = ctx.channel();
             (0..200).for_each(|n| channel.put(&queue, &n.to_string()));
             other.call(&queue_delete(&queue));
             (0..200).for_each(|n| channel.put(&queue, &n.to_string()));
@@ -234,8 +234,8 @@ fn publishes_are_settled_when_their_queue_goes() {
 // rabbitmq: transactions and confirms exclude each other.
 #[test]
 fn confirms_on_a_transactional_channel_close_it_with_406() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.call(&Method::new("tx.select", vec![]));
         let close = channel.refused(&confirm_select());
         let text = "PRECONDITION_FAILED - cannot switch from tx to confirm mode";
@@ -246,10 +246,10 @@ fn confirms_on_a_transactional_channel_close_it_with_406() {
 // rabbitmq: a publish that costs the channel is not confirmed.
 #[test]
 fn a_publish_to_a_missing_exchange_is_not_confirmed() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.confirm_select();
-        channel.publish(&Publication::new(&trial.name("missing"), "k", "a"));
+        channel.publish(&Publication::new(&ctx.name("missing"), "k", "a"));
         assert_eq!(channel.expect_close().code, 404);
         channel.connection().expect_quiet();
     });

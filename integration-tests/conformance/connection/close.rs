@@ -6,14 +6,14 @@ use integration_tests::{Close, Method, Publication, QueueSpec, conformance, expe
 // amqp 1.4.2.8
 #[test]
 fn close_is_answered_with_close_ok() {
-    conformance(|trial| trial.connect().close());
+    conformance(|ctx| ctx.connect().close());
 }
 
 // amqp 1.4.2.8: closing the connection closes its channels.
 #[test]
 fn close_with_open_channels_is_answered_with_close_ok() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         connection.channel(1);
         connection.channel(2);
         connection.close();
@@ -23,11 +23,11 @@ fn close_with_open_channels_is_answered_with_close_ok() {
 // amqp 1.4.2.8: what was sent before the close counts.
 #[test]
 fn publishes_before_the_close_count() {
-    conformance(|trial| {
-        let watcher = trial.channel();
-        let queue = trial.queue("last");
+    conformance(|ctx| {
+        let watcher = ctx.channel();
+        let queue = ctx.queue("last");
         watcher.declare(&QueueSpec::durable(&queue));
-        let connection = trial.connect();
+        let connection = ctx.connect();
         let channel = connection.channel(1);
         (0..50).for_each(|n| channel.put(&queue, &n.to_string()));
         connection.close();
@@ -38,11 +38,11 @@ fn publishes_before_the_close_count() {
 // rabbitmq: a socket that just ends does no harm to what was handled.
 #[test]
 fn confirmed_publishes_survive_the_end_of_the_socket() {
-    conformance(|trial| {
-        let watcher = trial.channel();
-        let queue = trial.queue("cut");
+    conformance(|ctx| {
+        let watcher = ctx.channel();
+        let queue = ctx.queue("cut");
         watcher.declare(&QueueSpec::durable(&queue));
-        let channel = trial.channel();
+        let channel = ctx.channel();
         channel.put_all(&queue, ["one", "two"]);
         channel.connection().drop_socket();
         watcher.expect_ready(&queue, 2);
@@ -52,12 +52,12 @@ fn confirmed_publishes_survive_the_end_of_the_socket() {
 // rabbitmq: the end of the socket gives unacked messages back.
 #[test]
 fn the_end_of_the_socket_requeues_unacked_messages() {
-    conformance(|trial| {
-        let watcher = trial.channel();
-        let queue = trial.queue("back");
+    conformance(|ctx| {
+        let watcher = ctx.channel();
+        let queue = ctx.queue("back");
         watcher.declare(&QueueSpec::durable(&queue));
         watcher.put_all(&queue, ["one"]);
-        let channel = trial.channel();
+        let channel = ctx.channel();
         channel.get_soon(&queue);
         channel.connection().drop_socket();
         watcher.expect_ready(&queue, 1);
@@ -68,16 +68,14 @@ fn the_end_of_the_socket_requeues_unacked_messages() {
 // amqp 1.4.2.8: a half-sent message is no message.
 #[test]
 fn a_publish_without_its_body_is_forgotten_with_the_connection() {
-    conformance(|trial| {
-        let watcher = trial.channel();
-        let queue = trial.queue("half");
+    conformance(|ctx| {
+        let watcher = ctx.channel();
+        let queue = ctx.queue("half");
         watcher.declare(&QueueSpec::durable(&queue));
-        let channel = trial.channel();
+        let channel = ctx.channel();
         let publication = Publication::to_queue(&queue, "whole");
-        let octets = integration_tests::connection::publish_octets(1, &publication, 131_072);
-        channel
-            .connection()
-            .send_octets(&octets[..octets.len() - 8]);
+        let octets = integration_tests::connection::encode_publish(1, &publication, 131_072);
+        channel.connection().send_bytes(&octets[..octets.len() - 8]);
         channel.connection().drop_socket();
         watcher.put_all(&queue, ["other"]);
         assert_eq!(watcher.take_all(&queue), ["other"]);
@@ -87,15 +85,15 @@ fn a_publish_without_its_body_is_forgotten_with_the_connection() {
 // rabbitmq: exclusive queues are gone before close-ok.
 #[test]
 fn exclusive_queues_are_gone_when_close_ok_comes() {
-    conformance(|trial| {
-        let connection = trial.connect();
-        let queue = trial.queue("mine");
+    conformance(|ctx| {
+        let connection = ctx.connect();
+        let queue = ctx.queue("mine");
         connection
             .channel(1)
             .declare(&QueueSpec::transient(&queue).exclusive());
         connection.close();
         let passive = integration_tests::request::queue_declare(&QueueSpec::passive(&queue));
-        let close = trial.channel().refused(&passive);
+        let close = ctx.channel().refused(&passive);
         assert_eq!(close.code, 404, "{close:?}");
     });
 }
@@ -103,8 +101,8 @@ fn exclusive_queues_are_gone_when_close_ok_comes() {
 // rabbitmq: a client may close while the broker's close is under way.
 #[test]
 fn a_close_that_crosses_the_brokers_close_is_answered() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         connection.channel(1);
         // The second open of a channel is an error of the connection; the close follows it at once.
         connection.send(1, &integration_tests::request::channel_open());
@@ -117,11 +115,11 @@ fn a_close_that_crosses_the_brokers_close_is_answered() {
 // amqp 1.4.2.8: after the broker's close everything but close and close-ok is discarded.
 #[test]
 fn frames_after_the_brokers_close_are_ignored() {
-    conformance(|trial| {
-        let watcher = trial.channel();
-        let queue = trial.queue("late");
+    conformance(|ctx| {
+        let watcher = ctx.channel();
+        let queue = ctx.queue("late");
         watcher.declare(&QueueSpec::durable(&queue));
-        let connection = trial.connect();
+        let connection = ctx.connect();
         let channel = connection.channel(1);
         connection.send(1, &integration_tests::request::channel_open());
         channel.put(&queue, "too late");
@@ -136,8 +134,8 @@ fn frames_after_the_brokers_close_are_ignored() {
 // amqp 1.5.2.5: closing one channel leaves the others alone.
 #[test]
 fn closing_a_channel_leaves_the_connection_open() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let (first, second) = (connection.channel(1), connection.channel(2));
         first.call(&channel_close());
         second.sync();
@@ -147,11 +145,11 @@ fn closing_a_channel_leaves_the_connection_open() {
 // rabbitmq: consumers of an ended connection are gone.
 #[test]
 fn the_end_of_the_socket_cancels_consumers() {
-    conformance(|trial| {
-        let watcher = trial.channel();
-        let queue = trial.queue("left");
+    conformance(|ctx| {
+        let watcher = ctx.channel();
+        let queue = ctx.queue("left");
         watcher.declare(&QueueSpec::durable(&queue));
-        let channel = trial.channel();
+        let channel = ctx.channel();
         channel.consume(&integration_tests::ConsumerSpec::of(&queue));
         assert_eq!(watcher.declare(&QueueSpec::passive(&queue)).consumers, 1);
         channel.connection().drop_socket();
@@ -163,8 +161,8 @@ fn the_end_of_the_socket_cancels_consumers() {
 // rabbitmq: update-secret is answered.
 #[test]
 fn update_secret_is_answered() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let secret = integration_tests::wire::Argument::LongString(b"guest".to_vec());
         let update = Method::new("connection.update-secret", vec![secret, "renewed".into()]);
         connection.send(0, &update);

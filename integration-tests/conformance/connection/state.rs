@@ -4,11 +4,11 @@ use integration_tests::connection::open;
 use integration_tests::request::{
     basic_qos, channel_close, channel_open, connection_close, queue_declare,
 };
-use integration_tests::{Close, Connection, Login, Method, QueueSpec, Trial, conformance};
+use integration_tests::{Close, Connection, Login, Method, QueueSpec, TestContext, conformance};
 
 /// The close that follows `method` on channel `number`; channel 1 is open.
-fn refused(trial: &Trial, number: u16, method: &Method) -> Close {
-    let connection = trial.connect();
+fn refused(ctx: &TestContext, number: u16, method: &Method) -> Close {
+    let connection = ctx.connect();
     connection.channel(1);
     connection.send(number, method);
     connection.expect_close(0)
@@ -17,8 +17,8 @@ fn refused(trial: &Trial, number: u16, method: &Method) -> Close {
 // amqp 1.5.2.1: a channel must be opened first.
 #[test]
 fn a_method_on_an_unopened_channel_closes_with_504() {
-    conformance(|trial| {
-        let close = refused(trial, 2, &basic_qos(1));
+    conformance(|ctx| {
+        let close = refused(ctx, 2, &basic_qos(1));
         let text = "CHANNEL_ERROR - expected 'channel.open'";
         assert_eq!(close, Close::connection(504, text, "basic.qos"));
     });
@@ -27,8 +27,8 @@ fn a_method_on_an_unopened_channel_closes_with_504() {
 // rabbitmq: even channel.close needs an open channel.
 #[test]
 fn closing_an_unopened_channel_closes_with_504() {
-    conformance(|trial| {
-        let close = refused(trial, 2, &channel_close());
+    conformance(|ctx| {
+        let close = refused(ctx, 2, &channel_close());
         let text = "CHANNEL_ERROR - expected 'channel.open'";
         assert_eq!(close, Close::connection(504, text, "channel.close"));
     });
@@ -37,8 +37,8 @@ fn closing_an_unopened_channel_closes_with_504() {
 // amqp 1.5.2.5: a closed channel is an unopened one.
 #[test]
 fn a_method_on_a_closed_channel_closes_with_504() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let channel = connection.channel(1);
         channel.close();
         channel.send(&queue_declare(&QueueSpec::passive("any")));
@@ -51,8 +51,8 @@ fn a_method_on_a_closed_channel_closes_with_504() {
 // amqp 1.5.2.1
 #[test]
 fn opening_a_channel_twice_closes_with_504() {
-    conformance(|trial| {
-        let close = refused(trial, 1, &channel_open());
+    conformance(|ctx| {
+        let close = refused(ctx, 1, &channel_open());
         let text = "CHANNEL_ERROR - second 'channel.open' seen";
         assert_eq!(close, Close::connection(504, text, "channel.open"));
     });
@@ -61,8 +61,8 @@ fn opening_a_channel_twice_closes_with_504() {
 // rabbitmq: connection.open comes once.
 #[test]
 fn a_second_connection_open_closes_with_504() {
-    conformance(|trial| {
-        let close = refused(trial, 0, &open("/"));
+    conformance(|ctx| {
+        let close = refused(ctx, 0, &open("/"));
         let text = "CHANNEL_ERROR - unexpected method in connection state running";
         assert_eq!(close, Close::connection(504, text, "connection.open"));
     });
@@ -71,8 +71,8 @@ fn a_second_connection_open_closes_with_504() {
 // rabbitmq: methods of class connection belong to channel 0.
 #[test]
 fn a_connection_method_on_an_open_channel_closes_with_503() {
-    conformance(|trial| {
-        let close = refused(trial, 1, &connection_close());
+    conformance(|ctx| {
+        let close = refused(ctx, 1, &connection_close());
         let text = "COMMAND_INVALID - unimplemented method";
         assert_eq!(close, Close::connection(503, text, "connection.close"));
     });
@@ -81,8 +81,8 @@ fn a_connection_method_on_an_open_channel_closes_with_503() {
 // amqp 4.2.4: methods that only a server sends
 #[test]
 fn a_method_that_only_servers_send_closes_with_503() {
-    conformance(|trial| {
-        let close = refused(trial, 1, &Method::new("basic.qos-ok", vec![]));
+    conformance(|ctx| {
+        let close = refused(ctx, 1, &Method::new("basic.qos-ok", vec![]));
         let text = "COMMAND_INVALID - unimplemented method";
         assert_eq!(close, Close::connection(503, text, "basic.qos-ok"));
     });
@@ -91,8 +91,8 @@ fn a_method_that_only_servers_send_closes_with_503() {
 // rabbitmq: an answer to a question that nobody asked
 #[test]
 fn an_unsolicited_channel_close_ok_closes_with_503() {
-    conformance(|trial| {
-        let close = refused(trial, 1, &Method::new("channel.close-ok", vec![]));
+    conformance(|ctx| {
+        let close = refused(ctx, 1, &Method::new("channel.close-ok", vec![]));
         let text = "COMMAND_INVALID - unimplemented method";
         assert_eq!(close, Close::connection(503, text, "channel.close-ok"));
     });
@@ -101,8 +101,8 @@ fn an_unsolicited_channel_close_ok_closes_with_503() {
 // rabbitmq: an answer to a question that nobody asked
 #[test]
 fn an_unsolicited_flow_ok_closes_with_503() {
-    conformance(|trial| {
-        let close = refused(trial, 1, &Method::new("channel.flow-ok", vec![true.into()]));
+    conformance(|ctx| {
+        let close = refused(ctx, 1, &Method::new("channel.flow-ok", vec![true.into()]));
         let text = "COMMAND_INVALID - unimplemented method";
         assert_eq!(close, Close::connection(503, text, "channel.flow-ok"));
     });
@@ -111,9 +111,9 @@ fn an_unsolicited_flow_ok_closes_with_503() {
 // amqp 4.2.6: an error of one connection is nothing to another.
 #[test]
 fn an_error_of_one_connection_leaves_others_alone() {
-    conformance(|trial| {
-        let bystander = trial.channel();
-        refused(trial, 1, &channel_open());
+    conformance(|ctx| {
+        let bystander = ctx.channel();
+        refused(ctx, 1, &channel_open());
         bystander.sync();
     });
 }
@@ -121,8 +121,8 @@ fn an_error_of_one_connection_leaves_others_alone() {
 // amqp 1.5.2.5: a number is taken until its close-ok has come.
 #[test]
 fn opening_a_channel_before_its_close_ok_closes_with_504() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let channel = connection.channel(1);
         channel.send(&queue_declare(&QueueSpec::passive("none such")));
         channel.send(&channel_open());
@@ -133,8 +133,8 @@ fn opening_a_channel_before_its_close_ok_closes_with_504() {
 }
 
 /// A connection whose terms are settled and that is not open.
-fn opening(trial: &Trial) -> Connection {
-    let connection = Connection::dial(trial.address());
+fn opening(ctx: &TestContext) -> Connection {
+    let connection = Connection::dial(ctx.address());
     let tune = connection.log_in(&Login::default());
     connection.send(0, &tune.accept());
     connection
@@ -143,13 +143,13 @@ fn opening(trial: &Trial) -> Connection {
 // rabbitmq: who is known is told what was wrong.
 #[test]
 fn what_comes_in_place_of_connection_open_is_told_with_a_close() {
-    conformance(|trial| {
-        let connection = opening(trial);
+    conformance(|ctx| {
+        let connection = opening(ctx);
         connection.send(0, &Method::new("connection.close-ok", vec![]));
         let text = "CHANNEL_ERROR - unexpected method in connection state opening";
         let close = connection.expect_close(0);
         assert_eq!(close, Close::connection(504, text, "connection.close-ok"));
-        let connection = opening(trial);
+        let connection = opening(ctx);
         connection.send(1, &channel_open());
         let close = connection.expect_close(0);
         let text = "UNEXPECTED_FRAME - type 1, all octets = <<0,20,0,10,0>>";

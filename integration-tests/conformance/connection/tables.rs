@@ -2,14 +2,14 @@
 
 use integration_tests::request::queue_declare;
 use integration_tests::{
-    Channel, Delivery, Properties, Publication, QueueSpec, Table, Trial, Value, conformance,
+    Channel, Delivery, Properties, Publication, QueueSpec, Table, TestContext, Value, conformance,
     own_broker,
 };
 
 /// A message with `properties` after its way through a queue.
-fn relayed(trial: &Trial, properties: Properties) -> Delivery {
-    let channel = trial.channel();
-    let queue = trial.queue("relay");
+fn relayed(ctx: &TestContext, properties: Properties) -> Delivery {
+    let channel = ctx.channel();
+    let queue = ctx.queue("relay");
     channel.declare(&QueueSpec::durable(&queue));
     relayed_by(&channel, &queue, properties)
 }
@@ -23,7 +23,7 @@ fn relayed_by(channel: &Channel, queue: &str, properties: Properties) -> Deliver
 // amqp 4.2.5.5, rabbitmq: every type that comes back as it went
 #[test]
 fn every_field_type_comes_back_as_it_went() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let nested = Table::default().with("z", 1).with("a", Value::Void);
         let headers = Table::default()
             .with("a-bool", true)
@@ -50,21 +50,21 @@ fn every_field_type_comes_back_as_it_went() {
             headers: Some(headers.clone()),
             ..Properties::default()
         };
-        assert_eq!(relayed(trial, properties).properties.headers, Some(headers));
+        assert_eq!(relayed(ctx, properties).properties.headers, Some(headers));
     });
 }
 
 // rabbitmq: `L`, which Python's clients write and few others read, is handed on as `l`.
 #[test]
 fn a_long_long_comes_back_in_the_type_that_every_client_reads() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let sent = Value::L64(1_760_000_000_000);
         let handed_on = Value::I64(1_760_000_000_000);
         let properties = Properties::default()
             .header("n", sent.clone())
             .header("of", vec![sent.clone()])
             .header("in", Table::default().with("n", sent));
-        let headers = relayed(trial, properties).properties.headers;
+        let headers = relayed(ctx, properties).properties.headers;
         let expected = Table::default()
             .with("n", handed_on.clone())
             .with("of", vec![handed_on.clone()])
@@ -79,9 +79,9 @@ fn a_long_long_comes_back_in_the_type_that_every_client_reads() {
 // amqp 4.2.5.3: long strings hold any octets.
 #[test]
 fn a_long_string_that_is_not_utf_8_comes_back_as_it_went() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let octets = Value::Text(vec![0xFF, 0x00, 0xFE]);
-        let delivery = relayed(trial, Properties::default().header("raw", octets.clone()));
+        let delivery = relayed(ctx, Properties::default().header("raw", octets.clone()));
         assert_eq!(delivery.properties.get("raw"), Some(&octets));
     });
 }
@@ -89,7 +89,7 @@ fn a_long_string_that_is_not_utf_8_comes_back_as_it_went() {
 // amqp 1.8.1: all properties are the application's.
 #[test]
 fn all_properties_come_back_as_they_went() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let text = |text: &str| Some(text.to_owned());
         let properties = Properties {
             content_type: text("application/json"),
@@ -107,15 +107,15 @@ fn all_properties_come_back_as_they_went() {
             app_id: text("app"),
             cluster_id: text("cluster"),
         };
-        assert_eq!(relayed(trial, properties.clone()).properties, properties);
+        assert_eq!(relayed(ctx, properties.clone()).properties, properties);
     });
 }
 
 // amqp 1.8.1: a property that was not sent is not delivered.
 #[test]
 fn a_message_without_properties_comes_back_without_any() {
-    conformance(|trial| {
-        let delivery = relayed(trial, Properties::default());
+    conformance(|ctx| {
+        let delivery = relayed(ctx, Properties::default());
         assert_eq!(delivery.properties, Properties::default());
     });
 }
@@ -123,40 +123,40 @@ fn a_message_without_properties_comes_back_without_any() {
 // amqp 1.8.1: an empty table of headers is not the same as none.
 #[test]
 fn empty_headers_come_back_as_empty_headers() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let properties = Properties {
             headers: Some(Table::default()),
             ..Properties::default()
         };
-        assert_eq!(relayed(trial, properties.clone()).properties, properties);
+        assert_eq!(relayed(ctx, properties.clone()).properties, properties);
     });
 }
 
 // rabbitmq: a delivery mode that means nothing is relayed.
 #[test]
 fn an_odd_delivery_mode_comes_back_as_it_went() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let properties = Properties {
             delivery_mode: Some(7),
             ..Properties::default()
         };
-        assert_eq!(relayed(trial, properties.clone()).properties, properties);
+        assert_eq!(relayed(ctx, properties.clone()).properties, properties);
     });
 }
 
 // rabbitmq: priorities are delivered as published, whatever the queue makes of them.
 #[test]
 fn a_priority_comes_back_as_it_went() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let properties = Properties::default().priority(255);
-        assert_eq!(relayed(trial, properties.clone()).properties, properties);
+        assert_eq!(relayed(ctx, properties.clone()).properties, properties);
     });
 }
 
 // amqp 4.2.5.5: a table may hold many fields.
 #[test]
 fn many_headers_come_back_complete() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let names = (0..500).map(|n| format!("header-{n:03}"));
         let headers = names.fold(Table::default(), |table, name| {
             table.with(&name, name.as_str())
@@ -165,26 +165,26 @@ fn many_headers_come_back_complete() {
             headers: Some(headers.clone()),
             ..Properties::default()
         };
-        assert_eq!(relayed(trial, properties).properties.headers, Some(headers));
+        assert_eq!(relayed(ctx, properties).properties.headers, Some(headers));
     });
 }
 
 // amqp 4.2.5.5: names are up to 255 octets of UTF-8.
 #[test]
 fn a_long_header_name_comes_back_as_it_went() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let name = "ä".repeat(127);
         let properties = Properties::default().header(&name, 1);
-        assert_eq!(relayed(trial, properties.clone()).properties, properties);
+        assert_eq!(relayed(ctx, properties.clone()).properties, properties);
     });
 }
 
 // rabbitmq: the same in a quorum queue
 #[test]
 fn a_quorum_queue_relays_properties_as_they_came() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let queue = trial.queue("relay");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let queue = ctx.queue("relay");
         channel.declare(&QueueSpec::quorum(&queue));
         let properties = Properties {
             content_type: Some("text/plain".to_owned()),
@@ -209,9 +209,9 @@ fn nested(levels: usize) -> Value {
 // rabbitmq: client libraries write and read up to 100 levels.
 #[test]
 fn headers_nested_100_deep_come_back_and_survive_dead_lettering() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let (queue, dead) = (trial.queue("relay"), trial.queue("dead"));
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let (queue, dead) = (ctx.queue("relay"), ctx.queue("dead"));
         channel.declare(&QueueSpec::durable(&dead));
         let spec = QueueSpec::durable(&queue)
             .argument("x-dead-letter-exchange", "")
@@ -231,18 +231,18 @@ fn headers_nested_100_deep_come_back_and_survive_dead_lettering() {
 #[test]
 fn a_table_nested_101_deep_closes_with_501_and_names_the_limit() {
     own_broker(|| {
-        let trial = Trial::shared();
-        let queue = trial.queue("deep");
+        let ctx = TestContext::shared();
+        let queue = ctx.queue("deep");
         let expect_limit = |channel: &Channel| {
             let close = channel.connection().expect_close(0);
             assert_eq!(close.code, 501, "{close:?}");
             assert!(close.text.contains("the limit of 100 levels"), "{close:?}");
         };
-        let declaring = trial.channel();
+        let declaring = ctx.channel();
         let spec = QueueSpec::durable(&queue).argument("deep", nested(101));
         declaring.send(&queue_declare(&spec));
         expect_limit(&declaring);
-        let publishing = trial.channel();
+        let publishing = ctx.channel();
         let properties = Properties::default().header("deep", nested(101));
         publishing.publish(&Publication::to_queue(&queue, "body").with(properties));
         expect_limit(&publishing);

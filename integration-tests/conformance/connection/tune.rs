@@ -2,12 +2,14 @@
 
 use integration_tests::connection::Tune;
 use integration_tests::request::channel_open;
-use integration_tests::{Close, Connection, Login, Publication, QueueSpec, Trial, conformance};
+use integration_tests::{
+    Close, Connection, Login, Publication, QueueSpec, TestContext, conformance,
+};
 
 /// Sends a tune-ok that the broker must not take, and hears why.
 #[track_caller]
-fn refuses(trial: &Trial, change: impl Fn(Tune) -> Tune, why: &str) {
-    let connection = Connection::dial(trial.address());
+fn refuses(ctx: &TestContext, change: impl Fn(Tune) -> Tune, why: &str) {
+    let connection = Connection::dial(ctx.address());
     let tune = connection.log_in(&Login::default());
     connection.send(0, &change(tune).accept());
     let text = format!("NOT_ALLOWED - negotiated {why}");
@@ -18,8 +20,8 @@ fn refuses(trial: &Trial, change: impl Fn(Tune) -> Tune, why: &str) {
 // rabbitmq: the defaults offered
 #[test]
 fn tune_offers_rabbitmqs_defaults() {
-    conformance(|trial| {
-        let connection = Connection::dial(trial.address());
+    conformance(|ctx| {
+        let connection = Connection::dial(ctx.address());
         let tune = connection.log_in(&Login::default());
         let wanted = Tune {
             channel_max: 2047,
@@ -33,10 +35,10 @@ fn tune_offers_rabbitmqs_defaults() {
 // amqp 4.2.3: the least frame_max is 4096.
 #[test]
 fn a_frame_max_below_4096_closes_with_530() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "frame_max = 4095 is lower than the minimum allowed value (4096)";
         refuses(
-            trial,
+            ctx,
             |tune| Tune {
                 frame_max: 4095,
                 ..tune
@@ -49,10 +51,10 @@ fn a_frame_max_below_4096_closes_with_530() {
 // amqp 1.4.2.6
 #[test]
 fn a_frame_max_above_the_offer_closes_with_530() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "frame_max = 131073 is higher than the maximum allowed value (131072)";
         refuses(
-            trial,
+            ctx,
             |tune| Tune {
                 frame_max: 131_073,
                 ..tune
@@ -65,10 +67,10 @@ fn a_frame_max_above_the_offer_closes_with_530() {
 // rabbitmq: no limit is more than the offer.
 #[test]
 fn a_frame_max_without_limit_closes_with_530() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "frame_max = 0 (no limit) is higher than the maximum allowed value (131072)";
         refuses(
-            trial,
+            ctx,
             |tune| Tune {
                 frame_max: 0,
                 ..tune
@@ -81,10 +83,10 @@ fn a_frame_max_without_limit_closes_with_530() {
 // rabbitmq: no limit is more than the offer.
 #[test]
 fn a_channel_max_without_limit_closes_with_530() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "channel_max = 0 (no limit) is higher than the maximum allowed value (2047)";
         refuses(
-            trial,
+            ctx,
             |tune| Tune {
                 channel_max: 0,
                 ..tune
@@ -97,10 +99,10 @@ fn a_channel_max_without_limit_closes_with_530() {
 // amqp 1.4.2.6
 #[test]
 fn a_channel_max_above_the_offer_closes_with_530() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "channel_max = 2048 is higher than the maximum allowed value (2047)";
         refuses(
-            trial,
+            ctx,
             |tune| Tune {
                 channel_max: 2048,
                 ..tune
@@ -113,24 +115,24 @@ fn a_channel_max_above_the_offer_closes_with_530() {
 // amqp 4.2.3: frames of 4096 octets are enough for everything.
 #[test]
 fn a_connection_of_the_least_frame_size_works() {
-    conformance(|trial| passes_a_body_in_frames_of(trial, 4096));
+    conformance(|ctx| passes_a_body_in_frames_of(ctx, 4096));
 }
 
 // rabbitmq: frames of 8192 octets are enough for everything.
 #[test]
 fn a_connection_of_a_small_frame_size_works() {
-    conformance(|trial| passes_a_body_in_frames_of(trial, 8192));
+    conformance(|ctx| passes_a_body_in_frames_of(ctx, 8192));
 }
 
 /// Passes a body larger than a frame, both ways.
 #[track_caller]
-fn passes_a_body_in_frames_of(trial: &Trial, frame_max: u32) {
+fn passes_a_body_in_frames_of(ctx: &TestContext, frame_max: u32) {
     let login = Login {
         frame_max: Some(frame_max),
         ..Login::default()
     };
-    let channel = trial.connect_as(&login).channel(1);
-    let queue = trial.queue("small");
+    let channel = ctx.connect_as(&login).channel(1);
+    let queue = ctx.queue("small");
     channel.declare(&QueueSpec::durable(&queue));
     let body = vec![9u8; 10_000];
     assert!(channel.publish_confirmed(&Publication::to_queue(&queue, &body)));
@@ -145,12 +147,12 @@ fn passes_a_body_in_frames_of(trial: &Trial, frame_max: u32) {
 // rabbitmq: the limit is on channels open at once, not on their numbers.
 #[test]
 fn channel_max_limits_how_many_channels_are_open_at_once() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let login = Login {
             channel_max: Some(2),
             ..Login::default()
         };
-        let connection = trial.connect_as(&login);
+        let connection = ctx.connect_as(&login);
         connection.channel(1).close();
         connection.channel(65_535);
         connection.channel(40_000);
@@ -164,13 +166,13 @@ fn channel_max_limits_how_many_channels_are_open_at_once() {
 // amqp 4.2.3: a body is cut at the agreed frame size, envelope included.
 #[test]
 fn deliveries_are_cut_at_the_agreed_frame_size() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let login = Login {
             frame_max: Some(8192),
             ..Login::default()
         };
-        let channel = trial.connect_as(&login).channel(1);
-        let queue = trial.queue("cut");
+        let channel = ctx.connect_as(&login).channel(1);
+        let queue = ctx.queue("cut");
         channel.declare(&QueueSpec::durable(&queue));
         let body: Vec<u8> = (0..20_000u32).map(|n| n.to_be_bytes()[3]).collect();
         assert!(channel.publish_confirmed(&Publication::to_queue(&queue, &body)));
@@ -186,9 +188,9 @@ fn deliveries_are_cut_at_the_agreed_frame_size() {
 // amqp 4.2.3: each side keeps to the one size that both agreed on.
 #[test]
 fn a_message_passes_between_connections_of_different_frame_sizes() {
-    conformance(|trial| {
-        let queue = trial.queue("sizes");
-        let wide = trial.channel();
+    conformance(|ctx| {
+        let queue = ctx.queue("sizes");
+        let wide = ctx.channel();
         wide.declare(&QueueSpec::durable(&queue));
         let body = vec![7u8; 100_000];
         assert!(wide.publish_confirmed(&Publication::to_queue(&queue, &body)));
@@ -196,7 +198,7 @@ fn a_message_passes_between_connections_of_different_frame_sizes() {
             frame_max: Some(10_000),
             ..Login::default()
         };
-        let narrow = trial.connect_as(&login).channel(1);
+        let narrow = ctx.connect_as(&login).channel(1);
         let delivery = narrow.get_soon(&queue);
         assert!(delivery.body == body, "expected the body as published");
         let longest = delivery.frame_bytes.iter().max();
@@ -207,13 +209,13 @@ fn a_message_passes_between_connections_of_different_frame_sizes() {
 // rabbitmq: a publisher may cut its body wherever it likes.
 #[test]
 fn a_body_may_come_in_frames_of_one_octet() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let queue = trial.queue("crumbs");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let queue = ctx.queue("crumbs");
         channel.declare(&QueueSpec::durable(&queue));
         let publication = Publication::to_queue(&queue, "crumbs");
-        let octets = integration_tests::connection::publish_octets(1, &publication, 9);
-        channel.connection().send_octets(&octets);
+        let octets = integration_tests::connection::encode_publish(1, &publication, 9);
+        channel.connection().send_bytes(&octets);
         assert_eq!(channel.get_soon(&queue).text(), "crumbs");
     });
 }

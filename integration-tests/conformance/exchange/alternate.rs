@@ -1,17 +1,17 @@
 //! Alternate exchanges: a second chance for messages without a route.
 
-use integration_tests::{Channel, ExchangeSpec, Publication, Trial, conformance};
+use integration_tests::{Channel, ExchangeSpec, Publication, TestContext, conformance};
 
 use super::{queue, send};
 
 /// A direct exchange with a fanout exchange as its alternate, and a queue bound to the latter.
-fn pair(trial: &Trial) -> (Channel, String, String, String) {
-    let channel = trial.channel();
-    let (main, alternate) = (trial.exchange("main"), trial.exchange("alternate"));
+fn pair(ctx: &TestContext) -> (Channel, String, String, String) {
+    let channel = ctx.channel();
+    let (main, alternate) = (ctx.exchange("main"), ctx.exchange("alternate"));
     let spec = ExchangeSpec::durable(&main, "direct").argument("alternate-exchange", &alternate);
     channel.declare_exchange(&spec);
     channel.declare_exchange(&ExchangeSpec::durable(&alternate, "fanout"));
-    let caught = queue(trial, &channel, "caught");
+    let caught = queue(ctx, &channel, "caught");
     channel.bind(&caught, &alternate, "");
     (channel, main, alternate, caught)
 }
@@ -19,8 +19,8 @@ fn pair(trial: &Trial) -> (Channel, String, String, String) {
 // rabbitmq: alternate-exchange
 #[test]
 fn a_message_without_a_route_goes_to_the_alternate_exchange() {
-    conformance(|trial| {
-        let (channel, main, _, caught) = pair(trial);
+    conformance(|ctx| {
+        let (channel, main, _, caught) = pair(ctx);
         send(&channel, &main, "nowhere");
         let delivery = channel.get_soon(&caught);
         assert_eq!(
@@ -33,9 +33,9 @@ fn a_message_without_a_route_goes_to_the_alternate_exchange() {
 // rabbitmq: alternate-exchange
 #[test]
 fn a_message_with_a_route_does_not_go_to_the_alternate_exchange() {
-    conformance(|trial| {
-        let (channel, main, _, caught) = pair(trial);
-        let wanted = queue(trial, &channel, "wanted");
+    conformance(|ctx| {
+        let (channel, main, _, caught) = pair(ctx);
+        let wanted = queue(ctx, &channel, "wanted");
         channel.bind(&wanted, &main, "k");
         send(&channel, &main, "k");
         assert_eq!(channel.take_all(&wanted), ["k"]);
@@ -46,8 +46,8 @@ fn a_message_with_a_route_does_not_go_to_the_alternate_exchange() {
 // rabbitmq: what the alternate exchange takes is routed.
 #[test]
 fn a_mandatory_message_that_the_alternate_exchange_takes_is_not_returned() {
-    conformance(|trial| {
-        let (channel, main, _, caught) = pair(trial);
+    conformance(|ctx| {
+        let (channel, main, _, caught) = pair(ctx);
         let publication = Publication::new(&main, "nowhere", "body").mandatory();
         assert!(channel.publish_confirmed(&publication));
         channel.connection().expect_quiet();
@@ -58,8 +58,8 @@ fn a_mandatory_message_that_the_alternate_exchange_takes_is_not_returned() {
 // rabbitmq: if the alternate exchange finds nothing either, the message is unroutable.
 #[test]
 fn a_mandatory_message_that_nobody_takes_is_returned() {
-    conformance(|trial| {
-        let (channel, main, alternate, caught) = pair(trial);
+    conformance(|ctx| {
+        let (channel, main, alternate, caught) = pair(ctx);
         channel.unbind(&caught, &alternate, "");
         channel.publish(&Publication::new(&main, "nowhere", "body").mandatory());
         assert_eq!(channel.expect_return().exchange, main);
@@ -69,10 +69,10 @@ fn a_mandatory_message_that_nobody_takes_is_returned() {
 // rabbitmq: the alternate exchange need not exist.
 #[test]
 fn a_missing_alternate_exchange_is_none() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let main = trial.exchange("main");
-        let missing = trial.name("missing");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let main = ctx.exchange("main");
+        let missing = ctx.name("missing");
         let spec = ExchangeSpec::durable(&main, "direct").argument("alternate-exchange", &missing);
         channel.declare_exchange(&spec);
         channel.publish(&Publication::new(&main, "nowhere", "body").mandatory());
@@ -83,9 +83,9 @@ fn a_missing_alternate_exchange_is_none() {
 // rabbitmq: alternates of alternates, each exchange once
 #[test]
 fn a_ring_of_alternate_exchanges_ends() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let (one, two) = (trial.exchange("one"), trial.exchange("two"));
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let (one, two) = (ctx.exchange("one"), ctx.exchange("two"));
         for (name, alternate) in [(&one, &two), (&two, &one)] {
             let spec =
                 ExchangeSpec::durable(name, "direct").argument("alternate-exchange", alternate);
@@ -99,12 +99,12 @@ fn a_ring_of_alternate_exchanges_ends() {
 // rabbitmq: an empty name is no exchange here.
 #[test]
 fn the_default_exchange_is_nobodys_alternate() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let main = trial.exchange("main");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let main = ctx.exchange("main");
         let spec = ExchangeSpec::durable(&main, "direct").argument("alternate-exchange", "");
         channel.declare_exchange(&spec);
-        let queue = queue(trial, &channel, "named");
+        let queue = queue(ctx, &channel, "named");
         channel.publish(&Publication::new(&main, &queue, "body").mandatory());
         assert_eq!(channel.expect_return().text, "NO_ROUTE");
     });

@@ -8,10 +8,10 @@ use super::{exchange, queue, send};
 // amqp 1.7.2.3: a missing exchange
 #[test]
 fn binding_to_a_missing_exchange_closes_the_channel_with_404() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let queue = queue(trial, &channel, "lone");
-        let missing = trial.name("missing");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let queue = queue(ctx, &channel, "lone");
+        let missing = ctx.name("missing");
         let close = channel.refused(&queue_bind(&queue, &missing, "k", &Table::default()));
         let text = format!("NOT_FOUND - no exchange '{missing}' in vhost '/'");
         assert_eq!(close, Close::channel(404, text, "queue.bind"));
@@ -21,9 +21,9 @@ fn binding_to_a_missing_exchange_closes_the_channel_with_404() {
 // amqp 1.7.2.3: a missing queue
 #[test]
 fn binding_a_missing_queue_closes_the_channel_with_404() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let missing = trial.name("missing");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let missing = ctx.name("missing");
         let close = channel.refused(&queue_bind(&missing, "amq.direct", "k", &Table::default()));
         let text = format!("NOT_FOUND - no queue '{missing}' in vhost '/'");
         assert_eq!(close, Close::channel(404, text, "queue.bind"));
@@ -33,9 +33,9 @@ fn binding_a_missing_queue_closes_the_channel_with_404() {
 // rabbitmq: the default exchange binds every queue by itself and nothing else.
 #[test]
 fn the_default_exchange_takes_no_bindings() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let queue = queue(trial, &channel, "lone");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let queue = queue(ctx, &channel, "lone");
         let close = channel.refused(&queue_bind(&queue, "", "k", &Table::default()));
         let text = "ACCESS_REFUSED - operation not permitted on the default exchange";
         assert_eq!(close, Close::channel(403, text, "queue.bind"));
@@ -45,9 +45,9 @@ fn the_default_exchange_takes_no_bindings() {
 // rabbitmq: the default exchange's bindings cannot be taken away.
 #[test]
 fn the_default_exchange_gives_no_bindings_up() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let queue = queue(trial, &channel, "lone");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let queue = queue(ctx, &channel, "lone");
         let close = channel.refused(&queue_unbind(&queue, "", &queue, &Table::default()));
         let text = "ACCESS_REFUSED - operation not permitted on the default exchange";
         assert_eq!(close, Close::channel(403, text, "queue.unbind"));
@@ -57,9 +57,9 @@ fn the_default_exchange_gives_no_bindings_up() {
 // amqp 1.7.2.3: binding twice is binding once.
 #[test]
 fn a_repeated_binding_counts_once() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "direct");
-        let queue = queue(trial, &channel, "twice");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "direct");
+        let queue = queue(ctx, &channel, "twice");
         channel.bind(&queue, &exchange, "k");
         channel.bind(&queue, &exchange, "k");
         send(&channel, &exchange, "k");
@@ -73,9 +73,9 @@ fn a_repeated_binding_counts_once() {
 // rabbitmq: a message comes once, however many bindings match.
 #[test]
 fn a_message_comes_once_however_many_bindings_match() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "topic");
-        let queue = queue(trial, &channel, "once");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "topic");
+        let queue = queue(ctx, &channel, "once");
         for binding_key in ["#", "a.*", "a.b", "*.b"] {
             channel.bind(&queue, &exchange, binding_key);
         }
@@ -87,9 +87,9 @@ fn a_message_comes_once_however_many_bindings_match() {
 // rabbitmq: bindings that differ in their arguments are different bindings.
 #[test]
 fn bindings_that_differ_in_arguments_are_taken_away_one_by_one() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "direct");
-        let queue = queue(trial, &channel, "arguments");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "direct");
+        let queue = queue(ctx, &channel, "arguments");
         let (one, two) = (Table::default().with("n", 1), Table::default().with("n", 2));
         channel.bind_with(&queue, &exchange, "k", &one);
         channel.bind_with(&queue, &exchange, "k", &two);
@@ -105,10 +105,10 @@ fn bindings_that_differ_in_arguments_are_taken_away_one_by_one() {
 // rabbitmq: unbinding what is not there succeeds.
 #[test]
 fn unbinding_what_is_missing_is_fine() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "direct");
-        let queue = queue(trial, &channel, "lone");
-        let missing = trial.name("missing");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "direct");
+        let queue = queue(ctx, &channel, "lone");
+        let missing = ctx.name("missing");
         channel.unbind(&queue, &exchange, "never");
         channel.unbind(&queue, &missing, "k");
         channel.unbind(&missing, &exchange, "k");
@@ -120,11 +120,11 @@ fn unbinding_what_is_missing_is_fine() {
 // rabbitmq: exchange to exchange, and on to the queue.
 #[test]
 fn a_message_passes_from_exchange_to_exchange() {
-    conformance(|trial| {
-        let (channel, source) = exchange(trial, "direct");
-        let destination = trial.exchange("fanout");
+    conformance(|ctx| {
+        let (channel, source) = exchange(ctx, "direct");
+        let destination = ctx.exchange("fanout");
         channel.declare_exchange(&ExchangeSpec::durable(&destination, "fanout"));
-        let queue = queue(trial, &channel, "far");
+        let queue = queue(ctx, &channel, "far");
         channel.call(&exchange_bind(&destination, &source, "k"));
         channel.bind(&queue, &destination, "");
         send(&channel, &source, "k");
@@ -141,11 +141,11 @@ fn a_message_passes_from_exchange_to_exchange() {
 // rabbitmq: exchange.unbind ends it, and unbind-ok has its own odd number.
 #[test]
 fn unbinding_exchanges_ends_the_passage() {
-    conformance(|trial| {
-        let (channel, source) = exchange(trial, "direct");
-        let destination = trial.exchange("fanout");
+    conformance(|ctx| {
+        let (channel, source) = exchange(ctx, "direct");
+        let destination = ctx.exchange("fanout");
         channel.declare_exchange(&ExchangeSpec::durable(&destination, "fanout"));
-        let queue = queue(trial, &channel, "far");
+        let queue = queue(ctx, &channel, "far");
         channel.call(&exchange_bind(&destination, &source, "k"));
         channel.bind(&queue, &destination, "");
         channel.call(&exchange_unbind(&destination, &source, "k"));
@@ -157,13 +157,13 @@ fn unbinding_exchanges_ends_the_passage() {
 // rabbitmq: rings of exchanges do no harm.
 #[test]
 fn a_ring_of_exchanges_delivers_once() {
-    conformance(|trial| {
-        let (channel, first) = exchange(trial, "fanout");
-        let second = trial.exchange("second");
+    conformance(|ctx| {
+        let (channel, first) = exchange(ctx, "fanout");
+        let second = ctx.exchange("second");
         channel.declare_exchange(&ExchangeSpec::durable(&second, "fanout"));
         channel.call(&exchange_bind(&second, &first, ""));
         channel.call(&exchange_bind(&first, &second, ""));
-        let queue = queue(trial, &channel, "ring");
+        let queue = queue(ctx, &channel, "ring");
         channel.bind(&queue, &first, "");
         channel.bind(&queue, &second, "");
         send(&channel, &first, "k");
@@ -174,9 +174,9 @@ fn a_ring_of_exchanges_delivers_once() {
 // rabbitmq: both ends must be there; the source is looked at first.
 #[test]
 fn binding_missing_exchanges_names_the_source_first() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let (destination, source) = (trial.name("destination"), trial.name("source"));
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let (destination, source) = (ctx.name("destination"), ctx.name("source"));
         let close = channel.refused(&exchange_bind(&destination, &source, "k"));
         let text = format!("NOT_FOUND - no exchange '{source}' in vhost '/'");
         assert_eq!(close, Close::channel(404, text, "exchange.bind"));
@@ -186,9 +186,9 @@ fn binding_missing_exchanges_names_the_source_first() {
 // amqp 1.7.2.3: no queue and no key mean the last queue and its name.
 #[test]
 fn an_empty_queue_and_key_bind_the_last_queue_under_its_name() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "direct");
-        let queue = queue(trial, &channel, "last");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "direct");
+        let queue = queue(ctx, &channel, "last");
         channel.bind("", &exchange, "");
         send(&channel, &exchange, &queue);
         assert_eq!(channel.take_all(&queue), [queue.as_str()]);
@@ -198,9 +198,9 @@ fn an_empty_queue_and_key_bind_the_last_queue_under_its_name() {
 // amqp 1.7.2.3: no queue means the last one declared on the channel.
 #[test]
 fn an_empty_queue_name_without_a_last_queue_closes_the_channel_with_404() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let bind = queue_bind("", "amq.direct", "k", &Table::default());
-        let close = trial.channel().refused(&bind);
+        let close = ctx.channel().refused(&bind);
         let text = "NOT_FOUND - no previously declared queue";
         assert_eq!(close, Close::channel(404, text, "queue.bind"));
     });
@@ -209,12 +209,12 @@ fn an_empty_queue_name_without_a_last_queue_closes_the_channel_with_404() {
 // rabbitmq: a lock is looked at only when there is a binding to take away.
 #[test]
 fn unbinding_what_is_not_bound_is_fine_for_another_connections_queue() {
-    conformance(|trial| {
-        let owner = trial.channel();
-        let queue = trial.queue("locked");
+    conformance(|ctx| {
+        let owner = ctx.channel();
+        let queue = ctx.queue("locked");
         owner.declare(&QueueSpec::transient(&queue).exclusive());
         owner.bind(&queue, "amq.direct", "bound");
-        let other = trial.channel();
+        let other = ctx.channel();
         other.unbind(&queue, "amq.direct", "never bound");
         let close = other.refused(&queue_unbind(
             &queue,

@@ -1,13 +1,13 @@
 //! CC and BCC: more routing keys in the headers.
 
-use integration_tests::{Channel, Close, Properties, Publication, Trial, Value, conformance};
+use integration_tests::{Channel, Close, Properties, Publication, TestContext, Value, conformance};
 
 use super::{exchange, queue};
 
 /// Three queues bound under their own names to a direct exchange.
-fn three(trial: &Trial) -> (Channel, String, [String; 3]) {
-    let (channel, exchange) = exchange(trial, "direct");
-    let queues = ["to", "cc", "bcc"].map(|stem| queue(trial, &channel, stem));
+fn three(ctx: &TestContext) -> (Channel, String, [String; 3]) {
+    let (channel, exchange) = exchange(ctx, "direct");
+    let queues = ["to", "cc", "bcc"].map(|stem| queue(ctx, &channel, stem));
     queues
         .iter()
         .for_each(|queue| channel.bind(queue, &exchange, queue));
@@ -22,8 +22,8 @@ fn keys(keys: &[&str]) -> Value {
 // rabbitmq: sender-selected distribution
 #[test]
 fn cc_and_bcc_get_copies_and_only_bcc_is_hidden() {
-    conformance(|trial| {
-        let (channel, exchange, [to, cc, bcc]) = three(trial);
+    conformance(|ctx| {
+        let (channel, exchange, [to, cc, bcc]) = three(ctx);
         let properties = Properties::default()
             .header("CC", keys(&[&cc]))
             .header("BCC", keys(&[&bcc]));
@@ -41,8 +41,8 @@ fn cc_and_bcc_get_copies_and_only_bcc_is_hidden() {
 // rabbitmq: one copy a queue
 #[test]
 fn a_queue_named_twice_gets_one_copy() {
-    conformance(|trial| {
-        let (channel, exchange, [to, cc, _]) = three(trial);
+    conformance(|ctx| {
+        let (channel, exchange, [to, cc, _]) = three(ctx);
         let properties = Properties::default().header("CC", keys(&[&cc, &to, &cc]));
         let publication = Publication::new(&exchange, &to, "body").with(properties);
         assert!(channel.publish_confirmed(&publication));
@@ -54,8 +54,8 @@ fn a_queue_named_twice_gets_one_copy() {
 // rabbitmq: CC works with the default exchange.
 #[test]
 fn the_default_exchange_copies_too() {
-    conformance(|trial| {
-        let (channel, _, [to, cc, _]) = three(trial);
+    conformance(|ctx| {
+        let (channel, _, [to, cc, _]) = three(ctx);
         let properties = Properties::default().header("CC", keys(&[&cc]));
         let publication = Publication::to_queue(&to, "body").with(properties);
         assert!(channel.publish_confirmed(&publication));
@@ -66,8 +66,8 @@ fn the_default_exchange_copies_too() {
 // rabbitmq: text
 #[test]
 fn a_cc_header_that_is_no_array_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let (channel, exchange, [to, cc, _]) = three(trial);
+    conformance(|ctx| {
+        let (channel, exchange, [to, cc, _]) = three(ctx);
         let properties = Properties::default().header("CC", cc.as_str());
         channel.publish(&Publication::new(&exchange, &to, "body").with(properties));
         let text = "PRECONDITION_FAILED - invalid message: \
@@ -82,8 +82,8 @@ fn a_cc_header_that_is_no_array_closes_the_channel_with_406() {
 // rabbitmq: elements that are no text are skipped.
 #[test]
 fn elements_that_are_no_text_are_skipped() {
-    conformance(|trial| {
-        let (channel, exchange, [to, cc, _]) = three(trial);
+    conformance(|ctx| {
+        let (channel, exchange, [to, cc, _]) = three(ctx);
         let elements = Value::Array(vec![Value::I32(5), Value::from(cc.as_str())]);
         let properties = Properties::default().header("CC", elements);
         let publication = Publication::new(&exchange, &to, "body").with(properties);
@@ -95,8 +95,8 @@ fn elements_that_are_no_text_are_skipped() {
 // rabbitmq: a message that comes back has lost its blind copies.
 #[test]
 fn a_returned_message_does_not_show_its_blind_copies() {
-    conformance(|trial| {
-        let (channel, exchange, _) = three(trial);
+    conformance(|ctx| {
+        let (channel, exchange, _) = three(ctx);
         let properties = Properties::default()
             .header("CC", keys(&["nowhere"]))
             .header("BCC", keys(&["no place"]));

@@ -1,11 +1,11 @@
 //! exchange.declare
 
 use integration_tests::request::exchange_declare;
-use integration_tests::{Close, ExchangeSpec, Trial, conformance};
+use integration_tests::{Close, ExchangeSpec, TestContext, conformance};
 
 /// The close that answers a declare.
-fn refused(trial: &Trial, spec: &ExchangeSpec) -> Close {
-    trial.channel().refused(&exchange_declare(spec))
+fn refused(ctx: &TestContext, spec: &ExchangeSpec) -> Close {
+    ctx.channel().refused(&exchange_declare(spec))
 }
 
 /// The close of a channel because of exchange.declare.
@@ -25,9 +25,9 @@ fn inequivalent(exchange: &str, what: &str, received: &str, current: &str) -> Cl
 // amqp 1.6.2.1
 #[test]
 fn declaring_again_with_the_same_properties_is_fine() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let exchange = trial.exchange("same");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let exchange = ctx.exchange("same");
         for _ in 0..2 {
             channel.declare_exchange(&ExchangeSpec::durable(&exchange, "topic"));
         }
@@ -37,12 +37,11 @@ fn declaring_again_with_the_same_properties_is_fine() {
 // amqp 1.6.2.1, rabbitmq: text
 #[test]
 fn another_type_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let exchange = trial.exchange("type");
-        trial
-            .channel()
+    conformance(|ctx| {
+        let exchange = ctx.exchange("type");
+        ctx.channel()
             .declare_exchange(&ExchangeSpec::durable(&exchange, "direct"));
-        let close = refused(trial, &ExchangeSpec::durable(&exchange, "fanout"));
+        let close = refused(ctx, &ExchangeSpec::durable(&exchange, "fanout"));
         assert_eq!(close, inequivalent(&exchange, "type", "fanout", "direct"));
     });
 }
@@ -50,12 +49,11 @@ fn another_type_closes_the_channel_with_406() {
 // amqp 1.6.2.1, rabbitmq: text
 #[test]
 fn another_durability_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let exchange = trial.exchange("durable");
-        trial
-            .channel()
+    conformance(|ctx| {
+        let exchange = ctx.exchange("durable");
+        ctx.channel()
             .declare_exchange(&ExchangeSpec::durable(&exchange, "direct"));
-        let close = refused(trial, &ExchangeSpec::transient(&exchange, "direct"));
+        let close = refused(ctx, &ExchangeSpec::transient(&exchange, "direct"));
         assert_eq!(close, inequivalent(&exchange, "durable", "false", "true"));
     });
 }
@@ -63,13 +61,12 @@ fn another_durability_closes_the_channel_with_406() {
 // amqp 1.6.2.1, rabbitmq: text
 #[test]
 fn another_auto_delete_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let exchange = trial.exchange("auto");
-        trial
-            .channel()
+    conformance(|ctx| {
+        let exchange = ctx.exchange("auto");
+        ctx.channel()
             .declare_exchange(&ExchangeSpec::durable(&exchange, "direct"));
         let close = refused(
-            trial,
+            ctx,
             &ExchangeSpec::durable(&exchange, "direct").auto_delete(),
         );
         assert_eq!(
@@ -82,15 +79,11 @@ fn another_auto_delete_closes_the_channel_with_406() {
 // amqp 1.6.2.1, rabbitmq: text
 #[test]
 fn another_internal_flag_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let exchange = trial.exchange("internal");
-        trial
-            .channel()
+    conformance(|ctx| {
+        let exchange = ctx.exchange("internal");
+        ctx.channel()
             .declare_exchange(&ExchangeSpec::durable(&exchange, "direct"));
-        let close = refused(
-            trial,
-            &ExchangeSpec::durable(&exchange, "direct").internal(),
-        );
+        let close = refused(ctx, &ExchangeSpec::durable(&exchange, "direct").internal());
         assert_eq!(close, inequivalent(&exchange, "internal", "true", "false"));
     });
 }
@@ -98,9 +91,9 @@ fn another_internal_flag_closes_the_channel_with_406() {
 // rabbitmq: arguments that mean nothing are not compared.
 #[test]
 fn unknown_arguments_are_not_compared() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let exchange = trial.exchange("argument");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let exchange = ctx.exchange("argument");
         let spec = ExchangeSpec::durable(&exchange, "direct");
         channel.declare_exchange(&spec.clone().argument("x-mine", 1));
         channel.declare_exchange(&spec.argument("x-mine", 2));
@@ -110,8 +103,8 @@ fn unknown_arguments_are_not_compared() {
 // amqp 1.6.2.1, rabbitmq: 406 instead of the specification's 503
 #[test]
 fn an_unknown_type_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let close = refused(trial, &ExchangeSpec::durable(&trial.name("odd"), "bogus"));
+    conformance(|ctx| {
+        let close = refused(ctx, &ExchangeSpec::durable(&ctx.name("odd"), "bogus"));
         let text = "PRECONDITION_FAILED - unknown exchange type 'bogus'";
         assert_eq!(close, self::close(406, text));
     });
@@ -120,8 +113,8 @@ fn an_unknown_type_closes_the_channel_with_406() {
 // amqp 1.6.2.1: names that begin with amq. are the broker's.
 #[test]
 fn a_reserved_name_closes_the_channel_with_403() {
-    conformance(|trial| {
-        let close = refused(trial, &ExchangeSpec::durable("amq.mine", "direct"));
+    conformance(|ctx| {
+        let close = refused(ctx, &ExchangeSpec::durable("amq.mine", "direct"));
         let text = "ACCESS_REFUSED - exchange name 'amq.mine' contains reserved prefix 'amq.*'";
         assert_eq!(close, self::close(403, text));
     });
@@ -130,8 +123,8 @@ fn a_reserved_name_closes_the_channel_with_403() {
 // amqp 1.6.2.1: the broker's own exchanges may be declared as they are.
 #[test]
 fn the_brokers_own_exchanges_are_there() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         for (name, kind) in [
             ("amq.direct", "direct"),
             ("amq.fanout", "fanout"),
@@ -147,8 +140,8 @@ fn the_brokers_own_exchanges_are_there() {
 // rabbitmq: the default exchange is nobody's to declare.
 #[test]
 fn the_default_exchange_cannot_be_declared() {
-    conformance(|trial| {
-        let close = refused(trial, &ExchangeSpec::durable("", "direct"));
+    conformance(|ctx| {
+        let close = refused(ctx, &ExchangeSpec::durable("", "direct"));
         let text = "ACCESS_REFUSED - operation not permitted on the default exchange";
         assert_eq!(close, self::close(403, text));
     });
@@ -157,9 +150,9 @@ fn the_default_exchange_cannot_be_declared() {
 // amqp 1.6.2.1: passive only asks.
 #[test]
 fn a_passive_declare_of_a_missing_exchange_closes_the_channel_with_404() {
-    conformance(|trial| {
-        let exchange = trial.name("missing");
-        let close = refused(trial, &ExchangeSpec::passive(&exchange, "direct"));
+    conformance(|ctx| {
+        let exchange = ctx.name("missing");
+        let close = refused(ctx, &ExchangeSpec::passive(&exchange, "direct"));
         let text = format!("NOT_FOUND - no exchange '{exchange}' in vhost '/'");
         assert_eq!(close, self::close(404, text));
     });
@@ -168,9 +161,9 @@ fn a_passive_declare_of_a_missing_exchange_closes_the_channel_with_404() {
 // rabbitmq: passive compares nothing.
 #[test]
 fn a_passive_declare_does_not_compare() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let exchange = trial.exchange("asked");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let exchange = ctx.exchange("asked");
         channel.declare_exchange(&ExchangeSpec::durable(&exchange, "topic"));
         channel.declare_exchange(&ExchangeSpec::passive(&exchange, "fanout"));
     });
@@ -179,9 +172,9 @@ fn a_passive_declare_does_not_compare() {
 // rabbitmq: line ends are taken out of names.
 #[test]
 fn line_ends_are_taken_out_of_names() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let exchange = trial.exchange("line");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let exchange = ctx.exchange("line");
         let broken = format!("\r\n{exchange}\n");
         channel.declare_exchange(&ExchangeSpec::durable(&broken, "direct"));
         channel.declare_exchange(&ExchangeSpec::passive(&exchange, "direct"));
@@ -191,24 +184,24 @@ fn line_ends_are_taken_out_of_names() {
 // rabbitmq: alternate-exchange is compared and must be text.
 #[test]
 fn an_alternate_exchange_that_is_no_text_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let exchange = trial.exchange("alternate");
+    conformance(|ctx| {
+        let exchange = ctx.exchange("alternate");
         let spec = ExchangeSpec::durable(&exchange, "direct").argument("alternate-exchange", 5);
         let text = format!(
             "PRECONDITION_FAILED - invalid type 'signedint' for arg 'alternate-exchange' in \
              exchange '{exchange}' in vhost '/'"
         );
-        assert_eq!(refused(trial, &spec), close(406, text));
+        assert_eq!(refused(ctx, &spec), close(406, text));
     });
 }
 
 // amqp 1.6.2.1: names of 255 octets are the longest.
 #[test]
 fn a_name_of_255_octets_is_taken() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let stem = "n".repeat(255 - trial.name("").len());
-        let exchange = trial.exchange(&stem);
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let stem = "n".repeat(255 - ctx.name("").len());
+        let exchange = ctx.exchange(&stem);
         assert_eq!(exchange.len(), 255);
         channel.declare_exchange(&ExchangeSpec::durable(&exchange, "direct"));
     });
@@ -217,9 +210,9 @@ fn a_name_of_255_octets_is_taken() {
 // rabbitmq: text; a type with a dash stands in quotes of its own.
 #[test]
 fn another_type_than_a_plugins_is_refused_with_its_name_quoted_twice() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.exchange("hash");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.exchange("hash");
         channel.declare_exchange(&ExchangeSpec::durable(&name, "x-modulus-hash"));
         let close = channel.refused(&exchange_declare(&ExchangeSpec::durable(&name, "topic")));
         let text = format!(

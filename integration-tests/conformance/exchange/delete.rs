@@ -11,7 +11,7 @@ fn exists(channel: &Channel, exchange: &str) -> bool {
     asking.send(&exchange_declare(&ExchangeSpec::passive(
         exchange, "direct",
     )));
-    let patience = integration_tests::connection::PATIENCE;
+    let patience = integration_tests::connection::TIMEOUT;
     let came = channel
         .connection()
         .wait_within(999, &["exchange.declare-ok"], patience);
@@ -24,8 +24,8 @@ fn exists(channel: &Channel, exchange: &str) -> bool {
 // amqp 1.6.2.3
 #[test]
 fn a_deleted_exchange_is_gone() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "direct");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "direct");
         channel.call(&exchange_delete(&exchange));
         assert!(!exists(&channel, &exchange));
     });
@@ -34,19 +34,17 @@ fn a_deleted_exchange_is_gone() {
 // rabbitmq: deleting what is not there succeeds.
 #[test]
 fn deleting_a_missing_exchange_is_fine() {
-    conformance(|trial| {
-        trial
-            .channel()
-            .call(&exchange_delete(&trial.name("missing")));
+    conformance(|ctx| {
+        ctx.channel().call(&exchange_delete(&ctx.name("missing")));
     });
 }
 
 // amqp 1.6.2.3: if-unused
 #[test]
 fn a_bound_exchange_is_not_deleted_if_unused() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "direct");
-        let queue = queue(trial, &channel, "user");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "direct");
+        let queue = queue(ctx, &channel, "user");
         channel.bind(&queue, &exchange, "k");
         let close = channel.refused(&exchange_delete_if_unused(&exchange));
         let text = format!("PRECONDITION_FAILED - exchange '{exchange}' in vhost '/' in use");
@@ -57,8 +55,8 @@ fn a_bound_exchange_is_not_deleted_if_unused() {
 // amqp 1.6.2.3: if-unused
 #[test]
 fn an_exchange_without_bindings_is_deleted_if_unused() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "direct");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "direct");
         channel.call(&exchange_delete_if_unused(&exchange));
         assert!(!exists(&channel, &exchange));
     });
@@ -67,8 +65,8 @@ fn an_exchange_without_bindings_is_deleted_if_unused() {
 // rabbitmq: the broker's own exchanges stay.
 #[test]
 fn the_brokers_own_exchanges_cannot_be_deleted() {
-    conformance(|trial| {
-        let close = trial.channel().refused(&exchange_delete("amq.direct"));
+    conformance(|ctx| {
+        let close = ctx.channel().refused(&exchange_delete("amq.direct"));
         let text = "ACCESS_REFUSED - deletion of system exchange 'amq.direct' in vhost '/' not \
                     allowed";
         assert_eq!(close, Close::channel(403, text, "exchange.delete"));
@@ -78,8 +76,8 @@ fn the_brokers_own_exchanges_cannot_be_deleted() {
 // rabbitmq: the default exchange stays.
 #[test]
 fn the_default_exchange_cannot_be_deleted() {
-    conformance(|trial| {
-        let close = trial.channel().refused(&exchange_delete(""));
+    conformance(|ctx| {
+        let close = ctx.channel().refused(&exchange_delete(""));
         let text = "ACCESS_REFUSED - operation not permitted on the default exchange";
         assert_eq!(close, Close::channel(403, text, "exchange.delete"));
     });
@@ -88,11 +86,11 @@ fn the_default_exchange_cannot_be_deleted() {
 // amqp 1.6.2.1: auto-delete goes with the last binding.
 #[test]
 fn an_auto_delete_exchange_goes_with_its_last_binding() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let exchange = trial.exchange("auto");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let exchange = ctx.exchange("auto");
         channel.declare_exchange(&ExchangeSpec::durable(&exchange, "direct").auto_delete());
-        let queue = queue(trial, &channel, "user");
+        let queue = queue(ctx, &channel, "user");
         channel.bind(&queue, &exchange, "one");
         channel.bind(&queue, &exchange, "two");
         channel.unbind(&queue, &exchange, "one");
@@ -105,11 +103,11 @@ fn an_auto_delete_exchange_goes_with_its_last_binding() {
 // rabbitmq: deleting the last bound queue counts as well.
 #[test]
 fn an_auto_delete_exchange_goes_with_its_last_queue() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let exchange = trial.exchange("auto");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let exchange = ctx.exchange("auto");
         channel.declare_exchange(&ExchangeSpec::durable(&exchange, "direct").auto_delete());
-        let queue = queue(trial, &channel, "user");
+        let queue = queue(ctx, &channel, "user");
         channel.bind(&queue, &exchange, "k");
         channel.delete(&queue);
         assert!(!exists(&channel, &exchange));
@@ -119,9 +117,9 @@ fn an_auto_delete_exchange_goes_with_its_last_queue() {
 // amqp 1.6.2.1: an exchange that was never bound was never used.
 #[test]
 fn an_auto_delete_exchange_that_was_never_bound_stays() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let exchange = trial.exchange("auto");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let exchange = ctx.exchange("auto");
         channel.declare_exchange(&ExchangeSpec::durable(&exchange, "direct").auto_delete());
         assert!(exists(&channel, &exchange));
     });
@@ -130,9 +128,9 @@ fn an_auto_delete_exchange_that_was_never_bound_stays() {
 // rabbitmq: bindings go with their exchange.
 #[test]
 fn bindings_go_with_their_exchange() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "fanout");
-        let queue = queue(trial, &channel, "user");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "fanout");
+        let queue = queue(ctx, &channel, "user");
         channel.bind(&queue, &exchange, "k");
         channel.call(&exchange_delete(&exchange));
         channel.declare_exchange(&ExchangeSpec::durable(&exchange, "fanout"));

@@ -36,11 +36,11 @@ impl Traced {
 }
 
 fn traced(test: &str, body: impl Fn(&Traced)) {
-    conformance(|trial| {
-        let Some(http) = trial.http(test) else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http(test) else {
             return;
         };
-        let vhost = trial.name("traced");
+        let vhost = ctx.name("traced");
         let path = format!("/api/vhosts/{vhost}");
         http.ok("PUT", &path, Some(&json!({"tracing": true})));
         let rights = json!({"configure": ".*", "write": ".*", "read": ".*"});
@@ -50,11 +50,11 @@ fn traced(test: &str, body: impl Fn(&Traced)) {
             vhost: vhost.clone(),
             ..Login::default()
         };
-        let tap = trial.connect_as(&login).channel(1);
+        let tap = ctx.connect_as(&login).channel(1);
         tap.declare(&QueueSpec::durable("copies"));
         tap.bind("copies", TRACE, "#");
         tap.consume(&ConsumerSpec::of("copies").no_ack());
-        let client = trial.connect_as(&login);
+        let client = ctx.connect_as(&login);
         body(&Traced { vhost, client, tap });
         http.ok("DELETE", &path, None);
     });
@@ -67,8 +67,8 @@ fn texts(texts: &[&str]) -> Value {
 // rabbitmq: firehose, publish
 #[test]
 fn a_publish_is_told_with_its_properties_keys_and_queues() {
-    traced("a_publish_is_told", |scene| {
-        let channel = scene.client.channel(7);
+    traced("a_publish_is_told", |fixture| {
+        let channel = fixture.client.channel(7);
         channel.declare(&QueueSpec::durable("orders"));
         channel.bind("orders", "amq.direct", "new");
         let properties = Properties {
@@ -80,7 +80,7 @@ fn a_publish_is_told_with_its_properties_keys_and_queues() {
         };
         let properties = properties.header("colour", "red");
         channel.publish(&Publication::new("amq.direct", "new", "body").with(properties));
-        let (key, told, text) = scene.copy();
+        let (key, told, text) = fixture.copy();
         assert_eq!(
             (key.as_str(), text.as_str()),
             ("publish.amq.direct", "body")
@@ -110,17 +110,17 @@ fn a_publish_is_told_with_its_properties_keys_and_queues() {
 // rabbitmq: firehose, deliver
 #[test]
 fn what_is_delivered_or_taken_is_told_with_its_queue() {
-    traced("what_is_delivered_is_told", |scene| {
-        let channel = scene.client.channel(1);
+    traced("what_is_delivered_is_told", |fixture| {
+        let channel = fixture.client.channel(1);
         channel.declare(&QueueSpec::durable("orders"));
         channel.put("orders", "body");
         let taken = channel.get_soon("orders");
         channel.requeue(&taken);
         channel.consume(&ConsumerSpec::of("orders").no_ack());
         channel.expect_delivery();
-        assert_eq!(scene.copy().0, "publish.");
+        assert_eq!(fixture.copy().0, "publish.");
         for redelivered in [0, 1] {
-            let (key, told, text) = scene.copy();
+            let (key, told, text) = fixture.copy();
             assert_eq!((key.as_str(), text.as_str()), ("deliver.orders", "body"));
             assert_eq!(told.get("redelivered"), Some(&Value::I32(redelivered)));
             assert_eq!(told.get("routing_keys"), Some(&texts(&["orders"])));
@@ -132,23 +132,23 @@ fn what_is_delivered_or_taken_is_told_with_its_queue() {
 // rabbitmq: quorum queues deliver on another way.
 #[test]
 fn deliveries_of_quorum_queues_are_told() {
-    traced("deliveries_of_quorum_queues_are_told", |scene| {
-        let channel = scene.client.channel(1);
+    traced("deliveries_of_quorum_queues_are_told", |fixture| {
+        let channel = fixture.client.channel(1);
         channel.declare(&QueueSpec::quorum("orders"));
         channel.consume(&ConsumerSpec::of("orders").no_ack());
         channel.put("orders", "body");
         channel.expect_delivery();
-        assert_eq!(scene.keys(2), ["publish.", "deliver.orders"]);
+        assert_eq!(fixture.keys(2), ["publish.", "deliver.orders"]);
     });
 }
 
 // rabbitmq: what has no route is published all the same.
 #[test]
 fn a_publish_without_a_route_is_told() {
-    traced("a_publish_without_a_route_is_told", |scene| {
-        let channel = scene.client.channel(1);
+    traced("a_publish_without_a_route_is_told", |fixture| {
+        let channel = fixture.client.channel(1);
         channel.publish(&Publication::new("amq.fanout", "nowhere", "body"));
-        let (key, told, _) = scene.copy();
+        let (key, told, _) = fixture.copy();
         assert_eq!(key, "publish.amq.fanout");
         assert_eq!(told.get("routed_queues"), Some(&Value::Array(Vec::new())));
     });
@@ -157,13 +157,13 @@ fn a_publish_without_a_route_is_told() {
 // rabbitmq: sender-selected distribution
 #[test]
 fn copied_keys_are_told_and_blind_ones_are_not_among_the_headers() {
-    traced("copied_keys_are_told", |scene| {
-        let channel = scene.client.channel(1);
+    traced("copied_keys_are_told", |fixture| {
+        let channel = fixture.client.channel(1);
         let properties = Properties::default()
             .header("CC", texts(&["cc"]))
             .header("BCC", texts(&["bcc"]));
         channel.publish(&Publication::new("amq.fanout", "to", "body").with(properties));
-        let (_, told, _) = scene.copy();
+        let (_, told, _) = fixture.copy();
         assert_eq!(told.get("routing_keys"), Some(&texts(&["to", "cc", "bcc"])));
         let Some(Value::Table(properties)) = told.get("properties") else {
             panic!("expected the properties; came: {told:?}");
@@ -176,19 +176,19 @@ fn copied_keys_are_told_and_blind_ones_are_not_among_the_headers() {
 // rabbitmq: told when it comes
 #[test]
 fn a_publish_of_a_transaction_is_told_before_the_commit() {
-    traced("a_publish_of_a_transaction_is_told", |scene| {
-        let channel = scene.client.channel(1);
+    traced("a_publish_of_a_transaction_is_told", |fixture| {
+        let channel = fixture.client.channel(1);
         channel.call(&Method::new("tx.select", vec![]));
         channel.publish(&Publication::new("amq.fanout", "", "body"));
-        assert_eq!(scene.copy().0, "publish.amq.fanout");
+        assert_eq!(fixture.copy().0, "publish.amq.fanout");
     });
 }
 
 // rabbitmq: direct replies pass no queue and are told.
 #[test]
 fn direct_replies_are_told() {
-    traced("direct_replies_are_told", |scene| {
-        let channel = scene.client.channel(1);
+    traced("direct_replies_are_told", |fixture| {
+        let channel = fixture.client.channel(1);
         let reply_to = "amq.rabbitmq.reply-to";
         channel.consume(&ConsumerSpec::of(reply_to).no_ack());
         channel.declare(&QueueSpec::durable("requests"));
@@ -203,17 +203,17 @@ fn direct_replies_are_told() {
         channel.expect_delivery();
         let deliver = format!("deliver.{name}");
         let wanted = ["publish.", "deliver.requests", "publish.", &deliver];
-        assert_eq!(scene.keys(4), wanted);
+        assert_eq!(fixture.keys(4), wanted);
     });
 }
 
 // rabbitmq: internal
 #[test]
 fn clients_cannot_publish_copies() {
-    traced("clients_cannot_publish_copies", |scene| {
-        let channel = scene.client.channel(1);
+    traced("clients_cannot_publish_copies", |fixture| {
+        let channel = fixture.client.channel(1);
         channel.publish(&Publication::new(TRACE, "publish.x", "forged"));
-        let vhost = &scene.vhost;
+        let vhost = &fixture.vhost;
         let text = format!(
             "ACCESS_REFUSED - cannot publish to internal exchange '{TRACE}' in vhost '{vhost}'"
         );
@@ -225,8 +225,8 @@ fn clients_cannot_publish_copies() {
 // Copies go on to other exchanges and are no messages to be told themselves.
 #[test]
 fn copies_pass_on_to_other_exchanges_and_are_not_told_again() {
-    traced("copies_pass_on", |scene| {
-        let channel = scene.client.channel(1);
+    traced("copies_pass_on", |fixture| {
+        let channel = fixture.client.channel(1);
         channel.declare_exchange(&ExchangeSpec::durable("further", "fanout"));
         channel.call(&exchange_bind("further", TRACE, "publish.#"));
         channel.declare(&QueueSpec::durable("far"));
@@ -234,8 +234,8 @@ fn copies_pass_on_to_other_exchanges_and_are_not_told_again() {
         channel.publish(&Publication::new("amq.fanout", "", "first"));
         assert_eq!(channel.get_soon("far").exchange, TRACE);
         channel.publish(&Publication::new("amq.fanout", "", "second"));
-        let (_, _, first) = scene.copy();
-        let (_, _, second) = scene.copy();
+        let (_, _, first) = fixture.copy();
+        let (_, _, second) = fixture.copy();
         assert_eq!([first, second], ["first", "second"]);
     });
 }
@@ -243,18 +243,18 @@ fn copies_pass_on_to_other_exchanges_and_are_not_told_again() {
 // Tracing ends, also for channels that are open.
 #[test]
 fn nothing_is_told_once_tracing_is_off() {
-    conformance(|trial| {
-        let Some(http) = trial.http("nothing_is_told_once_tracing_is_off") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("nothing_is_told_once_tracing_is_off") else {
             return;
         };
-        let vhost = trial.name("traced");
+        let vhost = ctx.name("traced");
         let path = format!("/api/vhosts/{vhost}");
         http.ok("PUT", &path, Some(&json!({"tracing": true})));
         let login = Login {
             vhost: vhost.clone(),
             ..Login::default()
         };
-        let channel = trial.connect_as(&login).channel(1);
+        let channel = ctx.connect_as(&login).channel(1);
         channel.declare(&QueueSpec::durable("copies"));
         channel.bind("copies", TRACE, "publish.#");
         channel.publish(&Publication::new("amq.fanout", "", "on"));
@@ -268,13 +268,13 @@ fn nothing_is_told_once_tracing_is_off() {
 
 #[test]
 fn a_binary_routing_key_is_traced_as_its_bytes() {
-    traced("a_binary_routing_key_is_traced", |scene| {
+    traced("a_binary_routing_key_is_traced", |fixture| {
         let publication = Publication::new("amq.direct", "", "m");
-        scene
+        fixture
             .client
             .channel(1)
             .publish_with_key(&publication, b"\xfe");
         let keys = Value::Array(vec![Value::Text(vec![0xFE])]);
-        assert_eq!(scene.copy().1.get("routing_keys"), Some(&keys));
+        assert_eq!(fixture.copy().1.get("routing_keys"), Some(&keys));
     });
 }

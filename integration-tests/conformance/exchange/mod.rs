@@ -11,19 +11,19 @@ mod plugin_types;
 mod route;
 mod topic;
 
-use integration_tests::{Channel, ExchangeSpec, Publication, QueueSpec, Trial};
+use integration_tests::{Channel, ExchangeSpec, Publication, QueueSpec, TestContext};
 
 /// A fresh exchange of type `kind` and a channel to use it by.
-fn exchange(trial: &Trial, kind: &str) -> (Channel, String) {
-    let channel = trial.channel();
-    let exchange = trial.exchange(kind);
+fn exchange(ctx: &TestContext, kind: &str) -> (Channel, String) {
+    let channel = ctx.channel();
+    let exchange = ctx.exchange(kind);
     channel.declare_exchange(&ExchangeSpec::durable(&exchange, kind));
     (channel, exchange)
 }
 
 /// A fresh queue.
-fn queue(trial: &Trial, channel: &Channel, stem: &str) -> String {
-    let queue = trial.queue(stem);
+fn queue(ctx: &TestContext, channel: &Channel, stem: &str) -> String {
+    let queue = ctx.queue(stem);
     channel.declare(&QueueSpec::durable(&queue));
     queue
 }

@@ -1,11 +1,11 @@
 //! The exchange types beyond AMQP's own four.
 
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::fixture::is_foreign;
 use integration_tests::request::{exchange_bind, exchange_declare, queue_bind};
 use integration_tests::{
-    Channel, Close, ExchangeSpec, Method, Properties, Publication, QueueSpec, Table, Trial, Value,
-    conformance, say,
+    Channel, Close, ExchangeSpec, Method, Properties, Publication, QueueSpec, Table, TestContext,
+    Value, conformance, say,
 };
 
 use super::{exchange, queue, send};
@@ -13,9 +13,9 @@ use super::{exchange, queue, send};
 // rabbitmq: x-modulus-hash sends each key to one bound queue, always the same.
 #[test]
 fn a_modulus_hash_exchange_sends_each_key_to_one_queue() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "x-modulus-hash");
-        let queues = ["one", "two", "three"].map(|stem| queue(trial, &channel, stem));
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "x-modulus-hash");
+        let queues = ["one", "two", "three"].map(|stem| queue(ctx, &channel, stem));
         queues
             .iter()
             .for_each(|queue| channel.bind(queue, &exchange, ""));
@@ -39,9 +39,9 @@ fn a_modulus_hash_exchange_sends_each_key_to_one_queue() {
 // rabbitmq: x-local-random sends to one of the bound classic queues.
 #[test]
 fn a_local_random_exchange_sends_to_one_queue_a_message() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "x-local-random");
-        let queues = ["one", "two"].map(|stem| queue(trial, &channel, stem));
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "x-local-random");
+        let queues = ["one", "two"].map(|stem| queue(ctx, &channel, stem));
         queues
             .iter()
             .for_each(|queue| channel.bind(queue, &exchange, ""));
@@ -58,9 +58,9 @@ fn a_local_random_exchange_sends_to_one_queue_a_message() {
 // rabbitmq: x-local-random takes no keys.
 #[test]
 fn a_local_random_exchange_refuses_a_binding_key() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "x-local-random");
-        let queue = queue(trial, &channel, "keyed");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "x-local-random");
+        let queue = queue(ctx, &channel, "keyed");
         let close = channel.refused(&queue_bind(&queue, &exchange, "k", &Table::default()));
         let text = "PRECONDITION_FAILED - Non empty binding 'k' key not permitted";
         assert_eq!(close, Close::channel(406, text, "queue.bind"));
@@ -70,9 +70,9 @@ fn a_local_random_exchange_refuses_a_binding_key() {
 // rabbitmq: x-local-random takes classic queues only.
 #[test]
 fn a_local_random_exchange_refuses_a_quorum_queue() {
-    conformance(|trial| {
-        let (channel, exchange) = exchange(trial, "x-local-random");
-        let queue = trial.queue("quorum");
+    conformance(|ctx| {
+        let (channel, exchange) = exchange(ctx, "x-local-random");
+        let queue = ctx.queue("quorum");
         channel.declare(&QueueSpec::quorum(&queue));
         let close = channel.refused(&queue_bind(&queue, &exchange, "", &Table::default()));
         let text = "PRECONDITION_FAILED - Queue type rabbit_quorum_queue not valid for this \
@@ -83,16 +83,16 @@ fn a_local_random_exchange_refuses_a_quorum_queue() {
 
 /// A fresh exchange of a type that RabbitMQ has as a plugin. Pointed at a RabbitMQ without it, the
 /// test says so and is over.
-fn plugin(trial: &Trial, kind: &str, describe: Describe) -> Option<(Channel, String)> {
-    let channel = trial.channel();
-    let exchange = trial.exchange(kind);
+fn plugin(ctx: &TestContext, kind: &str, describe: Describe) -> Option<(Channel, String)> {
+    let channel = ctx.channel();
+    let exchange = ctx.exchange(kind);
     channel.send(&exchange_declare(&describe(ExchangeSpec::durable(
         &exchange, kind,
     ))));
     let declared =
         channel
             .connection()
-            .wait_within(channel.number(), &["exchange.declare-ok"], PATIENCE);
+            .wait_within(channel.number(), &["exchange.declare-ok"], TIMEOUT);
     match declared {
         Ok(_) => Some((channel, exchange)),
         Err(instead) if is_foreign() => {
@@ -111,11 +111,11 @@ type Describe = fn(ExchangeSpec) -> ExchangeSpec;
 // rabbitmq: x-consistent-hash, the same key to the same queue
 #[test]
 fn a_consistent_hash_exchange_sends_each_key_to_one_queue() {
-    conformance(|trial| {
-        let Some((channel, exchange)) = plugin(trial, "x-consistent-hash", |spec| spec) else {
+    conformance(|ctx| {
+        let Some((channel, exchange)) = plugin(ctx, "x-consistent-hash", |spec| spec) else {
             return;
         };
-        let queues = ["one", "two"].map(|stem| queue(trial, &channel, stem));
+        let queues = ["one", "two"].map(|stem| queue(ctx, &channel, stem));
         queues
             .iter()
             .for_each(|queue| channel.bind(queue, &exchange, "1"));
@@ -141,14 +141,11 @@ fn a_consistent_hash_exchange_sends_each_key_to_one_queue() {
 // rabbitmq: the binding key of x-consistent-hash is a weight.
 #[test]
 fn a_consistent_hash_exchange_spreads_by_weight() {
-    conformance(|trial| {
-        let Some((channel, exchange)) = plugin(trial, "x-consistent-hash", |spec| spec) else {
+    conformance(|ctx| {
+        let Some((channel, exchange)) = plugin(ctx, "x-consistent-hash", |spec| spec) else {
             return;
         };
-        let (light, heavy) = (
-            queue(trial, &channel, "light"),
-            queue(trial, &channel, "heavy"),
-        );
+        let (light, heavy) = (queue(ctx, &channel, "light"), queue(ctx, &channel, "heavy"));
         channel.bind(&light, &exchange, "1");
         channel.bind(&heavy, &exchange, "9");
         channel.confirm_select();
@@ -168,15 +165,15 @@ fn a_consistent_hash_exchange_spreads_by_weight() {
 // rabbitmq: weights are positive integers.
 #[test]
 fn a_consistent_hash_exchange_refuses_other_binding_keys() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for (key, why) in [
             ("abc", "The binding key must be an integer: <<\"abc\">>"),
             ("0", "The binding key must be greater than 0"),
         ] {
-            let Some((channel, exchange)) = plugin(trial, "x-consistent-hash", |spec| spec) else {
+            let Some((channel, exchange)) = plugin(ctx, "x-consistent-hash", |spec| spec) else {
                 return;
             };
-            let queue = queue(trial, &channel, "weight");
+            let queue = queue(ctx, &channel, "weight");
             let close = channel.refused(&queue_bind(&queue, &exchange, key, &Table::default()));
             let text = format!("PRECONDITION_FAILED - {why}");
             assert_eq!(close, Close::channel(406, text, "queue.bind"));
@@ -187,12 +184,12 @@ fn a_consistent_hash_exchange_refuses_other_binding_keys() {
 // rabbitmq: argument hash-header
 #[test]
 fn a_consistent_hash_exchange_may_hash_a_header() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let hashes = |spec: ExchangeSpec| spec.argument("hash-header", "by");
-        let Some((channel, exchange)) = plugin(trial, "x-consistent-hash", hashes) else {
+        let Some((channel, exchange)) = plugin(ctx, "x-consistent-hash", hashes) else {
             return;
         };
-        let queues = ["one", "two"].map(|stem| queue(trial, &channel, stem));
+        let queues = ["one", "two"].map(|stem| queue(ctx, &channel, stem));
         queues
             .iter()
             .for_each(|queue| channel.bind(queue, &exchange, "1"));
@@ -210,11 +207,11 @@ fn a_consistent_hash_exchange_may_hash_a_header() {
 // rabbitmq: x-random
 #[test]
 fn a_random_exchange_sends_to_one_queue_a_message() {
-    conformance(|trial| {
-        let Some((channel, exchange)) = plugin(trial, "x-random", |spec| spec) else {
+    conformance(|ctx| {
+        let Some((channel, exchange)) = plugin(ctx, "x-random", |spec| spec) else {
             return;
         };
-        let queues = ["one", "two"].map(|stem| queue(trial, &channel, stem));
+        let queues = ["one", "two"].map(|stem| queue(ctx, &channel, stem));
         queues
             .iter()
             .for_each(|queue| channel.bind(queue, &exchange, "any"));
@@ -231,9 +228,9 @@ fn a_random_exchange_sends_to_one_queue_a_message() {
 // rabbitmq: x-recent-history
 #[test]
 fn a_recent_history_exchange_tells_a_new_queue_what_went_before() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let keeps = |spec: ExchangeSpec| spec.argument("x-recent-history-length", 2);
-        let Some((channel, exchange)) = plugin(trial, "x-recent-history", keeps) else {
+        let Some((channel, exchange)) = plugin(ctx, "x-recent-history", keeps) else {
             return;
         };
         ["a", "b", "c"]
@@ -242,7 +239,7 @@ fn a_recent_history_exchange_tells_a_new_queue_what_went_before() {
         let unkept = Properties::default().header("x-recent-history-no-store", true);
         let publication = Publication::new(&exchange, "d", "d").with(unkept);
         assert!(channel.publish_confirmed(&publication));
-        let queue = queue(trial, &channel, "late");
+        let queue = queue(ctx, &channel, "late");
         channel.bind(&queue, &exchange, "");
         channel.expect_ready(&queue, 2);
         let mut texts = channel.take_all(&queue);
@@ -252,10 +249,10 @@ fn a_recent_history_exchange_tells_a_new_queue_what_went_before() {
 }
 
 /// A delayed exchange that routes by key, and a queue bound to it with key `k`.
-fn delayed(trial: &Trial) -> Option<(Channel, String, String)> {
+fn delayed(ctx: &TestContext) -> Option<(Channel, String, String)> {
     let by_key = |spec: ExchangeSpec| spec.argument("x-delayed-type", "direct");
-    let (channel, exchange) = plugin(trial, "x-delayed-message", by_key)?;
-    let queue = queue(trial, &channel, "delayed");
+    let (channel, exchange) = plugin(ctx, "x-delayed-message", by_key)?;
+    let queue = queue(ctx, &channel, "delayed");
     channel.bind(&queue, &exchange, "k");
     Some((channel, exchange, queue))
 }
@@ -268,8 +265,8 @@ fn delayed_by(exchange: &str, text: &str, delay: impl Into<Value>) -> Publicatio
 // rabbitmq: x-delayed-message holds a message for as long as its header says.
 #[test]
 fn a_delayed_exchange_routes_each_message_when_its_delay_is_over() {
-    conformance(|trial| {
-        let Some((channel, exchange, queue)) = delayed(trial) else {
+    conformance(|ctx| {
+        let Some((channel, exchange, queue)) = delayed(ctx) else {
             return;
         };
         for (text, delay_ms) in [("late", 600), ("soon", 200), ("at once", 0)] {
@@ -285,8 +282,8 @@ fn a_delayed_exchange_routes_each_message_when_its_delay_is_over() {
 // rabbitmq: the header is delivered negated, so that a second delayed exchange does not delay again.
 #[test]
 fn a_delivered_message_shows_its_delay_negated() {
-    conformance(|trial| {
-        let Some((channel, exchange, queue)) = delayed(trial) else {
+    conformance(|ctx| {
+        let Some((channel, exchange, queue)) = delayed(ctx) else {
             return;
         };
         channel.publish(&delayed_by(&exchange, "a", 50));
@@ -299,8 +296,8 @@ fn a_delivered_message_shows_its_delay_negated() {
 // rabbitmq: integers of every width; what is not above zero does not delay.
 #[test]
 fn a_delay_may_be_a_whole_number_of_any_width_and_a_negative_one_is_none() {
-    conformance(|trial| {
-        let Some((channel, exchange, queue)) = delayed(trial) else {
+    conformance(|ctx| {
+        let Some((channel, exchange, queue)) = delayed(ctx) else {
             return;
         };
         let delays = [
@@ -327,12 +324,12 @@ fn a_delay_may_be_a_whole_number_of_any_width_and_a_negative_one_is_none() {
 // rabbitmq: the delayed type is an argument that must be a type.
 #[test]
 fn a_delayed_exchange_wants_a_type_to_route_by() {
-    conformance(|trial| {
-        if delayed(trial).is_none() {
+    conformance(|ctx| {
+        if delayed(ctx).is_none() {
             return;
         }
-        let spec = ExchangeSpec::durable(&trial.exchange("untyped"), "x-delayed-message");
-        let close = trial.channel().refused(&exchange_declare(&spec));
+        let spec = ExchangeSpec::durable(&ctx.exchange("untyped"), "x-delayed-message");
+        let close = ctx.channel().refused(&exchange_declare(&spec));
         let text = "PRECONDITION_FAILED - Invalid argument, 'x-delayed-type' must be an existing \
                     exchange type";
         assert_eq!(close, Close::channel(406, text, "exchange.declare"));
@@ -342,21 +339,21 @@ fn a_delayed_exchange_wants_a_type_to_route_by() {
 // rabbitmq: x-recent-history keeps what was published, and a rolled back message was not.
 #[test]
 fn a_recent_history_exchange_keeps_what_was_committed_only() {
-    conformance(|trial| {
-        let Some((watcher, exchange)) = plugin(trial, "x-recent-history", |spec| spec) else {
+    conformance(|ctx| {
+        let Some((watcher, exchange)) = plugin(ctx, "x-recent-history", |spec| spec) else {
             return;
         };
-        let channel = trial.channel();
+        let channel = ctx.channel();
         channel.call(&Method::new("tx.select", vec![]));
         channel.publish(&Publication::new(&exchange, "k", "dropped"));
         channel.call(&Method::new("tx.rollback", vec![]));
         channel.publish(&Publication::new(&exchange, "k", "kept"));
         channel.sync();
-        let early = queue(trial, &watcher, "early");
+        let early = queue(ctx, &watcher, "early");
         watcher.bind(&early, &exchange, "");
         assert_eq!(watcher.ready(&early), 0);
         channel.call(&Method::new("tx.commit", vec![]));
-        let late = queue(trial, &watcher, "late");
+        let late = queue(ctx, &watcher, "late");
         watcher.bind(&late, &exchange, "");
         watcher.expect_ready(&late, 1);
         assert_eq!(watcher.take_all(&late), ["kept"]);
@@ -366,18 +363,18 @@ fn a_recent_history_exchange_keeps_what_was_committed_only() {
 // rabbitmq: x-recent-history replays to an exchange, which routes by its own rules.
 #[test]
 fn a_recent_history_exchange_replays_through_an_exchange_binding() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let keeps = |spec: ExchangeSpec| spec.argument("x-recent-history-length", 3);
-        let Some((channel, source)) = plugin(trial, "x-recent-history", keeps) else {
+        let Some((channel, source)) = plugin(ctx, "x-recent-history", keeps) else {
             return;
         };
-        let early = queue(trial, &channel, "early");
+        let early = queue(ctx, &channel, "early");
         channel.bind(&early, &source, "");
         for key in ["eu.1", "eu.2", "us.3", "eu.4"] {
             send(&channel, &source, key);
         }
-        let (_, destination) = exchange(trial, "topic");
-        let late = queue(trial, &channel, "late");
+        let (_, destination) = exchange(ctx, "topic");
+        let late = queue(ctx, &channel, "late");
         channel.bind(&late, &destination, "eu.*");
         channel.call(&exchange_bind(&destination, &source, ""));
         channel.expect_ready(&late, 2);

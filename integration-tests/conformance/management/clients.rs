@@ -11,12 +11,12 @@ use super::{all, expect_unauthorised, fields};
 
 /// A connection with a name, and how the API shows it once it does.
 fn named(vhost: &Vhost<'_>) -> (Connection, Json) {
-    let name = vhost.trial.name("connection");
+    let name = vhost.ctx.name("connection");
     let login = Login {
         properties: Table::default().with("connection_name", name.as_str()),
         ..vhost.login()
     };
-    let connection = vhost.trial.connect_as(&login);
+    let connection = vhost.ctx.connect_as(&login);
     expect_soon("user_provided_name", &vec![json!(name)], || {
         all(&vhost.get("vhosts", "connections"), "user_provided_name")
     });
@@ -76,10 +76,7 @@ fn all_connections_of_a_user_are_closed_at_once() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         let login = vhost.login_of(&user);
-        let both = [
-            vhost.trial.connect_as(&login),
-            vhost.trial.connect_as(&login),
-        ];
+        let both = [vhost.ctx.connect_as(&login), vhost.ctx.connect_as(&login)];
         let path = format!("/api/connections/username/{user}");
         expect_soon("connections", &Some(2), || {
             vhost.http.ok("GET", &path, None).as_array().map(Vec::len)

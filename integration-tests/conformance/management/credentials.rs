@@ -8,8 +8,8 @@ use super::{all, expect_bad, expect_unauthorised};
 
 #[test]
 fn without_credentials_the_answer_asks_for_basic_ones() {
-    conformance(|trial| {
-        let Some(http) = trial.http("without_credentials_the_answer_asks_for_basic_ones") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("without_credentials_the_answer_asks_for_basic_ones") else {
             return;
         };
         let answer = http.request("GET", "/api/overview").as_nobody().send();
@@ -21,8 +21,8 @@ fn without_credentials_the_answer_asks_for_basic_ones() {
 
 #[test]
 fn wrong_credentials_are_401() {
-    conformance(|trial| {
-        let Some(http) = trial.http("wrong_credentials_are_401") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("wrong_credentials_are_401") else {
             return;
         };
         for (user, password) in [("guest", "wrong"), ("guest", ""), ("nobody", "guest")] {

@@ -88,7 +88,7 @@ fn an_import_makes_the_same_again_and_a_second_one_nothing_more() {
     conformance_in_vhost(|vhost| {
         fill(vhost);
         let export = vhost.get("definitions", "");
-        let other = vhost.trial.vhost(vhost.http);
+        let other = vhost.ctx.vhost(vhost.http);
         for _ in 0..2 {
             import(&other, &export);
             assert_eq!(sorted(&other.get("definitions", "")), sorted(&export));
@@ -144,7 +144,7 @@ fn an_export_of_all_has_every_list() {
 #[test]
 fn an_import_of_all_makes_users_vhosts_and_permissions() {
     conformance_in_vhost(|vhost| {
-        let (user, place) = (vhost.trial.user("user"), vhost.trial.vhost_name("vhost"));
+        let (user, place) = (vhost.ctx.user("user"), vhost.ctx.vhost_name("vhost"));
         let hash = vhost
             .http
             .ok("GET", &format!("/api/users/{}", vhost.user("")), None);
@@ -171,7 +171,7 @@ fn an_import_of_all_makes_users_vhosts_and_permissions() {
 #[test]
 fn an_imported_user_may_bring_a_plain_password() {
     conformance_in_vhost(|vhost| {
-        let user = vhost.trial.user("user");
+        let user = vhost.ctx.user("user");
         let definitions =
             json!({"users": [{"name": user, "password": PASSWORD, "tags": ["management"]}]});
         vhost
@@ -190,7 +190,7 @@ fn an_imported_user_may_bring_a_plain_password() {
 #[test]
 fn who_imports_a_new_vhost_may_use_it() {
     conformance_in_vhost(|vhost| {
-        let place = vhost.trial.vhost_name("vhost");
+        let place = vhost.ctx.vhost_name("vhost");
         let definitions = json!({"vhosts": [{"name": place}]});
         vhost
             .http

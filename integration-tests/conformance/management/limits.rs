@@ -1,7 +1,7 @@
 //! Limits of virtual hosts and users: over HTTP, and what a client feels of them.
 
 use integration_tests::request::{channel_open, queue_declare};
-use integration_tests::{Connection, Login, QueueSpec, Trial, Vhost, conformance_in_vhost};
+use integration_tests::{Connection, Login, QueueSpec, TestContext, Vhost, conformance_in_vhost};
 use serde_json::json;
 
 use super::{expect_bad, expect_missing};
@@ -17,8 +17,8 @@ fn limit_user(vhost: &Vhost<'_>, user: &str, name: &str, value: i32) {
 }
 
 /// What a connection that is one too many is told.
-fn refused_open(trial: &Trial, login: &Login) -> (u16, String) {
-    let connection = Connection::dial(trial.address());
+fn refused_open(ctx: &TestContext, login: &Login) -> (u16, String) {
+    let connection = Connection::dial(ctx.address());
     let tune = connection.log_in(login);
     connection.send(0, &tune.accept());
     connection.send(0, &integration_tests::connection::open(&login.vhost));
@@ -33,7 +33,7 @@ fn no_more_connections_than_a_vhost_takes() {
         let first = vhost.connect();
         let place = format!("access to vhost '{}' refused for user 'guest'", vhost.name);
         let text = format!("NOT_ALLOWED - {place}: connection limit (1) is reached");
-        assert_eq!(refused_open(vhost.trial, &vhost.login()), (530, text));
+        assert_eq!(refused_open(vhost.ctx, &vhost.login()), (530, text));
         first.close();
         limit(vhost, "max-connections", 2);
         vhost.connect().close();
@@ -44,7 +44,7 @@ fn no_more_connections_than_a_vhost_takes() {
 fn a_limit_of_0_takes_no_connection_and_a_negative_one_all() {
     conformance_in_vhost(|vhost| {
         limit(vhost, "max-connections", 0);
-        assert_eq!(refused_open(vhost.trial, &vhost.login()).0, 530);
+        assert_eq!(refused_open(vhost.ctx, &vhost.login()).0, 530);
         limit(vhost, "max-connections", -1);
         vhost.connect().close();
     });
@@ -141,15 +141,12 @@ fn no_more_connections_than_a_user_may_have() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         limit_user(vhost, &user, "max-connections", 1);
-        let first = vhost.trial.connect_as(&vhost.login_of(&user));
+        let first = vhost.ctx.connect_as(&vhost.login_of(&user));
         let text = format!(
             "NOT_ALLOWED - connection refused for user '{user}': user connection limit (1) is \
              reached"
         );
-        assert_eq!(
-            refused_open(vhost.trial, &vhost.login_of(&user)),
-            (530, text)
-        );
+        assert_eq!(refused_open(vhost.ctx, &vhost.login_of(&user)), (530, text));
         // Another user is not meant.
         vhost.connect().close();
         first.close();
@@ -161,7 +158,7 @@ fn no_more_channels_than_a_user_may_have() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         limit_user(vhost, &user, "max-channels", 1);
-        let connection = vhost.trial.connect_as(&vhost.login_of(&user));
+        let connection = vhost.ctx.connect_as(&vhost.login_of(&user));
         connection.channel(1);
         connection.send(2, &channel_open());
         let close = connection.expect_close(0);
@@ -188,7 +185,7 @@ fn limits_that_are_no_list_are_refused_and_change_nothing() {
 #[test]
 fn a_user_may_be_made_with_its_limits() {
     conformance_in_vhost(|vhost| {
-        let path = format!("/api/users/{}", vhost.trial.user("user"));
+        let path = format!("/api/users/{}", vhost.ctx.user("user"));
         let limits = json!({"max-connections": 5});
         let body = json!({"password": "secret", "tags": "", "limits": limits});
         vhost.http.ok("PUT", &path, Some(&body));

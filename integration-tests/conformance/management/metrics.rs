@@ -133,7 +133,7 @@ fn fill(vhost: &Vhost<'_>) -> integration_tests::Channel {
 fn every_endpoint_is_read_by_a_strict_reader() {
     conformance_in_vhost(|vhost| {
         let Some(metrics) = vhost
-            .trial
+            .ctx
             .metrics("every_endpoint_is_read_by_a_strict_reader")
         else {
             return;
@@ -160,7 +160,7 @@ fn every_endpoint_is_read_by_a_strict_reader() {
 #[test]
 fn names_come_through_labels_unharmed() {
     conformance_in_vhost(|vhost| {
-        let Some(metrics) = vhost.trial.metrics("names_come_through_labels_unharmed") else {
+        let Some(metrics) = vhost.ctx.metrics("names_come_through_labels_unharmed") else {
             return;
         };
         let _channel = fill(vhost);
@@ -181,7 +181,7 @@ fn names_come_through_labels_unharmed() {
 #[test]
 fn a_queue_has_samples_of_its_messages() {
     conformance_in_vhost(|vhost| {
-        let Some(metrics) = vhost.trial.metrics("a_queue_has_samples_of_its_messages") else {
+        let Some(metrics) = vhost.ctx.metrics("a_queue_has_samples_of_its_messages") else {
             return;
         };
         let _channel = fill(vhost);
@@ -222,7 +222,7 @@ fn a_queue_has_samples_of_its_messages() {
 fn every_endpoint_carries_what_dashboards_join_on() {
     conformance_in_vhost(|vhost| {
         let Some(metrics) = vhost
-            .trial
+            .ctx
             .metrics("every_endpoint_carries_what_dashboards_join_on")
         else {
             return;
@@ -250,7 +250,7 @@ fn every_endpoint_carries_what_dashboards_join_on() {
 fn every_family_of_queues_tells_their_types() {
     conformance_in_vhost(|vhost| {
         let Some(metrics) = vhost
-            .trial
+            .ctx
             .metrics("every_family_of_queues_tells_their_types")
         else {
             return;
@@ -277,7 +277,7 @@ fn every_family_of_queues_tells_their_types() {
 #[test]
 fn aggregated_metrics_name_no_queue() {
     conformance_in_vhost(|vhost| {
-        let Some(metrics) = vhost.trial.metrics("aggregated_metrics_name_no_queue") else {
+        let Some(metrics) = vhost.ctx.metrics("aggregated_metrics_name_no_queue") else {
             return;
         };
         let _channel = fill(vhost);
@@ -304,7 +304,7 @@ fn aggregated_metrics_name_no_queue() {
 fn sums_do_not_fall_when_a_queue_and_an_exchange_go() {
     conformance_in_vhost(|vhost| {
         let Some(metrics) = vhost
-            .trial
+            .ctx
             .metrics("sums_do_not_fall_when_a_queue_and_an_exchange_go")
         else {
             return;
@@ -345,7 +345,7 @@ fn sums_do_not_fall_when_a_queue_and_an_exchange_go() {
 #[test]
 fn a_family_that_is_unknown_adds_nothing() {
     conformance_in_vhost(|vhost| {
-        let Some(metrics) = vhost.trial.metrics("a_family_that_is_unknown_adds_nothing") else {
+        let Some(metrics) = vhost.ctx.metrics("a_family_that_is_unknown_adds_nothing") else {
             return;
         };
         let samples = scrape(metrics, "/metrics/detailed?family=bogus");
@@ -361,7 +361,7 @@ fn a_family_that_is_unknown_adds_nothing() {
 fn the_root_of_the_metrics_listener_is_nothing() {
     conformance_in_vhost(|vhost| {
         let Some(metrics) = vhost
-            .trial
+            .ctx
             .metrics("the_root_of_the_metrics_listener_is_nothing")
         else {
             return;
@@ -375,7 +375,7 @@ fn the_root_of_the_metrics_listener_is_nothing() {
 fn what_passed_is_told_by_exchange_and_by_queue() {
     conformance_in_vhost(|vhost| {
         let Some(metrics) = vhost
-            .trial
+            .ctx
             .metrics("what_passed_is_told_by_exchange_and_by_queue")
         else {
             return;

@@ -1,13 +1,13 @@
 //! The overview, the nodes and health: the fields that tools decode strictly.
 
 use integration_tests::http::Http;
-use integration_tests::{Trial, conformance, expect_soon};
+use integration_tests::{TestContext, conformance, expect_soon};
 use serde_json::{Value as Json, json};
 
 /// Runs a test with the HTTP API of the shared broker.
 macro_rules! with_http {
-    ($trial:ident, $name:literal) => {
-        match $trial.http($name) {
+    ($ctx:ident, $name:literal) => {
+        match $ctx.http($name) {
             Some(http) => http,
             None => return,
         }
@@ -25,15 +25,15 @@ fn expect_kind(object: &Json, keys: &[&str], is: fn(&Json) -> bool) {
     }
 }
 
-fn port(trial: &Trial) -> Json {
-    json!(trial.address().port())
+fn port(ctx: &TestContext) -> Json {
+    json!(ctx.address().port())
 }
 
 #[test]
 fn the_overview_has_all_that_tools_decode() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let overview = get(
-            with_http!(trial, "the_overview_has_all_that_tools_decode"),
+            with_http!(ctx, "the_overview_has_all_that_tools_decode"),
             "/api/overview",
         );
         let texts = [
@@ -73,11 +73,11 @@ fn the_overview_has_all_that_tools_decode() {
 
 #[test]
 fn the_overview_names_the_listener_that_serves_amqp() {
-    conformance(|trial| {
-        let http = with_http!(trial, "the_overview_names_the_listener_that_serves_amqp");
+    conformance(|ctx| {
+        let http = with_http!(ctx, "the_overview_names_the_listener_that_serves_amqp");
         let overview = get(http, "/api/overview");
         let mut listeners = overview["listeners"].as_array().into_iter().flatten();
-        let port = port(trial);
+        let port = port(ctx);
         let amqp = listeners.find(|listener| listener["port"] == port);
         let amqp = amqp.unwrap_or_else(|| panic!("no {port} in {overview}"));
         assert_eq!(amqp["protocol"], "amqp");
@@ -88,8 +88,8 @@ fn the_overview_names_the_listener_that_serves_amqp() {
 
 #[test]
 fn a_node_has_all_that_tools_decode() {
-    conformance(|trial| {
-        let http = with_http!(trial, "a_node_has_all_that_tools_decode");
+    conformance(|ctx| {
+        let http = with_http!(ctx, "a_node_has_all_that_tools_decode");
         let nodes = get(http, "/api/nodes");
         let node = &nodes[0];
         expect_kind(
@@ -123,8 +123,8 @@ fn a_node_has_all_that_tools_decode() {
 
 #[test]
 fn the_node_of_the_overview_is_among_the_nodes() {
-    conformance(|trial| {
-        let http = with_http!(trial, "the_node_of_the_overview_is_among_the_nodes");
+    conformance(|ctx| {
+        let http = with_http!(ctx, "the_node_of_the_overview_is_among_the_nodes");
         let node = get(http, "/api/overview")["node"].clone();
         assert!(super::all(&get(http, "/api/nodes"), "name").contains(&node));
     });
@@ -132,8 +132,8 @@ fn the_node_of_the_overview_is_among_the_nodes() {
 
 #[test]
 fn the_cluster_has_one_name_everywhere() {
-    conformance(|trial| {
-        let http = with_http!(trial, "the_cluster_has_one_name_everywhere");
+    conformance(|ctx| {
+        let http = with_http!(ctx, "the_cluster_has_one_name_everywhere");
         let name = get(http, "/api/cluster-name")["name"].clone();
         assert_eq!(get(http, "/api/overview")["cluster_name"], name);
         assert_eq!(get(http, "/api/definitions")["original_cluster_name"], name);
@@ -142,8 +142,8 @@ fn the_cluster_has_one_name_everywhere() {
 
 #[test]
 fn a_version_is_a_text() {
-    conformance(|trial| {
-        let http = with_http!(trial, "a_version_is_a_text");
+    conformance(|ctx| {
+        let http = with_http!(ctx, "a_version_is_a_text");
         let version = get(http, "/api/version");
         assert!(
             version
@@ -156,8 +156,8 @@ fn a_version_is_a_text() {
 
 #[test]
 fn a_healthy_broker_says_so() {
-    conformance(|trial| {
-        let http = with_http!(trial, "a_healthy_broker_says_so");
+    conformance(|ctx| {
+        let http = with_http!(ctx, "a_healthy_broker_says_so");
         for check in [
             "alarms",
             "local-alarms",
@@ -183,8 +183,8 @@ fn a_healthy_broker_says_so() {
 
 #[test]
 fn a_port_that_nobody_serves_fails_its_check() {
-    conformance(|trial| {
-        let http = with_http!(trial, "a_port_that_nobody_serves_fails_its_check");
+    conformance(|ctx| {
+        let http = with_http!(ctx, "a_port_that_nobody_serves_fails_its_check");
         let check = |port: &Json| {
             http.send(
                 "GET",
@@ -192,8 +192,8 @@ fn a_port_that_nobody_serves_fails_its_check() {
                 None,
             )
         };
-        let served = check(&port(trial));
-        assert_eq!((served.status, &served.body["port"]), (200, &port(trial)));
+        let served = check(&port(ctx));
+        assert_eq!((served.status, &served.body["port"]), (200, &port(ctx)));
         let missing = check(&json!(1));
         assert_eq!((missing.status, &missing.body["missing"]), (503, &json!(1)));
         assert_eq!(missing.body["reason"], "No active listener");
@@ -207,8 +207,8 @@ fn a_port_that_nobody_serves_fails_its_check() {
 
 #[test]
 fn a_protocol_that_nobody_speaks_fails_its_check() {
-    conformance(|trial| {
-        let http = with_http!(trial, "a_protocol_that_nobody_speaks_fails_its_check");
+    conformance(|ctx| {
+        let http = with_http!(ctx, "a_protocol_that_nobody_speaks_fails_its_check");
         let answer = http.send("GET", "/api/health/checks/protocol-listener/bogus", None);
         assert_eq!(answer.status, 503);
         assert_eq!(answer.body["missing"], json!(["bogus"]));
@@ -222,9 +222,9 @@ fn a_protocol_that_nobody_speaks_fails_its_check() {
 
 #[test]
 fn an_unknown_unit_of_time_is_refused_with_the_known_ones() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let http = with_http!(
-            trial,
+            ctx,
             "an_unknown_unit_of_time_is_refused_with_the_known_ones"
         );
         let path = "/api/health/checks/certificate-expiration/1/parsecs";
@@ -235,8 +235,8 @@ fn an_unknown_unit_of_time_is_refused_with_the_known_ones() {
 
 #[test]
 fn a_vhost_is_alive_when_a_message_goes_round() {
-    conformance(|trial| {
-        let http = with_http!(trial, "a_vhost_is_alive_when_a_message_goes_round");
+    conformance(|ctx| {
+        let http = with_http!(ctx, "a_vhost_is_alive_when_a_message_goes_round");
         assert_eq!(
             get(http, "/api/aliveness-test/%2F"),
             json!({"status": "ok"})

@@ -43,8 +43,8 @@ fn what_is_missing_is_404_with_an_error_and_a_reason() {
 
 #[test]
 fn a_put_into_a_missing_vhost_says_so() {
-    conformance(|trial| {
-        let Some(http) = trial.http("a_put_into_a_missing_vhost_says_so") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("a_put_into_a_missing_vhost_says_so") else {
             return;
         };
         let policy = json!({"pattern": "", "definition": {"max-length": 5}});
@@ -62,8 +62,8 @@ fn a_put_into_a_missing_vhost_says_so() {
 
 #[test]
 fn the_default_vhost_is_a_slash_with_an_escape() {
-    conformance(|trial| {
-        let Some(http) = trial.http("the_default_vhost_is_a_slash_with_an_escape") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("the_default_vhost_is_a_slash_with_an_escape") else {
             return;
         };
         assert_eq!(http.ok("GET", "/api/vhosts/%2F", None)["name"], "/");

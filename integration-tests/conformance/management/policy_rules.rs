@@ -172,7 +172,7 @@ fn queues_with_a_name_from_the_broker_match_too() {
 #[test]
 fn a_policy_of_another_vhost_is_not_meant() {
     conformance_in_vhost(|vhost| {
-        let other = vhost.trial.vhost(vhost.http);
+        let other = vhost.ctx.vhost(vhost.http);
         other.policy("theirs", "", 9, &json!({"max-length": 1}));
         declare_both(vhost);
         declare_both(&other);

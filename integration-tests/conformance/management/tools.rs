@@ -4,15 +4,15 @@
 use integration_tests::http::Http;
 use integration_tests::request::queue_declare;
 use integration_tests::{
-    ConsumerSpec, Login, Publication, QueueSpec, Trial, conformance, expect_soon,
+    ConsumerSpec, Login, Publication, QueueSpec, TestContext, conformance, expect_soon,
 };
 use serde_json::{Value as Json, json};
 
 /// Runs a test with the HTTP API and a vhost of its own.
-fn with_vhost(test: &str, body: impl Fn(&Trial, Http, &str)) {
-    conformance(|trial| {
-        let Some(http) = trial.http(test) else { return };
-        let vhost = trial.name("vhost");
+fn with_vhost(test: &str, body: impl Fn(&TestContext, Http, &str)) {
+    conformance(|ctx| {
+        let Some(http) = ctx.http(test) else { return };
+        let vhost = ctx.name("vhost");
         let path = format!("/api/vhosts/{vhost}");
         http.ok("PUT", &path, Some(&json!({})));
         let rights = json!({"configure": ".*", "write": ".*", "read": ".*"});
@@ -21,7 +21,7 @@ fn with_vhost(test: &str, body: impl Fn(&Trial, Http, &str)) {
             &format!("/api/permissions/{vhost}/guest"),
             Some(&rights),
         );
-        body(trial, http, &vhost);
+        body(ctx, http, &vhost);
         http.ok("DELETE", &path, None);
     });
 }
@@ -101,11 +101,11 @@ fn a_policy_is_made_replaced_and_taken_away_once() {
 // rabbitmq: HTTP API, queues
 #[test]
 fn a_queue_shows_what_never_changes_at_once_and_its_counts_soon() {
-    with_vhost("a_queue_shows_its_counts", |trial, http, vhost| {
+    with_vhost("a_queue_shows_its_counts", |ctx, http, vhost| {
         let login = Login::in_vhost(vhost);
         for kind in ["classic", "quorum"] {
             let path = format!("/api/queues/{vhost}/{kind}");
-            let channel = trial.connect_as(&login).channel(1);
+            let channel = ctx.connect_as(&login).channel(1);
             let spec = match kind {
                 "quorum" => QueueSpec::quorum(kind),
                 _ => QueueSpec::durable(kind),
@@ -176,8 +176,8 @@ fn what_is_missing_is_told_with_404_and_the_same_words_everywhere() {
 // rabbitmq: HTTP API, vhosts in paths
 #[test]
 fn the_default_vhost_is_a_slash_in_percent_and_never_nothing() {
-    conformance(|trial| {
-        let Some(http) = trial.http("the_default_vhost") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("the_default_vhost") else {
             return;
         };
         assert_eq!(http.send("GET", "/api/queues/%2F", None).status, 200);
@@ -188,7 +188,7 @@ fn the_default_vhost_is_a_slash_in_percent_and_never_nothing() {
 // rabbitmq: HTTP API, authentication and tags
 #[test]
 fn who_is_nobody_or_has_no_tag_is_told_so_with_401() {
-    with_vhost("who_is_nobody", |trial, http, vhost| {
+    with_vhost("who_is_nobody", |ctx, http, vhost| {
         let asked = |login: Option<(&str, &str)>, path: &str| {
             let request = http.request("GET", path);
             match login {
@@ -206,7 +206,7 @@ fn who_is_nobody_or_has_no_tag_is_told_so_with_401() {
             "{challenge}"
         );
         for (tags, overview, users) in [("", 401, 401), ("management", 200, 401)] {
-            let user = trial.name("user");
+            let user = ctx.name("user");
             let path = format!("/api/users/{user}");
             http.ok("PUT", &path, Some(&json!({"password": "pw", "tags": tags})));
             let rights = json!({"configure": ".*", "write": ".*", "read": ".*"});
@@ -307,8 +307,8 @@ fn every_queue_lists_its_binding_to_the_default_exchange() {
 // rabbitmq: HTTP API, overview and nodes
 #[test]
 fn overview_and_nodes_have_what_tools_decode_with_the_types_that_they_want() {
-    conformance(|trial| {
-        let Some(http) = trial.http("overview_and_nodes") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("overview_and_nodes") else {
             return;
         };
         let overview = get(http, "/api/overview");
@@ -371,11 +371,11 @@ fn overview_and_nodes_have_what_tools_decode_with_the_types_that_they_want() {
 // rabbitmq: HTTP API, users
 #[test]
 fn a_user_may_be_made_again_from_its_hash_and_tags_come_in_both_forms() {
-    conformance(|trial| {
-        let Some(http) = trial.http("a_user_may_be_made_again") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("a_user_may_be_made_again") else {
             return;
         };
-        let user = trial.name("user");
+        let user = ctx.name("user");
         let path = format!("/api/users/{user}");
         let body = json!({"password": "one", "tags": "management,policymaker"});
         assert_eq!(put(http, &path, &body), 201);
@@ -409,8 +409,8 @@ fn a_user_may_be_made_again_from_its_hash_and_tags_come_in_both_forms() {
 // rabbitmq: HTTP API, permissions
 #[test]
 fn permissions_are_whole_and_regular_expressions() {
-    with_vhost("permissions_are_whole", |trial, http, vhost| {
-        let user = trial.name("user");
+    with_vhost("permissions_are_whole", |ctx, http, vhost| {
+        let user = ctx.name("user");
         let made = json!({"password": "pw", "tags": ""});
         http.ok("PUT", &format!("/api/users/{user}"), Some(&made));
         let path = format!("/api/permissions/{vhost}/{user}");
@@ -432,7 +432,7 @@ fn permissions_are_whole_and_regular_expressions() {
 // rabbitmq: HTTP API, vhosts and their limits
 #[test]
 fn a_vhost_keeps_its_words_and_a_limit_of_it_is_felt() {
-    with_vhost("a_vhost_keeps_its_words", |trial, http, vhost| {
+    with_vhost("a_vhost_keeps_its_words", |ctx, http, vhost| {
         let path = format!("/api/vhosts/{vhost}");
         let body = json!({"description": "d", "tags": "a,b"});
         assert_eq!(put(http, &path, &body), 204);
@@ -443,7 +443,7 @@ fn a_vhost_keeps_its_words_and_a_limit_of_it_is_felt() {
         );
         let limit = format!("/api/vhost-limits/{vhost}/max-queues");
         assert_eq!(put(http, &limit, &json!({"value": 1})), 204);
-        let channel = trial.connect_as(&Login::in_vhost(vhost)).channel(1);
+        let channel = ctx.connect_as(&Login::in_vhost(vhost)).channel(1);
         channel.declare(&QueueSpec::durable("one"));
         let close = channel.refused(&queue_declare(&QueueSpec::durable("two")));
         assert_eq!(close.code, 406);

@@ -14,7 +14,7 @@ fn limited<'a>(vhost: &'a Vhost<'_>) -> (String, impl Fn() -> Channel + 'a) {
     let rights = json!({"exchange": "amq.topic", "write": "^{username}\\.", "read": "^r"});
     assert_eq!(vhost.put("topic-permissions", &user, &rights).status, 201);
     let login = vhost.login_of(&user);
-    (user, move || vhost.trial.connect_as(&login).channel(1))
+    (user, move || vhost.ctx.connect_as(&login).channel(1))
 }
 
 fn refused(vhost: &Vhost<'_>, user: &str, right: &str, key: &str) -> (u16, String) {

@@ -2,7 +2,7 @@
 
 use integration_tests::http::Http;
 use integration_tests::vhost::PASSWORD;
-use integration_tests::{Login, Trial, conformance_in_vhost, expect_soon};
+use integration_tests::{Login, TestContext, conformance_in_vhost, expect_soon};
 use serde_json::{Value as Json, json};
 
 use super::{expect_bad, expect_missing};
@@ -15,14 +15,14 @@ fn put(http: Http, user: &str, body: &Json) -> u16 {
     http.send("PUT", &path(user), Some(body)).status
 }
 
-fn new_user(trial: &Trial) -> String {
-    trial.user("user")
+fn new_user(ctx: &TestContext) -> String {
+    ctx.user("user")
 }
 
 #[test]
 fn tags_may_be_a_list_or_a_text_with_commas() {
     conformance_in_vhost(|vhost| {
-        let user = new_user(vhost.trial);
+        let user = new_user(vhost.ctx);
         for (tags, status) in [
             (json!("management, policymaker"), 201),
             (json!(["management", "policymaker"]), 204),
@@ -39,7 +39,7 @@ fn tags_may_be_a_list_or_a_text_with_commas() {
 fn a_user_without_tags_in_its_request_is_refused() {
     conformance_in_vhost(|vhost| {
         let body = json!({"password": PASSWORD});
-        let path = path(&new_user(vhost.trial));
+        let path = path(&new_user(vhost.ctx));
         expect_bad(
             &vhost.http.send("PUT", &path, Some(&body)),
             "tags_not_present",
@@ -55,7 +55,7 @@ fn a_password_is_shown_as_its_hash_and_may_be_given_as_one() {
         let shown = vhost.http.ok("GET", &path(&user), None);
         assert_eq!(shown["hashing_algorithm"], "rabbit_password_hashing_sha256");
         assert_eq!(shown.get("password"), None);
-        let copy = new_user(vhost.trial);
+        let copy = new_user(vhost.ctx);
         let body = json!({"password_hash": shown["password_hash"], "tags": "management"});
         assert_eq!(put(vhost.http, &copy, &body), 201);
         let request = vhost.http.request("GET", "/api/whoami");
@@ -72,7 +72,7 @@ fn a_password_and_a_hash_together_are_refused() {
         let body = json!({"password": PASSWORD, "password_hash": "AAAA", "tags": ""});
         let answer = vhost
             .http
-            .send("PUT", &path(&new_user(vhost.trial)), Some(&body));
+            .send("PUT", &path(&new_user(vhost.ctx)), Some(&body));
         expect_bad(&answer, "both_password_and_password_hash_are_provided");
     });
 }
@@ -83,7 +83,7 @@ fn a_hash_that_is_not_base64_is_refused() {
         let body = json!({"password_hash": "***", "tags": ""});
         let answer = vhost
             .http
-            .send("PUT", &path(&new_user(vhost.trial)), Some(&body));
+            .send("PUT", &path(&new_user(vhost.ctx)), Some(&body));
         let reason = json!(["not_base64", "***"]);
         assert_eq!(answer.refusal(), (400, "bad_request", &reason));
     });
@@ -94,7 +94,7 @@ fn a_new_password_counts_for_the_next_login() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         let login = vhost.login_of(&user);
-        let before = vhost.trial.connect_as(&login);
+        let before = vhost.ctx.connect_as(&login);
         put(
             vhost.http,
             &user,
@@ -104,7 +104,7 @@ fn a_new_password_counts_for_the_next_login() {
             password: "another".to_owned(),
             ..login
         };
-        vhost.trial.connect_as(&changed).close();
+        vhost.ctx.connect_as(&changed).close();
         // Connections that are open stay open.
         before.channel(1).sync();
     });
@@ -114,7 +114,7 @@ fn a_new_password_counts_for_the_next_login() {
 fn deleting_a_user_closes_its_connections() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
-        let connection = vhost.trial.connect_as(&vhost.login_of(&user));
+        let connection = vhost.ctx.connect_as(&vhost.login_of(&user));
         vhost.http.ok("DELETE", &path(&user), None);
         let close = connection.expect_close(0);
         let text = format!("CONNECTION_FORCED - user '{user}' is deleted");
@@ -131,7 +131,7 @@ fn deleting_a_user_closes_its_connections() {
 #[test]
 fn users_without_permissions_are_listed_apart() {
     conformance_in_vhost(|vhost| {
-        let user = new_user(vhost.trial);
+        let user = new_user(vhost.ctx);
         put(
             vhost.http,
             &user,

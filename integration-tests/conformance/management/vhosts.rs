@@ -1,7 +1,7 @@
 //! Virtual hosts: what is said of them, protection, and their end.
 
 use integration_tests::request::queue_declare;
-use integration_tests::{Connection, QueueSpec, Trial, conformance_in_vhost, expect_soon};
+use integration_tests::{Connection, QueueSpec, TestContext, conformance_in_vhost, expect_soon};
 use serde_json::json;
 
 use super::{expect_bad, expect_missing, fields};
@@ -121,8 +121,8 @@ fn the_end_of_a_vhost_closes_its_connections_and_takes_all_it_held() {
 }
 
 /// What connection.open to a virtual host is answered with.
-fn refused_open(trial: &Trial, vhost: &str) -> (u16, String) {
-    let connection = Connection::dial(trial.address());
+fn refused_open(ctx: &TestContext, vhost: &str) -> (u16, String) {
+    let connection = Connection::dial(ctx.address());
     let tune = connection.log_in(&integration_tests::Login::default());
     connection.send(0, &tune.accept());
     connection.send(0, &integration_tests::connection::open(vhost));
@@ -135,7 +135,7 @@ fn a_deleted_vhost_can_be_opened_no_more() {
     conformance_in_vhost(|vhost| {
         vhost.delete("vhosts", "");
         let text = format!("NOT_ALLOWED - vhost {} not found", vhost.name);
-        assert_eq!(refused_open(vhost.trial, &vhost.name), (530, text));
+        assert_eq!(refused_open(vhost.ctx, &vhost.name), (530, text));
     });
 }
 

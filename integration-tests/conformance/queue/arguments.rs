@@ -1,16 +1,16 @@
 //! Queue arguments that are refused, with RabbitMQ's explanations.
 
 use integration_tests::request::queue_declare;
-use integration_tests::{Close, QueueSpec, Trial, Value, conformance};
+use integration_tests::{Close, QueueSpec, TestContext, Value, conformance};
 
 /// Declares a queue of type `kind` with one argument, which must be refused with `why`.
 #[track_caller]
-fn refuses(trial: &Trial, kind: &str, argument: &str, value: impl Into<Value>, why: &str) {
-    let name = trial.queue("odd");
+fn refuses(ctx: &TestContext, kind: &str, argument: &str, value: impl Into<Value>, why: &str) {
+    let name = ctx.queue("odd");
     let spec = QueueSpec::durable(&name)
         .argument("x-queue-type", kind)
         .argument(argument, value);
-    let close = trial.channel().refused(&queue_declare(&spec));
+    let close = ctx.channel().refused(&queue_declare(&spec));
     let text = format!(
         "PRECONDITION_FAILED - invalid arg '{argument}' for queue '{name}' in vhost '/'{why}"
     );
@@ -19,18 +19,18 @@ fn refuses(trial: &Trial, kind: &str, argument: &str, value: impl Into<Value>, w
 
 /// Declares a queue of type `kind` with one argument, which must be taken.
 #[track_caller]
-fn takes(trial: &Trial, kind: &str, argument: &str, value: impl Into<Value>) {
-    let name = trial.queue("fine");
+fn takes(ctx: &TestContext, kind: &str, argument: &str, value: impl Into<Value>) {
+    let name = ctx.queue("fine");
     let spec = QueueSpec::durable(&name)
         .argument("x-queue-type", kind)
         .argument(argument, value);
-    trial.channel().declare(&spec);
+    ctx.channel().declare(&spec);
 }
 
 // rabbitmq: numbers are numbers and not negative.
 #[test]
 fn numbers_must_be_integers_that_are_not_negative() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for argument in [
             "x-message-ttl",
             "x-expires",
@@ -38,11 +38,11 @@ fn numbers_must_be_integers_that_are_not_negative() {
             "x-max-length-bytes",
             "x-max-priority",
         ] {
-            refuses(trial, "classic", argument, -1, ": {value_negative,-1}");
+            refuses(ctx, "classic", argument, -1, ": {value_negative,-1}");
             let why = ": \"expected integer, got longstr\"";
-            refuses(trial, "classic", argument, "5", why);
+            refuses(ctx, "classic", argument, "5", why);
             let why = ": \"expected integer, got bool\"";
-            refuses(trial, "classic", argument, true, why);
+            refuses(ctx, "classic", argument, true, why);
         }
     });
 }
@@ -50,11 +50,11 @@ fn numbers_must_be_integers_that_are_not_negative() {
 // rabbitmq: times go up to ten years.
 #[test]
 fn times_are_at_most_ten_years() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for argument in ["x-message-ttl", "x-expires"] {
             let why = ": {value_too_large,315360000001}";
-            refuses(trial, "classic", argument, 315_360_000_001i64, why);
-            takes(trial, "classic", argument, 315_360_000_000i64);
+            refuses(ctx, "classic", argument, 315_360_000_001i64, why);
+            takes(ctx, "classic", argument, 315_360_000_000i64);
         }
     });
 }
@@ -62,43 +62,43 @@ fn times_are_at_most_ten_years() {
 // rabbitmq: a queue that is gone at once is nobody's wish.
 #[test]
 fn an_expiry_of_zero_is_refused() {
-    conformance(|trial| refuses(trial, "classic", "x-expires", 0, ": {value_zero,0}"));
+    conformance(|ctx| refuses(ctx, "classic", "x-expires", 0, ": {value_zero,0}"));
 }
 
 // rabbitmq: a time to live of zero is a wish.
 #[test]
 fn a_time_to_live_of_zero_is_taken() {
-    conformance(|trial| takes(trial, "classic", "x-message-ttl", 0));
+    conformance(|ctx| takes(ctx, "classic", "x-message-ttl", 0));
 }
 
 // rabbitmq: levels go up to 255.
 #[test]
 fn priorities_go_up_to_255() {
-    conformance(|trial| {
+    conformance(|ctx| {
         refuses(
-            trial,
+            ctx,
             "classic",
             "x-max-priority",
             256,
             ": {max_value_exceeded,256}",
         );
-        takes(trial, "classic", "x-max-priority", 255);
+        takes(ctx, "classic", "x-max-priority", 255);
     });
 }
 
 // rabbitmq: x-overflow has three values.
 #[test]
 fn an_unknown_overflow_is_refused() {
-    conformance(|trial| refuses(trial, "classic", "x-overflow", "odd", ": invalid_overflow"));
+    conformance(|ctx| refuses(ctx, "classic", "x-overflow", "odd", ": invalid_overflow"));
 }
 
 // rabbitmq: queue types
 #[test]
 fn an_unknown_queue_type_is_refused() {
-    conformance(|trial| {
-        let name = trial.queue("odd");
+    conformance(|ctx| {
+        let name = ctx.queue("odd");
         let spec = QueueSpec::durable(&name).argument("x-queue-type", "bogus");
-        let close = trial.channel().refused(&queue_declare(&spec));
+        let close = ctx.channel().refused(&queue_declare(&spec));
         let text = format!(
             "PRECONDITION_FAILED - invalid arg 'x-queue-type' for queue '{name}' in vhost '/': \
              \"unsupported queue type 'bogus'\""
@@ -110,19 +110,19 @@ fn an_unknown_queue_type_is_refused() {
 // rabbitmq: a dead-letter key needs an exchange.
 #[test]
 fn a_dead_letter_key_without_an_exchange_is_refused() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = ": routing_key_but_no_dlx_defined";
-        refuses(trial, "classic", "x-dead-letter-routing-key", "k", why);
+        refuses(ctx, "classic", "x-dead-letter-routing-key", "k", why);
     });
 }
 
 // rabbitmq: text
 #[test]
 fn a_dead_letter_exchange_that_is_no_text_is_refused() {
-    conformance(|trial| {
-        let name = trial.queue("odd");
+    conformance(|ctx| {
+        let name = ctx.queue("odd");
         let spec = QueueSpec::durable(&name).argument("x-dead-letter-exchange", 5);
-        let close = trial.channel().refused(&queue_declare(&spec));
+        let close = ctx.channel().refused(&queue_declare(&spec));
         let text = format!(
             "PRECONDITION_FAILED - invalid type 'signedint' for arg 'x-dead-letter-exchange' in \
              queue '{name}' in vhost '/'"
@@ -134,23 +134,23 @@ fn a_dead_letter_exchange_that_is_no_text_is_refused() {
 // rabbitmq: single active consumer is yes or no.
 #[test]
 fn a_single_active_consumer_that_is_no_bool_is_refused() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = ": {unacceptable_type,longstr}";
-        refuses(trial, "classic", "x-single-active-consumer", "yes", why);
+        refuses(ctx, "classic", "x-single-active-consumer", "yes", why);
     });
 }
 
 // rabbitmq: arguments of another type of queue
 #[test]
 fn classic_queues_refuse_arguments_of_quorum_queues() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for argument in [
             "x-delivery-limit",
             "x-quorum-initial-group-size",
             "x-consumer-timeout",
         ] {
             let why = " of queue type rabbit_classic_queue";
-            refuses(trial, "classic", argument, 3, why);
+            refuses(ctx, "classic", argument, 3, why);
         }
     });
 }
@@ -158,53 +158,53 @@ fn classic_queues_refuse_arguments_of_quorum_queues() {
 // rabbitmq: arguments of another type of queue
 #[test]
 fn quorum_queues_refuse_arguments_of_classic_queues() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = " of queue type rabbit_quorum_queue";
-        refuses(trial, "quorum", "x-max-priority", 5, why);
-        refuses(trial, "quorum", "x-queue-mode", "lazy", why);
+        refuses(ctx, "quorum", "x-max-priority", 5, why);
+        refuses(ctx, "quorum", "x-queue-mode", "lazy", why);
     });
 }
 
 // rabbitmq: lazy mode is history and harmless.
 #[test]
 fn a_classic_queue_takes_any_queue_mode() {
-    conformance(|trial| {
-        takes(trial, "classic", "x-queue-mode", "lazy");
-        takes(trial, "classic", "x-queue-mode", "odd");
+    conformance(|ctx| {
+        takes(ctx, "classic", "x-queue-mode", "lazy");
+        takes(ctx, "classic", "x-queue-mode", "odd");
     });
 }
 
 // rabbitmq: group sizes begin with one.
 #[test]
 fn a_quorum_group_of_nobody_is_refused() {
-    conformance(|trial| {
+    conformance(|ctx| {
         refuses(
-            trial,
+            ctx,
             "quorum",
             "x-quorum-initial-group-size",
             0,
             ": {value_zero,0}",
         );
-        takes(trial, "quorum", "x-quorum-initial-group-size", 1);
+        takes(ctx, "quorum", "x-quorum-initial-group-size", 1);
     });
 }
 
 // rabbitmq: dead-letter strategies
 #[test]
 fn an_unknown_dead_letter_strategy_is_refused() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = ": invalid_dlx_strategy";
-        refuses(trial, "quorum", "x-dead-letter-strategy", "odd", why);
-        takes(trial, "quorum", "x-dead-letter-strategy", "at-least-once");
+        refuses(ctx, "quorum", "x-dead-letter-strategy", "odd", why);
+        takes(ctx, "quorum", "x-dead-letter-strategy", "at-least-once");
     });
 }
 
 // rabbitmq: an argument that nobody knows is kept and means nothing.
 #[test]
 fn unknown_arguments_are_taken() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in super::BOTH {
-            takes(trial, kind, "x-mine", "whatever");
+            takes(ctx, kind, "x-mine", "whatever");
         }
     });
 }
@@ -212,7 +212,7 @@ fn unknown_arguments_are_taken() {
 // rabbitmq: limits of a quorum queue
 #[test]
 fn a_quorum_queue_takes_its_arguments() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for (argument, value) in [
             ("x-delivery-limit", Value::I32(5)),
             ("x-delivery-limit", Value::I32(-1)),
@@ -223,7 +223,7 @@ fn a_quorum_queue_takes_its_arguments() {
             ("x-single-active-consumer", Value::Bool(true)),
             ("x-consumer-timeout", Value::I32(60_000)),
         ] {
-            takes(trial, "quorum", argument, value);
+            takes(ctx, "quorum", argument, value);
         }
     });
 }
@@ -231,13 +231,13 @@ fn a_quorum_queue_takes_its_arguments() {
 // rabbitmq: the dead-letter exchange is looked at before all other arguments.
 #[test]
 fn a_dead_letter_exchange_that_is_no_text_is_told_first() {
-    conformance(|trial| {
-        let name = trial.queue("odd");
+    conformance(|ctx| {
+        let name = ctx.queue("odd");
         let spec = QueueSpec::durable(&name)
             .argument("x-queue-type", "bogus")
             .argument("x-expires", 0)
             .argument("x-dead-letter-exchange", 5);
-        let close = trial.channel().refused(&queue_declare(&spec));
+        let close = ctx.channel().refused(&queue_declare(&spec));
         let start =
             "PRECONDITION_FAILED - invalid type 'signedint' for arg 'x-dead-letter-exchange'";
         assert!(close.text.starts_with(start), "{close:?}");
@@ -247,8 +247,8 @@ fn a_dead_letter_exchange_that_is_no_text_is_told_first() {
 // Spring AMQP declares its anonymous queues with this argument.
 #[test]
 fn the_master_locator_is_the_older_name_of_the_leader_locator() {
-    conformance(|trial| {
-        let (channel, name) = (trial.channel(), trial.queue("anonymous"));
+    conformance(|ctx| {
+        let (channel, name) = (ctx.channel(), ctx.queue("anonymous"));
         let with = |argument, word| {
             QueueSpec::transient(&name)
                 .exclusive()

@@ -3,29 +3,33 @@
 use integration_tests::request::basic_nack;
 use integration_tests::{
     Channel, ConsumerSpec, Delivery, ExchangeSpec, Properties, Publication, QueueSpec, Table,
-    Trial, Value, conformance,
+    TestContext, Value, conformance,
 };
 
 use super::{BOTH, queue_of};
 
 /// A source queue whose dead letters go to a queue of their own.
-struct Scene {
+struct Fixture {
     channel: Channel,
     source: String,
     exchange: String,
     dead: String,
 }
 
-fn scene(trial: &Trial, kind: &str, describe: impl FnOnce(QueueSpec) -> QueueSpec) -> Scene {
-    let exchange = trial.exchange("dlx");
-    let (channel, source) = queue_of(trial, kind, |spec| {
+fn fixture(
+    ctx: &TestContext,
+    kind: &str,
+    describe: impl FnOnce(QueueSpec) -> QueueSpec,
+) -> Fixture {
+    let exchange = ctx.exchange("dlx");
+    let (channel, source) = queue_of(ctx, kind, |spec| {
         describe(spec.argument("x-dead-letter-exchange", &exchange))
     });
     channel.declare_exchange(&ExchangeSpec::durable(&exchange, "fanout"));
-    let dead = trial.queue("dead");
+    let dead = ctx.queue("dead");
     channel.declare(&QueueSpec::durable(&dead));
     channel.bind(&dead, &exchange, "");
-    Scene {
+    Fixture {
         channel,
         source,
         exchange,
@@ -65,17 +69,17 @@ fn count(table: &Table) -> i64 {
 // rabbitmq: classic queues, what goes straight to a waiting consumer is not redelivered; what waits first is
 #[test]
 fn a_dead_letter_is_redelivered_unless_a_consumer_waits_for_it() {
-    conformance(|trial| {
-        let scene = scene(trial, "classic", |spec| spec);
+    conformance(|ctx| {
+        let fixture = fixture(ctx, "classic", |spec| spec);
         let die = || {
-            scene.channel.put_all(&scene.source, ["a"]);
-            let delivery = scene.channel.get_soon(&scene.source);
-            scene.channel.discard(&delivery);
+            fixture.channel.put_all(&fixture.source, ["a"]);
+            let delivery = fixture.channel.get_soon(&fixture.source);
+            fixture.channel.discard(&delivery);
         };
         die();
-        assert!(scene.channel.get_soon(&scene.dead).redelivered);
-        let consumer = trial.connect().channel(1);
-        consumer.consume(&ConsumerSpec::of(&scene.dead));
+        assert!(fixture.channel.get_soon(&fixture.dead).redelivered);
+        let consumer = ctx.connect().channel(1);
+        consumer.consume(&ConsumerSpec::of(&fixture.dead));
         die();
         let delivery = consumer.expect_delivery();
         assert!(!delivery.redelivered);
@@ -87,25 +91,25 @@ fn a_dead_letter_is_redelivered_unless_a_consumer_waits_for_it() {
 // rabbitmq: reason rejected
 #[test]
 fn a_rejected_message_is_dead_lettered() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let scene = scene(trial, kind, |spec| spec);
-            scene.channel.put_all(&scene.source, ["a"]);
-            let delivery = scene.channel.get_soon(&scene.source);
-            scene.channel.discard(&delivery);
-            let dead = scene.channel.get_soon(&scene.dead);
+            let fixture = fixture(ctx, kind, |spec| spec);
+            fixture.channel.put_all(&fixture.source, ["a"]);
+            let delivery = fixture.channel.get_soon(&fixture.source);
+            fixture.channel.discard(&delivery);
+            let dead = fixture.channel.get_soon(&fixture.dead);
             assert_eq!(dead.text(), "a");
             assert_eq!(
                 (dead.exchange.as_str(), &dead.routing_key),
-                (&*scene.exchange, &scene.source)
+                (&*fixture.exchange, &fixture.source)
             );
             let death = death(&dead);
             assert_eq!(text(&death, "reason"), "rejected", "{kind}");
-            assert_eq!(text(&death, "queue"), scene.source, "{kind}");
+            assert_eq!(text(&death, "queue"), fixture.source, "{kind}");
             assert_eq!(text(&death, "exchange"), "", "{kind}");
             assert_eq!(count(&death), 1, "{kind}");
             let keys = death.get("routing-keys").map(Value::elements);
-            assert_eq!(keys, Some(&[Value::from(&scene.source)][..]), "{kind}");
+            assert_eq!(keys, Some(&[Value::from(&fixture.source)][..]), "{kind}");
             assert!(
                 matches!(death.get("time"), Some(Value::Timestamp(_))),
                 "{kind}: {death:?}"
@@ -117,13 +121,13 @@ fn a_rejected_message_is_dead_lettered() {
 // rabbitmq: the first and the last death have headers of their own.
 #[test]
 fn first_and_last_death_are_told() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let scene = scene(trial, kind, |spec| spec);
-            scene.channel.put_all(&scene.source, ["a"]);
-            let delivery = scene.channel.get_soon(&scene.source);
-            scene.channel.discard(&delivery);
-            let dead = scene.channel.get_soon(&scene.dead);
+            let fixture = fixture(ctx, kind, |spec| spec);
+            fixture.channel.put_all(&fixture.source, ["a"]);
+            let delivery = fixture.channel.get_soon(&fixture.source);
+            fixture.channel.discard(&delivery);
+            let dead = fixture.channel.get_soon(&fixture.dead);
             for which in ["first", "last"] {
                 let header = |part: &str| {
                     let key = format!("x-{which}-death-{part}");
@@ -133,7 +137,7 @@ fn first_and_last_death_are_told() {
                         .map(str::to_owned)
                 };
                 assert_eq!(header("reason").as_deref(), Some("rejected"), "{kind}");
-                assert_eq!(header("queue").as_ref(), Some(&scene.source), "{kind}");
+                assert_eq!(header("queue").as_ref(), Some(&fixture.source), "{kind}");
                 assert_eq!(header("exchange").as_deref(), Some(""), "{kind}");
             }
         }
@@ -143,14 +147,14 @@ fn first_and_last_death_are_told() {
 // rabbitmq: reason expired; the expiration is kept in the history only.
 #[test]
 fn an_expired_message_is_dead_lettered_without_its_expiration() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let scene = scene(trial, kind, |spec| spec);
+            let fixture = fixture(ctx, kind, |spec| spec);
             let properties = Properties::persistent().expires("50");
-            scene
+            fixture
                 .channel
-                .publish(&Publication::to_queue(&scene.source, "a").with(properties));
-            let dead = scene.channel.get_soon(&scene.dead);
+                .publish(&Publication::to_queue(&fixture.source, "a").with(properties));
+            let dead = fixture.channel.get_soon(&fixture.dead);
             assert_eq!(dead.properties.expiration, None, "{kind}");
             let death = death(&dead);
             assert_eq!(text(&death, "reason"), "expired", "{kind}");
@@ -162,11 +166,11 @@ fn an_expired_message_is_dead_lettered_without_its_expiration() {
 // rabbitmq: reason expired by the queue's own time to live
 #[test]
 fn a_message_that_outlives_the_queues_time_to_live_is_dead_lettered() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let scene = scene(trial, kind, |spec| spec.argument("x-message-ttl", 50));
-            scene.channel.put_all(&scene.source, ["a", "b"]);
-            let texts = [0, 1].map(|_| scene.channel.get_soon(&scene.dead).text());
+            let fixture = fixture(ctx, kind, |spec| spec.argument("x-message-ttl", 50));
+            fixture.channel.put_all(&fixture.source, ["a", "b"]);
+            let texts = [0, 1].map(|_| fixture.channel.get_soon(&fixture.dead).text());
             assert_eq!(texts, ["a", "b"], "{kind}");
         }
     });
@@ -175,14 +179,14 @@ fn a_message_that_outlives_the_queues_time_to_live_is_dead_lettered() {
 // rabbitmq: reason maxlen
 #[test]
 fn a_message_dropped_for_length_is_dead_lettered() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let scene = scene(trial, kind, |spec| spec.argument("x-max-length", 1));
-            scene.channel.put_all(&scene.source, ["old", "new"]);
-            let dead = scene.channel.get_soon(&scene.dead);
+            let fixture = fixture(ctx, kind, |spec| spec.argument("x-max-length", 1));
+            fixture.channel.put_all(&fixture.source, ["old", "new"]);
+            let dead = fixture.channel.get_soon(&fixture.dead);
             assert_eq!(dead.text(), "old", "{kind}");
             assert_eq!(text(&death(&dead), "reason"), "maxlen", "{kind}");
-            assert_eq!(scene.channel.take_all(&scene.source), ["new"], "{kind}");
+            assert_eq!(fixture.channel.take_all(&fixture.source), ["new"], "{kind}");
         }
     });
 }
@@ -190,15 +194,15 @@ fn a_message_dropped_for_length_is_dead_lettered() {
 // rabbitmq: reject-publish-dlx dead-letters the message that does not fit.
 #[test]
 fn a_refused_publish_is_dead_lettered_if_asked() {
-    conformance(|trial| {
-        let scene = scene(trial, "classic", |spec| {
+    conformance(|ctx| {
+        let fixture = fixture(ctx, "classic", |spec| {
             spec.argument("x-max-length", 1)
                 .argument("x-overflow", "reject-publish-dlx")
         });
-        let publish = |text| Publication::to_queue(&scene.source, text);
-        assert!(scene.channel.publish_confirmed(&publish("in")));
-        assert!(!scene.channel.publish_confirmed(&publish("out")));
-        let dead = scene.channel.get_soon(&scene.dead);
+        let publish = |text| Publication::to_queue(&fixture.source, text);
+        assert!(fixture.channel.publish_confirmed(&publish("in")));
+        assert!(!fixture.channel.publish_confirmed(&publish("out")));
+        let dead = fixture.channel.get_soon(&fixture.dead);
         assert_eq!(
             (dead.text().as_str(), text(&death(&dead), "reason")),
             ("out", "maxlen")
@@ -209,19 +213,19 @@ fn a_refused_publish_is_dead_lettered_if_asked() {
 // rabbitmq: reason delivery_limit
 #[test]
 fn a_message_that_failed_too_often_is_dead_lettered() {
-    conformance(|trial| {
-        let scene = scene(trial, "quorum", |spec| spec.argument("x-delivery-limit", 1));
-        scene.channel.put_all(&scene.source, ["a"]);
+    conformance(|ctx| {
+        let fixture = fixture(ctx, "quorum", |spec| spec.argument("x-delivery-limit", 1));
+        fixture.channel.put_all(&fixture.source, ["a"]);
         for _ in 0..2 {
-            let delivery = scene.channel.get_soon(&scene.source);
-            scene
+            let delivery = fixture.channel.get_soon(&fixture.source);
+            fixture
                 .channel
                 .send(&integration_tests::request::basic_reject(
                     delivery.tag,
                     true,
                 ));
         }
-        let dead = scene.channel.get_soon(&scene.dead);
+        let dead = fixture.channel.get_soon(&fixture.dead);
         assert_eq!(text(&death(&dead), "reason"), "delivery_limit");
     });
 }
@@ -229,16 +233,16 @@ fn a_message_that_failed_too_often_is_dead_lettered() {
 // rabbitmq: x-dead-letter-routing-key
 #[test]
 fn a_dead_letter_key_replaces_the_messages_own() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let scene = scene(trial, kind, |spec| {
+            let fixture = fixture(ctx, kind, |spec| {
                 spec.argument("x-dead-letter-routing-key", "other")
             });
-            scene.channel.put_all(&scene.source, ["a"]);
-            let delivery = scene.channel.get_soon(&scene.source);
-            scene.channel.discard(&delivery);
+            fixture.channel.put_all(&fixture.source, ["a"]);
+            let delivery = fixture.channel.get_soon(&fixture.source);
+            fixture.channel.discard(&delivery);
             assert_eq!(
-                scene.channel.get_soon(&scene.dead).routing_key,
+                fixture.channel.get_soon(&fixture.dead).routing_key,
                 "other",
                 "{kind}"
             );
@@ -249,10 +253,10 @@ fn a_dead_letter_key_replaces_the_messages_own() {
 // rabbitmq: a dead-letter exchange that is not there
 #[test]
 fn without_its_exchange_a_dead_letter_is_gone() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let missing = trial.name("missing");
-            let (channel, queue) = queue_of(trial, kind, |spec| {
+            let missing = ctx.name("missing");
+            let (channel, queue) = queue_of(ctx, kind, |spec| {
                 spec.argument("x-dead-letter-exchange", &missing)
             });
             channel.put_all(&queue, ["a"]);
@@ -267,9 +271,9 @@ fn without_its_exchange_a_dead_letter_is_gone() {
 // rabbitmq: rejecting without a dead-letter exchange
 #[test]
 fn without_a_dead_letter_exchange_a_rejected_message_is_gone() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
             channel.put_all(&queue, ["a"]);
             let delivery = channel.get_soon(&queue);
             channel.discard(&delivery);
@@ -280,9 +284,9 @@ fn without_a_dead_letter_exchange_a_rejected_message_is_gone() {
 }
 
 /// Two queues that dead-letter to each other through the default exchange; only the first expires.
-fn ring(trial: &Trial, kind: &str) -> (Channel, String, String) {
-    let (one, two) = (trial.queue("one"), trial.queue("two"));
-    let channel = trial.channel();
+fn ring(ctx: &TestContext, kind: &str) -> (Channel, String, String) {
+    let (one, two) = (ctx.queue("one"), ctx.queue("two"));
+    let channel = ctx.channel();
     let dead_letters_to = |from: &str, to: &str| {
         QueueSpec::durable(from)
             .argument("x-queue-type", kind)
@@ -297,9 +301,9 @@ fn ring(trial: &Trial, kind: &str) -> (Channel, String, String) {
 // rabbitmq: a repeated death counts up and comes first.
 #[test]
 fn a_message_that_dies_twice_counts_up() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, one, two) = ring(trial, kind);
+            let (channel, one, two) = ring(ctx, kind);
             channel.put_all(&one, ["a"]);
             let first = channel.get_soon(&two);
             channel.discard(&first);
@@ -318,9 +322,9 @@ fn a_message_that_dies_twice_counts_up() {
 // rabbitmq: a ring without a client in it is cut.
 #[test]
 fn a_message_that_only_expires_in_a_ring_is_gone() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| {
+            let (channel, queue) = queue_of(ctx, kind, |spec| {
                 spec.argument("x-message-ttl", 50)
                     .argument("x-dead-letter-exchange", "")
             });
@@ -335,13 +339,13 @@ fn a_message_that_only_expires_in_a_ring_is_gone() {
 // rabbitmq: BCC is never delivered, CC goes on, both route.
 #[test]
 fn copies_follow_the_message_to_its_dead_letter_exchange() {
-    conformance(|trial| {
-        let exchange = trial.exchange("dlx");
-        let (channel, source) = queue_of(trial, "classic", |spec| {
+    conformance(|ctx| {
+        let exchange = ctx.exchange("dlx");
+        let (channel, source) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-dead-letter-exchange", &exchange)
         });
         channel.declare_exchange(&ExchangeSpec::durable(&exchange, "direct"));
-        let (cc, bcc) = (trial.queue("cc"), trial.queue("bcc"));
+        let (cc, bcc) = (ctx.queue("cc"), ctx.queue("bcc"));
         for queue in [&cc, &bcc] {
             channel.declare(&QueueSpec::durable(queue));
             channel.bind(queue, &exchange, queue);
@@ -368,20 +372,20 @@ fn copies_follow_the_message_to_its_dead_letter_exchange() {
 // rabbitmq: death headers of a publisher are data until a real death replaces them.
 #[test]
 fn death_headers_of_a_publisher_are_replaced_by_a_real_death() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let scene = scene(trial, kind, |spec| spec);
+            let fixture = fixture(ctx, kind, |spec| spec);
             let properties = Properties::persistent().header("x-death", "invented");
-            scene
+            fixture
                 .channel
-                .publish(&Publication::to_queue(&scene.source, "a").with(properties));
-            let delivery = scene.channel.get_soon(&scene.source);
+                .publish(&Publication::to_queue(&fixture.source, "a").with(properties));
+            let delivery = fixture.channel.get_soon(&fixture.source);
             assert_eq!(
                 delivery.properties.get("x-death"),
                 Some(&Value::from("invented"))
             );
-            scene.channel.discard(&delivery);
-            let dead = scene.channel.get_soon(&scene.dead);
+            fixture.channel.discard(&delivery);
+            let dead = fixture.channel.get_soon(&fixture.dead);
             assert_eq!(count(&death(&dead)), 1, "{kind}");
         }
     });
@@ -390,14 +394,14 @@ fn death_headers_of_a_publisher_are_replaced_by_a_real_death() {
 // rabbitmq: deleting or purging is no death.
 #[test]
 fn purged_messages_are_not_dead_lettered() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let scene = scene(trial, kind, |spec| spec);
-            scene.channel.put_all(&scene.source, ["a"]);
-            scene.channel.purge(&scene.source);
-            scene.channel.delete(&scene.source);
-            scene.channel.connection().expect_quiet();
-            assert_eq!(scene.channel.get(&scene.dead), None, "{kind}");
+            let fixture = fixture(ctx, kind, |spec| spec);
+            fixture.channel.put_all(&fixture.source, ["a"]);
+            fixture.channel.purge(&fixture.source);
+            fixture.channel.delete(&fixture.source);
+            fixture.channel.connection().expect_quiet();
+            assert_eq!(fixture.channel.get(&fixture.dead), None, "{kind}");
         }
     });
 }
@@ -405,18 +409,18 @@ fn purged_messages_are_not_dead_lettered() {
 // rabbitmq: a dead-letter key replaces the copies in CC and BCC for good.
 #[test]
 fn copies_do_not_count_again_behind_a_dead_letter_key() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let exchange = trial.exchange("direct");
-            let (channel, second) = queue_of(trial, kind, |spec| {
+            let exchange = ctx.exchange("direct");
+            let (channel, second) = queue_of(ctx, kind, |spec| {
                 spec.argument("x-dead-letter-exchange", &exchange)
             });
             channel.declare_exchange(&ExchangeSpec::durable(&exchange, "direct"));
-            let (_, first) = queue_of(trial, kind, |spec| {
+            let (_, first) = queue_of(ctx, kind, |spec| {
                 spec.argument("x-dead-letter-exchange", "")
                     .argument("x-dead-letter-routing-key", &second)
             });
-            let [by_key, by_copy] = ["key", "copy"].map(|name| trial.queue(name));
+            let [by_key, by_copy] = ["key", "copy"].map(|name| ctx.queue(name));
             for (queue, key) in [(&by_key, second.as_str()), (&by_copy, "copy")] {
                 channel.declare(&QueueSpec::durable(queue));
                 channel.bind(queue, &exchange, key);
@@ -439,41 +443,41 @@ fn copies_do_not_count_again_behind_a_dead_letter_key() {
 // rabbitmq: length limits do not count what the broker wrote into the headers.
 #[test]
 fn dead_letters_take_no_more_of_a_length_limit_than_they_did_alive() {
-    conformance(|trial| {
-        let scene = scene(trial, "quorum", |spec| spec);
-        let small = trial.queue("small");
+    conformance(|ctx| {
+        let fixture = fixture(ctx, "quorum", |spec| spec);
+        let small = ctx.queue("small");
         let limited = QueueSpec::quorum(&small).argument("x-max-length-bytes", 1_000);
-        scene.channel.declare(&limited);
-        scene.channel.bind(&small, &scene.exchange, "");
+        fixture.channel.declare(&limited);
+        fixture.channel.bind(&small, &fixture.exchange, "");
         let texts: Vec<String> = (0..10).map(|nth| format!("{nth:050}")).collect();
-        scene.channel.put_all(&scene.source, &texts);
+        fixture.channel.put_all(&fixture.source, &texts);
         for _ in &texts {
-            scene
+            fixture
                 .channel
-                .discard(&scene.channel.get_soon(&scene.source));
+                .discard(&fixture.channel.get_soon(&fixture.source));
         }
-        scene.channel.expect_ready(&small, 10);
-        assert_eq!(scene.channel.take_all(&small), texts);
+        fixture.channel.expect_ready(&small, 10);
+        assert_eq!(fixture.channel.take_all(&small), texts);
     });
 }
 
 // rabbitmq: headers are one frame, however large they have become.
 #[test]
 fn headers_that_grew_by_a_death_reach_a_client_with_small_frames() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let scene = scene(trial, kind, |spec| spec);
+            let fixture = fixture(ctx, kind, |spec| spec);
             let login = integration_tests::Login {
                 frame_max: Some(8192),
                 ..integration_tests::Login::default()
             };
-            let client = trial.connect_as(&login).channel(1);
+            let client = ctx.connect_as(&login).channel(1);
             let pad = "p".repeat(8100);
             let properties = Properties::default().header("pad", pad.as_str());
-            client.publish(&Publication::to_queue(&scene.source, "body").with(properties));
-            let first = client.get_soon(&scene.source);
+            client.publish(&Publication::to_queue(&fixture.source, "body").with(properties));
+            let first = client.get_soon(&fixture.source);
             client.discard(&first);
-            let dead = client.get_soon(&scene.dead);
+            let dead = client.get_soon(&fixture.dead);
             assert_eq!(dead.text(), "body");
             assert_eq!(dead.properties.get("pad"), Some(&Value::from(pad.as_str())));
             assert_eq!(death(&dead).get("reason"), Some(&Value::from("rejected")));
@@ -484,9 +488,9 @@ fn headers_that_grew_by_a_death_reach_a_client_with_small_frames() {
 // rabbitmq: the customary delay queue, which each sender declares again
 #[test]
 fn a_delay_queue_that_is_declared_again_and_again_passes_every_message_on() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let (work, delay) = (trial.queue("work"), trial.queue("delay"));
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let (work, delay) = (ctx.queue("work"), ctx.queue("delay"));
         channel.declare(&QueueSpec::durable(&work));
         for text in ["first", "second", "third"] {
             let spec = QueueSpec::durable(&delay)
@@ -506,12 +510,12 @@ fn a_delay_queue_that_is_declared_again_and_again_passes_every_message_on() {
 // rabbitmq: at-least-once keeps what nobody takes, and counts it.
 #[test]
 fn a_dead_letter_that_nobody_takes_stays_with_its_queue_when_asked_to() {
-    conformance(|trial| {
-        let Some(http) = trial.http("a_dead_letter_that_nobody_takes_stays_with_its_queue") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("a_dead_letter_that_nobody_takes_stays_with_its_queue") else {
             return;
         };
-        let exchange = trial.exchange("dlx");
-        let (channel, source) = queue_of(trial, "quorum", |spec| {
+        let exchange = ctx.exchange("dlx");
+        let (channel, source) = queue_of(ctx, "quorum", |spec| {
             spec.argument("x-dead-letter-exchange", exchange.as_str())
                 .argument("x-dead-letter-strategy", "at-least-once")
                 .argument("x-overflow", "reject-publish")
@@ -532,18 +536,18 @@ fn a_dead_letter_that_nobody_takes_stays_with_its_queue_when_asked_to() {
 // Those without a route are tried again when there is one, whatever became of others.
 #[test]
 fn dead_letters_that_were_held_go_as_soon_as_they_have_a_route() {
-    conformance(|trial| {
-        let exchange = trial.exchange("dlx");
-        let (channel, source) = queue_of(trial, "quorum", |spec| {
+    conformance(|ctx| {
+        let exchange = ctx.exchange("dlx");
+        let (channel, source) = queue_of(ctx, "quorum", |spec| {
             spec.argument("x-dead-letter-exchange", exchange.as_str())
                 .argument("x-dead-letter-strategy", "at-least-once")
                 .argument("x-overflow", "reject-publish")
         });
         channel.declare_exchange(&ExchangeSpec::durable(&exchange, "direct"));
-        let all = trial.exchange("all");
+        let all = ctx.exchange("all");
         channel.declare_exchange(&ExchangeSpec::durable(&all, "fanout"));
         channel.bind(&source, &all, "");
-        let (known, late) = (trial.queue("known"), trial.queue("late"));
+        let (known, late) = (ctx.queue("known"), ctx.queue("late"));
         for queue in [&known, &late] {
             channel.declare(&QueueSpec::durable(queue));
         }
@@ -561,15 +565,15 @@ fn dead_letters_that_were_held_go_as_soon_as_they_have_a_route() {
 // rabbitmq: of the counts, only failures go along: a reject is one, a nack is none.
 #[test]
 fn a_dead_letter_is_redelivered_if_its_message_failed_before() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let scene = scene(trial, kind, |spec| spec);
-            let channel = &scene.channel;
+            let fixture = fixture(ctx, kind, |spec| spec);
+            let channel = &fixture.channel;
             let redelivered = |end: &dyn Fn(&Delivery)| {
-                channel.put_all(&scene.source, ["a"]);
-                channel.requeue(&channel.get_soon(&scene.source));
-                end(&channel.get_soon(&scene.source));
-                channel.get_soon(&scene.dead).redelivered
+                channel.put_all(&fixture.source, ["a"]);
+                channel.requeue(&channel.get_soon(&fixture.source));
+                end(&channel.get_soon(&fixture.source));
+                channel.get_soon(&fixture.dead).redelivered
             };
             assert!(redelivered(&|last| channel.discard(last)), "{kind}");
             let nack = |last: &Delivery| channel.send(&basic_nack(last.tag, false, false));
@@ -582,11 +586,11 @@ fn a_dead_letter_is_redelivered_if_its_message_failed_before() {
 #[test]
 fn messages_that_expire_while_others_come_stay_in_order() {
     const COUNT: usize = 2_000;
-    conformance(|trial| {
-        let letters = trial.queue("letters");
+    conformance(|ctx| {
+        let letters = ctx.queue("letters");
         for kind in BOTH {
-            let delay = trial.queue("delay");
-            let channel = trial.channel();
+            let delay = ctx.queue("delay");
+            let channel = ctx.channel();
             channel.declare(&QueueSpec::durable(&letters));
             let spec = QueueSpec::durable(&delay)
                 .argument("x-queue-type", kind)
@@ -599,7 +603,7 @@ fn messages_that_expire_while_others_come_stay_in_order() {
                 channel.publish(&Publication::to_queue(&delay, number));
             }
             channel.expect_ready(&letters, COUNT as u64);
-            let reader = trial.channel();
+            let reader = ctx.channel();
             reader.consume(&ConsumerSpec::of(&letters).no_ack());
             assert_eq!(reader.expect_texts(COUNT), numbers, "{kind}");
             channel.delete(&letters);

@@ -4,12 +4,12 @@ use integration_tests::request::{
     basic_get, queue_bind, queue_declare, queue_declare_nowait, queue_delete, queue_purge,
 };
 use integration_tests::{
-    Close, ConsumerSpec, Declared, Publication, QueueSpec, Table, Trial, conformance,
+    Close, ConsumerSpec, Declared, Publication, QueueSpec, Table, TestContext, conformance,
 };
 
 /// The close that answers a declare.
-fn refused(trial: &Trial, spec: &QueueSpec) -> Close {
-    trial.channel().refused(&queue_declare(spec))
+fn refused(ctx: &TestContext, spec: &QueueSpec) -> Close {
+    ctx.channel().refused(&queue_declare(spec))
 }
 
 /// The close of a channel because of queue.declare.
@@ -20,9 +20,9 @@ fn close(code: u16, text: impl Into<String>) -> Close {
 // amqp 1.7.2.2: declare-ok tells name, ready messages and consumers.
 #[test]
 fn declare_ok_tells_name_messages_and_consumers() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("told");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("told");
         let fresh = Declared {
             name: name.clone(),
             ready: 0,
@@ -45,8 +45,8 @@ fn declare_ok_tells_name_messages_and_consumers() {
 // amqp 1.7.2.1: the broker makes up a name.
 #[test]
 fn an_empty_name_gets_one_from_the_broker() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         let one = channel.declare(&QueueSpec::transient("").exclusive()).name;
         let two = channel.declare(&QueueSpec::transient("").exclusive()).name;
         for name in [&one, &two] {
@@ -60,9 +60,9 @@ fn an_empty_name_gets_one_from_the_broker() {
 // amqp 1.7.2.1: the empty name then means the last queue of the channel.
 #[test]
 fn the_empty_name_means_the_last_queue_of_the_channel() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("last");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("last");
         channel.declare(&QueueSpec::durable(&name));
         channel.put_all(&name, ["a"]);
         assert_eq!(
@@ -77,8 +77,8 @@ fn the_empty_name_means_the_last_queue_of_the_channel() {
 // amqp 1.7.2.1: names that begin with amq. are the broker's.
 #[test]
 fn a_reserved_name_closes_the_channel_with_403() {
-    conformance(|trial| {
-        let close = refused(trial, &QueueSpec::durable("amq.mine"));
+    conformance(|ctx| {
+        let close = refused(ctx, &QueueSpec::durable("amq.mine"));
         let text = "ACCESS_REFUSED - queue name 'amq.mine' contains reserved prefix 'amq.*'";
         assert_eq!(close, self::close(403, text));
     });
@@ -87,9 +87,9 @@ fn a_reserved_name_closes_the_channel_with_403() {
 // amqp 1.7.2.1: passive only asks.
 #[test]
 fn a_passive_declare_of_a_missing_queue_closes_the_channel_with_404() {
-    conformance(|trial| {
-        let name = trial.name("missing");
-        let close = refused(trial, &QueueSpec::passive(&name));
+    conformance(|ctx| {
+        let name = ctx.name("missing");
+        let close = refused(ctx, &QueueSpec::passive(&name));
         assert_eq!(
             close,
             self::close(404, format!("NOT_FOUND - no queue '{name}' in vhost '/'"))
@@ -100,8 +100,8 @@ fn a_passive_declare_of_a_missing_queue_closes_the_channel_with_404() {
 // rabbitmq: asking for a queue without a name asks for no queue at all.
 #[test]
 fn a_passive_declare_without_a_name_closes_the_channel_with_404() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.declare(&QueueSpec::transient("").exclusive());
         let close = channel.refused(&queue_declare(&QueueSpec::passive("")));
         assert_eq!(
@@ -114,9 +114,9 @@ fn a_passive_declare_without_a_name_closes_the_channel_with_404() {
 // rabbitmq: passive compares nothing but the owner.
 #[test]
 fn a_passive_declare_does_not_compare() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("asked");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("asked");
         channel.declare(&QueueSpec::durable(&name).argument("x-max-length", 5));
         channel.declare(&QueueSpec::passive(&name));
     });
@@ -125,9 +125,9 @@ fn a_passive_declare_does_not_compare() {
 // amqp 1.7.2.1: no-wait has no answer.
 #[test]
 fn a_declare_without_waiting_has_no_answer() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("silent");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("silent");
         channel.send(&queue_declare_nowait(&QueueSpec::durable(&name)));
         channel.connection().expect_quiet();
         channel.declare(&QueueSpec::passive(&name));
@@ -137,10 +137,10 @@ fn a_declare_without_waiting_has_no_answer() {
 // amqp 1.7.2.1: an error is told even without waiting.
 #[test]
 fn a_refused_declare_without_waiting_closes_the_channel() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.send(&queue_declare_nowait(&QueueSpec::passive(
-            &trial.name("missing"),
+            &ctx.name("missing"),
         )));
         assert_eq!(channel.expect_close().code, 404);
     });
@@ -149,9 +149,9 @@ fn a_refused_declare_without_waiting_closes_the_channel() {
 // rabbitmq: line ends are taken out of names.
 #[test]
 fn line_ends_are_taken_out_of_names() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("line");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("line");
         let broken = format!("\r\n{name}\n");
         assert_eq!(channel.declare(&QueueSpec::durable(&broken)).name, name);
     });
@@ -160,9 +160,9 @@ fn line_ends_are_taken_out_of_names() {
 // amqp 1.7.2.1: names are UTF-8.
 #[test]
 fn a_name_may_be_any_utf_8() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("Warteschlange für ✉");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("Warteschlange für ✉");
         channel.declare(&QueueSpec::durable(&name));
         channel.put_all(&name, ["a"]);
         assert_eq!(channel.get_soon(&name).routing_key, name);
@@ -181,9 +181,9 @@ fn locked(name: &str) -> String {
 // amqp 1.7.2.1: exclusive queues are their connection's own.
 #[test]
 fn another_connection_can_do_nothing_with_an_exclusive_queue() {
-    conformance(|trial| {
-        let owner = trial.channel();
-        let name = trial.queue("mine");
+    conformance(|ctx| {
+        let owner = ctx.channel();
+        let name = ctx.queue("mine");
         owner.declare(&QueueSpec::transient(&name).exclusive());
         let consume = integration_tests::request::basic_consume(&ConsumerSpec::of(&name));
         let methods = [
@@ -195,7 +195,7 @@ fn another_connection_can_do_nothing_with_an_exclusive_queue() {
             basic_get(&name, false),
             consume,
         ];
-        let other = trial.connect();
+        let other = ctx.connect();
         for method in methods {
             let close = other.channel(1).refused(&method);
             assert_eq!(close, Close::channel(405, locked(&name), method.name));
@@ -206,13 +206,12 @@ fn another_connection_can_do_nothing_with_an_exclusive_queue() {
 // rabbitmq: exclusive is about the queue, not about who publishes to it.
 #[test]
 fn another_connection_may_publish_to_an_exclusive_queue() {
-    conformance(|trial| {
-        let owner = trial.channel();
-        let name = trial.queue("mine");
+    conformance(|ctx| {
+        let owner = ctx.channel();
+        let name = ctx.queue("mine");
         owner.declare(&QueueSpec::transient(&name).exclusive());
         assert!(
-            trial
-                .channel()
+            ctx.channel()
                 .publish_confirmed(&Publication::to_queue(&name, "a"))
         );
         assert_eq!(owner.take_all(&name), ["a"]);
@@ -222,9 +221,9 @@ fn another_connection_may_publish_to_an_exclusive_queue() {
 // amqp 1.7.2.1: any channel of the owner's connection may use it.
 #[test]
 fn another_channel_of_the_owner_may_use_an_exclusive_queue() {
-    conformance(|trial| {
-        let owner = trial.channel();
-        let name = trial.queue("mine");
+    conformance(|ctx| {
+        let owner = ctx.channel();
+        let name = ctx.queue("mine");
         owner.declare(&QueueSpec::transient(&name).exclusive());
         owner
             .connection()
@@ -236,9 +235,9 @@ fn another_channel_of_the_owner_may_use_an_exclusive_queue() {
 // rabbitmq: exclusive or not must be the same on both sides.
 #[test]
 fn an_exclusive_declare_of_a_shared_queue_closes_the_channel_with_405() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("shared");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("shared");
         channel.declare(&QueueSpec::transient(&name));
         let close = channel.refused(&queue_declare(&QueueSpec::transient(&name).exclusive()));
         assert_eq!(close, self::close(405, locked(&name)));
@@ -248,9 +247,9 @@ fn an_exclusive_declare_of_a_shared_queue_closes_the_channel_with_405() {
 // rabbitmq: exclusive queues are never durable, whatever was asked.
 #[test]
 fn durable_means_nothing_for_an_exclusive_queue() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("mine");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("mine");
         channel.declare(&QueueSpec::durable(&name).exclusive());
         channel.declare(&QueueSpec::transient(&name).exclusive());
     });
@@ -259,9 +258,9 @@ fn durable_means_nothing_for_an_exclusive_queue() {
 // amqp 1.7.2.1: auto-delete goes with the last consumer.
 #[test]
 fn an_auto_delete_queue_goes_with_its_last_consumer() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("auto");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("auto");
         channel.declare(&QueueSpec::transient(&name).auto_delete());
         let one = channel.consume(&ConsumerSpec::of(&name));
         let two = channel.consume(&ConsumerSpec::of(&name));
@@ -276,10 +275,10 @@ fn an_auto_delete_queue_goes_with_its_last_consumer() {
 // rabbitmq: the end of the consumer's channel counts as well.
 #[test]
 fn an_auto_delete_queue_goes_with_the_channel_of_its_last_consumer() {
-    conformance(|trial| {
-        let connection = trial.connect();
+    conformance(|ctx| {
+        let connection = ctx.connect();
         let (one, two) = (connection.channel(1), connection.channel(2));
-        let name = trial.queue("auto");
+        let name = ctx.queue("auto");
         one.declare(&QueueSpec::transient(&name).auto_delete());
         one.consume(&ConsumerSpec::of(&name));
         one.close();
@@ -291,9 +290,9 @@ fn an_auto_delete_queue_goes_with_the_channel_of_its_last_consumer() {
 // amqp 1.7.2.1: a queue that never had a consumer stays; basic.get is no consumer.
 #[test]
 fn an_auto_delete_queue_without_consumers_stays() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("auto");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("auto");
         channel.declare(&QueueSpec::transient(&name).auto_delete());
         channel.put_all(&name, ["a"]);
         assert_eq!(channel.take_all(&name), ["a"]);
@@ -304,10 +303,10 @@ fn an_auto_delete_queue_without_consumers_stays() {
 // rabbitmq: another connection sees the queue at once.
 #[test]
 fn a_declared_queue_is_seen_by_other_connections_at_once() {
-    conformance(|trial| {
-        let (one, two) = (trial.channel(), trial.channel());
+    conformance(|ctx| {
+        let (one, two) = (ctx.channel(), ctx.channel());
         for stem in ["a", "b", "c"] {
-            let name = trial.queue(stem);
+            let name = ctx.queue(stem);
             one.declare(&QueueSpec::durable(&name));
             two.declare(&QueueSpec::passive(&name));
         }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::request::{
     queue_declare, queue_delete, queue_delete_if_empty, queue_delete_if_unused, queue_purge,
 };
@@ -13,9 +13,9 @@ use super::{BOTH, queue_of};
 // amqp 1.7.2.10: delete-ok counts the messages.
 #[test]
 fn delete_ok_counts_the_messages() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
             channel.put_all(&queue, ["a", "b", "c"]);
             assert_eq!(channel.delete(&queue), 3, "{kind}");
             let close = channel.refused(&queue_declare(&QueueSpec::passive(&queue)));
@@ -27,14 +27,14 @@ fn delete_ok_counts_the_messages() {
 // rabbitmq: deleting what is not there succeeds.
 #[test]
 fn deleting_a_missing_queue_is_fine() {
-    conformance(|trial| assert_eq!(trial.channel().delete(&trial.name("missing")), 0));
+    conformance(|ctx| assert_eq!(ctx.channel().delete(&ctx.name("missing")), 0));
 }
 
 // amqp 1.7.2.9: if-unused
 #[test]
 fn a_queue_with_consumers_is_not_deleted_if_unused() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| spec);
         channel.consume(&ConsumerSpec::of(&queue));
         let close = channel.refused(&queue_delete_if_unused(&queue));
         let text = format!("PRECONDITION_FAILED - queue '{queue}' in vhost '/' in use");
@@ -45,8 +45,8 @@ fn a_queue_with_consumers_is_not_deleted_if_unused() {
 // amqp 1.7.2.9: if-empty
 #[test]
 fn a_queue_with_messages_is_not_deleted_if_empty() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| spec);
         channel.put_all(&queue, ["a"]);
         let close = channel.refused(&queue_delete_if_empty(&queue));
         let text = format!("PRECONDITION_FAILED - queue '{queue}' in vhost '/' not empty");
@@ -58,16 +58,16 @@ fn a_queue_with_messages_is_not_deleted_if_empty() {
 #[test]
 fn a_conditional_deletion_takes_no_confirmed_message_with_it() {
     const ROUNDS: usize = 200;
-    conformance(|trial| {
-        let queue = trial.queue("fought.over");
+    conformance(|ctx| {
+        let queue = ctx.queue("fought.over");
         let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let stop = StopAtEnd(&is_over);
-            let address = trial.address();
+            let address = ctx.address();
             let (named, over) = (&queue, &is_over);
             scope.spawn(move || delete_when_empty(&Connection::open(address), named, over));
-            let (owner, reader) = (trial.channel(), trial.channel());
-            let publisher = trial.channel();
+            let (owner, reader) = (ctx.channel(), ctx.channel());
+            let publisher = ctx.channel();
             publisher.confirm_select();
             for round in 0..ROUNDS {
                 owner.declare(&QueueSpec::durable(&queue));
@@ -103,7 +103,7 @@ fn delete_when_empty(connection: &Connection, queue: &str, is_over: &AtomicBool)
         channel.send(&queue_delete_if_empty(queue));
         let number = channel.number();
         if connection
-            .wait_within(number, &["queue.delete-ok"], PATIENCE)
+            .wait_within(number, &["queue.delete-ok"], TIMEOUT)
             .is_err()
         {
             // It was not empty, and the channel is closed.
@@ -115,10 +115,10 @@ fn delete_when_empty(connection: &Connection, queue: &str, is_over: &AtomicBool)
 // amqp 1.7.2.9: both conditions met
 #[test]
 fn an_unused_empty_queue_is_deleted_with_conditions() {
-    conformance(|trial| {
-        let (channel, one) = queue_of(trial, "classic", |spec| spec);
+    conformance(|ctx| {
+        let (channel, one) = queue_of(ctx, "classic", |spec| spec);
         channel.call(&queue_delete_if_unused(&one));
-        let (channel, two) = queue_of(trial, "classic", |spec| spec);
+        let (channel, two) = queue_of(ctx, "classic", |spec| spec);
         channel.call(&queue_delete_if_empty(&two));
     });
 }
@@ -126,13 +126,13 @@ fn an_unused_empty_queue_is_deleted_with_conditions() {
 // rabbitmq: quorum queues know no conditions.
 #[test]
 fn a_quorum_queue_is_not_deleted_with_conditions() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let conditions = [
             ("if-unused", queue_delete_if_unused as fn(&str) -> _),
             ("if-empty", queue_delete_if_empty as fn(&str) -> _),
         ];
         for (name, condition) in conditions {
-            let (channel, queue) = queue_of(trial, "quorum", |spec| spec);
+            let (channel, queue) = queue_of(ctx, "quorum", |spec| spec);
             let text = format!(
                 "NOT_IMPLEMENTED - cannot delete queue '{queue}' in vhost '/'. queue.delete \
                  operations with {name} flag set are not supported by quorum queues"
@@ -146,10 +146,10 @@ fn a_quorum_queue_is_not_deleted_with_conditions() {
 // rabbitmq: consumers are told when their queue goes, if they can bear it.
 #[test]
 fn deleting_a_queue_cancels_its_consumers() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
-            let consumer = trial.channel();
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
+            let consumer = ctx.channel();
             let tag = consumer.consume(&ConsumerSpec::of(&queue).tag("told"));
             channel.delete(&queue);
             assert_eq!(consumer.expect_cancel(), tag, "{kind}");
@@ -161,10 +161,10 @@ fn deleting_a_queue_cancels_its_consumers() {
 // rabbitmq: capability consumer_cancel_notify
 #[test]
 fn a_client_without_the_capability_hears_nothing_when_its_queue_goes() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| spec);
         let login = integration_tests::Login::without_capabilities();
-        let consumer = trial.connect_as(&login).channel(1);
+        let consumer = ctx.connect_as(&login).channel(1);
         consumer.consume(&ConsumerSpec::of(&queue));
         channel.delete(&queue);
         consumer.sync();
@@ -175,9 +175,9 @@ fn a_client_without_the_capability_hears_nothing_when_its_queue_goes() {
 // rabbitmq: acks for what was in a deleted queue are taken.
 #[test]
 fn an_ack_for_a_message_of_a_deleted_queue_is_fine() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
             channel.put_all(&queue, ["a"]);
             let delivery = channel.get_soon(&queue);
             channel.delete(&queue);
@@ -190,9 +190,9 @@ fn an_ack_for_a_message_of_a_deleted_queue_is_fine() {
 // rabbitmq: the name is free at once.
 #[test]
 fn a_deleted_queue_can_be_declared_afresh() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
             channel.put_all(&queue, ["old"]);
             channel.delete(&queue);
             let spec = QueueSpec::durable(&queue).argument("x-queue-type", kind);
@@ -206,9 +206,9 @@ fn a_deleted_queue_can_be_declared_afresh() {
 // amqp 1.7.2.7: purge removes what is ready.
 #[test]
 fn purge_counts_and_removes_what_is_ready() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
             channel.put_all(&queue, ["a", "b", "c"]);
             assert_eq!(channel.purge(&queue), 3, "{kind}");
             assert_eq!(channel.get(&queue), None, "{kind}");
@@ -219,9 +219,9 @@ fn purge_counts_and_removes_what_is_ready() {
 // amqp 1.7.2.7: purge leaves what is not acknowledged yet.
 #[test]
 fn purge_leaves_unacked_messages_alone() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
             channel.put_all(&queue, ["held", "gone"]);
             let held = channel.get_soon(&queue);
             assert_eq!(channel.purge(&queue), 1, "{kind}");
@@ -235,9 +235,9 @@ fn purge_leaves_unacked_messages_alone() {
 // amqp 1.7.2.7: a missing queue
 #[test]
 fn purging_a_missing_queue_closes_the_channel_with_404() {
-    conformance(|trial| {
-        let missing = trial.name("missing");
-        let close = trial.channel().refused(&queue_purge(&missing));
+    conformance(|ctx| {
+        let missing = ctx.name("missing");
+        let close = ctx.channel().refused(&queue_purge(&missing));
         let text = format!("NOT_FOUND - no queue '{missing}' in vhost '/'");
         assert_eq!(close, Close::channel(404, text, "queue.purge"));
     });
@@ -246,8 +246,8 @@ fn purging_a_missing_queue_closes_the_channel_with_404() {
 // amqp 1.7.2.9: no queue means the last one; none is an error.
 #[test]
 fn deleting_the_last_queue_without_one_closes_the_channel_with_404() {
-    conformance(|trial| {
-        let close = trial.channel().refused(&queue_delete(""));
+    conformance(|ctx| {
+        let close = ctx.channel().refused(&queue_delete(""));
         let text = "NOT_FOUND - no previously declared queue";
         assert_eq!(close, Close::channel(404, text, "queue.delete"));
     });

@@ -8,12 +8,12 @@ use integration_tests::{Close, QueueSpec, Table, Value, conformance};
 fn differ(
     first: impl Fn(QueueSpec) -> QueueSpec,
     second: impl Fn(QueueSpec) -> QueueSpec,
-    trial: &integration_tests::Trial,
+    ctx: &integration_tests::TestContext,
     argument: &str,
     why: &str,
 ) {
-    let channel = trial.channel();
-    let name = trial.queue("again");
+    let channel = ctx.channel();
+    let name = ctx.queue("again");
     channel.declare(&first(QueueSpec::durable(&name)));
     let close = channel.refused(&queue_declare(&second(QueueSpec::durable(&name))));
     let text = format!(
@@ -26,9 +26,9 @@ fn differ(
 // amqp 1.7.2.1, rabbitmq: text
 #[test]
 fn another_durability_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("again");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("again");
         channel.declare(&QueueSpec::durable(&name));
         let close = channel.refused(&queue_declare(&QueueSpec::transient(&name)));
         let text = format!(
@@ -42,64 +42,58 @@ fn another_durability_closes_the_channel_with_406() {
 // amqp 1.7.2.1, rabbitmq: text
 #[test]
 fn another_auto_delete_closes_the_channel_with_406() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "received 'true' but current is 'false'";
-        differ(
-            |spec| spec,
-            QueueSpec::auto_delete,
-            trial,
-            "auto_delete",
-            why,
-        );
+        differ(|spec| spec, QueueSpec::auto_delete, ctx, "auto_delete", why);
     });
 }
 
 // rabbitmq: an argument that is only in the request
 #[test]
 fn an_argument_more_closes_the_channel_with_406() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "received the value '1000' of type 'signedint' but current is none";
         let more = |spec: QueueSpec| spec.argument("x-max-length", 1000);
-        differ(|spec| spec, more, trial, "x-max-length", why);
+        differ(|spec| spec, more, ctx, "x-max-length", why);
     });
 }
 
 // rabbitmq: an argument that is only in the queue
 #[test]
 fn an_argument_less_closes_the_channel_with_406() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "received none but current is the value '1000' of type 'signedint'";
         let more = |spec: QueueSpec| spec.argument("x-max-length", 1000);
-        differ(more, |spec| spec, trial, "x-max-length", why);
+        differ(more, |spec| spec, ctx, "x-max-length", why);
     });
 }
 
 // rabbitmq: an argument of another value
 #[test]
 fn an_argument_of_another_value_closes_the_channel_with_406() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "received '2000' but current is '1000'";
         let of = |length| move |spec: QueueSpec| spec.argument("x-max-length", length);
-        differ(of(1000), of(2000), trial, "x-max-length", why);
+        differ(of(1000), of(2000), ctx, "x-max-length", why);
     });
 }
 
 // rabbitmq: queue types differ.
 #[test]
 fn another_type_closes_the_channel_with_406() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "received 'quorum' but current is 'classic'";
         let quorum = |spec: QueueSpec| spec.argument("x-queue-type", "quorum");
-        differ(|spec| spec, quorum, trial, "x-queue-type", why);
+        differ(|spec| spec, quorum, ctx, "x-queue-type", why);
     });
 }
 
 // rabbitmq: no type means the default type.
 #[test]
 fn naming_the_default_type_changes_nothing() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("again");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("again");
         channel.declare(&QueueSpec::durable(&name));
         channel.declare(&QueueSpec::durable(&name).argument("x-queue-type", "classic"));
     });
@@ -108,9 +102,9 @@ fn naming_the_default_type_changes_nothing() {
 // rabbitmq: all widths of integers are one class.
 #[test]
 fn integers_of_different_widths_are_the_same() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("again");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("again");
         let of = |value: Value| QueueSpec::durable(&name).argument("x-max-length", value);
         channel.declare(&of(Value::I64(9)));
         for value in [
@@ -128,9 +122,9 @@ fn integers_of_different_widths_are_the_same() {
 // rabbitmq: arguments that mean nothing are not compared.
 #[test]
 fn unknown_arguments_are_not_compared() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("again");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("again");
         channel.declare(&QueueSpec::durable(&name).argument("x-mine", 1));
         channel.declare(&QueueSpec::durable(&name).argument("x-mine", 2));
         channel.declare(&QueueSpec::durable(&name));
@@ -140,7 +134,7 @@ fn unknown_arguments_are_not_compared() {
 // rabbitmq: a quorum queue compares its own arguments.
 #[test]
 fn a_quorum_queue_compares_its_delivery_limit() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let why = "received '5' but current is '3'";
         let of = |limit| {
             move |spec: QueueSpec| {
@@ -148,16 +142,16 @@ fn a_quorum_queue_compares_its_delivery_limit() {
                     .argument("x-delivery-limit", limit)
             }
         };
-        differ(of(3), of(5), trial, "x-delivery-limit", why);
+        differ(of(3), of(5), ctx, "x-delivery-limit", why);
     });
 }
 
 // amqp 1.7.2.1: the same again changes nothing.
 #[test]
 fn declaring_again_with_the_same_arguments_is_fine() {
-    conformance(|trial| {
-        let channel = trial.channel();
-        let name = trial.queue("again");
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.queue("again");
         let spec = QueueSpec::durable(&name)
             .argument("x-message-ttl", 60_000)
             .argument("x-dead-letter-exchange", "amq.direct")
@@ -172,9 +166,9 @@ fn declaring_again_with_the_same_arguments_is_fine() {
 // rabbitmq: bytes are compared whatever their type; a void is told as no argument.
 #[test]
 fn a_void_is_told_as_no_argument_and_bytes_count_as_text() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in super::BOTH {
-            let (channel, queue) = super::queue_of(trial, kind, |spec| {
+            let (channel, queue) = super::queue_of(ctx, kind, |spec| {
                 spec.argument("x-dead-letter-exchange", "dlx")
             });
             let again = |exchange: Value| {
@@ -192,9 +186,9 @@ fn a_void_is_told_as_no_argument_and_bytes_count_as_text() {
 // rabbitmq: text
 #[test]
 fn a_void_where_there_is_no_argument_differs_from_none() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in super::BOTH {
-            let (channel, queue) = super::queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = super::queue_of(ctx, kind, |spec| spec);
             let spec = QueueSpec::durable(&queue).argument("x-queue-type", kind);
             let spec = spec.argument("x-message-ttl", Value::Void);
             let close = channel.refused(&queue_declare(&spec));
@@ -207,7 +201,7 @@ fn a_void_where_there_is_no_argument_differs_from_none() {
 // rabbitmq: text
 #[test]
 fn arrays_and_tables_are_told_with_the_types_of_their_values() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let wanted = [
             (Value::Array(vec![Value::I32(1)]), "[{signedint,1}]"),
             (
@@ -217,7 +211,7 @@ fn arrays_and_tables_are_told_with_the_types_of_their_values() {
         ];
         for (value, shown) in wanted {
             let (channel, queue) =
-                super::queue_of(trial, "classic", |spec| spec.argument("x-expires", 60_000));
+                super::queue_of(ctx, "classic", |spec| spec.argument("x-expires", 60_000));
             let spec = QueueSpec::durable(&queue).argument("x-expires", value);
             let close = channel.refused(&queue_declare(&spec));
             let text = format!("received '{shown}' but current is '60000'");
@@ -230,7 +224,7 @@ fn arrays_and_tables_are_told_with_the_types_of_their_values() {
 // arguments.
 #[test]
 fn another_type_is_told_before_the_arguments_of_that_type() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for (argument, value) in [("x-delivery-limit", 5), ("x-message-ttl", 60_000)] {
             differ(
                 |spec| {
@@ -238,7 +232,7 @@ fn another_type_is_told_before_the_arguments_of_that_type() {
                         .argument(argument, value)
                 },
                 |spec| spec,
-                trial,
+                ctx,
                 "x-queue-type",
                 "received 'classic' but current is 'quorum'",
             );

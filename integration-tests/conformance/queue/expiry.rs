@@ -21,9 +21,9 @@ fn expiring(queue: &str, text: &str, after_ms: &str) -> Publication {
 // rabbitmq: per-message TTL
 #[test]
 fn a_message_is_gone_after_its_expiration() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
             assert!(channel.publish_confirmed(&expiring(&queue, "brief", SHORT_MS)));
             channel.expect_ready(&queue, 0);
             assert_eq!(channel.get(&queue), None, "{kind}");
@@ -34,10 +34,9 @@ fn a_message_is_gone_after_its_expiration() {
 // rabbitmq: per-queue TTL
 #[test]
 fn a_message_is_gone_after_the_queues_time_to_live() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) =
-                queue_of(trial, kind, |spec| spec.argument("x-message-ttl", 100));
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec.argument("x-message-ttl", 100));
             channel.put_all(&queue, ["one", "two"]);
             channel.expect_ready(&queue, 0);
         }
@@ -47,13 +46,13 @@ fn a_message_is_gone_after_the_queues_time_to_live() {
 // rabbitmq: the smaller time to live counts.
 #[test]
 fn the_smaller_time_to_live_counts() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
             let of = |ttl_ms| move |spec: QueueSpec| spec.argument("x-message-ttl", ttl_ms);
-            let (channel, brief) = queue_of(trial, kind, of(100));
+            let (channel, brief) = queue_of(ctx, kind, of(100));
             assert!(channel.publish_confirmed(&expiring(&brief, "a", LONG_MS)));
             channel.expect_ready(&brief, 0);
-            let (channel, long) = queue_of(trial, kind, of(3_600_000));
+            let (channel, long) = queue_of(ctx, kind, of(3_600_000));
             assert!(channel.publish_confirmed(&expiring(&long, "b", SHORT_MS)));
             channel.expect_ready(&long, 0);
         }
@@ -63,8 +62,8 @@ fn the_smaller_time_to_live_counts() {
 // rabbitmq: zero expires at once unless a consumer waits.
 #[test]
 fn an_expiration_of_zero_reaches_a_waiting_consumer() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| spec);
         channel.consume(&ConsumerSpec::of(&queue).no_ack());
         channel.publish(&expiring(&queue, "now", "0"));
         assert_eq!(channel.expect_delivery().text(), "now");
@@ -74,9 +73,9 @@ fn an_expiration_of_zero_reaches_a_waiting_consumer() {
 // rabbitmq: zero expires at once unless a consumer waits.
 #[test]
 fn an_expiration_of_zero_is_gone_without_a_consumer() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
             assert!(channel.publish_confirmed(&expiring(&queue, "never", "0")));
             channel.expect_ready(&queue, 0);
         }
@@ -86,14 +85,14 @@ fn an_expiration_of_zero_is_gone_without_a_consumer() {
 // rabbitmq: a message behind one that stays is not handed out after its time.
 #[test]
 fn an_expired_message_behind_another_is_never_delivered() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
             assert!(channel.publish_confirmed(&expiring(&queue, "stays", LONG_MS)));
             assert!(channel.publish_confirmed(&expiring(&queue, "brief", SHORT_MS)));
             assert!(channel.publish_confirmed(&expiring(&queue, "stays too", LONG_MS)));
             // The brief one's time passes with a probe that was sent after it.
-            let probe = trial.queue("probe");
+            let probe = ctx.queue("probe");
             channel.declare(&QueueSpec::durable(&probe));
             assert!(channel.publish_confirmed(&expiring(&probe, "probe", "200")));
             channel.expect_ready(&probe, 0);
@@ -110,13 +109,13 @@ fn an_expired_message_behind_another_is_never_delivered() {
 // rabbitmq: a message in somebody's hands does not expire, but does when it comes back.
 #[test]
 fn an_unacked_message_expires_when_it_comes_back() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec);
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec);
             // Long enough to be got in time while the disk is busy with other tests.
             channel.publish(&expiring(&queue, "held", "1500"));
             let held = channel.get_soon(&queue);
-            let probe = trial.queue("probe");
+            let probe = ctx.queue("probe");
             channel.declare(&QueueSpec::durable(&probe));
             assert!(channel.publish_confirmed(&expiring(&probe, "probe", "1700")));
             channel.expect_ready(&probe, 0);
@@ -130,9 +129,9 @@ fn an_unacked_message_expires_when_it_comes_back() {
 // rabbitmq: expiration is a decimal number of milliseconds as text.
 #[test]
 fn an_expiration_that_is_no_number_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let queue = trial.queue("syntax");
-        trial.channel().declare(&QueueSpec::durable(&queue));
+    conformance(|ctx| {
+        let queue = ctx.queue("syntax");
+        ctx.channel().declare(&QueueSpec::durable(&queue));
         for (expiration, why) in [
             ("abc", "no_integer"),
             ("", "no_integer"),
@@ -141,7 +140,7 @@ fn an_expiration_that_is_no_number_closes_the_channel_with_406() {
             ("10 ", "{leftover_string,\" \"}"),
             ("1.5", "{leftover_string,\".5\"}"),
         ] {
-            let channel = trial.channel();
+            let channel = ctx.channel();
             channel.publish(&expiring(&queue, "odd", expiration));
             let text = format!("PRECONDITION_FAILED - invalid expiration '{expiration}': {why}");
             assert_eq!(
@@ -155,8 +154,8 @@ fn an_expiration_that_is_no_number_closes_the_channel_with_406() {
 // rabbitmq: the expiration property is delivered as it was published.
 #[test]
 fn the_expiration_property_is_delivered() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| spec);
         assert!(channel.publish_confirmed(&expiring(&queue, "a", LONG_MS)));
         let delivery = channel.get_soon(&queue);
         assert_eq!(delivery.properties.expiration.as_deref(), Some(LONG_MS));
@@ -164,12 +163,12 @@ fn the_expiration_property_is_delivered() {
 }
 
 /// Whether `queue` is there, asked by a connection of its own so that asking closes nothing else.
-fn exists(trial: &integration_tests::Trial, queue: &str) -> bool {
-    let connection = trial.connect();
+fn exists(ctx: &integration_tests::TestContext, queue: &str) -> bool {
+    let connection = ctx.connect();
     connection
         .channel(1)
         .send(&queue_declare(&QueueSpec::passive(queue)));
-    let patience = integration_tests::connection::PATIENCE;
+    let patience = integration_tests::connection::TIMEOUT;
     connection
         .wait_within(1, &["queue.declare-ok"], patience)
         .is_ok()
@@ -178,46 +177,46 @@ fn exists(trial: &integration_tests::Trial, queue: &str) -> bool {
 // rabbitmq: x-expires
 #[test]
 fn an_unused_queue_is_gone_after_its_time() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| spec.argument("x-expires", 1000));
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| spec.argument("x-expires", 1000));
         channel.put_all(&queue, ["goes too"]);
         // Asking renews the time, so that the test must wait without asking.
         std::thread::sleep(std::time::Duration::from_millis(1500));
-        expect_soon("existence", &false, || exists(trial, &queue));
+        expect_soon("existence", &false, || exists(ctx, &queue));
     });
 }
 
 // rabbitmq: consumers keep a queue.
 #[test]
 fn a_queue_with_a_consumer_does_not_expire() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| spec.argument("x-expires", 300));
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| spec.argument("x-expires", 300));
         channel.consume(&ConsumerSpec::of(&queue));
         std::thread::sleep(std::time::Duration::from_millis(1000));
-        assert!(exists(trial, &queue));
+        assert!(exists(ctx, &queue));
     });
 }
 
 // rabbitmq: declaring and getting count as use.
 #[test]
 fn using_a_queue_renews_its_time() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let spec = |spec: QueueSpec| spec.argument("x-expires", 1500);
-        let (channel, queue) = queue_of(trial, "classic", spec);
+        let (channel, queue) = queue_of(ctx, "classic", spec);
         for _ in 0..12 {
             std::thread::sleep(std::time::Duration::from_millis(200));
             assert_eq!(channel.get(&queue), None);
         }
-        assert!(exists(trial, &queue));
+        assert!(exists(ctx, &queue));
     });
 }
 
 // rabbitmq docs: TTL, queues: declaring again is a use. Senders who do so would lose what they have sent.
 #[test]
 fn declaring_a_quorum_queue_again_renews_its_time() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let spec = |spec: QueueSpec| spec.argument("x-expires", 1500);
-        let (channel, queue) = queue_of(trial, "quorum", spec);
+        let (channel, queue) = queue_of(ctx, "quorum", spec);
         channel.put_all(&queue, ["kept"]);
         for _ in 0..12 {
             std::thread::sleep(std::time::Duration::from_millis(200));
@@ -230,13 +229,13 @@ fn declaring_a_quorum_queue_again_renews_its_time() {
 // rabbitmq: x-expires counts from the declaration, also when nothing else ever happens.
 #[test]
 fn a_queue_that_is_never_used_expires() {
-    conformance(|trial| {
-        let Some(http) = trial.http("a_queue_that_is_never_used_expires") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("a_queue_that_is_never_used_expires") else {
             return;
         };
-        let channel = trial.channel();
+        let channel = ctx.channel();
         for describe in [QueueSpec::durable, QueueSpec::transient, QueueSpec::quorum] {
-            let queue = trial.queue("unused");
+            let queue = ctx.queue("unused");
             channel.declare(&describe(&queue).argument("x-expires", 100));
             // A declaration would be a use, so the API has to say when it is gone.
             let path = format!("/api/queues/%2F/{queue}");
@@ -248,9 +247,9 @@ fn a_queue_that_is_never_used_expires() {
 // rabbitmq: with a time to live of 0 a message is for waiting consumers, and it never waits again.
 #[test]
 fn a_requeued_message_with_time_to_live_0_is_gone() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| spec.argument("x-message-ttl", 0));
+            let (channel, queue) = queue_of(ctx, kind, |spec| spec.argument("x-message-ttl", 0));
             channel.consume(&ConsumerSpec::of(&queue));
             channel.put(&queue, "once");
             let delivery = channel.expect_delivery();
@@ -263,9 +262,9 @@ fn a_requeued_message_with_time_to_live_0_is_gone() {
 // rabbitmq: a time to live of 0 is for consumers that wait
 #[test]
 fn what_lives_for_no_time_is_never_counted_purged_or_kept_for_a_later_consumer() {
-    conformance(|trial| {
+    conformance(|ctx| {
         let spec = |spec: QueueSpec| spec.argument("x-message-ttl", 0);
-        let (channel, queue) = super::queue_of(trial, "classic", spec);
+        let (channel, queue) = super::queue_of(ctx, "classic", spec);
         for _ in 0..10 {
             channel.put(&queue, "x");
             assert_eq!(channel.ready(&queue), 0);

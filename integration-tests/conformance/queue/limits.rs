@@ -13,9 +13,9 @@ fn at_most(count: i32) -> impl FnOnce(QueueSpec) -> QueueSpec {
 // rabbitmq: drop-head
 #[test]
 fn the_oldest_messages_go_when_there_are_too_many() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, at_most(2));
+            let (channel, queue) = queue_of(ctx, kind, at_most(2));
             channel.put_all(&queue, ["a", "b", "c", "d"]);
             channel.expect_ready(&queue, 2);
             assert_eq!(channel.take_all(&queue), ["c", "d"], "{kind}");
@@ -26,8 +26,8 @@ fn the_oldest_messages_go_when_there_are_too_many() {
 // rabbitmq: x-max-length-bytes counts bodies.
 #[test]
 fn the_oldest_messages_go_when_there_are_too_many_octets() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-length-bytes", 10)
         });
         channel.put_all(&queue, ["aaaa", "bbbb", "cccc"]);
@@ -39,8 +39,8 @@ fn the_oldest_messages_go_when_there_are_too_many_octets() {
 // rabbitmq: whichever limit is met first
 #[test]
 fn both_limits_count() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-length", 3)
                 .argument("x-max-length-bytes", 5)
         });
@@ -54,9 +54,9 @@ fn both_limits_count() {
 // rabbitmq: only ready messages count.
 #[test]
 fn unacked_messages_do_not_count() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, at_most(2));
+            let (channel, queue) = queue_of(ctx, kind, at_most(2));
             channel.put_all(&queue, ["a", "b"]);
             channel.get_soon(&queue);
             channel.get_soon(&queue);
@@ -70,9 +70,9 @@ fn unacked_messages_do_not_count() {
 // rabbitmq: a limit of zero drops everything and confirms it.
 #[test]
 fn a_limit_of_zero_keeps_nothing_and_confirms() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, at_most(0));
+            let (channel, queue) = queue_of(ctx, kind, at_most(0));
             channel.put_all(&queue, ["a", "b"]);
             channel.expect_ready(&queue, 0);
         }
@@ -82,8 +82,8 @@ fn a_limit_of_zero_keeps_nothing_and_confirms() {
 // rabbitmq: a limit of zero still hands messages to a waiting consumer.
 #[test]
 fn a_limit_of_zero_passes_messages_to_a_waiting_consumer() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", at_most(0));
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", at_most(0));
         channel.consume(&ConsumerSpec::of(&queue).no_ack());
         channel.put_all(&queue, ["a"]);
         assert_eq!(channel.expect_delivery().text(), "a");
@@ -93,8 +93,8 @@ fn a_limit_of_zero_passes_messages_to_a_waiting_consumer() {
 // rabbitmq: reject-publish is exact in classic queues.
 #[test]
 fn a_full_queue_refuses_publishes_with_nack() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-length", 3)
                 .argument("x-overflow", "reject-publish")
         });
@@ -110,8 +110,8 @@ fn a_full_queue_refuses_publishes_with_nack() {
 // rabbitmq: without confirms a refused message is just gone.
 #[test]
 fn without_confirms_a_refused_message_is_gone() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-length", 1)
                 .argument("x-overflow", "reject-publish")
         });
@@ -125,14 +125,14 @@ fn without_confirms_a_refused_message_is_gone() {
 // rabbitmq: one refusal of several queues is a nack; the others keep their copy.
 #[test]
 fn one_full_queue_of_several_is_enough_for_a_nack() {
-    conformance(|trial| {
-        let (channel, full) = queue_of(trial, "classic", |spec| {
+    conformance(|ctx| {
+        let (channel, full) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-length", 0)
                 .argument("x-overflow", "reject-publish")
         });
-        let roomy = trial.queue("roomy");
+        let roomy = ctx.queue("roomy");
         channel.declare(&QueueSpec::durable(&roomy));
-        let exchange = trial.exchange("both");
+        let exchange = ctx.exchange("both");
         channel.declare_exchange(&integration_tests::ExchangeSpec::durable(
             &exchange, "fanout",
         ));
@@ -146,8 +146,8 @@ fn one_full_queue_of_several_is_enough_for_a_nack() {
 // Length limits are exact in every queue type.
 #[test]
 fn a_full_quorum_queue_refuses_what_does_not_fit_and_nothing_else() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "quorum", |spec| {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "quorum", |spec| {
             spec.argument("x-max-length", 10)
                 .argument("x-overflow", "reject-publish")
         });
@@ -166,8 +166,8 @@ fn a_full_quorum_queue_refuses_what_does_not_fit_and_nothing_else() {
 // rabbitmq: a message that is larger than the whole limit
 #[test]
 fn a_message_larger_than_the_limit_is_dropped_and_confirmed() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-length-bytes", 3)
         });
         channel.put_all(&queue, ["a", "too long"]);
@@ -178,9 +178,9 @@ fn a_message_larger_than_the_limit_is_dropped_and_confirmed() {
 // rabbitmq: what comes back to a full queue stands in its old place, and the oldest go.
 #[test]
 fn messages_that_come_back_to_a_full_queue_are_the_ones_to_go() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, at_most(2));
+            let (channel, queue) = queue_of(ctx, kind, at_most(2));
             channel.put_all(&queue, ["a", "b"]);
             let out = [channel.get_soon(&queue), channel.get_soon(&queue)];
             channel.put_all(&queue, ["c", "d"]);
@@ -194,9 +194,9 @@ fn messages_that_come_back_to_a_full_queue_are_the_ones_to_go() {
 // rabbitmq: reject-publish refuses publishes, not what comes back.
 #[test]
 fn messages_that_come_back_are_not_refused() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, |spec| {
+            let (channel, queue) = queue_of(ctx, kind, |spec| {
                 at_most(2)(spec).argument("x-overflow", "reject-publish")
             });
             channel.put_all(&queue, ["a", "b"]);
@@ -212,8 +212,8 @@ fn messages_that_come_back_are_not_refused() {
 // rabbitmq: classic queues drop before they hand out again.
 #[test]
 fn what_comes_back_to_a_full_classic_queue_goes_although_a_consumer_waits() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", at_most(2));
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", at_most(2));
         channel.prefetch(3);
         channel.consume(&ConsumerSpec::of(&queue));
         channel.put_all(&queue, ["a", "b", "c"]);
@@ -228,8 +228,8 @@ fn what_comes_back_to_a_full_classic_queue_goes_although_a_consumer_waits() {
 // rabbitmq: the requeue bit of the broker's nack is set, whatever it may mean there.
 #[test]
 fn the_nack_of_a_refused_publish_has_its_requeue_bit_set() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| {
             at_most(0)(spec).argument("x-overflow", "reject-publish")
         });
         channel.confirm_select();

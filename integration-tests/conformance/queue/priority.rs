@@ -24,8 +24,8 @@ fn levels(levels: i32) -> impl FnOnce(QueueSpec) -> QueueSpec {
 // rabbitmq: the highest priority first, the oldest of it first
 #[test]
 fn the_highest_priority_comes_first() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", levels(5));
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", levels(5));
         let texts = [
             ("a1", Some(1)),
             ("b3", Some(3)),
@@ -41,8 +41,8 @@ fn the_highest_priority_comes_first() {
 // rabbitmq: none is zero; above the highest is the highest.
 #[test]
 fn no_priority_is_zero_and_too_much_is_the_highest() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", levels(2));
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", levels(2));
         let texts = [
             ("none", None),
             ("zero", Some(0)),
@@ -57,8 +57,8 @@ fn no_priority_is_zero_and_too_much_is_the_highest() {
 // rabbitmq: a queue without x-max-priority knows no priorities.
 #[test]
 fn a_classic_queue_without_levels_keeps_the_order_of_arrival() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| spec);
         put(
             &channel,
             &queue,
@@ -71,8 +71,8 @@ fn a_classic_queue_without_levels_keeps_the_order_of_arrival() {
 // rabbitmq: quorum queues have 32 levels; none is four.
 #[test]
 fn a_quorum_queue_knows_32_priorities() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "quorum", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "quorum", |spec| spec);
         let texts = [
             ("none", None),
             ("zero", Some(0)),
@@ -99,8 +99,8 @@ fn a_quorum_queue_knows_32_priorities() {
 // rabbitmq: a requeued message goes back to its place in its level.
 #[test]
 fn a_requeued_message_goes_back_to_its_level() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", levels(5));
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", levels(5));
         put(
             &channel,
             &queue,
@@ -116,8 +116,8 @@ fn a_requeued_message_goes_back_to_its_level() {
 // rabbitmq: drop-head drops what would be delivered next.
 #[test]
 fn a_full_queue_drops_the_highest_priority_first() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", |spec| {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-priority", 5)
                 .argument("x-max-length", 2)
         });
@@ -133,13 +133,13 @@ fn a_full_queue_drops_the_highest_priority_first() {
 // rabbitmq: priorities order what has to wait
 #[test]
 fn a_consumer_that_waits_gets_messages_as_they_come() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in super::BOTH {
             let describe = |spec: QueueSpec| match kind {
                 "classic" => spec.argument("x-max-priority", 10),
                 _ => spec,
             };
-            let (channel, queue) = queue_of(trial, kind, describe);
+            let (channel, queue) = queue_of(ctx, kind, describe);
             channel.consume(&ConsumerSpec::of(&queue).no_ack());
             let texts: Vec<String> = (0..60).map(|number| number.to_string()).collect();
             for (text, priority) in texts.iter().zip((0..10).cycle()) {

@@ -2,14 +2,14 @@
 
 use integration_tests::request::{basic_nack, basic_recover, basic_reject, queue_declare};
 use integration_tests::{
-    Channel, Close, ConsumerSpec, Delivery, QueueSpec, Trial, Value, conformance,
+    Channel, Close, ConsumerSpec, Delivery, QueueSpec, TestContext, Value, conformance,
 };
 
 use super::queue_of;
 
 /// The close that answers a declare.
-fn refused(trial: &Trial, spec: &QueueSpec) -> Close {
-    trial.channel().refused(&queue_declare(spec))
+fn refused(ctx: &TestContext, spec: &QueueSpec) -> Close {
+    ctx.channel().refused(&queue_declare(spec))
 }
 
 /// The close that says that a quorum queue is never so.
@@ -27,8 +27,8 @@ fn counts(delivery: &Delivery) -> (Option<i64>, Option<i64>) {
 }
 
 /// A quorum queue with a delivery limit and one message.
-fn with_limit(trial: &Trial, limit: i32) -> (Channel, String) {
-    let (channel, queue) = queue_of(trial, "quorum", |spec| {
+fn with_limit(ctx: &TestContext, limit: i32) -> (Channel, String) {
+    let (channel, queue) = queue_of(ctx, "quorum", |spec| {
         spec.argument("x-delivery-limit", limit)
     });
     channel.put_all(&queue, ["a"]);
@@ -38,19 +38,19 @@ fn with_limit(trial: &Trial, limit: i32) -> (Channel, String) {
 // rabbitmq: quorum queues are durable.
 #[test]
 fn a_transient_quorum_queue_is_refused() {
-    conformance(|trial| {
-        let queue = trial.queue("never");
+    conformance(|ctx| {
+        let queue = ctx.queue("never");
         let spec = QueueSpec::transient(&queue).argument("x-queue-type", "quorum");
-        assert_eq!(refused(trial, &spec), never(&queue, "non-durable"));
+        assert_eq!(refused(ctx, &spec), never(&queue, "non-durable"));
     });
 }
 
 // rabbitmq: quorum queues are nobody's own.
 #[test]
 fn an_exclusive_quorum_queue_is_refused() {
-    conformance(|trial| {
-        let queue = trial.queue("never");
-        let close = refused(trial, &QueueSpec::quorum(&queue).exclusive());
+    conformance(|ctx| {
+        let queue = ctx.queue("never");
+        let close = refused(ctx, &QueueSpec::quorum(&queue).exclusive());
         assert_eq!(close, never(&queue, "exclusive-owner"));
     });
 }
@@ -58,9 +58,9 @@ fn an_exclusive_quorum_queue_is_refused() {
 // rabbitmq: quorum queues stay without consumers.
 #[test]
 fn an_auto_delete_quorum_queue_is_refused() {
-    conformance(|trial| {
-        let queue = trial.queue("never");
-        let close = refused(trial, &QueueSpec::quorum(&queue).auto_delete());
+    conformance(|ctx| {
+        let queue = ctx.queue("never");
+        let close = refused(ctx, &QueueSpec::quorum(&queue).auto_delete());
         assert_eq!(close, never(&queue, "auto-delete"));
     });
 }
@@ -68,8 +68,8 @@ fn an_auto_delete_quorum_queue_is_refused() {
 // rabbitmq: quorum queues have names of their own.
 #[test]
 fn a_quorum_queue_without_a_name_is_refused() {
-    conformance(|trial| {
-        let close = refused(trial, &QueueSpec::quorum(""));
+    conformance(|ctx| {
+        let close = refused(ctx, &QueueSpec::quorum(""));
         let text = "PRECONDITION_FAILED - Cannot declare a server-named queue for type \
                     rabbit_quorum_queue";
         assert_eq!(close, Close::channel(406, text, "queue.declare"));
@@ -79,8 +79,8 @@ fn a_quorum_queue_without_a_name_is_refused() {
 // rabbitmq: the first delivery carries no counts.
 #[test]
 fn a_first_delivery_carries_no_counts() {
-    conformance(|trial| {
-        let (channel, queue) = with_limit(trial, 5);
+    conformance(|ctx| {
+        let (channel, queue) = with_limit(ctx, 5);
         let delivery = channel.get_soon(&queue);
         assert_eq!(
             (delivery.redelivered, counts(&delivery)),
@@ -92,8 +92,8 @@ fn a_first_delivery_carries_no_counts() {
 // rabbitmq: a reject counts as a failure.
 #[test]
 fn a_reject_raises_both_counts() {
-    conformance(|trial| {
-        let (channel, queue) = with_limit(trial, 5);
+    conformance(|ctx| {
+        let (channel, queue) = with_limit(ctx, 5);
         for n in 1..=2 {
             let delivery = channel.get_soon(&queue);
             channel.send(&basic_reject(delivery.tag, true));
@@ -118,8 +118,8 @@ fn a_reject_raises_both_counts() {
 // rabbitmq: explicit returns may go on for ever.
 #[test]
 fn nacks_do_not_count_towards_the_limit() {
-    conformance(|trial| {
-        let (channel, queue) = with_limit(trial, 1);
+    conformance(|ctx| {
+        let (channel, queue) = with_limit(ctx, 1);
         for n in 0..5 {
             let delivery = channel.get_soon(&queue);
             let wanted = if n == 0 {
@@ -136,8 +136,8 @@ fn nacks_do_not_count_towards_the_limit() {
 // rabbitmq: recover is an explicit return.
 #[test]
 fn recover_does_not_count_towards_the_limit() {
-    conformance(|trial| {
-        let (channel, queue) = with_limit(trial, 0);
+    conformance(|ctx| {
+        let (channel, queue) = with_limit(ctx, 0);
         for _ in 0..3 {
             channel.get_soon(&queue);
             channel.call(&basic_recover(true));
@@ -149,8 +149,8 @@ fn recover_does_not_count_towards_the_limit() {
 // rabbitmq: the message goes when its failures exceed the limit.
 #[test]
 fn a_message_is_gone_when_its_failures_exceed_the_limit() {
-    conformance(|trial| {
-        let (channel, queue) = with_limit(trial, 2);
+    conformance(|ctx| {
+        let (channel, queue) = with_limit(ctx, 2);
         for _ in 0..3 {
             let delivery = channel.get_soon(&queue);
             channel.send(&basic_reject(delivery.tag, true));
@@ -164,8 +164,8 @@ fn a_message_is_gone_when_its_failures_exceed_the_limit() {
 // rabbitmq: the default limit is 20.
 #[test]
 fn by_default_the_21st_failure_is_the_last() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "quorum", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "quorum", |spec| spec);
         channel.put_all(&queue, ["a"]);
         for n in 0..21 {
             let delivery = channel.get_soon(&queue);
@@ -179,8 +179,8 @@ fn by_default_the_21st_failure_is_the_last() {
 // rabbitmq: a negative limit is none.
 #[test]
 fn a_negative_limit_is_no_limit() {
-    conformance(|trial| {
-        let (channel, queue) = with_limit(trial, -1);
+    conformance(|ctx| {
+        let (channel, queue) = with_limit(ctx, -1);
         for _ in 0..25 {
             let delivery = channel.get_soon(&queue);
             channel.send(&basic_reject(delivery.tag, true));
@@ -192,9 +192,9 @@ fn a_negative_limit_is_no_limit() {
 // rabbitmq: losing the connection counts as a failure.
 #[test]
 fn a_lost_connection_counts_as_a_failure() {
-    conformance(|trial| {
-        let (channel, queue) = with_limit(trial, 5);
-        let lost = trial.channel();
+    conformance(|ctx| {
+        let (channel, queue) = with_limit(ctx, 5);
+        let lost = ctx.channel();
         lost.get_soon(&queue);
         lost.connection().drop_socket();
         let again = channel.get_soon(&queue);
@@ -208,8 +208,8 @@ fn a_lost_connection_counts_as_a_failure() {
 // rabbitmq: returned messages come before all others, in the order of their return.
 #[test]
 fn returned_messages_come_first_in_the_order_of_their_return() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "quorum", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "quorum", |spec| spec);
         channel.put_all(&queue, ["a", "b", "c", "d"]);
         let held: Vec<_> = (0..3).map(|_| channel.get_soon(&queue)).collect();
         for index in [1, 0, 2] {
@@ -223,18 +223,18 @@ fn returned_messages_come_first_in_the_order_of_their_return() {
 // rabbitmq: exclusive consumers are overlooked.
 #[test]
 fn the_exclusive_flag_of_a_consumer_means_nothing() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "quorum", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "quorum", |spec| spec);
         channel.consume(&ConsumerSpec::of(&queue).exclusive());
-        trial.channel().consume(&ConsumerSpec::of(&queue));
+        ctx.channel().consume(&ConsumerSpec::of(&queue));
     });
 }
 
 // rabbitmq: a quorum queue confirms and keeps transient messages too.
 #[test]
 fn a_quorum_queue_takes_transient_messages() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "quorum", |spec| spec);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "quorum", |spec| spec);
         let publication = integration_tests::Publication::to_queue(&queue, "transient");
         assert!(channel.publish_confirmed(&publication));
         assert_eq!(channel.take_all(&queue), ["transient"]);
@@ -244,11 +244,11 @@ fn a_quorum_queue_takes_transient_messages() {
 // rabbitmq: a late ack cancels the consumer of a client that can bear it.
 #[test]
 fn a_consumer_that_does_not_ack_in_time_is_cancelled() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "quorum", |spec| {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "quorum", |spec| {
             spec.argument("x-consumer-timeout", 500)
         });
-        let slow = trial.channel();
+        let slow = ctx.channel();
         let tag = slow.consume(&ConsumerSpec::of(&queue).tag("slow"));
         channel.put_all(&queue, ["a"]);
         let late = slow.expect_delivery();
@@ -263,8 +263,8 @@ fn a_consumer_that_does_not_ack_in_time_is_cancelled() {
 // rabbitmq: a message taken by basic.get costs the channel.
 #[test]
 fn a_late_ack_after_get_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "quorum", |spec| {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "quorum", |spec| {
             spec.argument("x-consumer-timeout", 500)
         });
         channel.put_all(&queue, ["a"]);
@@ -279,9 +279,9 @@ fn a_late_ack_after_get_closes_the_channel_with_406() {
 // rabbitmq: of several properties that it cannot have, auto-delete is told.
 #[test]
 fn auto_delete_is_told_before_exclusive() {
-    conformance(|trial| {
-        let queue = trial.queue("never");
+    conformance(|ctx| {
+        let queue = ctx.queue("never");
         let spec = QueueSpec::quorum(&queue).exclusive().auto_delete();
-        assert_eq!(refused(trial, &spec), never(&queue, "auto-delete"));
+        assert_eq!(refused(ctx, &spec), never(&queue, "auto-delete"));
     });
 }

@@ -11,8 +11,8 @@ const TURNS: usize = 60;
 // rabbitmq: a declare is never told that there is no such queue
 #[test]
 fn a_queue_that_others_delete_can_be_declared_all_the_time() {
-    conformance(|trial| {
-        let (queue, address) = (trial.queue("contested"), trial.address());
+    conformance(|ctx| {
+        let (queue, address) = (ctx.queue("contested"), ctx.address());
         let contested = queue.clone();
         let deleting = thread::spawn(move || {
             let channel = Connection::open(address).channel(1);
@@ -20,7 +20,7 @@ fn a_queue_that_others_delete_can_be_declared_all_the_time() {
                 channel.delete(&contested);
             }
         });
-        let channel = trial.channel();
+        let channel = ctx.channel();
         for _ in 0..TURNS {
             channel.declare(&QueueSpec::durable(&queue));
         }
@@ -31,12 +31,12 @@ fn a_queue_that_others_delete_can_be_declared_all_the_time() {
 // rabbitmq: it is refused, or told that its queue has gone
 #[test]
 fn a_consumer_that_comes_to_a_queue_as_it_is_deleted_is_not_left_alone() {
-    conformance(|trial| {
-        let deleter = trial.channel();
+    conformance(|ctx| {
+        let deleter = ctx.channel();
         for turn in 0..TURNS {
-            let queue = trial.queue(&format!("going-{turn}"));
+            let queue = ctx.queue(&format!("going-{turn}"));
             deleter.declare(&QueueSpec::durable(&queue));
-            let consumer = trial.channel();
+            let consumer = ctx.channel();
             deleter.send(&queue_delete(&queue));
             consumer.send(&basic_consume(&ConsumerSpec::of(&queue)));
             let (answer, _) = consumer.wait_for(&["basic.consume-ok", "channel.close"]);
@@ -51,12 +51,12 @@ fn a_consumer_that_comes_to_a_queue_as_it_is_deleted_is_not_left_alone() {
 // rabbitmq: quorum queues; classic ones lose some
 #[test]
 fn what_one_channel_gives_back_as_its_connection_ends_does_not_go_to_another_of_it() {
-    conformance(|trial| {
-        let queue = trial.queue("siblings");
-        let watcher = trial.channel();
+    conformance(|ctx| {
+        let queue = ctx.queue("siblings");
+        let watcher = ctx.channel();
         watcher.declare(&QueueSpec::quorum(&queue));
         watcher.put_all(&queue, (0..20).map(|number| number.to_string()));
-        let connection = Connection::open(trial.address());
+        let connection = Connection::open(ctx.address());
         let (careless, careful) = (connection.channel(1), connection.channel(2));
         careful.consume(&ConsumerSpec::of(&queue));
         assert_eq!(careful.expect_texts(20).len(), 20);
@@ -68,11 +68,11 @@ fn what_one_channel_gives_back_as_its_connection_ends_does_not_go_to_another_of_
 
 #[test]
 fn who_published_to_a_queue_while_it_was_declared_reaches_it_afterwards() {
-    conformance(|trial| {
-        let publisher = trial.channel();
+    conformance(|ctx| {
+        let publisher = ctx.channel();
         // The moment lasts for microseconds.
         for turn in 0..5 * TURNS {
-            let (queue, address) = (trial.queue(&format!("coming-{turn}")), trial.address());
+            let (queue, address) = (ctx.queue(&format!("coming-{turn}")), ctx.address());
             let (spec, message) = (
                 QueueSpec::durable(&queue),
                 Publication::to_queue(&queue, "!"),

@@ -12,10 +12,10 @@ fn single(spec: QueueSpec) -> QueueSpec {
 // rabbitmq: single active consumer
 #[test]
 fn only_the_first_consumer_gets_messages() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, single);
-            let (first, second) = (trial.channel(), trial.channel());
+            let (channel, queue) = queue_of(ctx, kind, single);
+            let (first, second) = (ctx.channel(), ctx.channel());
             first.consume(&ConsumerSpec::of(&queue));
             second.consume(&ConsumerSpec::of(&queue));
             channel.put_all(&queue, ["a", "b", "c"]);
@@ -28,10 +28,10 @@ fn only_the_first_consumer_gets_messages() {
 // rabbitmq: the next in age takes over.
 #[test]
 fn the_next_consumer_takes_over_when_the_first_cancels() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, single);
-            let (first, second, third) = (trial.channel(), trial.channel(), trial.channel());
+            let (channel, queue) = queue_of(ctx, kind, single);
+            let (first, second, third) = (ctx.channel(), ctx.channel(), ctx.channel());
             let tag = first.consume(&ConsumerSpec::of(&queue));
             second.consume(&ConsumerSpec::of(&queue));
             third.consume(&ConsumerSpec::of(&queue));
@@ -46,10 +46,10 @@ fn the_next_consumer_takes_over_when_the_first_cancels() {
 // rabbitmq: the end of its channel ends the active consumer.
 #[test]
 fn the_next_consumer_takes_over_when_the_first_loses_its_connection() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for kind in BOTH {
-            let (channel, queue) = queue_of(trial, kind, single);
-            let (first, second) = (trial.channel(), trial.channel());
+            let (channel, queue) = queue_of(ctx, kind, single);
+            let (first, second) = (ctx.channel(), ctx.channel());
             first.consume(&ConsumerSpec::of(&queue));
             second.consume(&ConsumerSpec::of(&queue));
             channel.put_all(&queue, ["a", "b"]);
@@ -69,8 +69,8 @@ fn the_next_consumer_takes_over_when_the_first_loses_its_connection() {
 // rabbitmq: exclusive and single active do not go together.
 #[test]
 fn an_exclusive_consumer_is_refused() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", single);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", single);
         let close = channel.refused(&basic_consume(&ConsumerSpec::of(&queue).exclusive()));
         let text = format!("ACCESS_REFUSED - queue '{queue}' in vhost '/' in exclusive use");
         assert_eq!(close, Close::channel(403, text, "basic.consume"));
@@ -80,8 +80,8 @@ fn an_exclusive_consumer_is_refused() {
 // rabbitmq: basic.get works beside a single active consumer of a classic queue.
 #[test]
 fn get_from_a_classic_queue_works() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "classic", single);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", single);
         channel.put_all(&queue, ["a"]);
         assert_eq!(channel.get_soon(&queue).text(), "a");
     });
@@ -90,8 +90,8 @@ fn get_from_a_classic_queue_works() {
 // rabbitmq: a quorum queue refuses basic.get then.
 #[test]
 fn get_from_a_quorum_queue_is_refused() {
-    conformance(|trial| {
-        let (channel, queue) = queue_of(trial, "quorum", single);
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "quorum", single);
         let close = channel.refused(&basic_get(&queue, false));
         let text = format!(
             "RESOURCE_LOCKED - cannot obtain access to locked queue '{queue}' in vhost '/'. \
@@ -105,10 +105,10 @@ fn get_from_a_quorum_queue_is_refused() {
 // rabbitmq: in quorum queues a consumer of higher priority takes over from an idle one.
 #[test]
 fn a_consumer_of_higher_priority_takes_over_in_quorum_queues_only() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for (kind, taker) in [("classic", "early"), ("quorum", "high")] {
-            let (channel, queue) = queue_of(trial, kind, single);
-            let consumers = trial.channel();
+            let (channel, queue) = queue_of(ctx, kind, single);
+            let consumers = ctx.channel();
             for (tag, priority) in [("early", 1), ("high", 9)] {
                 let spec = ConsumerSpec::of(&queue).tag(tag);
                 consumers.consume(&spec.argument("x-priority", priority));
@@ -124,10 +124,10 @@ fn a_consumer_of_higher_priority_takes_over_in_quorum_queues_only() {
 // rabbitmq: whoever declares a quorum queue is told of the active consumer, not of those that wait.
 #[test]
 fn consumers_that_wait_are_counted_in_classic_queues_only() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for (kind, counted) in [("classic", 2), ("quorum", 1)] {
-            let (channel, queue) = queue_of(trial, kind, single);
-            let consumers = trial.channel();
+            let (channel, queue) = queue_of(ctx, kind, single);
+            let consumers = ctx.channel();
             consumers.consume(&ConsumerSpec::of(&queue).tag("one"));
             consumers.consume(&ConsumerSpec::of(&queue).tag("two"));
             let declared = channel.declare(&QueueSpec::passive(&queue));

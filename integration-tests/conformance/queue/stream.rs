@@ -10,8 +10,8 @@ use serde_json::json;
 
 #[test]
 fn every_consumer_reads_from_its_own_start() {
-    conformance(|trial| {
-        let (publisher, name) = (trial.channel(), trial.queue("s"));
+    conformance(|ctx| {
+        let (publisher, name) = (ctx.channel(), ctx.queue("s"));
         publisher.declare(&stream(&name));
         let texts = ["a", "b", "c", "d", "e"];
         for text in &texts[..3] {
@@ -28,7 +28,7 @@ fn every_consumer_reads_from_its_own_start() {
         ];
         let readers = starts.map(|(start, first): (Value, u8)| {
             (
-                start_reading(trial.channel(), 9, &reader(&name, start)),
+                start_reading(ctx.channel(), 9, &reader(&name, start)),
                 first,
             )
         });
@@ -41,8 +41,8 @@ fn every_consumer_reads_from_its_own_start() {
 
 #[test]
 fn each_settlement_returns_one_credit_and_nothing_is_redelivered() {
-    conformance(|trial| {
-        let (channel, name) = (trial.channel(), trial.queue("s"));
+    conformance(|ctx| {
+        let (channel, name) = (ctx.channel(), ctx.queue("s"));
         channel.declare(&stream(&name));
         channel.put_all(&name, ["a", "b", "c", "d", "e", "f"]);
         let channel = start_reading(channel, 2, &reader(&name, "first"));
@@ -58,15 +58,13 @@ fn each_settlement_returns_one_credit_and_nothing_is_redelivered() {
 
 #[test]
 fn what_a_stream_cannot_do_is_refused() {
-    conformance(|trial| {
-        let name = trial.queue("s");
-        trial
-            .channel()
+    conformance(|ctx| {
+        let name = ctx.queue("s");
+        ctx.channel()
             .declare(&stream(&name).argument("x-max-age", "1h"));
-        trial
-            .channel()
+        ctx.channel()
             .declare(&stream(&name).argument("x-max-age", "60m"));
-        let other = stream(&trial.queue("t"));
+        let other = stream(&ctx.queue("t"));
         let consumer = || ConsumerSpec::of(&name);
         let declare = |spec: QueueSpec| queue_declare(&spec);
         for (prefetch, method, code, text) in [
@@ -103,7 +101,7 @@ fn what_a_stream_cannot_do_is_refused() {
             (1, basic_get(&name, false), 540, "basic.get not supported"),
             (1, queue_purge(&name), 540, "queue.purge not supported"),
         ] {
-            let channel = trial.channel();
+            let channel = ctx.channel();
             channel.prefetch(prefetch);
             let close = channel.refused(&method);
             assert!(close.code == code && close.text.contains(text), "{close:?}");
@@ -113,8 +111,8 @@ fn what_a_stream_cannot_do_is_refused() {
 
 #[test]
 fn dead_letters_arrive_in_a_stream_with_their_history() {
-    conformance(|trial| {
-        let (channel, name, work) = (trial.channel(), trial.queue("s"), trial.queue("work"));
+    conformance(|ctx| {
+        let (channel, name, work) = (ctx.channel(), ctx.queue("s"), ctx.queue("work"));
         channel.declare(&stream(&name));
         let source = QueueSpec::quorum(&work)
             .argument("x-dead-letter-exchange", "")
@@ -132,8 +130,8 @@ fn dead_letters_arrive_in_a_stream_with_their_history() {
 #[test]
 fn a_filter_is_exact_and_properties_are_unchanged() {
     own_broker(|| {
-        conformance(|trial| {
-            let (channel, name) = (trial.channel(), trial.queue("s"));
+        conformance(|ctx| {
+            let (channel, name) = (ctx.channel(), ctx.queue("s"));
             channel.declare(&stream(&name));
             let properties = |region: &str| {
                 Properties::default()

@@ -2,7 +2,8 @@
 
 use integration_tests::request::{basic_ack, confirm_select, queue_declare, queue_delete};
 use integration_tests::{
-    Channel, Close, ConsumerSpec, Method, Properties, Publication, QueueSpec, Trial, conformance,
+    Channel, Close, ConsumerSpec, Method, Properties, Publication, QueueSpec, TestContext,
+    conformance,
 };
 
 fn select() -> Method {
@@ -18,9 +19,9 @@ fn rollback() -> Method {
 }
 
 /// A transactional channel, a second one that looks on, and a queue with `texts`.
-fn scene(trial: &Trial, texts: &[&str]) -> (Channel, Channel, String) {
-    let (channel, watcher) = (trial.channel(), trial.channel());
-    let queue = trial.queue("tx");
+fn fixture(ctx: &TestContext, texts: &[&str]) -> (Channel, Channel, String) {
+    let (channel, watcher) = (ctx.channel(), ctx.channel());
+    let queue = ctx.queue("tx");
     watcher.declare(&QueueSpec::durable(&queue));
     watcher.put_all(&queue, texts);
     channel.call(&select());
@@ -30,8 +31,8 @@ fn scene(trial: &Trial, texts: &[&str]) -> (Channel, Channel, String) {
 // amqp 1.9.2.1
 #[test]
 fn select_may_be_repeated() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.call(&select());
         channel.call(&select());
     });
@@ -40,8 +41,8 @@ fn select_may_be_repeated() {
 // amqp 1.9.2.3: publishes count with the commit.
 #[test]
 fn publishes_are_seen_after_the_commit_only() {
-    conformance(|trial| {
-        let (channel, watcher, queue) = scene(trial, &[]);
+    conformance(|ctx| {
+        let (channel, watcher, queue) = fixture(ctx, &[]);
         channel.put(&queue, "a");
         channel.put(&queue, "b");
         channel.sync();
@@ -55,8 +56,8 @@ fn publishes_are_seen_after_the_commit_only() {
 // amqp 1.9.2.5: a rollback forgets publishes.
 #[test]
 fn publishes_are_forgotten_by_a_rollback() {
-    conformance(|trial| {
-        let (channel, watcher, queue) = scene(trial, &[]);
+    conformance(|ctx| {
+        let (channel, watcher, queue) = fixture(ctx, &[]);
         channel.put(&queue, "a");
         channel.call(&rollback());
         channel.call(&commit());
@@ -67,8 +68,8 @@ fn publishes_are_forgotten_by_a_rollback() {
 // amqp 1.9.2.3: acks count with the commit.
 #[test]
 fn acks_count_with_the_commit() {
-    conformance(|trial| {
-        let (channel, watcher, queue) = scene(trial, &["a", "b"]);
+    conformance(|ctx| {
+        let (channel, watcher, queue) = fixture(ctx, &["a", "b"]);
         let delivery = channel.get_soon(&queue);
         channel.ack(&delivery);
         channel.call(&commit());
@@ -81,8 +82,8 @@ fn acks_count_with_the_commit() {
 // amqp 1.9.2.3: what was not committed did not happen.
 #[test]
 fn acks_without_a_commit_do_not_count() {
-    conformance(|trial| {
-        let (channel, watcher, queue) = scene(trial, &["a"]);
+    conformance(|ctx| {
+        let (channel, watcher, queue) = fixture(ctx, &["a"]);
         let delivery = channel.get_soon(&queue);
         channel.ack(&delivery);
         channel.sync();
@@ -94,8 +95,8 @@ fn acks_without_a_commit_do_not_count() {
 // rabbitmq: after a rollback messages are unacked as before.
 #[test]
 fn a_rollback_makes_acks_undone_and_requeues_nothing() {
-    conformance(|trial| {
-        let (channel, watcher, queue) = scene(trial, &["a"]);
+    conformance(|ctx| {
+        let (channel, watcher, queue) = fixture(ctx, &["a"]);
         let delivery = channel.get_soon(&queue);
         channel.ack(&delivery);
         channel.call(&rollback());
@@ -110,8 +111,8 @@ fn a_rollback_makes_acks_undone_and_requeues_nothing() {
 // rabbitmq: a tag that was acked in the transaction is spent.
 #[test]
 fn acking_twice_in_a_transaction_closes_the_channel_with_406() {
-    conformance(|trial| {
-        let (channel, _, queue) = scene(trial, &["a"]);
+    conformance(|ctx| {
+        let (channel, _, queue) = fixture(ctx, &["a"]);
         let delivery = channel.get_soon(&queue);
         channel.ack(&delivery);
         let close = channel.refused(&basic_ack(delivery.tag, false));
@@ -122,9 +123,9 @@ fn acking_twice_in_a_transaction_closes_the_channel_with_406() {
 // amqp 1.9.2.3: commit without select
 #[test]
 fn commit_without_select_closes_the_channel_with_406() {
-    conformance(|trial| {
+    conformance(|ctx| {
         for method in [commit(), rollback()] {
-            let close = trial.channel().refused(&method);
+            let close = ctx.channel().refused(&method);
             let text = "PRECONDITION_FAILED - channel is not transactional";
             assert_eq!(close, Close::channel(406, text, method.name));
         }
@@ -134,8 +135,8 @@ fn commit_without_select_closes_the_channel_with_406() {
 // rabbitmq: transactions and confirms exclude each other.
 #[test]
 fn a_transaction_on_a_confirming_channel_closes_it_with_406() {
-    conformance(|trial| {
-        let channel = trial.channel();
+    conformance(|ctx| {
+        let channel = ctx.channel();
         channel.call(&confirm_select());
         let close = channel.refused(&select());
         let text = "PRECONDITION_FAILED - cannot switch from confirm to tx mode";
@@ -146,9 +147,9 @@ fn a_transaction_on_a_confirming_channel_closes_it_with_406() {
 // rabbitmq: the exchange is looked at when the publish comes.
 #[test]
 fn a_missing_exchange_is_told_before_the_commit() {
-    conformance(|trial| {
-        let (channel, _, _) = scene(trial, &[]);
-        channel.publish(&Publication::new(&trial.name("missing"), "k", "a"));
+    conformance(|ctx| {
+        let (channel, _, _) = fixture(ctx, &[]);
+        channel.publish(&Publication::new(&ctx.name("missing"), "k", "a"));
         assert_eq!(channel.expect_close().code, 404);
     });
 }
@@ -156,8 +157,8 @@ fn a_missing_exchange_is_told_before_the_commit() {
 // amqp 1.9.2.3: several commits, one after another
 #[test]
 fn each_commit_begins_a_new_transaction() {
-    conformance(|trial| {
-        let (channel, watcher, queue) = scene(trial, &[]);
+    conformance(|ctx| {
+        let (channel, watcher, queue) = fixture(ctx, &[]);
         for text in ["a", "b", "c"] {
             channel.put(&queue, text);
             channel.call(&commit());
@@ -169,9 +170,9 @@ fn each_commit_begins_a_new_transaction() {
 // amqp 1.9.2.3: only publishes and acks are transactional.
 #[test]
 fn declaring_is_not_transactional() {
-    conformance(|trial| {
-        let (channel, watcher, _) = scene(trial, &[]);
-        let queue = trial.queue("at once");
+    conformance(|ctx| {
+        let (channel, watcher, _) = fixture(ctx, &[]);
+        let queue = ctx.queue("at once");
         channel.call(&queue_declare(&QueueSpec::durable(&queue)));
         watcher.declare(&QueueSpec::passive(&queue));
     });
@@ -180,9 +181,9 @@ fn declaring_is_not_transactional() {
 // amqp 1.9.2.3: returns come with the commit.
 #[test]
 fn mandatory_messages_are_returned_with_the_commit() {
-    conformance(|trial| {
-        let (channel, _, _) = scene(trial, &[]);
-        channel.publish(&Publication::new("", &trial.name("nowhere"), "a").mandatory());
+    conformance(|ctx| {
+        let (channel, _, _) = fixture(ctx, &[]);
+        channel.publish(&Publication::new("", &ctx.name("nowhere"), "a").mandatory());
         channel.send(&commit());
         let came = [(), ()].map(|()| channel.wait_for(&["basic.return", "tx.commit-ok"]).0.name);
         assert_eq!(came, ["basic.return", "tx.commit-ok"]);
@@ -192,8 +193,8 @@ fn mandatory_messages_are_returned_with_the_commit() {
 // amqp 1.9.2.3: routed when it was published, and nowhere to go at the commit.
 #[test]
 fn a_mandatory_message_whose_queue_is_gone_at_the_commit_is_returned() {
-    conformance(|trial| {
-        let (channel, watcher, queue) = scene(trial, &[]);
+    conformance(|ctx| {
+        let (channel, watcher, queue) = fixture(ctx, &[]);
         channel.publish(&Publication::to_queue(&queue, "a").mandatory());
         channel.sync();
         watcher.call(&queue_delete(&queue));
@@ -206,15 +207,15 @@ fn a_mandatory_message_whose_queue_is_gone_at_the_commit_is_returned() {
 // rabbitmq: a publish in a transaction lives from the commit on.
 #[test]
 fn the_time_to_live_of_a_publish_begins_with_the_commit() {
-    conformance(|trial| {
-        let (channel, watcher, queue) = scene(trial, &[]);
+    conformance(|ctx| {
+        let (channel, watcher, queue) = fixture(ctx, &[]);
         let brief = |queue: &str| {
             Publication::to_queue(queue, "a").with(Properties::default().expires("1000"))
         };
         channel.publish(&brief(&queue));
         channel.sync();
         // One that was published later and has ended tells that the time has passed.
-        let clock = trial.queue("clock");
+        let clock = ctx.queue("clock");
         watcher.declare(&QueueSpec::durable(&clock));
         watcher.publish(&brief(&clock));
         watcher.expect_ready(&clock, 1);
@@ -227,8 +228,8 @@ fn the_time_to_live_of_a_publish_begins_with_the_commit() {
 // rabbitmq: direct replies count with the commit, too.
 #[test]
 fn a_direct_reply_is_sent_by_the_commit() {
-    conformance(|trial| {
-        let (channel, watcher, queue) = scene(trial, &[]);
+    conformance(|ctx| {
+        let (channel, watcher, queue) = fixture(ctx, &[]);
         watcher.consume(&ConsumerSpec::of("amq.rabbitmq.reply-to").no_ack());
         let wants_reply = Properties {
             reply_to: Some("amq.rabbitmq.reply-to".to_owned()),
@@ -246,9 +247,9 @@ fn a_direct_reply_is_sent_by_the_commit() {
 }
 
 /// Commits more messages than a full queue takes; the queue keeps what it had.
-fn commit_to_a_full_queue(trial: &Trial, kind: &str) {
-    let (channel, watcher) = (trial.channel(), trial.channel());
-    let queue = trial.queue(kind);
+fn commit_to_a_full_queue(ctx: &TestContext, kind: &str) {
+    let (channel, watcher) = (ctx.channel(), ctx.channel());
+    let queue = ctx.queue(kind);
     let spec = QueueSpec::durable(&queue)
         .argument("x-queue-type", kind)
         .argument("x-max-length", 2)
@@ -271,20 +272,20 @@ fn commit_to_a_full_queue(trial: &Trial, kind: &str) {
 // rabbitmq: text
 #[test]
 fn a_commit_that_a_full_queue_refuses_closes_the_channel_with_406() {
-    conformance(|trial| commit_to_a_full_queue(trial, "classic"));
+    conformance(|ctx| commit_to_a_full_queue(ctx, "classic"));
 }
 
 // amqp 1.9.2.3: a commit that did not happen is told, whatever the type of the queue.
 #[test]
 fn a_commit_that_a_full_quorum_queue_refuses_closes_the_channel_with_406() {
-    conformance(|trial| commit_to_a_full_queue(trial, "quorum"));
+    conformance(|ctx| commit_to_a_full_queue(ctx, "quorum"));
 }
 
 // rabbitmq: a commit publishes before it settles.
 #[test]
 fn what_a_commit_publishes_comes_before_what_it_gives_back() {
-    conformance(|trial| {
-        let (channel, consumer, queue) = scene(trial, &["old"]);
+    conformance(|ctx| {
+        let (channel, consumer, queue) = fixture(ctx, &["old"]);
         let old = channel.get_soon(&queue);
         consumer.consume(&ConsumerSpec::of(&queue).no_ack());
         channel.requeue(&old);

@@ -1,17 +1,17 @@
 //! Brokers under names.
 
-use crate::support::{Ran, Stage};
+use crate::support::{Ran, TestServer};
 
 #[test]
 fn a_context_is_used_until_another_one_is_and_a_dash_goes_back() {
-    let stage = Stage::set();
+    let server = TestServer::start();
     let run = |line: &str| {
         let words = line.split(' ');
-        Ran::of(stage.command().args(words).output().expect("the program"))
+        Ran::of(server.command().args(words).output().expect("the program"))
     };
     run(&format!(
         "context add here --url http://{} --user guest --password guest",
-        stage.api
+        server.api
     ))
     .ok();
     run("context add there --url http://127.0.0.1:9").ok();
@@ -33,9 +33,9 @@ fn a_context_is_used_until_another_one_is_and_a_dash_goes_back() {
 #[test]
 fn only_its_owner_may_read_the_passwords() {
     use std::os::unix::fs::PermissionsExt;
-    let stage = Stage::set();
-    stage.run("context add here --secret pw").ok();
-    let file = stage.folder().join("contexts.yaml");
+    let server = TestServer::start();
+    server.run("context add here --secret pw").ok();
+    let file = server.dir().join("contexts.yaml");
     let mode = std::fs::metadata(file)
         .expect("the file")
         .permissions()

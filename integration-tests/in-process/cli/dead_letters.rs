@@ -1,46 +1,46 @@
 //! What the commands show of dropped messages and of the default dead-letter queue.
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 /// Returns a broker on which a queue `work` without a dead-letter target has rejected a message.
-fn after_rejection(kind: &str) -> Stage {
-    let stage = Stage::set();
+fn after_rejection(kind: &str) -> TestServer {
+    let server = TestServer::start();
     let declare = format!("declare queue work --type {kind} --arg x-dead-letter-exchange=nowhere");
-    stage.run(&declare).ok();
-    stage.run("publish -k work hello").ok();
-    stage.run("get work --ack discard").ok();
-    stage
+    server.run(&declare).ok();
+    server.run("publish -k work hello").ok();
+    server.run("get work --ack discard").ok();
+    server
 }
 
 #[test]
 fn queue_why_and_doctor_show_an_unrequested_drop() {
-    let stage = after_rejection("classic");
+    let server = after_rejection("classic");
     let balance = "1 message entered: 0 present, 1 removed\n";
-    let why = stage.wait_for_output("queue why work", balance);
+    let why = server.wait_for_output("queue why work", balance);
     let marked = "  dead_letter_unroutable  1  UNREQUESTED: dropped because";
     assert!(why.contains(marked), "{why}");
-    stage.wait_for_output("doctor", "queue 'work' in vhost '/' has dropped 1 message");
+    server.wait_for_output("doctor", "queue 'work' in vhost '/' has dropped 1 message");
 }
 
 #[test]
 fn the_command_of_the_problem_returns_a_dead_letter_to_its_queue() {
-    let stage = after_rejection("quorum");
+    let server = after_rejection("quorum");
     let command = "sluicectl redrive 'sluicemq.dead-letters' --vhost '/'";
-    let risks = stage.wait_for_output("doctor", command);
+    let risks = server.wait_for_output("doctor", command);
     assert!(!risks.contains("and no consumers"), "{risks}");
-    let moved = stage.run("redrive sluicemq.dead-letters --vhost /").ok();
+    let moved = server.run("redrive sluicemq.dead-letters --vhost /").ok();
     assert_eq!(moved, "1 of 1 message moved\n");
-    stage.run("wait empty sluicemq.dead-letters").ok();
-    let returned = stage.run("consume work --until-empty -o name").ok();
+    server.run("wait empty sluicemq.dead-letters").ok();
+    let returned = server.run("consume work --until-empty -o name").ok();
     assert_eq!(returned, "hello\n");
 }
 
 #[test]
 fn no_policy_is_shown_for_the_default_dead_letter_queue() {
-    let stage = after_rejection("quorum");
-    stage.run("wait messages sluicemq.dead-letters").ok();
-    stage.run("declare policy bound --key max-length=5").ok();
-    let why = |queue: &str| stage.run(&format!("policy why {queue}")).ok();
+    let server = after_rejection("quorum");
+    server.run("wait messages sluicemq.dead-letters").ok();
+    server.run("declare policy bound --key max-length=5").ok();
+    let why = |queue: &str| server.run(&format!("policy why {queue}")).ok();
     assert!(why("work").starts_with("policy: bound\n"));
     assert!(why("sluicemq.dead-letters").starts_with("policy: none\n"));
 }

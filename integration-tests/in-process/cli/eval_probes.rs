@@ -1,6 +1,6 @@
 //! The Erlang expressions that probes pass to `rabbitmqctl eval`.
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 const DOCKER_HEALTH_CHECK: &str = "
 { true, rabbit_app_booted_and_running } = { rabbit:is_booted(node()), rabbit_app_booted_and_running },
@@ -11,8 +11,8 @@ rabbitmq_node_is_healthy.
 
 #[test]
 fn predicates_print_the_state_of_the_node() {
-    let stage = Stage::set();
-    let eval = |call: &str| stage.run_words(&["eval", call]);
+    let server = TestServer::start();
+    let eval = |call: &str| server.run_words(&["eval", call]);
     for call in [
         "rabbit:is_running().",
         "rabbit:is_booted( node() ).",
@@ -21,7 +21,7 @@ fn predicates_print_the_state_of_the_node() {
     ] {
         assert_eq!(eval(call).ok(), "true\n", "{call}");
     }
-    stage.run("drain").ok();
+    server.run("drain").ok();
     assert_eq!(eval("rabbit:is_serving().").ok(), "false\n");
     assert_eq!(eval("rabbit:is_running().").ok(), "true\n");
     eval("rabbit:is_running('rabbit@other').").fails_with(70);
@@ -29,9 +29,9 @@ fn predicates_print_the_state_of_the_node() {
 
 #[test]
 fn the_docker_health_check_fails_during_an_alarm() {
-    let stage = Stage::set();
-    let eval = || stage.run_words(&["eval", DOCKER_HEALTH_CHECK]);
+    let server = TestServer::start();
+    let eval = || server.run_words(&["eval", DOCKER_HEALTH_CHECK]);
     assert_eq!(eval().ok(), "rabbitmq_node_is_healthy\n");
-    stage.raise_disk_alarm();
+    server.raise_disk_alarm();
     assert!(eval().fails_with(69).contains("not healthy"));
 }

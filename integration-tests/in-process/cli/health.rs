@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use crate::support::{Ran, Stage};
+use crate::support::{Ran, TestServer};
 
 /// Runs the program in an environment that points its probes at `other`.
-fn run_beside(other: &Stage, line: &str) -> Ran {
+fn run_beside(other: &TestServer, line: &str) -> Ran {
     let mut command = other.command();
     command.env("SLUICECTL_HEALTH_URL", format!("http://{}", other.metrics));
     Ran::of(command.args(line.split(' ')).output().expect("the program"))
@@ -18,7 +18,7 @@ fn without_probes(address: SocketAddr) -> String {
 
 #[test]
 fn a_ready_node_does_not_answer_for_the_node_of_an_option_or_a_context() {
-    let (drained, ready) = (Stage::set(), Stage::set());
+    let (drained, ready) = (TestServer::start(), TestServer::start());
     drained.run("drain").ok();
     let (url, port) = (
         format!("http://{}", drained.metrics),
@@ -40,10 +40,10 @@ fn a_ready_node_does_not_answer_for_the_node_of_an_option_or_a_context() {
 
 #[test]
 fn an_address_without_probes_is_refused() {
-    let stage = Stage::set();
-    let url = without_probes(stage.api);
+    let server = TestServer::start();
+    let url = without_probes(server.api);
     for check in ["live", "ready"] {
-        let error = run_beside(&stage, &format!("--url {url} health {check}")).fails_with(64);
+        let error = run_beside(&server, &format!("--url {url} health {check}")).fails_with(64);
         assert!(error.contains(&url), "{error}");
         assert!(error.contains("metrics port"), "{error}");
     }
@@ -51,7 +51,7 @@ fn an_address_without_probes_is_refused() {
 
 #[test]
 fn a_refused_login_does_not_make_another_node_answer() {
-    let (drained, ready) = (Stage::set(), Stage::set());
+    let (drained, ready) = (TestServer::start(), TestServer::start());
     drained.run("drain").ok();
     let line = format!(
         "--url http://{} --password wrong check_running",

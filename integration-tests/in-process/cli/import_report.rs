@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
-fn stage() -> Stage {
-    let stage = Stage::set();
+fn start_server() -> TestServer {
+    let server = TestServer::start();
     let definitions = json!({
         "policies": [
             {"vhost": "/", "name": "copies", "pattern": "", "definition": {"ha-mode": "all"}},
@@ -19,14 +19,14 @@ fn stage() -> Stage {
             {"vhost": "/", "name": "amq.audit"},
         ],
     });
-    std::fs::write(stage.folder().join("d.json"), definitions.to_string()).expect("written");
-    stage
+    std::fs::write(server.dir().join("d.json"), definitions.to_string()).expect("written");
+    server
 }
 
 #[test]
 fn an_import_names_what_it_created_and_skipped() {
-    let stage = stage();
-    let ran = stage.run("definitions import d.json");
+    let server = start_server();
+    let ran = server.run("definitions import d.json");
     for expected in [
         "skipped policy \"copies\"",
         "skipped queue \"amq.audit\"",
@@ -41,50 +41,50 @@ fn an_import_names_what_it_created_and_skipped() {
     created parameter "shovel/move" in vhost "/"
     "#);
 
-    let quiet = stage.run("import_definitions -q d.json");
+    let quiet = server.run("import_definitions -q d.json");
     assert!(
         quiet.err.contains("skipped queue \"amq.audit\""),
         "{quiet:?}"
     );
     assert_eq!(quiet.ok(), "");
-    let report = stage.run("definitions import d.json -o json").ok();
+    let report = server.run("definitions import d.json -o json").ok();
     let report: Value = serde_json::from_str(&report).expect("JSON");
     assert_eq!(report["unchanged"], 3);
 }
 
 #[test]
 fn doctor_names_the_streams_that_an_earlier_import_skipped() {
-    let stage = stage();
-    stage.run("definitions import d.json").ok();
+    let server = start_server();
+    server.run("definitions import d.json").ok();
     // Releases without streams left this parameter.
     let skipped = r#"set_global_parameter skipped_streams [{"name":"audit","vhost":"/"}]"#;
-    stage.run(skipped).ok();
-    let shown = stage.run("doctor").ok();
+    server.run(skipped).ok();
+    let shown = server.run("doctor").ok();
     assert!(shown.contains("stream 'audit'"), "{shown}");
     assert!(!shown.contains("policy 'link' in"), "{shown}");
-    stage.run("clear_global_parameter skipped_streams").ok();
-    assert!(!stage.run("doctor").ok().contains("stream 'audit'"));
+    server.run("clear_global_parameter skipped_streams").ok();
+    assert!(!server.run("doctor").ok().contains("stream 'audit'"));
 }
 
 #[test]
 fn setting_an_invalid_shovel_is_refused_with_the_reason() {
-    let stage = Stage::set();
+    let server = TestServer::start();
     for line in ["set_parameter shovel s {}", "declare parameter shovel s {}"] {
-        let ran = stage.run(line);
+        let ran = server.run(line);
         assert!(ran.err.contains("Must specify"), "{ran:?}");
     }
 }
 
 #[test]
 fn a_dry_run_names_what_would_be_skipped_and_fails_for_what_would_be_refused() {
-    let stage = stage();
-    let ran = stage.run("definitions import d.json --dry-run");
+    let server = start_server();
+    let ran = server.run("definitions import d.json --dry-run");
     assert!(ran.err.contains("skipped queue \"amq.audit\""), "{ran:?}");
     assert!(ran.ok().contains("+ queues / jobs"));
     let queue = json!({"vhost": "/", "name": "bad", "arguments": {"x-expires": 0}});
-    let file = stage.folder().join("bad.json");
+    let file = server.dir().join("bad.json");
     std::fs::write(file, json!({"queues": [queue]}).to_string()).expect("written");
-    let refused = stage.run("definitions import bad.json --dry-run");
+    let refused = server.run("definitions import bad.json --dry-run");
     assert_eq!(refused.code, 65, "{refused:?}");
     assert!(refused.err.contains("queue \"bad\""), "{refused:?}");
 }

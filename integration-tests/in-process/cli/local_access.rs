@@ -4,54 +4,54 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::Stdio;
 
-use crate::support::{Ran, Stage};
+use crate::support::{Ran, TestServer};
 
 #[test]
 fn every_verb_works_after_the_default_user_is_deleted() {
-    let stage = Stage::set();
-    stage.run("delete_user guest").ok();
-    stage.run("declare queue q").ok();
-    stage.run("declare queue other").ok();
-    stage.run("publish -k q hello").ok();
-    assert!(stage.run("peek q").ok().contains("hello"));
-    assert!(stage.run("get q").ok().contains("hello"));
-    stage.run("move q other").ok();
-    let consumed = stage.run("consume other --until-empty").ok();
+    let server = TestServer::start();
+    server.run("delete_user guest").ok();
+    server.run("declare queue q").ok();
+    server.run("declare queue other").ok();
+    server.run("publish -k q hello").ok();
+    assert!(server.run("peek q").ok().contains("hello"));
+    assert!(server.run("get q").ok().contains("hello"));
+    server.run("move q other").ok();
+    let consumed = server.run("consume other --until-empty").ok();
     assert!(consumed.contains("hello"), "{consumed}");
-    assert!(stage.folder().join("operator.key").is_file());
+    assert!(server.dir().join("operator.key").is_file());
 }
 
 #[test]
 fn a_vhost_that_the_operator_creates_is_granted_to_no_user() {
-    let stage = Stage::set();
-    stage.run("delete_user guest").ok();
-    stage.run("add_vhost first").ok();
-    stage.run("add_user operator secret").ok();
-    stage.run("add_vhost second").ok();
+    let server = TestServer::start();
+    server.run("delete_user guest").ok();
+    server.run("add_vhost first").ok();
+    server.run("add_user operator secret").ok();
+    server.run("add_vhost second").ok();
     std::fs::write(
-        stage.folder().join("d.json"),
+        server.dir().join("d.json"),
         r#"{"vhosts":[{"name":"third"}]}"#,
     )
     .expect("a file");
-    stage.run("import_definitions d.json").ok();
-    assert_eq!(stage.run("list_user_permissions -s operator").ok(), "");
+    server.run("import_definitions d.json").ok();
+    assert_eq!(server.run("list_user_permissions -s operator").ok(), "");
 }
 
 #[test]
 fn no_home_directory_is_needed() {
-    let stage = Stage::set();
-    let mut command = stage.command();
-    let url = format!("http://{}", stage.api);
+    let server = TestServer::start();
+    let mut command = server.command();
+    let url = format!("http://{}", server.api);
     command.env_clear().args(["--url", &url, "whoami"]);
     Ran::of(command.output().expect("the program")).ok();
 }
 
 #[test]
 fn events_are_followed_after_the_default_user_is_deleted() {
-    let stage = Stage::set();
-    stage.run("delete_user guest").ok();
-    let mut command = stage.command();
-    command.args(["--url", &format!("http://{}", stage.api), "events"]);
+    let server = TestServer::start();
+    server.run("delete_user guest").ok();
+    let mut command = server.command();
+    command.args(["--url", &format!("http://{}", server.api), "events"]);
     let mut events = command.stdout(Stdio::piped()).spawn().expect("the program");
     let mut output = BufReader::new(events.stdout.take().expect("piped"));
     let first_line = std::thread::spawn(move || {
@@ -61,7 +61,7 @@ fn events_are_followed_after_the_default_user_is_deleted() {
     });
     // Only events that follow the subscription are printed.
     for number in (0..10_000).take_while(|_| !first_line.is_finished()) {
-        stage.run(&format!("declare queue q{number}")).ok();
+        server.run(&format!("declare queue q{number}")).ok();
     }
     events.kill().expect("our own process");
     events.wait().expect("our own process");
@@ -71,36 +71,36 @@ fn events_are_followed_after_the_default_user_is_deleted() {
 
 #[test]
 fn the_key_causes_no_failed_login_and_does_not_help_a_named_user() {
-    let stage = Stage::set();
-    assert!(stage.run("whoami").ok().contains("guest"));
-    stage.run("change_password guest other").ok();
-    assert!(stage.run("whoami").ok().contains("operator"));
-    assert_eq!(stage.failed_logins(), 0);
-    stage.run("whoami --user guest").fails_with(65);
-    assert_eq!(stage.failed_logins(), 1);
+    let server = TestServer::start();
+    assert!(server.run("whoami").ok().contains("guest"));
+    server.run("change_password guest other").ok();
+    assert!(server.run("whoami").ok().contains("operator"));
+    assert_eq!(server.failed_logins(), 0);
+    server.run("whoami --user guest").fails_with(65);
+    assert_eq!(server.failed_logins(), 1);
 }
 
 #[test]
 fn a_wrong_key_gives_no_access() {
-    let stage = Stage::set();
-    stage.run("delete_user guest").ok();
-    let forged = serde_json::json!({"ports": [stage.api.port()], "key": "wrong"});
-    std::fs::write(stage.folder().join("operator.key"), forged.to_string()).expect("a file");
-    stage.run("whoami").fails_with(65);
+    let server = TestServer::start();
+    server.run("delete_user guest").ok();
+    let forged = serde_json::json!({"ports": [server.api.port()], "key": "wrong"});
+    std::fs::write(server.dir().join("operator.key"), forged.to_string()).expect("a file");
+    server.run("whoami").fails_with(65);
 }
 
 #[test]
 fn loopback_requests_bypass_every_proxy() {
-    let stage = Stage::set();
+    let server = TestServer::start();
     let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
     let proxy_url = format!("http://{}", proxy.local_addr().expect("an address"));
     for variable in ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"] {
         for words in [["list", "queues"], ["health", "ready"]] {
-            let mut command = stage.command();
+            let mut command = server.command();
             command
                 .env(variable, &proxy_url)
-                .env("SLUICECTL_URL", format!("http://{}", stage.api))
-                .env("SLUICECTL_HEALTH_URL", format!("http://{}", stage.metrics))
+                .env("SLUICECTL_URL", format!("http://{}", server.api))
+                .env("SLUICECTL_HEALTH_URL", format!("http://{}", server.metrics))
                 .args(words);
             Ran::of(command.output().expect("the program")).ok();
         }

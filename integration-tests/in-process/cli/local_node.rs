@@ -4,26 +4,26 @@ use management_api::{KEY_FILE_NAME, OperatorKey, read_api_urls};
 use rcgen::{CertificateParams, KeyPair};
 use tls::{ClientCertificates, TlsOptions, TlsVersion};
 
-use crate::support::{Ran, Stage};
+use crate::support::{Ran, TestServer};
 
-fn run(stage: &Stage, line: &str) -> Ran {
+fn run(server: &TestServer, line: &str) -> Ran {
     // Otherwise the request would go to the default port, which is not this test's.
-    assert!(!read_api_urls(&stage.folder().join(KEY_FILE_NAME)).is_empty());
-    let mut command = stage.command();
-    command.env("SLUICEMQ__NODE__DATA_DIR", stage.folder());
+    assert!(!read_api_urls(&server.dir().join(KEY_FILE_NAME)).is_empty());
+    let mut command = server.command();
+    command.env("SLUICEMQ__NODE__DATA_DIR", server.dir());
     Ran::of(command.args(line.split(' ')).output().expect("the program"))
 }
 
 /// Serves HTTPS with a certificate for another name, and returns the port.
-fn listen_tls(stage: &Stage) -> u16 {
+fn listen_tls(server: &TestServer) -> u16 {
     let key = KeyPair::generate().expect("a key");
     let params = CertificateParams::new(vec!["mq.example".to_owned()]).expect("a name");
     let pem = params.self_signed(&key).expect("a certificate").pem();
-    let certificate = stage.folder().join("server.pem");
-    let private_key = stage.folder().join("server.key");
+    let certificate = server.dir().join("server.pem");
+    let private_key = server.dir().join("server.key");
     std::fs::write(&certificate, pem).expect("written");
     std::fs::write(&private_key, key.serialize_pem()).expect("written");
-    stage.listen_tls(&TlsOptions {
+    server.listen_tls(&TlsOptions {
         certificate,
         private_key,
         by_name: Vec::new(),
@@ -39,27 +39,27 @@ fn listen_tls(stage: &Stage) -> u16 {
 
 #[test]
 fn an_api_on_another_port_is_found_unless_a_url_is_given() {
-    let (stage, other) = (Stage::set(), Stage::set());
-    stage.run("delete_user guest").ok();
-    run(&stage, "add_vhost found").ok();
-    assert!(stage.run("list_vhosts").ok().contains("found"));
-    let listed = run(&stage, &format!("list_vhosts --url http://{}", other.api));
+    let (server, other) = (TestServer::start(), TestServer::start());
+    server.run("delete_user guest").ok();
+    run(&server, "add_vhost found").ok();
+    assert!(server.run("list_vhosts").ok().contains("found"));
+    let listed = run(&server, &format!("list_vhosts --url http://{}", other.api));
     assert!(!listed.ok().contains("found"));
 }
 
 #[test]
 fn an_api_with_only_tls_is_found_and_a_given_url_or_ca_is_still_verified() {
-    let stage = Stage::set();
-    stage.run("delete_user guest").ok();
-    let url = format!("https://127.0.0.1:{}", listen_tls(&stage));
-    let path = stage.folder().join(KEY_FILE_NAME);
+    let server = TestServer::start();
+    server.run("delete_user guest").ok();
+    let url = format!("https://127.0.0.1:{}", listen_tls(&server));
+    let path = server.dir().join(KEY_FILE_NAME);
     let urls = read_api_urls(&path);
-    assert_eq!(urls, [format!("http://{}", stage.api), url.clone()]);
-    // The stage always has a plain listener, so that is removed from the file.
+    assert_eq!(urls, [format!("http://{}", server.api), url.clone()]);
+    // The server always has a plain listener, so that is removed from the file.
     let bytes = std::fs::read(&path).expect("the key file");
     let key: OperatorKey = serde_json::from_slice(&bytes).expect("a key");
     key.write_with_urls(&path, &urls[1..]).expect("written");
-    run(&stage, "await_online_quorum_plus_one").ok();
-    run(&stage, "list_vhosts --ca server.pem").fails_with(69);
-    assert_ne!(run(&stage, &format!("list_vhosts --url {url}")).code, 0);
+    run(&server, "await_online_quorum_plus_one").ok();
+    run(&server, "list_vhosts --ca server.pem").fails_with(69);
+    assert_ne!(run(&server, &format!("list_vhosts --url {url}")).code, 0);
 }

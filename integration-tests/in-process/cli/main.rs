@@ -1,4 +1,4 @@
-//! The built program against a broker in this process: one story a test.
+//! The built program against a broker in this process: one scenario per test.
 
 mod contexts;
 mod dead_letters;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 const FILE: &str = "vhosts:
   /:
@@ -20,11 +20,11 @@ const FILE: &str = "vhosts:
 
 #[test]
 fn a_faulty_file_is_told_with_line_and_nearest_key_and_needs_no_broker() {
-    let stage = Stage::set();
-    let file = stage.folder().join("p.yaml");
+    let server = TestServer::start();
+    let file = server.dir().join("p.yaml");
     fs::write(&file, FILE.replace("max-length: 7", "max-lenght: 7")).expect("written");
     let ran = crate::support::Ran::of(
-        stage
+        server
             .command()
             .args(["policy", "check", "p.yaml"])
             .output()
@@ -34,17 +34,17 @@ fn a_faulty_file_is_told_with_line_and_nearest_key_and_needs_no_broker() {
     assert!(told.contains("p.yaml:7:"), "{told}");
     assert!(told.contains("did you mean `max-length`?"), "{told}");
     fs::write(&file, FILE).expect("written");
-    let told = stage.run("policy check p.yaml");
+    let told = server.run("policy check p.yaml");
     assert!(told.err.contains("2 policies"), "{told:?}");
     told.ok();
 }
 
 #[test]
 fn a_file_is_planned_applied_and_found_in_force() {
-    let stage = Stage::set();
-    fs::write(stage.folder().join("p.yaml"), FILE).expect("written");
-    stage.run("declare queue q1").ok();
-    insta::assert_snapshot!(stage.run("policy plan p.yaml").ok(), @r"
+    let server = TestServer::start();
+    fs::write(server.dir().join("p.yaml"), FILE).expect("written");
+    server.run("declare queue q1").ok();
+    insta::assert_snapshot!(server.run("policy plan p.yaml").ok(), @r"
     + policy limit in vhost /
     + operator policy cap in vhost /
     ~ queue q1 in vhost /
@@ -52,13 +52,13 @@ fn a_file_is_planned_applied_and_found_in_force() {
         operator policy: none -> cap
         max-length: none -> 5
     ");
-    let drift = stage.run("policy drift p.yaml");
+    let drift = server.run("policy drift p.yaml");
     assert!(drift.out.contains("+ policy limit in vhost /"), "{drift:?}");
     drift.fails_with(65);
 
-    stage.run("policy apply p.yaml").ok();
-    stage.run("policy drift p.yaml").ok();
-    let why = stage.run("policy why q1").ok();
+    server.run("policy apply p.yaml").ok();
+    server.run("policy drift p.yaml").ok();
+    let why = server.run("policy why q1").ok();
     assert!(
         why.starts_with("policy: limit\noperator policy: cap\n"),
         "{why}"
@@ -74,16 +74,16 @@ fn a_file_is_planned_applied_and_found_in_force() {
 
 #[test]
 fn what_the_file_does_not_hold_goes_only_when_pruned_and_only_where_the_file_speaks() {
-    let stage = Stage::set();
-    fs::write(stage.folder().join("p.yaml"), FILE).expect("written");
-    stage.run("declare vhost other").ok();
+    let server = TestServer::start();
+    fs::write(server.dir().join("p.yaml"), FILE).expect("written");
+    server.run("declare vhost other").ok();
     for vhost in ["/", "other"] {
         let words = ["declare", "policy", "old", "--vhost", vhost];
         let rest = ["--pattern", "x", "--definition", r#"{"expires":1000}"#];
-        stage.run_words(&[&words[..], &rest[..]].concat()).ok();
+        server.run_words(&[&words[..], &rest[..]].concat()).ok();
     }
-    stage.run("policy apply p.yaml").ok();
-    let drift = stage.run("policy drift p.yaml");
+    server.run("policy apply p.yaml").ok();
+    let drift = server.run("policy drift p.yaml");
     assert_eq!(
         drift.out.lines().next(),
         Some("- policy old in vhost /"),
@@ -91,17 +91,17 @@ fn what_the_file_does_not_hold_goes_only_when_pruned_and_only_where_the_file_spe
     );
     let told = drift.fails_with(65);
     assert!(told.contains("policy apply p.yaml --prune"), "{told}");
-    stage.run("policy apply p.yaml --prune").ok();
-    stage.run("policy drift p.yaml").ok();
-    let left = stage.run("list policies -o csv --columns vhost,name").ok();
+    server.run("policy apply p.yaml --prune").ok();
+    server.run("policy drift p.yaml").ok();
+    let left = server.run("list policies -o csv --columns vhost,name").ok();
     assert_eq!(left, "vhost,name\n/,limit\nother,old\n");
 }
 
 #[test]
 fn an_empty_file_prunes_nothing() {
-    let stage = Stage::set();
-    fs::write(stage.folder().join("p.yaml"), "").expect("written");
-    let ran = stage.run("policy apply p.yaml --prune");
+    let server = TestServer::start();
+    fs::write(server.dir().join("p.yaml"), "").expect("written");
+    let ran = server.run("policy apply p.yaml --prune");
     let error = ran.fails_with(65);
     assert!(error.contains("`vhosts: {}`"), "{error}");
 }

@@ -4,34 +4,34 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::{Ran, Stage};
+use crate::support::{Ran, TestServer};
 
-fn stage() -> Stage {
-    let stage = Stage::set();
-    let link = stage.folder().join("rabbitmqadmin");
+fn start_server() -> TestServer {
+    let server = TestServer::start();
+    let link = server.dir().join("rabbitmqadmin");
     std::os::unix::fs::symlink(integration_tests::programs::built("sluicectl"), link)
         .expect("a link");
-    stage
+    server
 }
 
-fn admin(stage: &Stage, line: &str) -> Ran {
-    let mut command = Command::new(stage.folder().join("rabbitmqadmin"));
+fn admin(server: &TestServer, line: &str) -> Ran {
+    let mut command = Command::new(server.dir().join("rabbitmqadmin"));
     command
         .args(line.split(' '))
         .env_clear()
-        .env("SLUICECTL_URL", format!("http://{}", stage.api))
-        .current_dir(stage.folder());
+        .env("SLUICECTL_URL", format!("http://{}", server.api))
+        .current_dir(server.dir());
     Ran::of(command.output().expect("the program"))
 }
 
-fn shown(stage: &Stage, line: &str) -> Value {
-    let text = admin(stage, &format!("{line} -o json")).ok();
+fn shown(server: &TestServer, line: &str) -> Value {
+    let text = admin(server, &format!("{line} -o json")).ok();
     serde_json::from_str(&text).expect("valid JSON")
 }
 
 #[test]
 fn objects_are_declared_and_deleted() {
-    let stage = stage();
+    let server = start_server();
     for line in [
         "declare vhost name=v tracing=true",
         "declare user name=u password=-p tags= hashing_algorithm=rabbit_password_hashing_sha512",
@@ -42,15 +42,15 @@ fn objects_are_declared_and_deleted() {
         "declare exchange name=i type=topic internal=true durable=true",
         r#"declare policy name=p pattern=^e definition={"alternate-exchange":"i"}"#,
     ] {
-        admin(&stage, line).ok();
+        admin(&server, line).ok();
     }
-    assert_eq!(shown(&stage, "show vhost v")["tracing"], true);
-    let algorithm = &shown(&stage, "show user u")["hashing_algorithm"];
+    assert_eq!(shown(&server, "show vhost v")["tracing"], true);
+    let algorithm = &shown(&server, "show user u")["hashing_algorithm"];
     assert_eq!(algorithm, "rabbit_password_hashing_sha512");
-    assert_eq!(shown(&stage, "show exchange e")["internal"], false);
-    assert_eq!(shown(&stage, "show exchange i")["internal"], true);
-    assert_eq!(shown(&stage, "show policy p")["apply-to"], "all");
-    let permissions = shown(&stage, "-V v list permissions user configure read");
+    assert_eq!(shown(&server, "show exchange e")["internal"], false);
+    assert_eq!(shown(&server, "show exchange i")["internal"], true);
+    assert_eq!(shown(&server, "show policy p")["apply-to"], "all");
+    let permissions = shown(&server, "-V v list permissions user configure read");
     let granted = json!({"user": "u", "configure": "^a", "read": ""});
     assert!(permissions.as_array().expect("a list").contains(&granted));
     for line in [
@@ -58,15 +58,15 @@ fn objects_are_declared_and_deleted() {
         "delete vhost_limit vhost=v name=max-connections",
         "delete parameter name=up component=federation-upstream",
     ] {
-        admin(&stage, line).ok();
+        admin(&server, line).ok();
     }
-    admin(&stage, "declare exchange name=x internal=maybe").fails_with(64);
-    admin(&stage, "close connection name=none").fails_with(65);
+    admin(&server, "declare exchange name=x internal=maybe").fails_with(64);
+    admin(&server, "close connection name=none").fails_with(65);
 }
 
 #[test]
 fn messages_are_routed_fetched_and_listed() {
-    let stage = stage();
+    let server = start_server();
     for line in [
         "declare queue name=q queue_type=quorum node=rabbit@test",
         r#"declare binding source=amq.direct destination=q routing_key=k arguments={"a":1}"#,
@@ -77,15 +77,15 @@ fn messages_are_routed_fetched_and_listed() {
         "import definitions.json",
         "show overview",
     ] {
-        admin(&stage, line).ok();
+        admin(&server, line).ok();
     }
-    let queues = shown(&stage, "list queues name type");
+    let queues = shown(&server, "list queues name type");
     assert_eq!(queues, json!([{"name": "q", "type": "quorum"}]));
     assert_eq!(
-        shown(&stage, "list bindings source"),
+        shown(&server, "list bindings source"),
         json!([{"source": ""}])
     );
     let get = "get queue=q ackmode=ack_requeue_false encoding=auto";
-    assert!(admin(&stage, get).ok().contains("hello"));
-    assert!(!admin(&stage, get).ok().contains("hello"));
+    assert!(admin(&server, get).ok().contains("hello"));
+    assert!(!admin(&server, get).ok().contains("hello"));
 }

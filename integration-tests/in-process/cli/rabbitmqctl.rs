@@ -3,35 +3,35 @@
 use broker::Signal;
 use broker_core::Refusal;
 
-use crate::support::{Ran, Stage};
+use crate::support::{Ran, TestServer};
 
 #[test]
 fn queues_are_listed_as_the_older_tool_lists_them() {
-    let stage = Stage::set();
-    stage.run("declare queue q").ok();
-    stage.run("publish -k q x").ok();
-    insta::assert_snapshot!(stage.run("list_queues name messages").ok(), @r"
+    let server = TestServer::start();
+    server.run("declare queue q").ok();
+    server.run("publish -k q x").ok();
+    insta::assert_snapshot!(server.run("list_queues name messages").ok(), @r"
     Timeout: 60.0 seconds ...
     Listing queues for vhost / ...
     name	messages
     q	1
     ");
-    assert_eq!(stage.run("list-queues -q name").ok(), "name\nq\n");
-    assert_eq!(stage.run("list_queues -s messages name").ok(), "1\tq\n");
+    assert_eq!(server.run("list-queues -q name").ok(), "name\nq\n");
+    assert_eq!(server.run("list_queues -s messages name").ok(), "1\tq\n");
     assert_eq!(
-        stage.run("list_queues --formatter json").ok(),
+        server.run("list_queues --formatter json").ok(),
         "[\n{\"messages\":1,\"name\":\"q\"}\n]\n"
     );
-    assert_eq!(stage.run("list_queues -q -p unknown").ok(), "");
-    stage.run("list_queues bogus").fails_with(64);
+    assert_eq!(server.run("list_queues -q -p unknown").ok(), "");
+    server.run("list_queues bogus").fails_with(64);
 }
 
 #[test]
 fn a_compatible_command_is_in_the_main_help_and_has_its_own() {
-    let stage = Stage::set();
-    assert!(stage.run("--help").ok().contains("quorum_status"));
+    let server = TestServer::start();
+    assert!(server.run("--help").ok().contains("quorum_status"));
     for line in ["help add_user", "add_user --help", "add-user -h"] {
-        let help = stage.run(line).ok();
+        let help = server.run(line).ok();
         assert!(help.contains("add_user USER [PASSWORD]"), "{help}");
         assert!(!help.contains("list_queues"), "{help}");
     }
@@ -39,49 +39,49 @@ fn a_compatible_command_is_in_the_main_help_and_has_its_own() {
 
 #[test]
 fn users_come_and_go_with_the_usual_words_and_codes() {
-    let stage = Stage::set();
-    stage.run("add_user bob pw").ok();
-    stage.run("add_user bob pw").fails_with(70);
-    stage.run("set_user_tags bob monitoring").ok();
-    stage
+    let server = TestServer::start();
+    server.run("add_user bob pw").ok();
+    server.run("add_user bob pw").fails_with(70);
+    server.run("set_user_tags bob monitoring").ok();
+    server
         .run_words(&["set_permissions", "-p", "/", "bob", ".*", ".*", ".*"])
         .ok();
     assert_eq!(
-        stage.run("list_users -s").ok(),
+        server.run("list_users -s").ok(),
         "bob\t[monitoring]\nguest\t[administrator]\n"
     );
-    assert_eq!(stage.run("authenticate_user -q bob pw").ok(), "Success\n");
-    stage.run("authenticate_user bob wrong").fails_with(65);
-    stage.run("add_user without-a-password").fails_with(65);
-    stage.run("change_password bob new").ok();
-    assert_eq!(stage.run("authenticate_user -q bob new").ok(), "Success\n");
-    stage.run("change_password nobody x").fails_with(67);
-    stage.run("set_user_limits bob {\"max-channels\":5}").ok();
+    assert_eq!(server.run("authenticate_user -q bob pw").ok(), "Success\n");
+    server.run("authenticate_user bob wrong").fails_with(65);
+    server.run("add_user without-a-password").fails_with(65);
+    server.run("change_password bob new").ok();
+    assert_eq!(server.run("authenticate_user -q bob new").ok(), "Success\n");
+    server.run("change_password nobody x").fails_with(67);
+    server.run("set_user_limits bob {\"max-channels\":5}").ok();
     assert_eq!(
-        stage.run("list_user_limits -q --user bob").ok(),
+        server.run("list_user_limits -q --user bob").ok(),
         "{\"max-channels\":5}\n"
     );
-    stage.run("delete_user bob").ok();
-    stage.run("delete_user bob").ok();
+    server.run("delete_user bob").ok();
+    server.run("delete_user bob").ok();
 }
 
 #[test]
 fn a_protected_user_is_still_the_operators() {
-    let stage = Stage::set();
-    stage.run("add_user bob pw").ok();
-    stage.run("set_user_tags bob protected").ok();
-    stage.run("change_password bob new").ok();
-    assert_eq!(stage.run("authenticate_user -q bob new").ok(), "Success\n");
-    stage.run("set_user_tags bob monitoring protected").ok();
-    stage.run("delete_user bob").ok();
-    assert_eq!(stage.run("list_users -s").ok(), "guest\t[administrator]\n");
+    let server = TestServer::start();
+    server.run("add_user bob pw").ok();
+    server.run("set_user_tags bob protected").ok();
+    server.run("change_password bob new").ok();
+    assert_eq!(server.run("authenticate_user -q bob new").ok(), "Success\n");
+    server.run("set_user_tags bob monitoring protected").ok();
+    server.run("delete_user bob").ok();
+    assert_eq!(server.run("list_users -s").ok(), "guest\t[administrator]\n");
 }
 
 #[test]
 fn nodes_are_told_to_scripts_as_json() {
-    let stage = Stage::set();
+    let server = TestServer::start();
     let told = |line: &str| -> serde_json::Value {
-        serde_json::from_str(&stage.run(line).ok()).expect("JSON")
+        serde_json::from_str(&server.run(line).ok()).expect("JSON")
     };
     let cluster = told("cluster_status --formatter json");
     assert_eq!(cluster["running_nodes"], serde_json::json!(["rabbit@test"]));
@@ -91,8 +91,8 @@ fn nodes_are_told_to_scripts_as_json() {
 
 #[test]
 fn policies_and_limits_are_kept_as_from_memory() {
-    let stage = Stage::set();
-    stage
+    let server = TestServer::start();
+    server
         .run_words(&[
             "set_policy",
             "p",
@@ -102,37 +102,37 @@ fn policies_and_limits_are_kept_as_from_memory() {
             "queues",
         ])
         .ok();
-    insta::assert_snapshot!(stage.run("list_policies").ok(), @r#"
+    insta::assert_snapshot!(server.run("list_policies").ok(), @r#"
     Listing policies for vhost "/" ...
     vhost	name	pattern	apply-to	definition	priority
     /	p	^a	queues	{"max-length":5}	0
     "#);
-    let rows = stage.run("list_policies --formatter json").ok();
+    let rows = server.run("list_policies --formatter json").ok();
     assert!(
         rows.contains(r#""definition":"{\"max-length\":5}""#),
         "{rows}"
     );
-    stage
+    server
         .run_words(&["set_policy", "odd", "^a", "{\"bogus\":5}"])
         .fails_with(69);
-    stage.run("clear_policy p").ok();
-    let told = stage.run("clear_policy p").fails_with(69);
+    server.run("clear_policy p").ok();
+    let told = server.run("clear_policy p").fails_with(69);
     assert!(told.contains("Parameter does not exist"), "{told}");
-    stage
+    server
         .run_words(&["set_vhost_limits", "{\"max-queues\":5}"])
         .ok();
     assert_eq!(
-        stage.run("list_vhost_limits -q").ok(),
+        server.run("list_vhost_limits -q").ok(),
         "{\"max-queues\":5}\n"
     );
-    stage.run("clear_vhost_limits").ok();
-    assert_eq!(stage.run("list_vhost_limits -q").ok(), "{}\n");
+    server.run("clear_vhost_limits").ok();
+    assert_eq!(server.run("list_vhost_limits -q").ok(), "{}\n");
 }
 
 #[test]
 fn checks_answer_with_their_words_and_fail_with_69() {
-    let stage = Stage::set();
-    let line = |line: &str| stage.run(&format!("{line} -q")).ok();
+    let server = TestServer::start();
+    let line = |line: &str| server.run(&format!("{line} -q")).ok();
     assert_eq!(line("ping"), "Ping succeeded\n");
     assert_eq!(
         line("check_running"),
@@ -150,19 +150,19 @@ fn checks_answer_with_their_words_and_fail_with_69() {
         line("check_port_listener 5672"),
         "A listener for port 5672 is running on node rabbit@test.\n"
     );
-    stage.run("check_port_listener 1").fails_with(69);
+    server.run("check_port_listener 1").fails_with(69);
     assert_eq!(line("await_startup"), "");
     assert!(line("cluster_status").contains("Running Nodes\n\nrabbit@test\n"));
 }
 
 #[test]
 fn health_needs_no_login() {
-    let stage = Stage::set();
-    let health = format!("http://{}", stage.metrics);
+    let server = TestServer::start();
+    let health = format!("http://{}", server.metrics);
     let run = |line: &str| {
-        let mut command = stage.command();
+        let mut command = server.command();
         command
-            .env("SLUICECTL_URL", format!("http://{}", stage.api))
+            .env("SLUICECTL_URL", format!("http://{}", server.api))
             .env("SLUICECTL_HEALTH_URL", &health)
             .env("SLUICECTL_PASSWORD", "changed since");
         Ran::of(command.args(line.split(' ')).output().expect("the program"))
@@ -177,13 +177,13 @@ fn health_needs_no_login() {
 
 #[test]
 fn inside_of_a_container_the_first_user_operates_the_broker() {
-    let stage = Stage::set();
-    let secret = stage.folder().join("secret");
+    let server = TestServer::start();
+    let secret = server.dir().join("secret");
     std::fs::write(&secret, "guest\n").expect("written");
     let run = |key: &str, value: &str| {
-        let mut command = stage.command();
+        let mut command = server.command();
         command
-            .env("SLUICECTL_URL", format!("http://{}", stage.api))
+            .env("SLUICECTL_URL", format!("http://{}", server.api))
             .env("RABBITMQ_DEFAULT_USER", "guest")
             .env(key, value)
             .args(["whoami", "-o", "name"]);
@@ -197,30 +197,30 @@ fn inside_of_a_container_the_first_user_operates_the_broker() {
 
 #[test]
 fn a_missing_queue_has_the_codes_that_scripts_test_for() {
-    let stage = Stage::set();
-    stage.run("delete_queue none").fails_with(64);
-    stage.run("purge_queue none").fails_with(65);
-    stage.run("quorum_status none").fails_with(65);
-    stage.run("delete_vhost none").fails_with(65);
+    let server = TestServer::start();
+    server.run("delete_queue none").fails_with(64);
+    server.run("purge_queue none").fails_with(65);
+    server.run("quorum_status none").fails_with(65);
+    server.run("delete_vhost none").fails_with(65);
 }
 
 #[cfg(unix)]
 #[test]
 fn under_another_tools_name_it_speaks_that_tools_language() {
-    let stage = Stage::set();
+    let server = TestServer::start();
     let link = |name: &str| {
-        let path = stage.folder().join(name);
+        let path = server.dir().join(name);
         std::os::unix::fs::symlink(integration_tests::programs::built("sluicectl"), &path)
             .expect("a link");
         path
     };
-    let url = format!("http://{}", stage.api);
+    let url = format!("http://{}", server.api);
     let run = |program: &std::path::Path, words: &[&str]| {
         let mut command = std::process::Command::new(program);
         command
             .env_clear()
             .env("SLUICECTL_URL", &url)
-            .env("SLUICECTL_CONFIG", stage.folder().join("c.yaml"));
+            .env("SLUICECTL_CONFIG", server.dir().join("c.yaml"));
         Ran::of(command.args(words).output().expect("the program"))
     };
     let ctl = link("rabbitmqctl");
@@ -244,46 +244,50 @@ fn under_another_tools_name_it_speaks_that_tools_language() {
 
 #[test]
 fn limits_of_alarms_are_set_as_from_memory_until_the_next_start() {
-    let stage = Stage::set();
-    insta::assert_snapshot!(stage.run("set_vm_memory_high_watermark 0 -q").ok(), @"");
-    let told = stage.run("check_alarms").fails_with(69);
+    let server = TestServer::start();
+    insta::assert_snapshot!(server.run("set_vm_memory_high_watermark 0 -q").ok(), @"");
+    let told = server.run("check_alarms").fails_with(69);
     assert!(told.contains("Memory alarm"), "{told}");
-    stage
+    server
         .run("set_vm_memory_high_watermark absolute 900GiB -q")
         .ok();
-    stage.run("set_disk_free_limit mem_relative 0 -q").ok();
-    stage.run("check_alarms").ok();
-    stage.run("set_disk_free_limit 900TiB -q").ok();
-    let told = stage.run("check_alarms").fails_with(69);
+    server.run("set_disk_free_limit mem_relative 0 -q").ok();
+    server.run("check_alarms").ok();
+    server.run("set_disk_free_limit 900TiB -q").ok();
+    let told = server.run("check_alarms").fails_with(69);
     assert!(told.contains("disk space alarm"), "{told}");
-    stage.run("set_disk_free_limit mem_relative 0 -q").ok();
+    server.run("set_disk_free_limit mem_relative 0 -q").ok();
     let alarm = "{resource_limit, memory, node()}";
     let raise = format!("eval rabbit_alarm:set_alarm({{{alarm}, []}}).");
-    assert_eq!(stage.run(&raise).ok(), "ok\n");
-    let told = stage.run("check_alarms").fails_with(69);
+    assert_eq!(server.run(&raise).ok(), "ok\n");
+    let told = server.run("check_alarms").fails_with(69);
     assert!(told.contains("Memory alarm"), "{told}");
     let end = format!("eval rabbit_alarm:clear_alarm({alarm}).");
-    assert_eq!(stage.run(&end).ok(), "ok\n");
-    stage.run("check_alarms").ok();
+    assert_eq!(server.run(&end).ok(), "ok\n");
+    server.run("check_alarms").ok();
     for wrong in [
         "set_vm_memory_high_watermark much",
         "set_vm_memory_high_watermark",
         "set_disk_free_limit 5 apples",
         "set_disk_free_limit 5apples",
     ] {
-        stage.run(wrong).fails_with(64);
+        server.run(wrong).fails_with(64);
     }
 }
 
 #[test]
 fn clients_are_told_why_the_operator_closes_their_connection() {
-    let stage = Stage::set();
+    let server = TestServer::start();
     let told = |closing: &[&str]| {
-        let mut session = stage.connect(40_001);
+        let mut session = server.connect(40_001);
         // It is listed a moment after it has come.
-        while !stage.run("list_connections -q name").ok().contains("40001") {}
-        stage.run_words(closing).ok();
-        match stage.told(&mut session) {
+        while !server
+            .run("list_connections -q name")
+            .ok()
+            .contains("40001")
+        {}
+        server.run_words(closing).ok();
+        match server.told(&mut session) {
             Signal::CloseConnection {
                 refusal: Refusal::ClosedByOperator { reason },
             } => reason.to_string(),
@@ -307,30 +311,30 @@ fn clients_are_told_why_the_operator_closes_their_connection() {
 
 #[test]
 fn a_pre_hashed_password_is_stored_as_the_hash() {
-    let stage = Stage::set();
-    let hash = stage.run("hash_password -q pw").ok();
+    let server = TestServer::start();
+    let hash = server.run("hash_password -q pw").ok();
     let hash = hash.trim_end();
-    stage
+    server
         .run_words(&["add_user", "bob", hash, "--pre-hashed-password"])
         .ok();
-    stage.run("authenticate_user bob pw").ok();
-    stage
+    server.run("authenticate_user bob pw").ok();
+    server
         .run_words(&["authenticate_user", "bob", hash])
         .fails_with(65);
-    stage
+    server
         .run("add_user eve !!! --pre-hashed-password")
         .fails_with(64);
 }
 
 #[test]
 fn close_all_connections_stops_at_the_limit() {
-    let stage = Stage::set();
-    let _sessions = [40_001, 40_002, 40_003].map(|port| stage.connect(port));
-    while stage.run("list_connections -s name").ok().lines().count() < 3 {}
-    stage
+    let server = TestServer::start();
+    let _sessions = [40_001, 40_002, 40_003].map(|port| server.connect(port));
+    while server.run("list_connections -s name").ok().lines().count() < 3 {}
+    server
         .run("close_all_connections --limit many x")
         .fails_with(64);
-    let closed = stage
+    let closed = server
         .run("close_all_connections -q --global --limit 2 x")
         .ok();
     assert_eq!(closed, "Closed 2 connections\n");
@@ -338,48 +342,52 @@ fn close_all_connections_stops_at_the_limit() {
 
 #[test]
 fn quorum_status_names_the_node() {
-    let stage = Stage::set();
-    stage.run("declare queue q --type quorum").ok();
-    let shown = stage.run("quorum_status q").ok();
+    let server = TestServer::start();
+    server.run("declare queue q --type quorum").ok();
+    let shown = server.run("quorum_status q").ok();
     assert!(shown.contains("q on node rabbit@test ..."), "{shown}");
 }
 
 #[test]
 fn the_alarm_checks_fail_during_an_alarm() {
-    let stage = Stage::set();
-    let shown = stage.run("check_local_alarms").ok();
+    let server = TestServer::start();
+    let shown = server.run("check_local_alarms").ok();
     assert!(shown.contains("reported no local alarms"), "{shown}");
-    stage.run("set_vm_memory_high_watermark 0").ok();
+    server.run("set_vm_memory_high_watermark 0").ok();
     for check in ["check_local_alarms", "check_alarms"] {
-        let shown = stage.run(check).fails_with(69);
+        let shown = server.run(check).fails_with(69);
         assert!(
             shown.contains("Memory alarm on node rabbit@test"),
             "{shown}"
         );
     }
-    stage.run("health local-alarms").fails_with(69);
+    server.run("health local-alarms").fails_with(69);
 }
 
 #[test]
 fn wait_fails_if_the_process_ends_before_the_broker_is_ready() {
-    let stage = Stage::set();
-    let link = stage.folder().join("rabbitmqctl");
+    let server = TestServer::start();
+    let link = server.dir().join("rabbitmqctl");
     std::os::unix::fs::symlink(integration_tests::programs::built("sluicectl"), &link)
         .expect("a link");
     let wait = |pid: u32, timeout: &str| {
         let mut command = std::process::Command::new(&link);
         command
             .env_clear()
-            .env("SLUICECTL_CONFIG", stage.folder().join("contexts.yaml"))
-            .env("SLUICECTL_URL", format!("http://{}", stage.api))
+            .env("SLUICECTL_CONFIG", server.dir().join("contexts.yaml"))
+            .env("SLUICECTL_URL", format!("http://{}", server.api))
             .args(["wait", "--pid", &pid.to_string(), "--timeout", timeout]);
         crate::support::Ran::of(command.output().expect("the program"))
     };
     wait(std::process::id(), "30").ok();
     wait(0, "30").fails_with(64);
 
-    stage.run("suspend_listeners").ok();
-    let mut ended = stage.command().arg("--version").spawn().expect("a process");
+    server.run("suspend_listeners").ok();
+    let mut ended = server
+        .command()
+        .arg("--version")
+        .spawn()
+        .expect("a process");
     ended.wait().expect("its exit status");
     let error = wait(ended.id(), "30").fails_with(69);
     assert!(error.contains("is not running"), "{error}");
@@ -388,8 +396,8 @@ fn wait_fails_if_the_process_ends_before_the_broker_is_ready() {
 
 #[test]
 fn an_option_is_applied_or_refused() {
-    let stage = Stage::set();
-    stage.run("declare queue q").ok();
+    let server = TestServer::start();
+    server.run("declare queue q").ok();
     for line in [
         "delete_queue q --dry-run",
         "delete_queue q --if-emtpy yes",
@@ -398,14 +406,14 @@ fn an_option_is_applied_or_refused() {
         "rebalance classic",
         "memory_breakdown --unit apples",
     ] {
-        stage.run(line).fails_with(64);
+        server.run(line).fails_with(64);
     }
     assert_eq!(
-        stage.run("list_queues -s --local -n rabbit name").ok(),
+        server.run("list_queues -s --local -n rabbit name").ok(),
         "q\n"
     );
     assert!(
-        stage
+        server
             .run("memory_breakdown --unit MB")
             .ok()
             .contains(" mb ")

@@ -1,6 +1,6 @@
 //! Output for people has units and names, and no internal numbers.
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 /// Returns the words of the line that starts with `key`, joined by single spaces.
 fn row(text: &str, key: &str) -> Option<String> {
@@ -11,11 +11,11 @@ fn row(text: &str, key: &str) -> Option<String> {
 
 #[test]
 fn policy_why_has_units_and_leaves_out_what_is_unset() {
-    let stage = Stage::set();
-    stage.run("declare queue q --type quorum").ok();
+    let server = TestServer::start();
+    server.run("declare queue q --type quorum").ok();
     let keys = "--key capacity=104857600 --key queue-leader-locator=balanced";
-    stage.run(&format!("declare policy p {keys}")).ok();
-    let why = stage.run("policy why q").ok();
+    server.run(&format!("declare policy p {keys}")).ok();
+    let why = server.run("policy why q").ok();
     for (key, rest) in [
         ("capacity", "104857600 (100.0 MiB) policy p"),
         ("hold-timeout", "120000 (2 min 0 s) default"),
@@ -28,11 +28,11 @@ fn policy_why_has_units_and_leaves_out_what_is_unset() {
 
 #[test]
 fn a_missing_vhost_and_the_commands_for_why_are_named() {
-    let stage = Stage::set();
+    let server = TestServer::start();
     for command in ["list queues --vhost typo", "top --once --vhost typo"] {
-        let error = stage.run(command).fails_with(65);
+        let error = server.run(command).fails_with(65);
         assert!(error.contains("vhost 'typo'"), "{error}");
     }
-    let error = stage.run("why q").fails_with(64);
+    let error = server.run("why q").fails_with(64);
     assert!(error.contains("`queue why`"), "{error}");
 }

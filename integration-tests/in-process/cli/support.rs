@@ -15,10 +15,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::test_broker;
 
 /// Longest wait for what the broker tells a client.
-const TOLD_MAX: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Everything that a story needs; gone when it is dropped.
-pub(crate) struct Stage {
+/// A broker with its HTTP listeners. Dropping it stops them and removes the data.
+pub(crate) struct TestServer {
     pub(crate) api: SocketAddr,
     pub(crate) metrics: SocketAddr,
     broker: Broker,
@@ -29,9 +29,9 @@ pub(crate) struct Stage {
     runtime: Runtime,
 }
 
-impl Stage {
+impl TestServer {
     /// A broker with vhost `/` and user guest, who may do everything.
-    pub(crate) fn set() -> Self {
+    pub(crate) fn start() -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let dir = tempfile::tempdir().expect("a folder");
         let shutdown = CancellationToken::new();
@@ -59,7 +59,7 @@ impl Stage {
         self.broker.simulate_alarms(None, Some(true));
     }
 
-    pub(crate) fn folder(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
@@ -82,7 +82,7 @@ impl Stage {
         let client = Client::new(ClientOptions {
             url: format!("http://{}", self.api),
             credentials: None,
-            timeout: Some(TOLD_MAX),
+            timeout: Some(TIMEOUT),
             certificates: Vec::new(),
             insecure: false,
         });
@@ -102,7 +102,7 @@ impl Stage {
 
     /// The next word of the broker to this connection.
     pub(crate) fn told(&self, session: &mut Session) -> Signal {
-        let told = async { tokio::time::timeout(TOLD_MAX, session.next_signal()).await };
+        let told = async { tokio::time::timeout(TIMEOUT, session.next_signal()).await };
         self.runtime.block_on(told).expect("a word of the broker")
     }
 
@@ -114,7 +114,7 @@ impl Stage {
 
     /// Runs the program until its output contains a text, and returns that output.
     pub(crate) fn wait_for_output(&self, line: &str, expected: &str) -> String {
-        let deadline = Instant::now() + TOLD_MAX;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let shown = self.run(line).ok();
             if shown.contains(expected) {

@@ -1,5 +1,5 @@
-//! A case: what is played, how its instructions become one figure, and when that figure is too
-//! high. Knows neither what the cases play nor how the counting is done.
+//! A case: what is run, how its instructions become one figure, and when that figure is too
+//! high. Knows neither what the cases run nor how the counting is done.
 
 use crate::counting::{self, Threads};
 use crate::figures::Figures;
@@ -21,7 +21,7 @@ pub(crate) struct Case {
     /// Rounds, or what is doubled.
     pub(crate) size: u64,
     pub(crate) figure: Figure,
-    pub(crate) play: fn(u64),
+    pub(crate) run: fn(u64),
 }
 
 /// What became of a case.
@@ -32,31 +32,31 @@ pub(crate) struct Judged {
 
 impl Case {
     /// One that does its work within one thread.
-    pub(crate) fn new(name: &'static str, size: u64, units: u64, play: fn(u64)) -> Self {
-        Self::counted(name, size, units, Threads::Caller, play)
+    pub(crate) fn new(name: &'static str, size: u64, units: u64, run: fn(u64)) -> Self {
+        Self::counted(name, size, units, Threads::Caller, run)
     }
 
     /// One whose work goes on in other threads.
-    pub(crate) fn across_threads(name: &'static str, size: u64, units: u64, play: fn(u64)) -> Self {
-        Self::counted(name, size, units, Threads::All, play)
+    pub(crate) fn across_threads(name: &'static str, size: u64, units: u64, run: fn(u64)) -> Self {
+        Self::counted(name, size, units, Threads::All, run)
     }
 
     /// One that must not grow faster than its load.
-    pub(crate) fn doubled(name: &'static str, size: u64, play: fn(u64)) -> Self {
+    pub(crate) fn doubled(name: &'static str, size: u64, run: fn(u64)) -> Self {
         Self {
             name,
             size,
             figure: Figure::Doubled,
-            play,
+            run,
         }
     }
 
-    fn counted(name: &'static str, size: u64, units: u64, threads: Threads, play: fn(u64)) -> Self {
+    fn counted(name: &'static str, size: u64, units: u64, threads: Threads, run: fn(u64)) -> Self {
         Self {
             name,
             size,
             figure: Figure::PerUnit { units, threads },
-            play,
+            run,
         }
     }
 

@@ -35,7 +35,7 @@ pub(crate) fn instructions(case: &str, size: u64, threads: Threads) -> u64 {
     }
     valgrind
         .arg(program)
-        .args(["--play", case, &size.to_string()]);
+        .args(["--run-case", case, &size.to_string()]);
     let output = valgrind.output().expect("valgrind starts");
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{case} ends badly:\n{told}");

@@ -30,17 +30,17 @@ pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new("engine: publish to nowhere", ROUNDS, TURN, |rounds| {
             let mut node = Node::start();
-            play(rounds, || node.publish("amq.direct", false));
+            run_rounds(rounds, || node.publish("amq.direct", false));
         }),
         Case::new("engine: transient, automatic ack", ROUNDS, TURN, |rounds| {
             let mut node = Node::start();
             node.declare_and_consume(Kind::Transient, true);
-            play(rounds, || node.publish("", false));
+            run_rounds(rounds, || node.publish("", false));
         }),
         Case::new("engine: transient, an ack each", ROUNDS, TURN, |rounds| {
             let mut node = Node::start();
             node.declare_and_consume(Kind::Transient, false);
-            play(rounds, || {
+            run_rounds(rounds, || {
                 node.publish("", false);
                 node.ack_each();
             });
@@ -64,7 +64,7 @@ pub(crate) fn cases() -> Vec<Case> {
                 let mut node = Node::start();
                 node.declare_and_consume(Kind::Durable, false);
                 node.channel.confirm_select().expect("a plain channel");
-                play(rounds, || {
+                run_rounds(rounds, || {
                     node.publish("", true);
                     node.ack_each();
                 });
@@ -87,7 +87,7 @@ fn quorum(rounds: u64, in_rows: bool) {
     node.in_rows = in_rows;
     node.declare_and_consume(Kind::Quorum, false);
     node.channel.confirm_select().expect("a plain channel");
-    play(rounds, || {
+    run_rounds(rounds, || {
         node.publish("", true);
         node.ack_all();
     });
@@ -186,7 +186,7 @@ fn message(exchange: &str) -> Publish<'_> {
     }
 }
 
-fn play(rounds: u64, mut round: impl FnMut()) {
+fn run_rounds(rounds: u64, mut round: impl FnMut()) {
     round();
     counted(&mut || (0..rounds).for_each(|_| round()));
 }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The one suite here that is linked with the broker's crates. A case runs in a process of its own
-//! below valgrind (`--play CASE SIZE`), which is this same program. Knows no broker process.
+//! below valgrind (`--run CASE SIZE`), which is this same program. Knows no broker process.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod case;

@@ -1,4 +1,4 @@
-//! The command line of an instruction count program: judges its cases, or plays one under valgrind.
+//! The command line of an instruction count program: judges its cases, or runs one under valgrind.
 
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -12,7 +12,7 @@ pub(crate) fn run(cases: &[Case]) -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match words[..] {
-        ["--play", name, size] => play(cases, name, size),
+        ["--run-case", name, size] => run_case(cases, name, size),
         // What test runners ask: there is nothing here that they could run one by one.
         _ if words.contains(&"--list") => ExitCode::SUCCESS,
         [] => judge(cases, ""),
@@ -24,12 +24,12 @@ pub(crate) fn run(cases: &[Case]) -> ExitCode {
     }
 }
 
-fn play(cases: &[Case], name: &str, size: &str) -> ExitCode {
+fn run_case(cases: &[Case], name: &str, size: &str) -> ExitCode {
     let known = cases.iter().find(|case| case.name == name);
     let (Some(case), Ok(size)) = (known, size.parse()) else {
         return ExitCode::from(2);
     };
-    (case.play)(size);
+    (case.run)(size);
     ExitCode::SUCCESS
 }
 

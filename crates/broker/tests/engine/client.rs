@@ -1,4 +1,4 @@
-//! A client without a socket: an outbox that keeps what leaves, and short calls for the stories.
+//! A client without a socket: an outbox that keeps what leaves, and short calls for the tests.
 
 use std::collections::HashSet;
 use std::path::Path;

@@ -2,12 +2,16 @@
 
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 #[tokio::test]
 async fn without_credentials_a_login_is_asked_for() {
-    let stage = Stage::set().await;
-    let answer = stage.nobody().get("/api/overview").await.expect_status(401);
+    let server = TestServer::start().await;
+    let answer = server
+        .nobody()
+        .get("/api/overview")
+        .await
+        .expect_status(401);
     assert_eq!(
         answer.header("www-authenticate"),
         Some("basic realm=\"rabbitmq management\"")
@@ -17,10 +21,10 @@ async fn without_credentials_a_login_is_asked_for() {
 
 #[tokio::test]
 async fn wrong_credentials_are_refused_and_counted() {
-    let stage = Stage::set().await;
-    let wrong = stage.user("guest", "wrong").get("/api/whoami").await;
+    let server = TestServer::start().await;
+    let wrong = server.user("guest", "wrong").get("/api/whoami").await;
     wrong.expect_refusal(401, "not_authorized", "Not_Authorized");
-    let attempts = stage
+    let attempts = server
         .admin()
         .get("/api/auth/attempts/rabbit@test")
         .await
@@ -30,31 +34,31 @@ async fn wrong_credentials_are_refused_and_counted() {
 
 #[tokio::test]
 async fn a_refused_request_with_a_body_does_not_end_its_connection() {
-    let stage = Stage::set().await;
+    let server = TestServer::start().await;
     let body = "x".repeat(60_000);
     let refused = format!(
         "PUT /api/queues/%2F/q HTTP/1.1\r\nhost: test\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
     );
     let next = "GET /api/overview HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n";
-    let answers = stage.nobody().say(&(refused + next)).await;
+    let answers = server.nobody().say(&(refused + next)).await;
     assert_eq!(answers.matches("HTTP/1.1 401").count(), 2, "{answers}");
 }
 
 #[tokio::test]
 async fn a_user_without_a_tag_may_not_use_the_api() {
-    let stage = Stage::set().await;
-    let client = stage.add_user("plain", "").await;
+    let server = TestServer::start().await;
+    let client = server.add_user("plain", "").await;
     let refused = client.get("/api/overview").await;
     refused.expect_refusal(401, "not_authorised", "Not management user");
 }
 
 #[tokio::test]
 async fn each_tag_opens_what_it_is_for() {
-    let stage = Stage::set().await;
-    let management = stage.add_user("m", "management").await;
-    let monitoring = stage.add_user("o", "monitoring").await;
-    let policymaker = stage.add_user("p", "policymaker").await;
+    let server = TestServer::start().await;
+    let management = server.add_user("m", "management").await;
+    let monitoring = server.add_user("o", "monitoring").await;
+    let policymaker = server.add_user("p", "policymaker").await;
     management.get("/api/queues/%2F").await.expect_status(200);
     let nodes = management.get("/api/nodes").await;
     nodes.expect_refusal(401, "not_authorised", "Not monitor user");
@@ -76,13 +80,13 @@ async fn each_tag_opens_what_it_is_for() {
 
 #[tokio::test]
 async fn a_vhost_that_is_not_the_users_is_hidden_and_writing_needs_permissions() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/vhosts/secret", json!({}))
         .await
         .expect_status(201);
-    let client = stage.add_user("m", "management").await;
+    let client = server.add_user("m", "management").await;
     let hidden = client.get("/api/queues/secret").await;
     hidden.expect_refusal(404, "not_found", "Not Found");
     let listed = client.get("/api/vhosts").await.expect_status(200).json();
@@ -100,8 +104,8 @@ async fn a_vhost_that_is_not_the_users_is_hidden_and_writing_needs_permissions()
 
 #[tokio::test]
 async fn unknown_paths_wrong_methods_and_options_are_answered_before_the_login() {
-    let stage = Stage::set().await;
-    let nobody = stage.nobody();
+    let server = TestServer::start().await;
+    let nobody = server.nobody();
     let nothing = nobody.get("/api/nothing-here").await;
     nothing.expect_refusal(404, "Object Not Found", "Not Found");
     let wrong = nobody
@@ -117,7 +121,7 @@ async fn unknown_paths_wrong_methods_and_options_are_answered_before_the_login()
         .send("OPTIONS", "/api/overview", "")
         .await
         .expect_status(200);
-    let head = stage
+    let head = server
         .admin()
         .send("HEAD", "/api/whoami", "")
         .await
@@ -127,8 +131,8 @@ async fn unknown_paths_wrong_methods_and_options_are_answered_before_the_login()
 
 #[tokio::test]
 async fn broken_bodies_are_refused_and_change_nothing() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for body in ["{\"durable\": tru", "[]", "5"] {
         let refused = admin.send("PUT", "/api/queues/%2F/q", body).await;
         refused.expect_refusal(400, "bad_request", "not_json");
@@ -157,8 +161,8 @@ async fn broken_bodies_are_refused_and_change_nothing() {
 
 #[tokio::test]
 async fn a_form_is_answered_with_the_token_of_later_requests() {
-    let stage = Stage::set().await;
-    let nobody = stage.nobody();
+    let server = TestServer::start().await;
+    let nobody = server.nobody();
     let answer = nobody
         .send("POST", "/api/login", "username=guest&password=guest")
         .await;

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use crate::problems::{declare, expect_problems};
-use crate::support::{Http, Stage};
+use crate::support::{Http, TestServer};
 
 const DEFAULT_QUEUE: &str = broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 
@@ -38,8 +38,8 @@ async fn expect_waiting_dead_letter(admin: &Http) -> Value {
 
 #[tokio::test]
 async fn the_balance_is_in_the_queue_its_diagnosis_and_the_metrics() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let arguments = json!({"x-max-length": 2, "x-overflow": "drop-head"});
     declare(&admin, "q", arguments).await;
     let unused = admin.get("/api/queues/%2F/q").await.json();
@@ -64,7 +64,7 @@ async fn the_balance_is_in_the_queue_its_diagnosis_and_the_metrics() {
     assert!(totals[0].get("message_balance").is_none(), "{totals}");
     expect_problems(&admin, "", json!([])).await;
 
-    let scraper = stage.scraper();
+    let scraper = server.scraper();
     for path in [
         "/metrics/per-object",
         "/metrics/detailed?family=queue_balance_metrics",
@@ -89,8 +89,8 @@ async fn the_balance_is_in_the_queue_its_diagnosis_and_the_metrics() {
 
 #[tokio::test]
 async fn an_unrequested_drop_is_a_problem_that_outlasts_its_queue() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     reject_without_target(&admin, "classic").await;
     let dropped = json!([["critical", "messages-dropped", "work"]]);
     let list = expect_problems(&admin, "?queue=work", dropped.clone()).await;
@@ -107,14 +107,14 @@ async fn an_unrequested_drop_is_a_problem_that_outlasts_its_queue() {
     let why = admin.get("/api/queues/%2F/work/why").await.json();
     let meaning = &why["removal_reasons"]["dead_letter_unroutable"];
     assert_eq!(meaning["unrequested"], true);
-    let ready = stage.scraper().get("/healthz/ready").await;
+    let ready = server.scraper().get("/healthz/ready").await;
     ready.expect_status(200);
     let alarms = admin.get("/api/health/checks/alarms").await;
     alarms.expect_status(200);
 
     let deleted = admin.delete("/api/queues/%2F/work").await;
     deleted.expect_status(204);
-    let user = stage.add_user("ann", "management").await;
+    let user = server.add_user("ann", "management").await;
     expect_problems(&user, "", dropped).await;
     expect_problems(&user, "?queue=other", json!([])).await;
     let revoked = admin.delete("/api/permissions/%2F/ann").await;
@@ -125,8 +125,8 @@ async fn an_unrequested_drop_is_a_problem_that_outlasts_its_queue() {
 #[tokio::test]
 async fn the_default_dead_letter_queue_is_a_problem_until_it_is_redriven() {
     assert_eq!(management_api::DEFAULT_DEAD_LETTER_QUEUE, DEFAULT_QUEUE);
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     reject_without_target(&admin, "quorum").await;
     let problem = expect_waiting_dead_letter(&admin).await;
     assert_eq!(problem["count"], 1);
@@ -145,8 +145,8 @@ async fn the_default_dead_letter_queue_is_a_problem_until_it_is_redriven() {
 
 #[tokio::test]
 async fn the_default_dead_letter_queue_is_exported_only_for_a_binding_and_stays_what_it_is() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     reject_without_target(&admin, "quorum").await;
     expect_waiting_dead_letter(&admin).await;
     for path in ["/api/definitions", "/api/definitions/%2F"] {

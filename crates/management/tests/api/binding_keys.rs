@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 const BINDINGS: &str = "/api/bindings/%2F/e/amq.headers/q/q";
 /// The keys that RabbitMQ 4.3 and release 0.2.0 list for the binding of the test.
@@ -11,8 +11,8 @@ const LEGACY_KEY: &str = "~atA5DQ";
 
 #[tokio::test]
 async fn rabbitmqs_key_is_listed_and_the_key_of_earlier_releases_stays_valid() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let queue = admin.put("/api/queues/%2F/q", json!({"durable": true}));
     queue.await.expect_status(201);
     for key in [RABBITMQ_KEY, LEGACY_KEY] {

@@ -5,20 +5,23 @@ use broker::{Consume, Signal};
 use broker_core::{ConsumerTag, QueueName, Refusal};
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 const NAME: &str = "127.0.0.1%3A40001%20-%3E%20127.0.0.1%3A5672";
 
 #[tokio::test]
 async fn a_connection_is_listed_by_its_ends_and_closed_with_a_reason() {
-    let stage = Stage::set().await;
-    let session = stage.connect(40_001);
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let session = server.connect(40_001);
+    let admin = server.admin();
     let listed = admin.list("/api/connections/").await;
     let connection = &listed[0];
     assert_eq!(connection["name"], "127.0.0.1:40001 -> 127.0.0.1:5672");
-    assert_eq!(connection["client_properties"]["connection_name"], "story");
-    assert_eq!(connection["user_provided_name"], "story");
+    assert_eq!(
+        connection["client_properties"]["connection_name"],
+        "test-app"
+    );
+    assert_eq!(connection["user_provided_name"], "test-app");
     assert_eq!(
         (&connection["peer_port"], &connection["timeout"]),
         (&json!(40_001), &json!(60))
@@ -29,7 +32,7 @@ async fn a_connection_is_listed_by_its_ends_and_closed_with_a_reason() {
         .expect_status(200)
         .json();
     assert_eq!(one["vhost"], "/");
-    let with_reason = stage.admin().with_header("x-reason: too old");
+    let with_reason = server.admin().with_header("x-reason: too old");
     with_reason
         .delete(&format!("/api/connections/{NAME}"))
         .await
@@ -53,9 +56,9 @@ async fn a_connection_is_listed_by_its_ends_and_closed_with_a_reason() {
 
 #[tokio::test]
 async fn all_connections_of_a_user_are_closed_at_once() {
-    let stage = Stage::set().await;
-    let (one, other) = (stage.connect(40_001), stage.connect(40_002));
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let (one, other) = (server.connect(40_001), server.connect(40_002));
+    let admin = server.admin();
     let listed = admin.get("/api/connections/username/guest").await.json();
     let names = [
         "127.0.0.1:40001 -> 127.0.0.1:5672",
@@ -84,9 +87,9 @@ async fn all_connections_of_a_user_are_closed_at_once() {
 
 #[tokio::test]
 async fn a_user_sees_only_his_own_connections() {
-    let stage = Stage::set().await;
-    let _session = stage.connect(40_001);
-    let other = stage.add_user("m", "management").await;
+    let server = TestServer::start().await;
+    let _session = server.connect(40_001);
+    let other = server.add_user("m", "management").await;
     assert_eq!(other.get("/api/connections").await.json(), json!([]));
     other
         .get(&format!("/api/connections/{NAME}"))
@@ -100,13 +103,13 @@ async fn a_user_sees_only_his_own_connections() {
 
 #[tokio::test]
 async fn channels_and_consumers_show_how_they_stand() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/queues/%2F/q", json!({"durable": true}))
         .await
         .expect_status(201);
-    let session = stage.connect(40_001);
+    let session = server.connect(40_001);
     let mut channel = session.open_channel(3).expect("a channel");
     channel.confirm_select().expect("confirm mode");
     channel.qos(0, 7).expect("a prefetch");

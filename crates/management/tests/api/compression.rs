@@ -2,17 +2,17 @@
 
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 const GZIP: &str = "accept-encoding: br, gzip;q=0.8";
 
 #[tokio::test]
 async fn lists_metrics_and_pages_are_compressed_on_request() {
-    let stage = Stage::set().await;
+    let server = TestServer::start().await;
     for (http, path, expected) in [
-        (stage.admin(), "/api/nodes", "mem_used"),
-        (stage.scraper(), "/metrics", "rabbitmq_queues"),
-        (stage.nobody(), "/style.css", "color"),
+        (server.admin(), "/api/nodes", "mem_used"),
+        (server.scraper(), "/metrics", "rabbitmq_queues"),
+        (server.nobody(), "/style.css", "color"),
     ] {
         let plain = http.get(path).await.expect_status(200);
         assert_eq!(plain.header("content-encoding"), None, "{path}");
@@ -31,8 +31,8 @@ async fn lists_metrics_and_pages_are_compressed_on_request() {
 
 #[tokio::test]
 async fn small_responses_and_those_with_credentials_are_not_compressed() {
-    let stage = Stage::set().await;
-    let admin = stage.admin().with_header(GZIP);
+    let server = TestServer::start().await;
+    let admin = server.admin().with_header(GZIP);
     let long = "a".repeat(2_000);
     let user = json!({"password": long, "tags": "management"});
     admin.put("/api/users/ann", user).await.expect_status(201);

@@ -3,7 +3,7 @@
 use broker_core::QueueName;
 use serde_json::{Value, json};
 
-use crate::support::{Http, NODE, Stage};
+use crate::support::{Http, NODE, TestServer};
 
 async fn publish(http: &Http, exchange: &str, properties: Value) {
     let message = json!({
@@ -22,8 +22,8 @@ async fn queue_with_three_messages(http: &Http) {
     }
 }
 
-async fn expect_samples(stage: &Stage, path: &str, samples: &[&str]) {
-    let text = stage.scraper().get(path).await.expect_status(200).text;
+async fn expect_samples(server: &TestServer, path: &str, samples: &[&str]) {
+    let text = server.scraper().get(path).await.expect_status(200).text;
     for sample in samples {
         assert!(
             text.lines().any(|line| line == *sample),
@@ -34,8 +34,8 @@ async fn expect_samples(stage: &Stage, path: &str, samples: &[&str]) {
 
 #[tokio::test]
 async fn a_delayed_exchange_counts_the_messages_that_it_holds() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for (name, durable) in [("durable", true), ("transient", false)] {
         let path = format!("/api/exchanges/%2F/{name}");
         let exchange = json!({
@@ -55,7 +55,7 @@ async fn a_delayed_exchange_counts_the_messages_that_it_holds() {
     }
     let direct = admin.get("/api/exchanges/%2F/amq.direct/delayed").await;
     direct.expect_status(400);
-    let writer = stage.add_user("writer", "management").await;
+    let writer = server.add_user("writer", "management").await;
     let no_read = json!({"configure": ".*", "write": ".*", "read": "^$"});
     let set = admin.put("/api/permissions/%2F/writer", no_read).await;
     set.expect_status(204);
@@ -74,19 +74,19 @@ async fn a_delayed_exchange_counts_the_messages_that_it_holds() {
     let types = overview["exchange_types"].as_array().expect("a list");
     assert!(types.iter().any(|kind| kind["name"] == "x-delayed-message"));
     expect_samples(
-        &stage,
+        &server,
         "/metrics",
         &["sluicemq_exchange_messages_delayed 4"],
     )
     .await;
     let one = r#"sluicemq_exchange_messages_delayed{vhost="/",exchange="durable"} 2"#;
-    expect_samples(&stage, "/metrics/per-object", &[one]).await;
+    expect_samples(&server, "/metrics/per-object", &[one]).await;
 }
 
 #[tokio::test]
 async fn the_memory_tree_leads_to_the_vhost_and_the_queue() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     queue_with_three_messages(&admin).await;
     let path = format!("/api/nodes/{NODE}/memory/tree");
     let shown = admin.get(&path).await.expect_status(200).json();
@@ -97,7 +97,7 @@ async fn the_memory_tree_leads_to_the_vhost_and_the_queue() {
     }
     assert_eq!(shown["largest_queues"][0]["name"], "q");
     assert!(shown["largest_queues"][0]["bytes"].as_u64() >= Some(30));
-    let user = stage.add_user("plain", "management").await;
+    let user = server.add_user("plain", "management").await;
     let disk = format!("/api/nodes/{NODE}/disk");
     for path in [path.as_str(), disk.as_str(), "/api/cluster/groups"] {
         admin.get(path).await.expect_status(200);
@@ -109,10 +109,10 @@ async fn the_memory_tree_leads_to_the_vhost_and_the_queue() {
 
 #[tokio::test]
 async fn ready_and_unacknowledged_messages_count_as_in_memory() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     queue_with_three_messages(&admin).await;
-    let session = stage.connect(40_001);
+    let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     let got = channel.get(QueueName::new("q"), false).await;
     got.expect("a queue").expect("a message");
@@ -131,15 +131,15 @@ async fn ready_and_unacknowledged_messages_count_as_in_memory() {
         "rabbitmq_queue_messages_unacked_ram 1",
         "rabbitmq_queue_messages_ram_bytes 30",
     ];
-    expect_samples(&stage, "/metrics", &samples).await;
+    expect_samples(&server, "/metrics", &samples).await;
 }
 
 #[tokio::test]
 async fn acks_are_uncommitted_until_their_transaction_ends() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     queue_with_three_messages(&admin).await;
-    let session = stage.connect(40_001);
+    let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     channel.tx_select().expect("a transaction");
     for _ in 0..2 {
@@ -151,7 +151,12 @@ async fn acks_are_uncommitted_until_their_transaction_ends() {
         let listed = admin.list("/api/channels").await;
         assert_eq!(listed[0]["acks_uncommitted"], 2);
         assert_eq!(listed[0]["messages_uncommitted"], 0);
-        expect_samples(&stage, "/metrics", &["rabbitmq_channel_acks_uncommitted 2"]).await;
+        expect_samples(
+            &server,
+            "/metrics",
+            &["rabbitmq_channel_acks_uncommitted 2"],
+        )
+        .await;
         match commits {
             true => assert!(channel.tx_commit().await.expect("a commit")),
             false => channel.tx_rollback().expect("a rollback"),
@@ -162,8 +167,8 @@ async fn acks_are_uncommitted_until_their_transaction_ends() {
 
 #[tokio::test]
 async fn an_exchange_names_the_user_who_declared_it_first() {
-    let stage = Stage::set().await;
-    let (admin, ann) = (stage.admin(), stage.add_user("ann", "management").await);
+    let server = TestServer::start().await;
+    let (admin, ann) = (server.admin(), server.add_user("ann", "management").await);
     for (http, status) in [(&ann, 201), (&admin, 204)] {
         let declared = http.put("/api/exchanges/%2F/x", json!({"type": "topic"}));
         declared.await.expect_status(status);

@@ -6,11 +6,11 @@ use broker::Consume;
 use broker_core::{ConsumerTag, QueueName};
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 /// Declares the queue `q` with this type, and publishes `count` messages to it.
-async fn fill(stage: &Stage, kind: &str, count: usize) {
-    let admin = stage.admin();
+async fn fill(server: &TestServer, kind: &str, count: usize) {
+    let admin = server.admin();
     let queue = json!({"durable": true, "arguments": {"x-queue-type": kind}});
     assert!(admin.put("/api/queues/%2F/q", queue).await.status < 300);
     for _ in 0..count {
@@ -23,8 +23,8 @@ async fn fill(stage: &Stage, kind: &str, count: usize) {
 }
 
 /// Returns the labels and the value of a family's only sample.
-async fn sample(stage: &Stage, path: &str, family: &str) -> (String, f64) {
-    let text = stage.scraper().get(path).await.expect_status(200).text;
+async fn sample(server: &TestServer, path: &str, family: &str) -> (String, f64) {
+    let text = server.scraper().get(path).await.expect_status(200).text;
     let samples: Vec<&str> = text
         .lines()
         .filter_map(|line| line.strip_prefix(family))
@@ -37,11 +37,11 @@ async fn sample(stage: &Stage, path: &str, family: &str) -> (String, f64) {
 
 #[tokio::test]
 async fn the_quorum_queue_dashboard_finds_its_families_with_labels_that_match() {
-    let stage = Stage::set().await;
-    fill(&stage, "quorum", 1).await;
+    let server = TestServer::start().await;
+    fill(&server, "quorum", 1).await;
     for (path, label) in [("/metrics", "group="), ("/metrics/per-object", "queue=")] {
         // The panels subtract one family from another, which needs equal labels.
-        let (labels, _) = sample(&stage, path, "rabbitmq_raft_last_written_index").await;
+        let (labels, _) = sample(&server, path, "rabbitmq_raft_last_written_index").await;
         assert!(labels.contains(label), "{labels}");
         for name in [
             "commit_index",
@@ -50,33 +50,36 @@ async fn the_quorum_queue_dashboard_finds_its_families_with_labels_that_match() 
             "commit_latency_seconds",
         ] {
             let family = format!("rabbitmq_raft_{name}");
-            assert_eq!(sample(&stage, path, &family).await.0, labels, "{family}");
+            assert_eq!(sample(&server, path, &family).await.0, labels, "{family}");
         }
         // Every panel is joined with the node's identity.
-        let (identity, _) = sample(&stage, path, "rabbitmq_identity_info").await;
+        let (identity, _) = sample(&server, path, "rabbitmq_identity_info").await;
         for label in ["rabbitmq_cluster=", "rabbitmq_node=", "rabbitmq_endpoint="] {
             assert!(identity.contains(label), "{identity}");
         }
     }
     let committed = "rabbitmq_raft_commit_index";
-    let (_, before) = sample(&stage, "/metrics", committed).await;
-    fill(&stage, "quorum", 3).await;
-    let (_, after) = sample(&stage, "/metrics", committed).await;
+    let (_, before) = sample(&server, "/metrics", committed).await;
+    fill(&server, "quorum", 3).await;
+    let (_, after) = sample(&server, "/metrics", committed).await;
     assert!(after > before, "{before} and {after}");
 }
 
 #[tokio::test]
 async fn a_stream_reports_its_segments_and_the_lag_of_its_consumers() {
     const LAG: &str = "rabbitmq_stream_consumer_max_offset_lag";
-    let stage = Stage::set().await;
-    fill(&stage, "stream", 5).await;
+    let server = TestServer::start().await;
+    fill(&server, "stream", 5).await;
     for path in ["/metrics", "/metrics/per-object"] {
-        let ours = sample(&stage, path, "sluicemq_stream_segments").await;
-        assert_eq!(sample(&stage, path, "rabbitmq_stream_segments").await, ours);
+        let ours = sample(&server, path, "sluicemq_stream_segments").await;
+        assert_eq!(
+            sample(&server, path, "rabbitmq_stream_segments").await,
+            ours
+        );
     }
-    assert_eq!(sample(&stage, "/metrics", LAG).await.1, 0.0);
+    assert_eq!(sample(&server, "/metrics", LAG).await.1, 0.0);
 
-    let session = stage.connect(40_001);
+    let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     channel.qos(0, 2).expect("a prefetch");
     let consume = Consume {
@@ -91,7 +94,7 @@ async fn a_stream_reports_its_segments_and_the_lag_of_its_consumers() {
     let tag = channel.consume(consume).await.expect("a consumer");
     channel.start_consumer(&tag);
     let deadline = Instant::now() + Duration::from_secs(30);
-    while sample(&stage, "/metrics", LAG).await.1 != 3.0 {
+    while sample(&server, "/metrics", LAG).await.1 != 3.0 {
         assert!(
             Instant::now() < deadline,
             "the consumer has not read two of five messages"
@@ -100,5 +103,5 @@ async fn a_stream_reports_its_segments_and_the_lag_of_its_consumers() {
     let path = "/metrics/detailed?family=stream_consumer_metrics";
     let family = "rabbitmq_detailed_stream_consumer_max_offset_lag";
     let labels = r#"{vhost="/",queue="q"}"#.to_owned();
-    assert_eq!(sample(&stage, path, family).await, (labels, 3.0));
+    assert_eq!(sample(&server, path, family).await, (labels, 3.0));
 }

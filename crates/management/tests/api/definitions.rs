@@ -5,12 +5,12 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 #[tokio::test]
 async fn a_vhosts_definitions_make_the_same_in_another() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for vhost in ["a", "b"] {
         admin
             .put(&format!("/api/vhosts/{vhost}"), json!({}))
@@ -56,8 +56,8 @@ async fn a_vhosts_definitions_make_the_same_in_another() {
 
 #[tokio::test]
 async fn definitions_of_a_vhost_that_is_missing_are_refused() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let body = json!({"queues": [{"name": "q", "vhost": "nope", "durable": true}]});
     let refused = admin.post("/api/definitions", body).await;
     let reason = "Please create virtual host \"nope\" prior to importing definitions.";
@@ -68,8 +68,8 @@ async fn definitions_of_a_vhost_that_is_missing_are_refused() {
 
 #[tokio::test]
 async fn a_stream_is_imported_and_exported_with_its_binding() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let body = json!({
         "queues": [
             {"name": "s", "vhost": "/", "durable": true, "arguments": {"x-queue-type": "stream"}},
@@ -91,8 +91,8 @@ async fn a_stream_is_imported_and_exported_with_its_binding() {
 
 #[tokio::test]
 async fn a_complete_import_has_a_report_only_on_request() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let body = json!({"queues": [{"name": "q"}], "users": [{"name": "u"}]});
     let first = admin
         .post("/api/definitions/%2F?report=true", body.clone())
@@ -108,8 +108,8 @@ async fn a_complete_import_has_a_report_only_on_request() {
 
 #[tokio::test]
 async fn mirroring_keys_are_dropped_by_an_import_and_refused_in_a_single_policy() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let policy =
         json!({"name": "p", "pattern": "", "definition": {"ha-mode": "all", "max-length": 3}});
     let imported = admin
@@ -149,8 +149,8 @@ const THEIRS: [(&str, &str, &str); 3] = [
 
 #[tokio::test]
 async fn users_of_every_hashing_algorithm_log_in_and_leave_as_they_came() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let users: Vec<_> = THEIRS
         .iter()
         .map(|(name, algorithm, hash)| {
@@ -166,9 +166,9 @@ async fn users_of_every_hashing_algorithm_log_in_and_leave_as_they_came() {
         .await
         .expect_status(204);
     for (name, ..) in THEIRS {
-        let whoami = stage.user(name, "test12").get("/api/whoami").await;
+        let whoami = server.user(name, "test12").get("/api/whoami").await;
         whoami.expect_status(200);
-        let wrong = stage.user(name, "test13").get("/api/whoami").await;
+        let wrong = server.user(name, "test13").get("/api/whoami").await;
         wrong.expect_status(401);
     }
     // Hashed here, with our default.
@@ -197,8 +197,8 @@ async fn users_of_every_hashing_algorithm_log_in_and_leave_as_they_came() {
 
 #[tokio::test]
 async fn an_import_records_its_user_and_is_not_stopped_by_that_users_queue_limit() {
-    let stage = Stage::set().await;
-    let ann = stage.add_user("ann", "administrator").await;
+    let server = TestServer::start().await;
+    let ann = server.add_user("ann", "administrator").await;
     let definitions = |name: &str| {
         json!({
             "exchanges": [{"vhost": "/", "name": name, "type": "direct", "durable": true}],
@@ -223,8 +223,8 @@ async fn an_import_records_its_user_and_is_not_stopped_by_that_users_queue_limit
 
 #[tokio::test]
 async fn a_refused_import_changes_nothing() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let limit = admin.put("/api/vhost-limits/%2F/max-queues", json!({"value": 2}));
     limit.await.expect_status(204);
     let before = admin.get("/api/definitions").await.json();

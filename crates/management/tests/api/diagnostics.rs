@@ -4,7 +4,7 @@ use broker::{Consume, Publish};
 use broker_core::{ConsumerTag, QueueName};
 use serde_json::{Value, json};
 
-use crate::support::{Http, Stage};
+use crate::support::{Http, TestServer};
 
 async fn declare(admin: &Http, queue: &str, arguments: Value) {
     let body = json!({"durable": true, "arguments": arguments});
@@ -69,8 +69,8 @@ async fn with_dead_letters(admin: &Http) {
 
 #[tokio::test]
 async fn dead_letters_go_back_to_the_queue_they_died_in() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     with_dead_letters(&admin).await;
     let report = admin
         .post("/api/queues/%2F/dead/redrive", json!({}))
@@ -93,8 +93,8 @@ async fn dead_letters_go_back_to_the_queue_they_died_in() {
 
 #[tokio::test]
 async fn a_dry_run_tells_what_would_move_and_moves_nothing() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     with_dead_letters(&admin).await;
     let body = json!({"dry_run": true, "filter": {"reason": "rejected", "headers": {"try": 2}}});
     let report = admin
@@ -119,8 +119,8 @@ async fn a_dry_run_tells_what_would_move_and_moves_nothing() {
 
 #[tokio::test]
 async fn dead_letters_are_explained_counted_and_redriven_by_entry() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     with_dead_letters(&admin).await;
     let summary = admin.get("/api/queues/%2F/dead/deaths").await.json();
     let expected = json!({
@@ -167,8 +167,8 @@ async fn dead_letters_are_explained_counted_and_redriven_by_entry() {
 
 #[tokio::test]
 async fn a_filter_leaves_the_others_in_their_order() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     with_dead_letters(&admin).await;
     declare(&admin, "other", json!({})).await;
     let before = payloads(&admin, "dead").await;
@@ -191,8 +191,8 @@ async fn a_filter_leaves_the_others_in_their_order() {
 
 #[tokio::test]
 async fn what_no_queue_takes_stays_where_it_is() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({})).await;
     publish(&admin, "q", "a", json!({})).await;
     admin
@@ -210,8 +210,8 @@ async fn what_no_queue_takes_stays_where_it_is() {
 
 #[tokio::test]
 async fn a_walk_in_parts_goes_on_behind_the_last_entry() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({})).await;
     declare(&admin, "other", json!({})).await;
     for payload in ["a", "b", "c"] {
@@ -237,8 +237,8 @@ async fn a_walk_in_parts_goes_on_behind_the_last_entry() {
 
 #[tokio::test]
 async fn a_move_without_a_usable_target_is_refused_and_changes_nothing() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({})).await;
     publish(&admin, "q", "a", json!({})).await;
     let refuse = async |body: Value, status| {
@@ -258,8 +258,8 @@ async fn a_move_without_a_usable_target_is_refused_and_changes_nothing() {
 
 #[tokio::test]
 async fn a_route_is_told_with_the_bindings_on_its_way() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({})).await;
     let bind = json!({"routing_key": "a.#"});
     admin
@@ -284,8 +284,8 @@ async fn a_route_is_told_with_the_bindings_on_its_way() {
 
 #[tokio::test]
 async fn settings_name_who_set_them() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({"x-max-length": 9})).await;
     let policy = json!({"pattern": "q", "definition": {"message-ttl": 5000}});
     admin
@@ -310,8 +310,8 @@ async fn settings_name_who_set_them() {
 
 #[tokio::test]
 async fn a_queue_that_waits_for_consumers_says_so() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({})).await;
     assert_eq!(
         admin.get("/api/queues/%2F/q/why").await.json()["verdict"],
@@ -323,7 +323,7 @@ async fn a_queue_that_waits_for_consumers_says_so() {
         admin.get("/api/queues/%2F/q/why").await.json()["verdict"],
         "no_consumer"
     );
-    let session = stage.connect(40_001);
+    let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     channel.qos(0, 1).expect("a prefetch");
     let tag = channel
@@ -344,8 +344,8 @@ async fn a_queue_that_waits_for_consumers_says_so() {
 
 #[tokio::test]
 async fn the_limit_of_a_user_is_named_when_it_keeps_consumers_waiting() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({})).await;
     for key in ["a", "b"] {
         publish(&admin, "q", key, json!({})).await;
@@ -356,7 +356,7 @@ async fn the_limit_of_a_user_is_named_when_it_keeps_consumers_waiting() {
         .expect_status(204);
     let limits = admin.get("/api/user-limits/guest").await.json();
     assert_eq!(limits[0]["value"], json!({"max-unacked": 1}));
-    let session = stage.connect(40_001);
+    let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     let tag = channel
         .consume(consume("q", "greedy"))
@@ -374,8 +374,8 @@ async fn the_limit_of_a_user_is_named_when_it_keeps_consumers_waiting() {
 
 #[tokio::test]
 async fn a_queue_whose_dead_letters_cannot_go_says_why() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let arguments = json!({
         "x-queue-type": "quorum",
         "x-dead-letter-exchange": "nowhere",
@@ -414,10 +414,10 @@ async fn a_queue_whose_dead_letters_cannot_go_says_why() {
 
 #[tokio::test]
 async fn a_publisher_is_found_by_a_part_of_its_name() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({})).await;
-    let session = stage.connect(40_002);
+    let session = server.connect(40_002);
     let mut channel = session.open_channel(1).expect("a channel");
     let nothing = amqp::PropertiesBuilder::new().build();
     let publish = Publish {
@@ -448,11 +448,11 @@ async fn a_publisher_is_found_by_a_part_of_its_name() {
 
 #[tokio::test]
 async fn a_held_publisher_and_the_queue_that_holds_it_name_each_other() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let arguments = json!({"x-capacity-messages": 1, "x-flow-resume-messages": 0});
     declare(&admin, "full", arguments).await;
-    let session = stage.connect(40_003);
+    let session = server.connect(40_003);
     let mut channel = session.open_channel(1).expect("a channel");
     channel.confirm_select().expect("confirms");
     let nothing = amqp::PropertiesBuilder::new().build();
@@ -510,7 +510,7 @@ async fn a_held_publisher_and_the_queue_that_holds_it_name_each_other() {
     );
     let why = admin.get("/api/publishers/40003/why").await.json();
     assert_eq!(why["hold"]["levers"], json!(["confirms-withheld"]));
-    let metrics = stage.scraper().get("/metrics/per-object").await;
+    let metrics = server.scraper().get("/metrics/per-object").await;
     for sample in [
         "sluicemq_queue_overfull{vhost=\"/\",queue=\"full\"} 1",
         "sluicemq_queue_held_channels{vhost=\"/\",queue=\"full\"} 1",
@@ -525,8 +525,8 @@ async fn a_held_publisher_and_the_queue_that_holds_it_name_each_other() {
 
 #[tokio::test]
 async fn a_refused_publish_is_explained_by_its_queue_and_told_as_an_incident() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let body = json!({
         "durable": true,
         "arguments": {"x-max-length": 1, "x-overflow": "reject-publish"},

@@ -2,14 +2,14 @@
 
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 const BODY_BYTES: u64 = 5_000;
 
 #[tokio::test]
 async fn the_disk_report_tells_the_room_that_a_queue_takes() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for queue in ["full", "empty"] {
         let body = json!({"durable": true});
         let path = format!("/api/queues/%2F/{queue}");
@@ -45,16 +45,16 @@ async fn the_disk_report_tells_the_room_that_a_queue_takes() {
         .get("/api/queues/%2F/nosuch/disk")
         .await
         .expect_status(404);
-    let watcher = stage.add_user("watcher", "monitoring").await;
+    let watcher = server.add_user("watcher", "monitoring").await;
     watcher.get("/api/disk").await.expect_status(200);
-    let app = stage.add_user("app", "management").await;
+    let app = server.add_user("app", "management").await;
     app.get("/api/disk").await.expect_status(401);
 }
 
 #[tokio::test]
 async fn a_delayed_exchange_is_marked_in_the_disk_report() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let exchange = json!({
         "type": "x-delayed-message", "durable": true, "arguments": {"x-delayed-type": "direct"},
     });
@@ -73,8 +73,8 @@ async fn a_delayed_exchange_is_marked_in_the_disk_report() {
 
 #[tokio::test]
 async fn a_queue_has_a_worst_case_from_its_timeout_and_delivery_limit() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let arguments = json!({
         "x-queue-type": "quorum", "x-consumer-timeout": 600_000, "x-delivery-limit": 5,
     });

@@ -4,11 +4,16 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 /// Reads events until so many have come.
-async fn follow(stage: &Stage, query: &str, count: usize, cause: impl AsyncFnOnce()) -> Vec<Value> {
-    let mut stream = TcpStream::connect(stage.api).await.expect("a connection");
+async fn follow(
+    server: &TestServer,
+    query: &str,
+    count: usize,
+    cause: impl AsyncFnOnce(),
+) -> Vec<Value> {
+    let mut stream = TcpStream::connect(server.api).await.expect("a connection");
     // guest:guest
     let request = format!(
         "GET /api/events{query} HTTP/1.1\r\nhost: test\r\nauthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n\r\n"
@@ -37,9 +42,9 @@ async fn follow(stage: &Stage, query: &str, count: usize, cause: impl AsyncFnOnc
 
 #[tokio::test]
 async fn what_happens_is_told_as_it_happens() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    let events = follow(&stage, "", 2, async || {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let events = follow(&server, "", 2, async || {
         let body = json!({"durable": true});
         admin
             .put("/api/queues/%2F/q", body)
@@ -60,9 +65,9 @@ async fn what_happens_is_told_as_it_happens() {
 
 #[tokio::test]
 async fn a_prefix_chooses_events() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    let events = follow(&stage, "?type=user", 1, async || {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let events = follow(&server, "?type=user", 1, async || {
         admin
             .put("/api/queues/%2F/q", json!({"durable": true}))
             .await
@@ -76,15 +81,15 @@ async fn a_prefix_chooses_events() {
 
 #[tokio::test]
 async fn events_need_a_login() {
-    let stage = Stage::set().await;
-    stage.nobody().get("/api/events").await.expect_status(401);
+    let server = TestServer::start().await;
+    server.nobody().get("/api/events").await.expect_status(401);
 }
 
 #[tokio::test]
 async fn a_stream_ends_when_its_user_is_deleted() {
-    let stage = Stage::set().await;
-    let other = stage.add_user("other", "administrator").await;
-    let mut stream = TcpStream::connect(stage.api).await.expect("a connection");
+    let server = TestServer::start().await;
+    let other = server.add_user("other", "administrator").await;
+    let mut stream = TcpStream::connect(server.api).await.expect("a connection");
     let request = "GET /api/events HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\
                    authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n\r\n";
     stream

@@ -4,11 +4,11 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_that_a_browser_marks_as_cross_site_is_refused() {
-    let stage = Stage::set().await;
+    let server = TestServer::start().await;
     for (header, status) in [
         ("sec-fetch-site: cross-site", 403),
         ("sec-fetch-site: same-site", 403),
@@ -18,7 +18,7 @@ async fn a_change_that_a_browser_marks_as_cross_site_is_refused() {
         ("sec-fetch-site: same-origin", 204),
         ("origin: https://allowed.example", 204),
     ] {
-        let http = stage.admin().with_header(header);
+        let http = server.admin().with_header(header);
         http.put("/api/vhosts/v", json!({}))
             .await
             .expect_status(status);
@@ -28,12 +28,12 @@ async fn a_change_that_a_browser_marks_as_cross_site_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_configured_origin_gets_cors_headers() {
-    let stage = Stage::set().await;
+    let server = TestServer::start().await;
     for (origin, is_allowed) in [
         ("https://allowed.example", true),
         ("https://other.example", false),
     ] {
-        let http = stage.nobody().with_header(&format!("origin: {origin}"));
+        let http = server.nobody().with_header(&format!("origin: {origin}"));
         let answer = http.send("OPTIONS", "/api/vhosts/v", "").await;
         assert_eq!(
             answer.header("access-control-allow-origin"),
@@ -48,14 +48,14 @@ async fn only_a_configured_origin_gets_cors_headers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_route_names_its_body_limit() {
-    let stage = Stage::set().await;
+    let server = TestServer::start().await;
     for (method, path, limit) in [
         ("POST", "/api/login", 8 << 10),
         ("PUT", "/api/vhosts/v", 1 << 20),
     ] {
         let reason =
             format!("Exceeded HTTP request body size limit ({limit} bytes for this route)");
-        let answer = stage
+        let answer = server
             .admin()
             .send(method, path, &" ".repeat(limit + 1))
             .await;
@@ -66,8 +66,8 @@ async fn each_route_names_its_body_limit() {
 /// Closing a socket with unread bytes resets the connection, which would cut the response short.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_chunked_body_that_the_route_ignores_is_read_before_the_response() {
-    let stage = Stage::set().await;
-    let mut socket = TcpStream::connect(stage.api).await.unwrap();
+    let server = TestServer::start().await;
+    let mut socket = TcpStream::connect(server.api).await.unwrap();
     let head = "POST /api/backup HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\
                 transfer-encoding: chunked\r\nexpect: 100-continue\r\n\r\n";
     socket.write_all(head.as_bytes()).await.unwrap();
@@ -82,7 +82,7 @@ async fn a_chunked_body_that_the_route_ignores_is_read_before_the_response() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn policies_parameters_and_bulk_deletions_may_exceed_the_usual_limit() {
-    let stage = Stage::set().await;
+    let server = TestServer::start().await;
     let policy = json!({"pattern": "^q", "definition": {"max-length": 1}});
     for (method, path, body, status) in [
         ("PUT", "/api/policies/%2F/p", policy.clone(), 201),
@@ -96,14 +96,14 @@ async fn policies_parameters_and_bulk_deletions_may_exceed_the_usual_limit() {
         ),
     ] {
         let padded = format!("{body}{}", " ".repeat(1 << 20));
-        let answer = stage.admin().send(method, path, &padded).await;
+        let answer = server.admin().send(method, path, &padded).await;
         answer.expect_status(status);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_body_may_arrive_in_chunks() {
-    let stage = Stage::set().await;
+    let server = TestServer::start().await;
     for (name, bytes) in [("small", 10), ("large", 100_000)] {
         let value = "v".repeat(bytes);
         let body = json!({"value": value}).to_string();
@@ -114,8 +114,8 @@ async fn a_body_may_arrive_in_chunks() {
              {:x}\r\n{body}\r\n0\r\n\r\n",
             body.len()
         );
-        let answer = stage.nobody().say(&request).await;
+        let answer = server.nobody().say(&request).await;
         assert!(answer.starts_with("HTTP/1.1 201"), "{answer}");
-        assert_eq!(stage.admin().get(&path).await.json()["value"], value);
+        assert_eq!(server.admin().get(&path).await.json()["value"], value);
     }
 }

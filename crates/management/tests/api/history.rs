@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Http, NODE, Stage};
+use crate::support::{Http, NODE, TestServer};
 
 const HOUR: &str = "lengths_age=3600&lengths_incr=5&msg_rates_age=3600&msg_rates_incr=5\
                     &data_rates_age=3600&node_stats_age=3600&node_stats_incr=5";
@@ -57,14 +57,14 @@ async fn declare_and_publish(admin: &Http, messages: usize) {
 
 #[tokio::test]
 async fn every_object_has_a_history_which_ends_when_it_is_deleted() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let node = format!("nodes/{NODE}");
     wait_for(&admin, &node, |node| {
         samples(&node["fd_used_details"])[0] > 0
     })
     .await;
-    let _session = stage.connect(40_000);
+    let _session = server.connect(40_000);
     declare_and_publish(&admin, 3).await;
     let capacity = json!({"pattern": "^q$", "definition": {"capacity-messages": 2}});
     let set = admin.put("/api/policies/%2F/small", capacity).await;
@@ -99,7 +99,7 @@ async fn every_object_has_a_history_which_ends_when_it_is_deleted() {
     assert!(memory["memory"]["mgmt_db"].as_u64() > Some(0), "{memory}");
 
     // A user sees only the history of its own vhosts.
-    let outsider = stage.add_user("outsider", "management").await;
+    let outsider = server.add_user("outsider", "management").await;
     let moves = [
         ("PUT", "/api/vhosts/other", ""),
         ("PUT", "/api/queues/other/empty", r#"{"durable": true}"#),
@@ -135,8 +135,8 @@ async fn every_object_has_a_history_which_ends_when_it_is_deleted() {
 
 #[tokio::test]
 async fn invalid_and_oversized_ranges_are_refused() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let paths = [
         "overview",
         "nodes",

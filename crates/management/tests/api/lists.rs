@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Http, NODE, Stage};
+use crate::support::{Http, NODE, TestServer};
 
 async fn declare(client: &Http, names: &[&str]) {
     for name in names {
@@ -28,8 +28,8 @@ fn names(list: &Value) -> Vec<&str> {
 
 #[tokio::test]
 async fn a_scaler_finds_its_queues_by_expression_on_a_page() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, &["jobs.a", "jobs.b", "other"]).await;
     let path = "/api/queues/%2F?page=1&use_regex=true&pagination=false&name=%5Ejobs&page_size=100";
     let page = admin.get(path).await.expect_status(200).json();
@@ -45,8 +45,8 @@ async fn a_scaler_finds_its_queues_by_expression_on_a_page() {
 
 #[tokio::test]
 async fn lists_come_by_name_and_are_sorted_and_cut_as_asked() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, &["b", "c", "a"]).await;
     assert_eq!(
         names(&admin.get("/api/queues").await.json()),
@@ -69,8 +69,8 @@ async fn lists_come_by_name_and_are_sorted_and_cut_as_asked() {
 
 #[tokio::test]
 async fn the_overview_and_the_nodes_have_what_tools_decode() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let overview = admin.get("/api/overview").await.expect_status(200).json();
     assert_eq!(overview["rabbitmq_version"], "4.3.6");
     assert_eq!(overview["object_totals"]["exchanges"], 7);
@@ -115,8 +115,8 @@ async fn the_overview_and_the_nodes_have_what_tools_decode() {
 
 #[tokio::test]
 async fn health_checks_tell_what_is_missing() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for check in [
         "alarms",
         "local-alarms",
@@ -164,8 +164,8 @@ async fn health_checks_tell_what_is_missing() {
 
 #[tokio::test]
 async fn feature_flags_are_on_and_unknown_ones_are_not_enabled() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let flags = admin
         .get("/api/feature-flags")
         .await
@@ -185,8 +185,8 @@ async fn feature_flags_are_on_and_unknown_ones_are_not_enabled() {
 
 #[tokio::test]
 async fn alarms_fail_their_checks_and_limits_at_run_time_raise_and_end_them() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let path = format!("/api/nodes/{NODE}/alarm-limits");
     let limits = json!({"memory_share": 0.0, "disk_free_bytes": u64::MAX >> 1});
     admin.put(&path, limits).await.expect_status(204);
@@ -227,14 +227,14 @@ async fn alarms_fail_their_checks_and_limits_at_run_time_raise_and_end_them() {
     ] {
         admin.put(&path, wrong).await.expect_status(400);
     }
-    let app = stage.add_user("app", "monitoring").await;
+    let app = server.add_user("app", "monitoring").await;
     app.put(&path, json!({})).await.expect_status(401);
 }
 
 #[tokio::test]
 async fn certificates_that_nobody_serves_do_not_run_out_and_units_are_checked() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let check = |rest: &str| format!("/api/health/checks/certificate-expiration/{rest}");
     admin.get(&check("10/years")).await.expect_status(200);
     admin.get(&check("1/fortnights")).await.expect_status(400);

@@ -1,4 +1,4 @@
-//! The HTTP API over a running broker, asked through a socket: one story a test.
+//! The HTTP API over a running broker, asked through a socket: one scenario per test.
 
 mod access;
 mod balance;

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Http, Stage};
+use crate::support::{Http, TestServer};
 
 async fn publish(client: &Http, key: &str, payload: &str) -> bool {
     let body = json!({
@@ -37,8 +37,8 @@ fn payloads(messages: &[Value]) -> Vec<&str> {
 
 #[tokio::test]
 async fn what_is_published_is_got_in_order_and_stays_when_it_is_put_back() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/queues/%2F/q", json!({"durable": true}))
         .await
@@ -63,8 +63,8 @@ async fn what_is_published_is_got_in_order_and_stays_when_it_is_put_back() {
 
 #[tokio::test]
 async fn octets_that_are_no_text_travel_as_base64() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/queues/%2F/q", json!({"durable": true}))
         .await
@@ -89,8 +89,8 @@ async fn octets_that_are_no_text_travel_as_base64() {
 
 #[tokio::test]
 async fn what_is_missing_from_a_publish_or_a_get_is_told() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let refused = admin
         .post("/api/exchanges/%2F/none/publish", json!({}))
         .await;
@@ -121,8 +121,8 @@ async fn what_is_missing_from_a_publish_or_a_get_is_told() {
 
 #[tokio::test]
 async fn a_queue_is_purged_and_deleted_only_if_it_is_empty_when_that_is_asked() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/queues/%2F/q", json!({"durable": true}))
         .await
@@ -149,8 +149,8 @@ async fn a_queue_is_purged_and_deleted_only_if_it_is_empty_when_that_is_asked() 
 
 #[tokio::test]
 async fn a_peek_touches_nothing() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/queues/%2F/q", json!({"durable": true}))
         .await
@@ -179,8 +179,8 @@ async fn a_peek_touches_nothing() {
 
 #[tokio::test]
 async fn counters_of_a_queue_show_with_the_first_event() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/queues/%2F/q", json!({"durable": true}))
         .await
@@ -206,8 +206,8 @@ async fn counters_of_a_queue_show_with_the_first_event() {
 
 #[tokio::test]
 async fn an_aliveness_test_leaves_nothing_behind() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for _ in 0..2 {
         let alive = admin
             .get("/api/aliveness-test/%2F")

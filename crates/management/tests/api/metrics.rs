@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 /// Checks the text: one head a family, samples below it, none twice.
 fn check(text: &str) -> Vec<&str> {
@@ -64,8 +64,8 @@ fn lint(family: &str, kind: &str) {
 
 #[tokio::test]
 async fn every_endpoint_is_well_formed_with_odd_names_around() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for name in ["plain", "with%20%22quotes%22", "back%5Cslash"] {
         let path = format!("/api/queues/%2F/{name}");
         admin
@@ -73,8 +73,8 @@ async fn every_endpoint_is_well_formed_with_odd_names_around() {
             .await
             .expect_status(201);
     }
-    let _session = stage.connect(40_001);
-    let scraper = stage.scraper();
+    let _session = server.connect(40_001);
+    let scraper = server.scraper();
     for path in [
         "/metrics",
         "/metrics/per-object",
@@ -107,8 +107,8 @@ async fn every_endpoint_is_well_formed_with_odd_names_around() {
 
 #[tokio::test]
 async fn counters_add_up_over_queues_that_are_gone() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/queues/%2F/q", json!({"durable": true}))
         .await
@@ -126,7 +126,7 @@ async fn counters_add_up_over_queues_that_are_gone() {
         .await
         .expect_status(200);
     admin.delete("/api/queues/%2F/q").await.expect_status(204);
-    let text = stage
+    let text = server
         .scraper()
         .get("/metrics")
         .await
@@ -146,8 +146,8 @@ async fn counters_add_up_over_queues_that_are_gone() {
 
 #[tokio::test]
 async fn families_are_narrowed_by_vhost_and_queue() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/vhosts/v", json!({}))
         .await
@@ -159,7 +159,7 @@ async fn families_are_narrowed_by_vhost_and_queue() {
             .expect_status(201);
     }
     let path = "/metrics/detailed?family=queue_consumer_count&vhost=v&queue=%5Ea";
-    let text = stage.scraper().get(path).await.expect_status(200).text;
+    let text = server.scraper().get(path).await.expect_status(200).text;
     let queues: Vec<_> = check(&text)
         .into_iter()
         .filter(|line| line.contains("queue_consumers"))
@@ -172,8 +172,8 @@ async fn families_are_narrowed_by_vhost_and_queue() {
 
 #[tokio::test]
 async fn probes_need_no_login() {
-    let stage = Stage::set().await;
-    for listener in [stage.scraper(), stage.nobody()] {
+    let server = TestServer::start().await;
+    for listener in [server.scraper(), server.nobody()] {
         listener.get("/healthz/live").await.expect_status(200);
         listener.get("/healthz/ready").await.expect_status(200);
     }
@@ -181,8 +181,8 @@ async fn probes_need_no_login() {
 
 #[tokio::test]
 async fn memory_disk_and_syncs_are_shown_beside_the_logs_of_quorum_queues() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let quorum = json!({"durable": true, "arguments": {"x-queue-type": "quorum"}});
     admin
         .put("/api/queues/%2F/q", quorum)
@@ -196,7 +196,7 @@ async fn memory_disk_and_syncs_are_shown_beside_the_logs_of_quorum_queues() {
         .post("/api/exchanges/%2F/amq.default/publish", publish)
         .await
         .expect_status(200);
-    let scraper = stage.scraper();
+    let scraper = server.scraper();
     let number = |text: &str, identity: &str| {
         let found = text.lines().find_map(|line| line.strip_prefix(identity));
         let number = found.unwrap_or_else(|| panic!("{identity} is missing"));
@@ -230,8 +230,8 @@ async fn memory_disk_and_syncs_are_shown_beside_the_logs_of_quorum_queues() {
 
 #[tokio::test]
 async fn each_exchange_tells_what_no_queue_took_and_each_queue_how_old_its_first_message_is() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let queue = json!({"durable": true});
     admin.put("/api/queues/%2F/old", queue).await;
     for (exchange, key) in [("amq.fanout", "nobody"), ("amq.default", "old")] {
@@ -240,7 +240,7 @@ async fn each_exchange_tells_what_no_queue_took_and_each_queue_how_old_its_first
         let path = format!("/api/exchanges/%2F/{exchange}/publish");
         admin.post(&path, message).await.expect_status(200);
     }
-    let text = stage.scraper().get("/metrics/per-object").await.text;
+    let text = server.scraper().get("/metrics/per-object").await.text;
     let samples = check(&text);
     for wanted in [
         r#"rabbitmq_exchange_messages_unroutable_returned_total{vhost="/",exchange="amq.fanout"} 1"#,

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 #[tokio::test]
 async fn an_import_plan_lists_a_changed_password_without_showing_it() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let definitions = |password: &str| {
         let uri = format!("amqp://link:{password}@upstream.invalid");
         json!({

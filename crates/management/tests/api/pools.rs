@@ -4,12 +4,12 @@ use broker::{Channel, Consume, Session};
 use broker_core::{ConsumerTag, QueueName};
 use serde_json::{Value, json};
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 /// Returns a broker whose queue `q` has this many messages.
-async fn with_messages(count: usize) -> Stage {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+async fn with_messages(count: usize) -> TestServer {
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let declared = admin.put("/api/queues/%2F/q", json!({"durable": true}));
     declared.await.expect_status(201);
     for _ in 0..count {
@@ -19,7 +19,7 @@ async fn with_messages(count: usize) -> Stage {
         let published = admin.post("/api/exchanges/%2F/amq.default/publish", message);
         published.await.expect_status(200);
     }
-    stage
+    server
 }
 
 /// Opens a channel with a consumer of `q` whose prefetch is 1.
@@ -39,8 +39,8 @@ async fn consume(session: &Session, number: u16) -> Channel {
 }
 
 /// Returns the kind, queue, client and consumer of each incident.
-async fn incidents(stage: &Stage) -> Value {
-    let listed = stage.admin().get("/api/incidents").await.json();
+async fn incidents(server: &TestServer) -> Value {
+    let listed = server.admin().get("/api/incidents").await.json();
     let rows = listed.as_array().expect("a list").iter();
     rows.map(|row| {
         json!([
@@ -53,8 +53,8 @@ async fn incidents(stage: &Stage) -> Value {
     .collect()
 }
 
-async fn metric(stage: &Stage, path: &str, series: &str) -> f64 {
-    let text = stage.scraper().get(path).await.text;
+async fn metric(server: &TestServer, path: &str, series: &str) -> f64 {
+    let text = server.scraper().get(path).await.text;
     let mut samples = text.lines().filter_map(|line| line.rsplit_once(' '));
     let (_, value) = samples.find(|(name, _)| *name == series).expect(series);
     value.parse().expect("a number")
@@ -62,11 +62,11 @@ async fn metric(stage: &Stage, path: &str, series: &str) -> f64 {
 
 #[tokio::test]
 async fn a_consumer_shows_its_load_and_its_queue_the_time_at_prefetch() {
-    let stage = with_messages(2).await;
-    let (admin, session) = (stage.admin(), stage.connect(40_001));
+    let server = with_messages(2).await;
+    let (admin, session) = (server.admin(), server.connect(40_001));
     let mut channel = consume(&session, 1).await;
     let consumer = admin.get("/api/consumers").await.json()[0].take();
-    assert_eq!(consumer["client_name"], "story");
+    assert_eq!(consumer["client_name"], "test-app");
     assert_eq!(consumer["messages_unacknowledged"], 1);
     assert!(consumer["oldest_unacked_ms"].is_u64(), "{consumer}");
     assert!(consumer["ack_latency_ms"].is_null(), "{consumer}");
@@ -77,7 +77,7 @@ async fn a_consumer_shows_its_load_and_its_queue_the_time_at_prefetch() {
             break;
         }
     }
-    let limited = metric(&stage, "/metrics", "sluicemq_queue_at_prefetch").await;
+    let limited = metric(&server, "/metrics", "sluicemq_queue_at_prefetch").await;
     assert_eq!(limited, 1.0);
 
     // The consumer is at its prefetch again, but no message is ready.
@@ -90,25 +90,25 @@ async fn a_consumer_shows_its_load_and_its_queue_the_time_at_prefetch() {
     let why = admin.get("/api/queues/%2F/q/why").await.json();
     assert_eq!(why["figures"]["at_prefetch_ms"], queue["at_prefetch_ms"]);
     assert_eq!(why["consumers"][0]["ack_latency_ms"], *latency);
-    assert_eq!(why["consumers"][0]["client_name"], "story");
+    assert_eq!(why["consumers"][0]["client_name"], "test-app");
 
     let seconds = queue["at_prefetch_ms"].as_f64().expect("a time") / 1000.0;
     let name = "sluicemq_queue_at_prefetch_seconds_total";
     let series = format!(r#"{name}{{vhost="/",queue="q"}}"#);
     assert_eq!(
-        metric(&stage, "/metrics/per-object", &series).await,
+        metric(&server, "/metrics/per-object", &series).await,
         seconds
     );
     admin.delete("/api/queues/%2F/q").await.expect_status(204);
-    assert_eq!(metric(&stage, "/metrics", name).await, seconds);
+    assert_eq!(metric(&server, "/metrics", name).await, seconds);
 }
 
 #[tokio::test]
 async fn a_client_that_polls_in_a_loop_is_reported_once_unless_the_queue_is_paused() {
-    let stage = with_messages(0).await;
-    let (admin, session) = (stage.admin(), stage.connect(40_001));
+    let server = with_messages(0).await;
+    let (admin, session) = (server.admin(), server.connect(40_001));
     let mut channel = session.open_channel(1).expect("a channel");
-    let reported = json!([["empty-polling", "q", "story", null]]);
+    let reported = json!([["empty-polling", "q", "test-app", null]]);
     for (path, wanted) in [
         ("/api/queues/%2F/q/pause", json!([])),
         ("/api/queues/%2F/q/resume", reported),
@@ -118,24 +118,24 @@ async fn a_client_that_polls_in_a_loop_is_reported_once_unless_the_queue_is_paus
             let got = channel.get(QueueName::new("q"), false).await;
             assert!(got.expect("a queue").is_none());
         }
-        assert_eq!(incidents(&stage).await, wanted, "{path}");
+        assert_eq!(incidents(&server).await, wanted, "{path}");
     }
 }
 
 #[tokio::test]
 async fn a_client_that_connects_for_each_job_is_reported_once() {
-    let stage = Stage::set().await;
+    let server = TestServer::start().await;
     for port in 40_001..40_100 {
-        stage.connect(port).close().await;
+        server.connect(port).close().await;
     }
-    let wanted = json!([["connection-churn", "", "story", null]]);
-    assert_eq!(incidents(&stage).await, wanted);
+    let wanted = json!([["connection-churn", "", "test-app", null]]);
+    assert_eq!(incidents(&server).await, wanted);
 }
 
 #[tokio::test]
 async fn a_consumer_that_keeps_closing_with_unacked_messages_is_reported_but_a_stop_is_not() {
-    let stage = with_messages(3).await;
-    let session = stage.connect(40_001);
+    let server = with_messages(3).await;
+    let session = server.connect(40_001);
     let mut pool = Vec::new();
     for number in 1..=3 {
         pool.push(consume(&session, number).await);
@@ -144,30 +144,30 @@ async fn a_consumer_that_keeps_closing_with_unacked_messages_is_reported_but_a_s
         channel.close().await;
     }
     consume(&session, 1).await.close().await;
-    assert_eq!(incidents(&stage).await, json!([]));
+    assert_eq!(incidents(&server).await, json!([]));
     for _ in 0..2 {
         consume(&session, 1).await.close().await;
     }
-    let wanted = json!([["closed-with-unacked", "q", "story", "worker"]]);
-    assert_eq!(incidents(&stage).await, wanted);
+    let wanted = json!([["closed-with-unacked", "q", "test-app", "worker"]]);
+    assert_eq!(incidents(&server).await, wanted);
 }
 
 #[tokio::test]
 async fn closes_by_the_broker_and_channels_with_consumers_are_not_held_against_a_client() {
-    let stage = with_messages(1).await;
+    let server = with_messages(1).await;
     for port in 40_001..40_030 {
-        let session = stage.connect(port);
+        let session = server.connect(port);
         let channel = consume(&session, 1).await;
-        stage
+        server
             .broker
             .close_connections(broker_core::Refusal::Shutdown);
         channel.close().await;
         session.close().await;
     }
-    let session = stage.connect(40_100);
+    let session = server.connect(40_100);
     let mut channels = Vec::new();
     for number in 1..=1_001 {
         channels.push(consume(&session, number).await);
     }
-    assert_eq!(incidents(&stage).await, json!([]));
+    assert_eq!(incidents(&server).await, json!([]));
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Http, Stage};
+use crate::support::{Http, TestServer};
 
 async fn declare(admin: &Http, queue: &str) {
     let path = format!("/api/queues/%2F/{queue}");
@@ -17,8 +17,8 @@ fn policy(pattern: &str, priority: i64, max_length: i64) -> Value {
 
 #[tokio::test]
 async fn an_import_plan_changes_nothing_and_predicts_the_report() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "old").await;
     let set = admin.put("/api/policies/%2F/p", policy("^q", 0, 5)).await;
     set.expect_status(201);
@@ -62,15 +62,15 @@ async fn an_import_plan_changes_nothing_and_predicts_the_report() {
     }
     let broken = admin.send("POST", "/api/import-plan", "{").await;
     broken.expect_status(400);
-    let policymaker = stage.add_user("maker", "policymaker").await;
+    let policymaker = server.add_user("maker", "policymaker").await;
     let refused = policymaker.post("/api/import-plan", definitions).await;
     refused.expect_status(401);
 }
 
 #[tokio::test]
 async fn a_policy_plan_names_the_queues_that_change_and_those_that_keep_another_policy() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for queue in ["orders.b", "orders.a", "orders.vip", "audit"] {
         declare(&admin, queue).await;
     }
@@ -78,7 +78,7 @@ async fn a_policy_plan_names_the_queues_that_change_and_those_that_keep_another_
         .put("/api/policies/%2F/vip", policy("vip", 9, 1))
         .await;
     set.expect_status(201);
-    let maker = stage.add_user("maker", "policymaker").await;
+    let maker = server.add_user("maker", "policymaker").await;
     let path = "/api/policies/%2F/orders/plan?limit=1";
     let plan = maker.post(path, policy("^orders", 0, 7)).await;
     let expected = json!({
@@ -102,7 +102,7 @@ async fn a_policy_plan_names_the_queues_that_change_and_those_that_keep_another_
     let plan = maker.send("POST", path, "").await.json();
     let lifted = json!([{"field": "max-length", "from": 1, "to": null}]);
     assert_eq!(plan["queues"][0]["values"], lifted);
-    let watcher = stage.add_user("watcher", "monitoring").await;
+    let watcher = server.add_user("watcher", "monitoring").await;
     let refusals = [
         (&maker, "policies/%2F/p/plan", policy("(", 0, 1), 400),
         (&maker, "policies/%2F/p/plan", policy("q", 0, -1), 400),
@@ -123,8 +123,8 @@ async fn a_policy_plan_names_the_queues_that_change_and_those_that_keep_another_
 
 #[tokio::test]
 async fn hints_describe_values_that_the_broker_accepts() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let hints = admin.get("/api/setting-hints").await.json();
     let hint = |list: &str, name: &str| {
         let mut hints = hints[list].as_array().expect("a list").iter();

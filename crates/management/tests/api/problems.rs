@@ -6,7 +6,7 @@ use broker::{Channel, Consume, Publish};
 use broker_core::{ConsumerTag, QueueName};
 use serde_json::{Value, json};
 
-use crate::support::{Http, NODE, Stage};
+use crate::support::{Http, NODE, TestServer};
 
 pub(crate) async fn declare(admin: &Http, queue: &str, arguments: Value) {
     let body = json!({"durable": true, "arguments": arguments});
@@ -50,11 +50,11 @@ pub(crate) async fn expect_problems(http: &Http, query: &str, wanted: Value) -> 
 
 #[tokio::test]
 async fn a_queue_that_blocks_a_publisher_is_listed_until_it_has_capacity() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let arguments = json!({"x-capacity-messages": 2, "x-flow-resume-messages": 1});
     declare(&admin, "a%20b", arguments).await;
-    let session = stage.connect(40_001);
+    let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     channel.confirm_select().expect("confirms");
     publish(&mut channel, "a b", 4);
@@ -74,7 +74,7 @@ async fn a_queue_that_blocks_a_publisher_is_listed_until_it_has_capacity() {
     let queues = admin.get("/api/queues").await.json();
     assert_eq!(queues[0]["problems"], json!(["publishers-blocked"]));
     assert_eq!(queues[0]["state"], "running");
-    let metrics = stage.scraper().get("/metrics/per-object").await.text;
+    let metrics = server.scraper().get("/metrics/per-object").await.text;
     for sample in [
         r#"sluicemq_problems{kind="publishers-blocked",severity="critical"} 1"#,
         r#"sluicemq_problems{kind="consumer-stuck",severity="critical"} 0"#,
@@ -94,8 +94,8 @@ async fn a_queue_that_blocks_a_publisher_is_listed_until_it_has_capacity() {
 
 #[tokio::test]
 async fn problems_are_ordered_limited_and_filtered_by_what_the_user_may_see() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     // After this first check, messages count as growth.
     expect_problems(&admin, "", json!([])).await;
     let arguments = json!({
@@ -114,7 +114,7 @@ async fn problems_are_ordered_limited_and_filtered_by_what_the_user_may_see() {
     let reject = json!({"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"});
     let rejected = admin.post("/api/queues/%2F/work/get", reject).await;
     rejected.expect_status(200);
-    let session = stage.connect(40_001);
+    let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     publish(&mut channel, "backlog", 1_000);
     let held = json!(["critical", "dead-letters-held", "work"]);
@@ -125,7 +125,7 @@ async fn problems_are_ordered_limited_and_filtered_by_what_the_user_may_see() {
     channel.close().await;
     session.close().await;
 
-    stage.broker.simulate_alarms(None, Some(true));
+    server.broker.simulate_alarms(None, Some(true));
     let alarm = json!(["critical", "disk-alarm", NODE]);
     let first = expect_problems(&admin, "?limit=1", json!([alarm])).await;
     assert_eq!(first["total"], 3);
@@ -136,7 +136,7 @@ async fn problems_are_ordered_limited_and_filtered_by_what_the_user_may_see() {
         refused.expect_refusal(400, "bad_request", "limit must be a number from 0 to 500");
     }
 
-    let user = stage.add_user("ann", "management").await;
+    let user = server.add_user("ann", "management").await;
     expect_problems(&user, "", json!([alarm, held, growing])).await;
     let revoked = admin.delete("/api/permissions/%2F/ann").await;
     revoked.expect_status(204);
@@ -144,19 +144,23 @@ async fn problems_are_ordered_limited_and_filtered_by_what_the_user_may_see() {
     assert_eq!(own["total"], 1);
     assert_eq!(own["items"][0]["cause"], "disk alarm");
     user.get("/api/problems?vhost=%2F").await.expect_status(404);
-    stage.nobody().get("/api/problems").await.expect_status(401);
+    server
+        .nobody()
+        .get("/api/problems")
+        .await
+        .expect_status(401);
 }
 
 #[tokio::test]
 async fn disk_limits_are_listed_with_the_queue_that_they_block() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({"x-queue-type": "quorum"})).await;
-    stage.broker.set_disk_limits(Some(1), None);
+    server.broker.set_disk_limits(Some(1), None);
     let max_disk = "/api/vhost-limits/%2F/max-disk";
     let limited = admin.put(max_disk, json!({"value": 1})).await;
     limited.expect_status(204);
-    let session = stage.connect(40_001);
+    let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     publish(&mut channel, "q", 1);
     let store = json!(["critical", "store-limit", NODE]);
@@ -169,7 +173,7 @@ async fn disk_limits_are_listed_with_the_queue_that_they_block() {
     assert!(cause(0).ends_with(" of 1 B"), "{list}");
     assert!(cause(2).contains("reached storage.store_limit"), "{list}");
 
-    let user = stage.add_user("ann", "management").await;
+    let user = server.add_user("ann", "management").await;
     expect_problems(&user, "", json!([store, vhost, blocked])).await;
     let revoked = admin.delete("/api/permissions/%2F/ann").await;
     revoked.expect_status(204);
@@ -177,7 +181,7 @@ async fn disk_limits_are_listed_with_the_queue_that_they_block() {
     let without_figures = "its persistent messages have reached the limit";
     assert_eq!(own["items"][0]["cause"], without_figures);
 
-    stage.broker.set_disk_limits(None, None);
+    server.broker.set_disk_limits(None, None);
     admin.delete(max_disk).await.expect_status(204);
     expect_problems(&admin, "", json!([])).await;
     channel.close().await;
@@ -185,9 +189,9 @@ async fn disk_limits_are_listed_with_the_queue_that_they_block() {
 }
 
 /// Waits until the only client's channel holds a delivery.
-async fn expect_delivery(stage: &Stage) {
+async fn expect_delivery(server: &TestServer) {
     let deadline = Instant::now() + Duration::from_secs(30);
-    while stage.broker.connections()[0].channels()[0].unacked() == 0 {
+    while server.broker.connections()[0].channels()[0].unacked() == 0 {
         assert!(Instant::now() < deadline, "nothing is delivered");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -195,15 +199,15 @@ async fn expect_delivery(stage: &Stage) {
 
 #[tokio::test]
 async fn a_poison_loop_is_listed_until_its_message_is_gone() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({"x-poison-loop-returns": 1})).await;
     let message = json!({
         "properties": {}, "routing_key": "q", "payload": "x", "payload_encoding": "string",
     });
     let published = admin.post("/api/exchanges/%2F/amq.default/publish", message);
     published.await.expect_status(200);
-    let session = stage.connect(40_001);
+    let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     let consume = Consume {
         queue: QueueName::new("q"),
@@ -215,7 +219,7 @@ async fn a_poison_loop_is_listed_until_its_message_is_gone() {
     let tag = channel.consume(consume).await.expect("a consumer");
     channel.start_consumer(&tag);
     for delivery in 1..=2 {
-        expect_delivery(&stage).await;
+        expect_delivery(&server).await;
         channel.reject(delivery, true).expect("a delivery");
         channel.end_turn();
     }
@@ -225,7 +229,7 @@ async fn a_poison_loop_is_listed_until_its_message_is_gone() {
     assert!(cause.starts_with("consumer 'worker' of client 'story'"));
     let why = admin.get("/api/queues/%2F/q/why").await.json();
     assert_eq!(why["verdict"], "poison_loop");
-    expect_delivery(&stage).await;
+    expect_delivery(&server).await;
     channel.ack(3, false).expect("a delivery");
     channel.end_turn();
     expect_problems(&admin, "", json!([])).await;

@@ -3,19 +3,19 @@
 use serde_json::json;
 
 use crate::problems::declare;
-use crate::support::Stage;
+use crate::support::TestServer;
 
 #[tokio::test]
 async fn a_user_is_told_which_checks_need_another_tag() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     declare(&admin, "q", json!({"x-message-ttl": 1_000})).await;
     let all = admin.get("/api/diagnosis").await.expect_status(200).text;
     assert!(all.contains("only one node"), "{all}");
     assert!(all.contains("the length of queue 'q'"), "{all}");
     assert!(!all.contains("SKIP"), "{all}");
 
-    let user = stage.add_user("ann", "management").await;
+    let user = server.add_user("ann", "management").await;
     let own = user.get("/api/diagnosis").await.expect_status(200).text;
     assert!(own.contains("could not check the nodes"), "{own}");
     assert!(own.contains("the user is not an administrator"), "{own}");

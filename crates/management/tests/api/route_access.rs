@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
 
-use crate::support::{NODE, Stage};
+use crate::support::{NODE, TestServer};
 use crate::test_broker;
 
 /// The names of the two vhosts. Each is also the name of every object in its vhost.
@@ -98,8 +98,8 @@ fn paths_of(route: &str, vhost: &str) -> Vec<String> {
 }
 
 /// Returns the calls of all operations: first those that read, and last those that delete.
-async fn calls(stage: &Stage) -> Vec<Call> {
-    let document = stage.nobody().get("/api/openapi.json").await.json();
+async fn calls(server: &TestServer) -> Vec<Call> {
+    let document = server.nobody().get("/api/openapi.json").await.json();
     let mut calls: Vec<Call> = Vec::new();
     for (route, operations) in document["paths"].as_object().expect("paths") {
         for (method, operation) in operations.as_object().expect("operations") {
@@ -126,9 +126,9 @@ async fn calls(stage: &Stage) -> Vec<Call> {
 }
 
 /// Returns a broker with the two vhosts, and with [`USER`], who has permissions only in [`OWN`].
-async fn stage_with(tags: &str) -> Stage {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+async fn server_with(tags: &str) -> TestServer {
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for (vhost, text) in [(OWN, "plain"), (FOREIGN, SECRET)] {
         let policy = json!({"pattern": text, "definition": {"max-length": 9}});
         let definitions = json!({
@@ -164,20 +164,20 @@ async fn stage_with(tags: &str) -> Stage {
     });
     let imported = admin.post("/api/definitions", definitions).await;
     imported.expect_status(204);
-    stage
+    server
 }
 
-fn connect(stage: &Stage, user: &str, vhost: &str) -> broker::Session {
+fn connect(server: &TestServer, user: &str, vhost: &str) -> broker::Session {
     let options = SessionOptions {
         user: UserName::new(user),
         vhost: VhostName::new(vhost),
         ..test_broker::session_options(40_000)
     };
-    stage.broker.open_session(options).expect("a session")
+    server.broker.open_session(options).expect("a session")
 }
 
 /// Returns what only an administrator may change.
-async fn protected_state(stage: &Stage) -> Vec<String> {
+async fn protected_state(server: &TestServer) -> Vec<String> {
     let mut state = Vec::new();
     let foreign = format!("definitions/{FOREIGN}");
     for path in [
@@ -191,19 +191,19 @@ async fn protected_state(stage: &Stage) -> Vec<String> {
         "users",
         "vhost-limits",
     ] {
-        let answer = stage.admin().get(&format!("/api/{path}")).await;
+        let answer = server.admin().get(&format!("/api/{path}")).await;
         state.push(answer.expect_status(200).text);
     }
     state
 }
 
 /// Sends a request as [`USER`]. Returns the status and the unread rest of the answer.
-async fn open(stage: &Stage, method: &str, path: &str) -> (u16, Lines<BufReader<TcpStream>>) {
+async fn open(server: &TestServer, method: &str, path: &str) -> (u16, Lines<BufReader<TcpStream>>) {
     let credentials = BASE64_STANDARD.encode(format!("{USER}:pw"));
     let request = format!(
         "{method} {path} HTTP/1.1\r\nhost: test\r\nauthorization: Basic {credentials}\r\n\r\n"
     );
-    let mut stream = TcpStream::connect(stage.api).await.expect("a connection");
+    let mut stream = TcpStream::connect(server.api).await.expect("a connection");
     let sent = stream.write_all(request.as_bytes()).await;
     sent.expect("a sent request");
     let mut lines = BufReader::new(stream).lines();
@@ -213,10 +213,13 @@ async fn open(stage: &Stage, method: &str, path: &str) -> (u16, Lines<BufReader<
 }
 
 /// Returns the status and the text of the answer to [`USER`].
-async fn send(stage: &Stage, call: &Call) -> (u16, String) {
+async fn send(server: &TestServer, call: &Call) -> (u16, String) {
     // One never ends, and the other is not text.
     if call.route == "/api/events" || call.route == "/api/backup" {
-        return (open(stage, &call.method, &call.path).await.0, String::new());
+        return (
+            open(server, &call.method, &call.path).await.0,
+            String::new(),
+        );
     }
     let policy = json!({"pattern": "changed", "definition": {"max-length": 1}});
     let value = if call.path.contains("/parameters/vhost-limits/") {
@@ -232,7 +235,7 @@ async fn send(stage: &Stage, call: &Call) -> (u16, String) {
         "password": "changed", "tags": "", "configure": "", "write": "", "read": "",
         "durable": true, "count": 1, "ackmode": "ack_requeue_true", "encoding": "auto",
     });
-    let client = stage.user(USER, "pw");
+    let client = server.user(USER, "pw");
     let answer = client
         .send(&call.method, &call.path, &body.to_string())
         .await;
@@ -249,12 +252,12 @@ fn has_tag(tags: &str, required: &str) -> bool {
 
 /// Calls every route as a user with these tags, who is not an administrator.
 async fn check_all_routes(tags: &str) {
-    let stage = stage_with(tags).await;
-    let _foreign_client = connect(&stage, "guest", FOREIGN);
-    let before = protected_state(&stage).await;
+    let server = server_with(tags).await;
+    let _foreign_client = connect(&server, "guest", FOREIGN);
+    let before = protected_state(&server).await;
     let is_monitor = tags.contains("monitoring");
-    for call in calls(&stage).await {
-        let (status, text) = send(&stage, &call).await;
+    for call in calls(&server).await {
+        let (status, text) = send(&server, &call).await;
         let seen = format!("{call:?}: {status} {text}");
         assert!(!text.contains(SECRET), "{seen}");
         assert!(is_monitor || !text.contains(FOREIGN), "{seen}");
@@ -267,22 +270,22 @@ async fn check_all_routes(tags: &str) {
             assert!(status != 401 && status != 500, "{seen}");
         }
     }
-    assert_eq!(protected_state(&stage).await, before);
+    assert_eq!(protected_state(&server).await, before);
 }
 
 #[tokio::test]
 async fn only_the_known_routes_answer_without_a_login() {
-    let stage = stage_with("").await;
+    let server = server_with("").await;
     let mut answered = BTreeSet::new();
-    for call in calls(&stage).await {
-        let answer = stage.nobody().send(&call.method, &call.path, "").await;
+    for call in calls(&server).await {
+        let answer = server.nobody().send(&call.method, &call.path, "").await;
         assert!(!answer.text.contains(FOREIGN), "{call:?}: {answer:?}");
         if answer.status != 401 {
             answered.insert(call.route);
         }
     }
     assert_eq!(answered, BTreeSet::from(WITHOUT_LOGIN.map(str::to_owned)));
-    let head = stage.nobody().send("HEAD", "/api/users", "").await;
+    let head = server.nobody().send("HEAD", "/api/users", "").await;
     head.expect_status(401);
 }
 
@@ -313,9 +316,9 @@ async fn monitoring_and_policymaker_together_allow_no_more_than_each() {
 
 #[tokio::test]
 async fn an_administrator_lacks_only_the_permissions_that_amqp_requires() {
-    let stage = stage_with("administrator").await;
-    for call in calls(&stage).await {
-        let (status, text) = send(&stage, &call).await;
+    let server = server_with("administrator").await;
+    for call in calls(&server).await {
+        let (status, text) = send(&server, &call).await;
         let lacks_permission = call.is_foreign && text.contains("Access refused.");
         assert!(status != 401 || lacks_permission, "{call:?}: {text}");
     }
@@ -323,25 +326,25 @@ async fn an_administrator_lacks_only_the_permissions_that_amqp_requires() {
 
 #[tokio::test]
 async fn an_encoded_name_needs_the_same_tag_as_the_plain_one() {
-    let stage = stage_with("policymaker").await;
+    let server = server_with("policymaker").await;
     for path in [
         "/api/parameters/vhost%2Dlimits/own/limits",
         "/api/global-parameters/cluster%5Fname",
     ] {
-        let answer = stage.user(USER, "pw").delete(path).await;
+        let answer = server.user(USER, "pw").delete(path).await;
         answer.expect_refusal(401, "not_authorised", "Not administrator user");
     }
 }
 
 #[tokio::test]
 async fn events_leave_out_foreign_vhosts_and_the_connections_of_other_users() {
-    let stage = stage_with("management").await;
-    let (status, mut lines) = open(&stage, "GET", "/api/events").await;
+    let server = server_with("management").await;
+    let (status, mut lines) = open(&server, "GET", "/api/events").await;
     assert_eq!(status, 200);
     let path = format!("/api/queues/{FOREIGN}/new");
-    let declared = stage.admin().put(&path, json!({"durable": true})).await;
+    let declared = server.admin().put(&path, json!({"durable": true})).await;
     declared.expect_status(201);
-    let _clients = [connect(&stage, "guest", OWN), connect(&stage, USER, OWN)];
+    let _clients = [connect(&server, "guest", OWN), connect(&server, USER, OWN)];
     let first: Value = loop {
         let line = lines.next_line().await.expect("a line").expect("no end");
         if let Some(data) = line.strip_prefix("data: ") {
@@ -354,8 +357,8 @@ async fn events_leave_out_foreign_vhosts_and_the_connections_of_other_users() {
 
 #[tokio::test]
 async fn an_export_can_be_imported_after_the_author_of_a_link_was_deleted() {
-    let stage = stage_with("policymaker").await;
-    let admin = stage.admin();
+    let server = server_with("policymaker").await;
+    let admin = server.admin();
     let shovel = json!({"value": {
         "src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
     }});
@@ -364,7 +367,7 @@ async fn an_export_can_be_imported_after_the_author_of_a_link_was_deleted() {
     let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
     let granted = admin.put("/api/permissions/%2F/tenant", all).await;
     granted.expect_status(201);
-    let defined = stage.user(USER, "pw").put(path, shovel).await;
+    let defined = server.user(USER, "pw").put(path, shovel).await;
     defined.expect_status(201);
     admin.delete("/api/users/tenant").await.expect_status(204);
     let exported = admin.get("/api/definitions").await.json();

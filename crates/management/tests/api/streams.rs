@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::{Http, Stage};
+use crate::support::{Http, TestServer};
 
 const STREAM: &str = "/api/queues/%2F/s";
 
@@ -30,8 +30,8 @@ async fn peek(admin: &Http, query: &str) -> Vec<Value> {
 
 #[tokio::test]
 async fn a_stream_is_browsed_from_an_offset_or_a_time() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     fill(&admin).await;
     for (query, offsets) in [
         ("count=2", json!([0, 1])),
@@ -56,8 +56,8 @@ async fn a_stream_is_browsed_from_an_offset_or_a_time() {
 
 #[tokio::test]
 async fn a_stream_shows_its_offsets_and_refuses_what_would_remove_messages() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     fill(&admin).await;
     let get = json!({"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"});
     let refused = admin.post(&format!("{STREAM}/get"), get).await;
@@ -88,10 +88,10 @@ async fn a_stream_shows_its_offsets_and_refuses_what_would_remove_messages() {
 
 #[tokio::test]
 async fn the_diagnosis_of_a_stream_names_the_limit_that_blocks_its_publishers() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     fill(&admin).await;
-    stage.broker.set_disk_limits(Some(1), None);
+    server.broker.set_disk_limits(Some(1), None);
     let next = "see what uses the space with `sluicectl disk`; if it is this stream, set a policy \
                 with a max-length-bytes below 90 % of storage.store_limit or a shorter max-age, or \
                 raise the limit";
@@ -110,8 +110,8 @@ async fn the_diagnosis_of_a_stream_names_the_limit_that_blocks_its_publishers() 
 
 #[tokio::test]
 async fn a_new_max_age_of_zero_is_refused_in_a_policy_and_in_an_import() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let policy =
         json!({"vhost": "/", "name": "p", "pattern": "s", "definition": {"max-age": "0s"}});
     let refused = admin.put("/api/policies/%2F/p", policy.clone()).await;
@@ -125,8 +125,8 @@ async fn a_new_max_age_of_zero_is_refused_in_a_policy_and_in_an_import() {
 
 #[tokio::test]
 async fn a_stream_is_deleted_only_if_the_conditions_hold() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     fill(&admin).await;
     let (if_empty, if_unused) = (
         format!("{STREAM}?if-empty=true"),

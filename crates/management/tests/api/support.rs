@@ -19,8 +19,8 @@ use crate::test_broker;
 
 pub(crate) const NODE: &str = "rabbit@test";
 
-/// Everything that a story needs; gone when it is dropped.
-pub(crate) struct Stage {
+/// A broker with its HTTP listeners. Dropping it stops them and removes the data.
+pub(crate) struct TestServer {
     pub(crate) broker: Broker,
     pub(crate) api: SocketAddr,
     pub(crate) metrics: SocketAddr,
@@ -28,9 +28,9 @@ pub(crate) struct Stage {
     _dir: TempDir,
 }
 
-impl Stage {
+impl TestServer {
     /// A broker with vhost `/` and user guest, who may do everything.
-    pub(crate) async fn set() -> Self {
+    pub(crate) async fn start() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let broker = test_broker::open(dir.path()).await;
         let mut options = ManagementOptions::new(NODE);
@@ -96,7 +96,7 @@ impl Stage {
     /// Opens a session as a client on the network would.
     pub(crate) fn connect(&self, peer_port: u16) -> Session {
         let session = self.broker.open_session(SessionOptions {
-            client_properties: [("connection_name", amqp::Value::from("story"))]
+            client_properties: [("connection_name", amqp::Value::from("test-app"))]
                 .into_iter()
                 .collect(),
             ..test_broker::session_options(peer_port)

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 #[tokio::test]
 async fn a_queue_shows_what_it_is_from_the_first_moment() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let body = json!({"durable": true, "arguments": {"x-max-length": 5}});
     admin
         .put("/api/queues/%2F/q", body.clone())
@@ -53,8 +53,8 @@ async fn a_queue_shows_what_it_is_from_the_first_moment() {
 
 #[tokio::test]
 async fn a_quorum_queue_shows_its_group_and_wants_to_be_durable() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let arguments = json!({"x-queue-type": "quorum"});
     let refused = admin
         .put("/api/queues/%2F/q", json!({"arguments": arguments}))
@@ -81,8 +81,8 @@ async fn a_quorum_queue_shows_its_group_and_wants_to_be_durable() {
 
 #[tokio::test]
 async fn an_exchange_is_named_by_its_public_name_in_paths() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for path in ["/api/exchanges/%2F/amq.default", "/api/exchanges/%2F//"] {
         assert_eq!(
             admin.get(path).await.expect_status(200).json()["name"],
@@ -117,8 +117,8 @@ async fn an_exchange_is_named_by_its_public_name_in_paths() {
 
 #[tokio::test]
 async fn a_binding_is_found_and_removed_by_the_key_of_its_location() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/queues/%2F/q", json!({"durable": true}))
         .await
@@ -165,8 +165,8 @@ async fn a_binding_is_found_and_removed_by_the_key_of_its_location() {
 
 #[tokio::test]
 async fn every_queue_has_its_implicit_binding() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/queues/%2F/q", json!({"durable": true}))
         .await
@@ -187,8 +187,8 @@ async fn every_queue_has_its_implicit_binding() {
 
 #[tokio::test]
 async fn policies_merge_with_operator_policies_on_queues() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/queues/%2F/q", json!({"durable": true}))
         .await
@@ -229,8 +229,8 @@ async fn policies_merge_with_operator_policies_on_queues() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_has_the_queues_that_it_declared() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for (path, body) in [
         ("/api/users/ann", r#"{"password": "p", "tags": ""}"#),
         ("/api/queues/%2F/q", r#"{"durable": true}"#),

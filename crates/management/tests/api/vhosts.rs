@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 #[tokio::test]
 async fn a_vhost_lives_from_put_to_delete() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let body = json!({"description": "d", "tags": "a,b", "default_queue_type": "quorum"});
     admin
         .put("/api/vhosts/a%2Fb", body)
@@ -37,8 +37,8 @@ async fn a_vhost_lives_from_put_to_delete() {
 
 #[tokio::test]
 async fn a_protected_vhost_is_not_deleted() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/vhosts/v", json!({}))
         .await
@@ -64,15 +64,15 @@ async fn a_protected_vhost_is_not_deleted() {
 
 #[tokio::test]
 async fn users_are_made_with_a_password_or_its_hash() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let body = json!({"password": "one", "tags": "management,policymaker"});
     admin.put("/api/users/u", body).await.expect_status(201);
     let user = admin.get("/api/users/u").await.expect_status(200).json();
     assert_eq!(user["tags"], json!(["management", "policymaker"]));
     let body = json!({"password_hash": user["password_hash"], "tags": ["monitoring"]});
     admin.put("/api/users/u", body).await.expect_status(204);
-    stage
+    server
         .user("u", "one")
         .get("/api/whoami")
         .await
@@ -88,8 +88,8 @@ async fn users_are_made_with_a_password_or_its_hash() {
 
 #[tokio::test]
 async fn permissions_want_three_patterns_and_two_ends() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
     let refused = admin.put("/api/permissions/nope/guest", all.clone()).await;
     refused.expect_refusal(400, "bad_request", "vhost_or_user_not_found");
@@ -116,8 +116,8 @@ async fn permissions_want_three_patterns_and_two_ends() {
 
 #[tokio::test]
 async fn topic_permissions_are_set_per_exchange_and_cleared_together() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let body = json!({"exchange": "amq.topic", "write": "a", "read": "b"});
     admin
         .put("/api/topic-permissions/%2F/guest", body.clone())
@@ -151,8 +151,8 @@ async fn topic_permissions_are_set_per_exchange_and_cleared_together() {
 
 #[tokio::test]
 async fn limits_are_parameters_as_well() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     admin
         .put("/api/vhost-limits/%2F/max-queues", json!({"value": 5}))
         .await
@@ -187,8 +187,8 @@ async fn limits_are_parameters_as_well() {
 
 #[tokio::test]
 async fn the_cluster_is_named_by_a_global_parameter() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     assert_eq!(
         admin.get("/api/cluster-name").await.json(),
         json!({"name": "rabbit@test"})

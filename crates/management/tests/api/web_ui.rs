@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 /// Returns the files below a directory.
 fn files_below(directory: &Path) -> Vec<PathBuf> {
@@ -20,8 +20,8 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
 
 #[tokio::test]
 async fn the_front_page_allows_only_its_own_files() {
-    let stage = Stage::set().await;
-    let page = stage.nobody().get("/").await.expect_status(200);
+    let server = TestServer::start().await;
+    let page = server.nobody().get("/").await.expect_status(200);
     assert_eq!(
         page.header("content-type"),
         Some("text/html; charset=utf-8")
@@ -41,8 +41,8 @@ async fn the_front_page_allows_only_its_own_files() {
 
 #[tokio::test]
 async fn every_file_of_the_ui_is_embedded() {
-    let stage = Stage::set().await;
-    let nobody = stage.nobody();
+    let server = TestServer::start().await;
+    let nobody = server.nobody();
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("ui");
     let mut served = 0;
     for path in files_below(&directory) {

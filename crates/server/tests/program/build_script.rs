@@ -10,7 +10,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::support::folder;
+use crate::support::temp_dir;
 
 /// Runs git without the user's configuration, and without the variables that a hook inherits.
 fn git(dir: &Path, arguments: &str) -> String {
@@ -30,7 +30,7 @@ fn checkout() -> Option<TempDir> {
         println!("SKIPPED: the commit of a checkout: git is not installed");
         return None;
     }
-    let root = folder();
+    let root = temp_dir();
     git(root.path(), "init");
     git(root.path(), "commit --allow-empty -m first");
     Some(root)

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::{Program, command, folder, http, until};
+use crate::support::{Program, command, http, temp_dir, until};
 
 /// Returns the program with its HTTP API, and with `text` in the file that `option` names.
 fn with_file(directory: &Path, option: &str, name: &str, text: &str) -> Command {
@@ -44,9 +44,9 @@ fn timeout_of(api: SocketAddr, queue: &str) -> Value {
 
 #[test]
 fn the_switch_removes_the_timeout_of_classic_queues_without_a_restart() {
-    let folder = folder();
+    let dir = temp_dir();
     let off = "compatibility: {rabbitmq: false}";
-    let mut program = Program::start(with_file(folder.path(), "--config", "broker.yaml", off));
+    let mut program = Program::start(with_file(dir.path(), "--config", "broker.yaml", off));
     let api = program.listens("management");
     let policy = json!({"pattern": "", "definition": {"consumer-timeout": 3000}});
     put(api, "/api/policies/%2F/slow", &policy);
@@ -57,7 +57,7 @@ fn the_switch_removes_the_timeout_of_classic_queues_without_a_restart() {
     }
 
     let on = "compatibility: {rabbitmq: true}";
-    fs::write(folder.path().join("broker.yaml"), on).expect("written");
+    fs::write(dir.path().join("broker.yaml"), on).expect("written");
     until(|| timeout_of(api, "classic"), Value::is_null);
     assert_eq!(timeout_of(api, "quorum"), 3000);
     until(
@@ -68,14 +68,14 @@ fn the_switch_removes_the_timeout_of_classic_queues_without_a_restart() {
 
 #[test]
 fn a_rabbitmq_conf_without_the_switch_is_told_what_differs() {
-    let folder = folder();
-    let mut program = Program::start(with_conf(folder.path(), "heartbeat = 30"));
+    let dir = temp_dir();
+    let mut program = Program::start(with_conf(dir.path(), "heartbeat = 30"));
     let line = program.line_with("quorum.delivery_limit_counts");
     assert!(line.contains("WARN"), "{line}");
     assert!(line.contains("set compatibility.rabbitmq"), "{line}");
 
     for (switch, notes) in [("false", 4), ("true", 0)] {
-        let mut check = with_conf(folder.path(), "heartbeat = 30");
+        let mut check = with_conf(dir.path(), "heartbeat = 30");
         check.env("SLUICEMQ__COMPATIBILITY__RABBITMQ", switch);
         let output = check.arg("check-config").output().expect("it runs");
         let text = String::from_utf8(output.stdout).expect("UTF-8");
@@ -87,9 +87,9 @@ fn a_rabbitmq_conf_without_the_switch_is_told_what_differs() {
 #[test]
 fn a_node_that_is_alone_does_not_reach_a_target_size_of_three() {
     for (size, expected) in [(1, 200), (3, 503)] {
-        let folder = folder();
+        let dir = temp_dir();
         let hint = format!("cluster_formation.target_cluster_size_hint = {size}");
-        let mut program = Program::start(with_conf(folder.path(), &hint));
+        let mut program = Program::start(with_conf(dir.path(), &hint));
         let api = program.listens("management");
         let check = "/api/health/checks/reached-target-cluster-size";
         let (status, body) = http(api, "GET", check, "");

@@ -16,12 +16,12 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use support::{PATIENCE, Program, command, folder, refused};
+use support::{Program, TIMEOUT, command, dir, refused};
 
 #[test]
 fn the_broker_starts_with_nothing_but_a_folder_and_stops_with_zero_on_term() {
-    let folder = folder();
-    let mut program = Program::start(command(&folder.path().join("new/data"), &[]));
+    let dir = temp_dir();
+    let mut program = Program::start(command(&dir.path().join("new/data"), &[]));
     let address = program.ready();
     TcpStream::connect(address).expect("it listens");
     program.signal(Signal::TERM);
@@ -35,8 +35,8 @@ fn the_broker_starts_with_nothing_but_a_folder_and_stops_with_zero_on_term() {
 
 #[test]
 fn the_first_start_creates_a_user_and_the_second_does_not() {
-    let folder = folder();
-    let mut named = command(folder.path(), &[]);
+    let dir = temp_dir();
+    let mut named = command(dir.path(), &[]);
     named
         .env("RABBITMQ_DEFAULT_USER", "admin")
         .env("RABBITMQ_DEFAULT_PASS", "x");
@@ -47,7 +47,7 @@ fn the_first_start_creates_a_user_and_the_second_does_not() {
     first.signal(Signal::TERM);
     assert_eq!(first.end().0.code(), Some(0));
 
-    let mut second = Program::start(command(folder.path(), &[]));
+    let mut second = Program::start(command(dir.path(), &[]));
     second.ready();
     let created = second
         .told
@@ -58,8 +58,8 @@ fn the_first_start_creates_a_user_and_the_second_does_not() {
 
 #[test]
 fn a_first_user_from_a_missing_file_ends_the_start() {
-    let folder = folder();
-    let mut command = command(&folder.path().join("data"), &[]);
+    let dir = temp_dir();
+    let mut command = command(&dir.path().join("data"), &[]);
     command.env("RABBITMQ_DEFAULT_PASS_FILE", "/nowhere/password");
     let (code, told) = refused(command);
     assert_eq!(code, Some(78), "{told}");
@@ -72,9 +72,9 @@ fn a_first_user_from_a_missing_file_ends_the_start() {
 
 #[test]
 fn int_stops_like_term_and_the_folder_can_be_used_again() {
-    let folder = folder();
+    let dir = temp_dir();
     for _ in 0..2 {
-        let mut program = Program::start(command(folder.path(), &[]));
+        let mut program = Program::start(command(dir.path(), &[]));
         program.ready();
         program.signal(Signal::INT);
         let (status, told) = program.end();
@@ -84,8 +84,8 @@ fn int_stops_like_term_and_the_folder_can_be_used_again() {
 
 #[test]
 fn the_ready_line_says_off_for_listeners_that_are_off() {
-    let folder = folder();
-    let mut program = Program::start(command(folder.path(), &["--set", "listeners.amqp=off"]));
+    let dir = temp_dir();
+    let mut program = Program::start(command(dir.path(), &["--set", "listeners.amqp=off"]));
     assert_eq!(
         program.line_with("ready"),
         "ready amqp=off management=off metrics=off"
@@ -94,11 +94,11 @@ fn the_ready_line_says_off_for_listeners_that_are_off() {
 
 #[test]
 fn a_taken_port_ends_the_start_and_leaves_the_folder_usable() {
-    let folder = folder();
+    let dir = temp_dir();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = taken.local_addr().expect("bound");
     let set = format!("listeners.amqp={address}");
-    let (code, told) = refused(command(folder.path(), &["--set", &set]));
+    let (code, told) = refused(command(dir.path(), &["--set", &set]));
     assert_eq!(code, Some(69), "{told}");
     let words = format!(
         "sluicemq: `listeners.amqp`: cannot listen on {address}: the port is already in use; stop \
@@ -106,13 +106,13 @@ fn a_taken_port_ends_the_start_and_leaves_the_folder_usable() {
          a free port)"
     );
     assert_eq!(told.lines().last(), Some(words.as_str()), "{told}");
-    Program::start(command(folder.path(), &[])).ready();
+    Program::start(command(dir.path(), &[])).ready();
 }
 
 /// A probe that found nobody would have the node ended before the others are there.
 #[test]
 fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready() {
-    let folder = folder();
+    let dir = temp_dir();
     let free = || {
         let found = TcpListener::bind("127.0.0.1:0").and_then(|taken| taken.local_addr());
         found.expect("a free port")
@@ -130,8 +130,8 @@ fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready
         .iter()
         .flat_map(|setting| ["--set", setting])
         .collect();
-    let _program = Program::start(command(folder.path(), &options));
-    let end = Instant::now() + PATIENCE;
+    let _program = Program::start(command(dir.path(), &options));
+    let end = Instant::now() + TIMEOUT;
     while TcpStream::connect(metrics).is_err() || TcpStream::connect(api).is_err() {
         assert!(Instant::now() < end, "nobody answers probes");
         std::thread::sleep(Duration::from_millis(20));
@@ -151,10 +151,10 @@ fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready
 
 #[test]
 fn a_folder_in_use_is_told_with_what_to_do() {
-    let folder = folder();
-    let mut first = Program::start(command(folder.path(), &[]));
+    let dir = temp_dir();
+    let mut first = Program::start(command(dir.path(), &[]));
     first.ready();
-    let (code, told) = refused(command(folder.path(), &[]));
+    let (code, told) = refused(command(dir.path(), &[]));
     assert_eq!(code, Some(69), "{told}");
     let last = told.lines().last().unwrap_or_default();
     assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{told}");
@@ -167,8 +167,8 @@ fn a_folder_in_use_is_told_with_what_to_do() {
 
 #[test]
 fn a_folder_that_cannot_be_made_is_told_with_what_to_do() {
-    let folder = folder();
-    let file = folder.path().join("file");
+    let dir = temp_dir();
+    let file = dir.path().join("file");
     std::fs::write(&file, "").expect("written");
     let (code, told) = refused(command(&file.join("data"), &[]));
     assert_eq!(code, Some(69), "{told}");
@@ -179,12 +179,12 @@ fn a_folder_that_cannot_be_made_is_told_with_what_to_do() {
 
 #[test]
 fn faulty_settings_end_the_start_with_every_fault() {
-    let folder = folder();
-    let config = folder.path().join("broker.yaml");
+    let dir = temp_dir();
+    let config = dir.path().join("broker.yaml");
     std::fs::write(&config, "limits:\n  hartbeat: 3s\n").expect("written");
     let config = config.to_str().expect("a text");
     let options = ["--config", config, "--set", "log.level=loud"];
-    let (code, told) = refused(command(&folder.path().join("data"), &options));
+    let (code, told) = refused(command(&dir.path().join("data"), &options));
     assert_eq!(code, Some(78), "{told}");
     assert_eq!(
         told,
@@ -194,26 +194,26 @@ fn faulty_settings_end_the_start_with_every_fault() {
         )
     );
     assert!(
-        !folder.path().join("data").exists(),
+        !dir.path().join("data").exists(),
         "nothing is made before the settings are read"
     );
 }
 
 #[test]
 fn a_wrong_command_line_is_told_with_its_own_exit_code() {
-    let folder = folder();
-    let (code, told) = refused(command(folder.path(), &["--bogus"]));
+    let dir = temp_dir();
+    let (code, told) = refused(command(dir.path(), &["--bogus"]));
     assert_eq!(code, Some(64), "{told}");
     assert!(told.contains("unexpected argument '--bogus'"), "{told}");
 }
 
 #[test]
 fn hup_reloads_the_log_level_and_survives_a_faulty_file() {
-    let folder = folder();
-    let config = folder.path().join("broker.yaml");
+    let dir = temp_dir();
+    let config = dir.path().join("broker.yaml");
     std::fs::write(&config, "log: {level: info}").expect("written");
     let options = ["--config", config.to_str().expect("a text")];
-    let mut program = Program::start(command(&folder.path().join("data"), &options));
+    let mut program = Program::start(command(&dir.path().join("data"), &options));
     program.ready();
 
     std::fs::write(&config, "log: {levle: info}").expect("written");
@@ -232,8 +232,8 @@ fn hup_reloads_the_log_level_and_survives_a_faulty_file() {
 
 #[test]
 fn every_log_line_is_an_object_when_json_is_asked_for() {
-    let folder = folder();
-    let mut program = Program::start(command(folder.path(), &["--set", "log.format=json"]));
+    let dir = temp_dir();
+    let mut program = Program::start(command(dir.path(), &["--set", "log.format=json"]));
     program.ready();
     assert!(
         !program.told.is_empty(),
@@ -247,14 +247,14 @@ fn every_log_line_is_an_object_when_json_is_asked_for() {
 
 #[test]
 fn secrets_do_not_reach_the_log() {
-    let folder = folder();
+    let dir = temp_dir();
     let options = [
         "--set",
         "auth.default_password=hunter2",
         "--set",
         "log.level=trace",
     ];
-    let mut program = Program::start(command(folder.path(), &options));
+    let mut program = Program::start(command(dir.path(), &options));
     program.ready();
     program.signal(Signal::TERM);
     let told = program.told.join("\n");

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{Program, address_in, exchange_as, folder, http, refused, until};
+use crate::support::{Program, address_in, exchange_as, http, refused, temp_dir, until};
 
 const LISTENERS: &str = "listeners.tcp.1 = 127.0.0.1:0\nprometheus.tcp.listener = none\n\
                          management.listener.ip = 127.0.0.1\nmanagement.listener.port = 0\n";
@@ -66,10 +66,10 @@ const LOAD: &str = "management.load_definitions = d.json";
 
 #[test]
 fn definitions_of_a_rabbitmq_conf_replace_guest_and_are_imported_at_every_start() {
-    let folder = folder();
-    write_definitions(folder.path(), "bindings", json!([]));
+    let dir = temp_dir();
+    write_definitions(dir.path(), "bindings", json!([]));
     for _ in 0..2 {
-        let mut program = Program::start(configured(folder.path(), LOAD));
+        let mut program = Program::start(configured(dir.path(), LOAD));
         let api = program.listens("management");
         assert_eq!(as_app(api, "GET", "/api/users/guest").0, 404);
         assert_eq!(as_app(api, "DELETE", "/api/queues/%2F/jobs").0, 204);
@@ -87,10 +87,10 @@ fn check_config_refuses_the_definitions_that_the_start_refuses() {
         ("policies", policy, "policy \"p\" in vhost \"/\""),
         ("exchanges", exchange, "exchange \"e\" in vhost \"/\""),
     ] {
-        let folder = folder();
-        write_definitions(folder.path(), section, json!([element]));
-        let checked = check(configured(folder.path(), LOAD));
-        for (code, text) in [checked, refused(configured(folder.path(), LOAD))] {
+        let dir = temp_dir();
+        write_definitions(dir.path(), section, json!([element]));
+        let checked = check(configured(dir.path(), LOAD));
+        for (code, text) in [checked, refused(configured(dir.path(), LOAD))] {
             assert_eq!(code, Some(78), "{text}");
             assert!(text.contains(named), "{text}");
         }
@@ -117,12 +117,12 @@ fn check_config_and_the_log_name_what_is_dropped_skipped_or_idle() {
             "invalid definition: Key",
         ),
     ] {
-        let folder = folder();
-        write_definitions(folder.path(), section, json!([element]));
-        let (code, text) = check(configured(folder.path(), LOAD));
+        let dir = temp_dir();
+        write_definitions(dir.path(), section, json!([element]));
+        let (code, text) = check(configured(dir.path(), LOAD));
         assert_eq!(code, Some(0), "{text}");
         assert!(text.contains(expected), "{text}");
-        let mut program = Program::start(configured(folder.path(), LOAD));
+        let mut program = Program::start(configured(dir.path(), LOAD));
         let line = program.line_with(expected);
         assert!(line.contains("WARN"), "{line}");
         program.ready();
@@ -131,11 +131,11 @@ fn check_config_and_the_log_name_what_is_dropped_skipped_or_idle() {
 
 #[test]
 fn check_config_only_warns_about_objects_that_the_data_directory_may_have() {
-    let folder = folder();
-    Program::start(configured(folder.path(), "")).ready();
+    let dir = temp_dir();
+    Program::start(configured(dir.path(), "")).ready();
     let definitions = json!({"permissions": [permission("guest")]});
-    fs::write(folder.path().join("d.json"), definitions.to_string()).expect("written");
-    let (code, text) = check(configured(folder.path(), LOAD));
+    fs::write(dir.path().join("d.json"), definitions.to_string()).expect("written");
+    let (code, text) = check(configured(dir.path(), LOAD));
     assert_eq!(code, Some(0), "{text}");
     assert!(
         text.contains("warning: permissions of user \"guest\""),
@@ -145,12 +145,12 @@ fn check_config_only_warns_about_objects_that_the_data_directory_may_have() {
 
 #[test]
 fn the_first_user_gets_the_tags_and_permissions_of_the_file() {
-    let folder = folder();
+    let dir = temp_dir();
     let lines = "default_user = $(NAME)\ndefault_pass = $(PASSWORD)\n\
                  default_user_tags.administrator = false\ndefault_user_tags.management = true\n\
                  default_permissions.configure = ^c\ndefault_permissions.write = ^w\n\
                  default_permissions.read = ^r";
-    let mut first = configured(folder.path(), lines);
+    let mut first = configured(dir.path(), lines);
     first.env("NAME", "app").env("PASSWORD", "pw");
     let mut program = Program::start(first);
     let (_, body) = as_app(program.listens("management"), "GET", "/api/whoami");
@@ -158,7 +158,7 @@ fn the_first_user_gets_the_tags_and_permissions_of_the_file() {
     drop(program);
 
     // Only an administrator can read permissions.
-    let mut second = configured(folder.path(), "");
+    let mut second = configured(dir.path(), "");
     second.env("RABBITMQ_DEFAULT_USER", "guest");
     let mut program = Program::start(second);
     let (_, body) = http(
@@ -175,12 +175,12 @@ fn the_first_user_gets_the_tags_and_permissions_of_the_file() {
 
 #[test]
 fn every_listener_of_the_file_is_opened() {
-    let folder = folder();
+    let dir = temp_dir();
     let key = rcgen::KeyPair::generate().expect("a key");
     let parameters = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
     let certificate = parameters.self_signed(&key).expect("signed");
-    fs::write(folder.path().join("c.pem"), certificate.pem()).expect("written");
-    fs::write(folder.path().join("k.pem"), key.serialize_pem()).expect("written");
+    fs::write(dir.path().join("c.pem"), certificate.pem()).expect("written");
+    fs::write(dir.path().join("k.pem"), key.serialize_pem()).expect("written");
     let https = "management.ssl.ip = 127.0.0.1\nmanagement.ssl.port = 0\n\
                  management.ssl.certfile = c.pem\nmanagement.ssl.keyfile = k.pem\n";
     let amqp = "listeners.tcp.2 = 127.0.0.1:0\nlisteners.ssl.1 = 127.0.0.1:0\n\
@@ -193,7 +193,7 @@ fn every_listener_of_the_file_is_opened() {
             vec!["amqp", "additional_amqp", "amqps", "additional_amqps"],
         ),
     ] {
-        let mut program = Program::start(configured(folder.path(), lines));
+        let mut program = Program::start(configured(dir.path(), lines));
         let ready = program.line_with("ready amqp=");
         for listener in listeners {
             let address = address_in(&ready, listener).unwrap_or_else(|| panic!("{ready}"));
@@ -204,13 +204,13 @@ fn every_listener_of_the_file_is_opened() {
 
 #[test]
 fn an_unsupported_security_setting_fails_the_check_and_is_logged_as_an_error() {
-    let folder = folder();
+    let dir = temp_dir();
     let lines = "auth_backends.1 = ldap";
-    let (code, text) = check(configured(folder.path(), lines));
+    let (code, text) = check(configured(dir.path(), lines));
     assert_eq!(code, Some(78), "{text}");
     assert!(text.contains("auth_backends.1 is NOT SUPPORTED"), "{text}");
     assert!(!text.contains("is valid"), "{text}");
-    let mut program = Program::start(configured(folder.path(), lines));
+    let mut program = Program::start(configured(dir.path(), lines));
     let line = program.line_with("auth_backends.1");
     assert!(line.contains("ERROR"), "{line}");
     program.ready();
@@ -218,10 +218,10 @@ fn an_unsupported_security_setting_fails_the_check_and_is_logged_as_an_error() {
 
 #[test]
 fn virtual_hosts_get_the_default_limits() {
-    let folder = folder();
+    let dir = temp_dir();
     let lines = "default_limits.vhosts.1.pattern = ^tenant\n\
                  default_limits.vhosts.1.max_queues = 7\nvhost_max = 2";
-    let mut program = Program::start(configured(folder.path(), lines));
+    let mut program = Program::start(configured(dir.path(), lines));
     let api = program.listens("management");
     assert_eq!(http(api, "PUT", "/api/vhosts/tenant", "{}").0, 201);
     let limits = |path: &str| http(api, "GET", path, "").1;

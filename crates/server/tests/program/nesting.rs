@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::support::{Program, command, folder, http, until};
+use crate::support::{Program, command, http, temp_dir, until};
 
 const LIMIT: usize = 100;
 const NAMES_THE_LIMIT: &str = "nested deeper than the limit of 100 levels";
@@ -106,7 +106,7 @@ fn declarations(levels: usize) -> [(&'static str, &'static str, String); 5] {
 
 #[test]
 fn values_at_the_limit_survive_a_restart_and_an_export() {
-    let (first, second) = (folder(), folder());
+    let (first, second) = (temp_dir(), temp_dir());
     let (program, api) = start(first.path());
     let declarations = declarations(LIMIT);
     for (method, path, body) in &declarations {
@@ -126,7 +126,7 @@ fn values_at_the_limit_survive_a_restart_and_an_export() {
 
 #[test]
 fn requests_beyond_the_limit_are_refused_with_a_message_that_names_it() {
-    let data = folder();
+    let data = temp_dir();
     let (_program, api) = start(data.path());
     let before = ok(api, "GET", "/api/definitions", "");
     for levels in [LIMIT + 1, 126, 10_000] {
@@ -154,7 +154,7 @@ fn requests_beyond_the_limit_are_refused_with_a_message_that_names_it() {
 
 #[test]
 fn field_names_that_would_not_read_back_are_refused() {
-    let data = folder();
+    let data = temp_dir();
     let (_program, api) = start(data.path());
     let long = "k".repeat(256);
     for (name, reason) in [
@@ -175,12 +175,12 @@ fn a_definitions_file_with_a_value_that_cannot_be_stored_stops_the_start() {
         (nested(200), NAMES_THE_LIMIT),
         (".inf".to_owned(), "NaN or an infinite number"),
     ] {
-        let folder = folder();
-        let file = folder.path().join("definitions.yaml");
+        let dir = temp_dir();
+        let file = dir.path().join("definitions.yaml");
         let text = format!("global_parameters:\n  - name: g\n    value: {value}\n");
         fs::write(&file, text).expect("written");
         let set = format!("definitions.path={}", file.display());
-        let mut program = Program::start(command(&folder.path().join("data"), &["--set", &set]));
+        let mut program = Program::start(command(&dir.path().join("data"), &["--set", &set]));
         program.line_with(reason);
         assert!(!program.end().0.success());
     }
@@ -207,7 +207,7 @@ fn copy_directory(from: &Path, to: &Path) {
 /// holds one message with headers of 120 levels.
 #[test]
 fn a_directory_with_metadata_too_deep_for_the_release_that_wrote_it_opens_whole() {
-    let data = folder();
+    let data = temp_dir();
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/deep-metadata");
     copy_directory(&fixture, data.path());
     // The fixture leaves out the zeros at the end of its journal files.

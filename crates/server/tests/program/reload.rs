@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{PATIENCE, Program, command, exchange_as, folder, http, refused, until};
+use crate::support::{Program, TIMEOUT, command, exchange_as, http, refused, temp_dir, until};
 
 const MANAGEMENT: [&str; 2] = ["--set", "listeners.management=127.0.0.1:0"];
 
@@ -50,7 +50,7 @@ fn metric(address: SocketAddr, name: &str) -> String {
 fn listening(management: SocketAddr) -> impl Iterator<Item = String> {
     let mut stream = TcpStream::connect(management).expect("it listens");
     stream
-        .set_read_timeout(Some(PATIENCE))
+        .set_read_timeout(Some(TIMEOUT))
         .expect("a socket takes a timeout");
     stream
         .write_all(
@@ -67,10 +67,10 @@ fn listening(management: SocketAddr) -> impl Iterator<Item = String> {
 
 #[test]
 fn a_policy_file_applies_to_live_queues_when_it_changes_and_is_read_only_over_http() {
-    let folder = folder();
-    let file = folder.path().join("policies.yaml");
+    let dir = temp_dir();
+    let file = dir.path().join("policies.yaml");
     fs::write(&file, policies("limit", 5)).expect("written");
-    let (_program, management) = start(&folder.path().join("data"), &file);
+    let (_program, management) = start(&dir.path().join("data"), &file);
     let (status, _) = http(
         management,
         "PUT",
@@ -99,11 +99,8 @@ fn a_policy_file_applies_to_live_queues_when_it_changes_and_is_read_only_over_ht
 
 #[test]
 fn a_queue_that_asks_for_more_than_the_vhost_default_keeps_its_messages_after_a_kill() {
-    let folder = folder();
-    let (data, file) = (
-        folder.path().join("data"),
-        folder.path().join("policies.yaml"),
-    );
+    let dir = temp_dir();
+    let (data, file) = (dir.path().join("data"), dir.path().join("policies.yaml"));
     fs::write(&file, "vhosts:\n  /:\n    defaults: {max-length: 1}\n").expect("written");
     let (program, management) = start(&data, &file);
     let queue = r#"{"durable":true,"arguments":{"x-max-length":10}}"#;
@@ -123,8 +120,8 @@ fn a_queue_that_asks_for_more_than_the_vhost_default_keeps_its_messages_after_a_
 
 #[test]
 fn a_broken_policy_file_leaves_the_old_state_and_is_told_in_log_metrics_and_api() {
-    let folder = folder();
-    let file = folder.path().join("policies.yaml");
+    let dir = temp_dir();
+    let file = dir.path().join("policies.yaml");
     fs::write(&file, policies("limit", 5)).expect("written");
     let set = format!("policies.path={}", file.display());
     let options = [
@@ -135,7 +132,7 @@ fn a_broken_policy_file_leaves_the_old_state_and_is_told_in_log_metrics_and_api(
         "--set",
         "listeners.metrics=127.0.0.1:0",
     ];
-    let mut program = Program::start(command(&folder.path().join("data"), &options));
+    let mut program = Program::start(command(&dir.path().join("data"), &options));
     let line = program.line_with("ready amqp=");
     let [management, metrics] = ["management", "metrics"]
         .map(|name| crate::support::address_in(&line, name).expect("an address"));
@@ -178,11 +175,11 @@ fn a_broken_policy_file_leaves_the_old_state_and_is_told_in_log_metrics_and_api(
 
 #[test]
 fn a_broken_policy_file_ends_the_start() {
-    let folder = folder();
-    let file = folder.path().join("policies.yaml");
+    let dir = temp_dir();
+    let file = dir.path().join("policies.yaml");
     fs::write(&file, "vhosts: [").expect("written");
     let set = format!("policies.path={}", file.display());
-    let (code, told) = refused(command(&folder.path().join("data"), &["--set", &set]));
+    let (code, told) = refused(command(&dir.path().join("data"), &["--set", &set]));
     assert_eq!(code, Some(78), "{told}");
     assert!(told.contains("invalid policy files"), "{told}");
     assert!(told.contains("policies.yaml:2:1: not valid YAML"), "{told}");
@@ -190,10 +187,10 @@ fn a_broken_policy_file_ends_the_start() {
 
 #[test]
 fn policies_wait_for_their_virtual_host() {
-    let folder = folder();
-    let file = folder.path().join("policies.yaml");
+    let dir = temp_dir();
+    let file = dir.path().join("policies.yaml");
     fs::write(&file, policies("limit", 5).replace("  /:", "  later:")).expect("written");
-    let (_program, management) = start(&folder.path().join("data"), &file);
+    let (_program, management) = start(&dir.path().join("data"), &file);
     let status = json(management, "/api/reload");
     let fault = status["policies"]["faults"][0].as_str().unwrap_or_default();
     assert!(fault.contains("\"later\""), "{status}");
@@ -206,8 +203,8 @@ fn policies_wait_for_their_virtual_host() {
 
 #[test]
 fn a_mounted_folder_whose_link_is_turned_is_read_again() {
-    let folder = folder();
-    let mounted = folder.path().join("mounted");
+    let dir = temp_dir();
+    let mounted = dir.path().join("mounted");
     let version = |number: u32| -> PathBuf {
         let version = mounted.join(format!("..v{number}"));
         fs::create_dir_all(&version).expect("a folder");
@@ -221,7 +218,7 @@ fn a_mounted_folder_whose_link_is_turned_is_read_again() {
     };
     turn(&version(1));
     std::os::unix::fs::symlink("..data/p.yaml", mounted.join("p.yaml")).expect("a link");
-    let (_program, management) = start(&folder.path().join("data"), &mounted);
+    let (_program, management) = start(&dir.path().join("data"), &mounted);
     http(
         management,
         "PUT",
@@ -235,10 +232,10 @@ fn a_mounted_folder_whose_link_is_turned_is_read_again() {
 
 #[test]
 fn each_value_of_a_queue_is_told_with_its_origin_and_a_plan_changes_nothing() {
-    let folder = folder();
-    let file = folder.path().join("policies.yaml");
+    let dir = temp_dir();
+    let file = dir.path().join("policies.yaml");
     fs::write(&file, policies("limit", 5)).expect("written");
-    let (_program, management) = start(&folder.path().join("data"), &file);
+    let (_program, management) = start(&dir.path().join("data"), &file);
     let body = r#"{"durable":true,"arguments":{"x-message-ttl":1000}}"#;
     http(management, "PUT", "/api/queues/%2F/q", body);
     let values = json(management, "/api/queues/%2F/q/settings");
@@ -272,8 +269,8 @@ fn each_value_of_a_queue_is_told_with_its_origin_and_a_plan_changes_nothing() {
 
 #[test]
 fn definitions_are_imported_once_for_each_content() {
-    let folder = folder();
-    let file = folder.path().join("definitions.yaml");
+    let dir = temp_dir();
+    let file = dir.path().join("definitions.yaml");
     let topology = |name: &str| {
         format!(
             "vhosts: [{{name: shop}}]\nqueues:\n  - {{name: {name}, vhost: shop, durable: true}}\n"
@@ -282,7 +279,7 @@ fn definitions_are_imported_once_for_each_content() {
     fs::write(&file, topology("one")).expect("written");
     let set = format!("definitions.path={}", file.display());
     let options = [MANAGEMENT[0], MANAGEMENT[1], "--set", &set];
-    let data = folder.path().join("data");
+    let data = dir.path().join("data");
     let mut first = Program::start(command(&data, &options));
     let management = first.listens("management");
     let status = |address, queue: &str| {
@@ -317,14 +314,14 @@ fn definitions_are_imported_once_for_each_content() {
 
 #[test]
 fn users_of_a_file_of_definitions_may_have_a_password_in_the_clear() {
-    let folder = folder();
-    let file = folder.path().join("definitions.json");
+    let dir = temp_dir();
+    let file = dir.path().join("definitions.json");
     let definitions = r#"{"users": [{"name": "by hand", "password": "in the clear",
         "tags": ["administrator"]}], "vhosts": [{"name": "/"}]}"#;
     fs::write(&file, definitions).expect("written");
     let set = format!("definitions.path={}", file.display());
     let options = [MANAGEMENT[0], MANAGEMENT[1], "--set", &set];
-    let mut program = Program::start(command(&folder.path().join("data"), &options));
+    let mut program = Program::start(command(&dir.path().join("data"), &options));
     let management = program.listens("management");
     let whoami = |credentials: &str| {
         let mut stream = std::net::TcpStream::connect(management).expect("it listens");
@@ -338,14 +335,14 @@ fn users_of_a_file_of_definitions_may_have_a_password_in_the_clear() {
 
 #[test]
 fn a_file_of_definitions_is_imported_again_when_that_is_asked_for() {
-    let folder = folder();
-    let file = folder.path().join("definitions.yaml");
+    let dir = temp_dir();
+    let file = dir.path().join("definitions.yaml");
     let topology = "vhosts: [{name: /}]\nqueues:\n  - {name: q, vhost: /, durable: true}\n";
     fs::write(&file, topology).expect("written");
     let set = format!("definitions.path={}", file.display());
     let again = "definitions.skip_if_unchanged=false";
     let options = [MANAGEMENT[0], MANAGEMENT[1], "--set", &set, "--set", again];
-    let data = folder.path().join("data");
+    let data = dir.path().join("data");
     for _ in 0..2 {
         let mut program = Program::start(command(&data, &options));
         let management = program.listens("management");
@@ -357,22 +354,22 @@ fn a_file_of_definitions_is_imported_again_when_that_is_asked_for() {
 
 #[test]
 fn a_faulty_file_of_definitions_ends_the_start_with_its_place() {
-    let folder = folder();
-    let file = folder.path().join("definitions.json");
+    let dir = temp_dir();
+    let file = dir.path().join("definitions.json");
     fs::write(&file, "{\"queues\": [\n{\"name\": 7}]}").expect("written");
     let set = format!("definitions.path={}", file.display());
-    let (code, told) = refused(command(&folder.path().join("data"), &["--set", &set]));
+    let (code, told) = refused(command(&dir.path().join("data"), &["--set", &set]));
     assert_eq!(code, Some(78), "{told}");
     assert!(told.contains("definitions.json:2:"), "{told}");
 }
 
 #[test]
 fn settings_change_for_clients_that_come_later_and_open_connections_stay() {
-    let folder = folder();
-    let config = folder.path().join("broker.yaml");
+    let dir = temp_dir();
+    let config = dir.path().join("broker.yaml");
     fs::write(&config, "limits: {heartbeat: 60s}\n").expect("written");
     let options = ["--config", config.to_str().expect("a text")];
-    let mut program = Program::start(command(&folder.path().join("data"), &options));
+    let mut program = Program::start(command(&dir.path().join("data"), &options));
     let amqp = program.ready();
     let mut open = crate::tls::Amqp::plain(amqp);
     assert_eq!(open.log_in_plain().heartbeat, 60);
@@ -387,8 +384,8 @@ fn settings_change_for_clients_that_come_later_and_open_connections_stay() {
 
 #[test]
 fn a_start_imports_no_file_of_a_directory_if_one_would_be_refused() {
-    let folder = folder();
-    let (data, files) = (folder.path().join("data"), folder.path().join("files"));
+    let dir = temp_dir();
+    let (data, files) = (dir.path().join("data"), dir.path().join("files"));
     fs::create_dir(&files).expect("a directory");
     fs::write(files.join("1.yaml"), "vhosts: [{name: shop}]").expect("written");
     let queues = "queues: [{name: q, vhost: shop, arguments: {x-max-length: -1}}]";
@@ -429,9 +426,9 @@ fn an_emptied_file_removes_nothing_in_a_reload_or_a_restart() {
         ("s.yaml", "shovels: []", [1, 0]),
         ("broker.yaml", "{}", [0, 0]),
     ] {
-        let folder = folder();
+        let dir = temp_dir();
         let write = |name: &str, text: &str| {
-            fs::write(folder.path().join(name), text).expect("written");
+            fs::write(dir.path().join(name), text).expect("written");
         };
         write(
             "broker.yaml",
@@ -448,7 +445,7 @@ fn an_emptied_file_removes_nothing_in_a_reload_or_a_restart() {
                 |found| *found == [1, 1],
             );
         };
-        let (program, management) = start_in(folder.path());
+        let (program, management) = start_in(dir.path());
         until(
             || policies_and_shovels(management),
             |found| *found == [1, 1],
@@ -457,7 +454,7 @@ fn an_emptied_file_removes_nothing_in_a_reload_or_a_restart() {
         expect_kept(management);
         drop(program);
 
-        let (_program, management) = start_in(folder.path());
+        let (_program, management) = start_in(dir.path());
         let status = json(management, "/api/reload").to_string();
         assert!(status.contains("the file is empty"), "{name}: {status}");
         expect_kept(management);
@@ -468,8 +465,8 @@ fn an_emptied_file_removes_nothing_in_a_reload_or_a_restart() {
 
 #[test]
 fn files_that_were_always_blank_stop_neither_a_start_nor_a_removal() {
-    let folder = folder();
-    let at = |name: &str| folder.path().join(name);
+    let dir = temp_dir();
+    let at = |name: &str| dir.path().join(name);
     fs::create_dir(at("policies.d")).expect("a directory");
     for name in [
         "broker.yaml",
@@ -480,7 +477,7 @@ fn files_that_were_always_blank_stop_neither_a_start_nor_a_removal() {
         fs::write(at(name), "# nothing yet\n").expect("written");
     }
     fs::write(at("policies.d/p.yaml"), policies("limit", 5)).expect("written");
-    let (_program, management) = start_in(folder.path());
+    let (_program, management) = start_in(dir.path());
     assert_eq!(policies_and_shovels(management), [1, 0]);
     fs::remove_file(at("policies.d/p.yaml")).expect("removed");
     let (status, answer) = http(management, "POST", "/api/reload", "");
@@ -490,12 +487,12 @@ fn files_that_were_always_blank_stop_neither_a_start_nor_a_removal() {
 
 #[test]
 fn check_config_warns_about_an_empty_file_of_definitions() {
-    let folder = folder();
-    let file = folder.path().join("definitions.json");
+    let dir = temp_dir();
+    let file = dir.path().join("definitions.json");
     fs::write(&file, "").expect("written");
     let set = format!("definitions.path={}", file.display());
     let options = ["check-config", "--set", &set];
-    let mut check = command(&folder.path().join("data"), &options);
+    let mut check = command(&dir.path().join("data"), &options);
     let output = check.output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}");

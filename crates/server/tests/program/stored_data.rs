@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{Program, command, exchange_as, folder, http, refused, until};
+use crate::support::{Program, command, exchange_as, http, refused, temp_dir, until};
 
 /// `alice:wonderland`, in base64.
 const ALICE: &str = "YWxpY2U6d29uZGVybGFuZA==";
@@ -28,7 +28,7 @@ const LINKS: [&str; 3] = [
 ];
 
 fn unpack(fixture: &str) -> TempDir {
-    let root = folder();
+    let root = temp_dir();
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let status = Command::new("tar")
         .arg("-xzf")

@@ -4,7 +4,7 @@ use std::os::unix::net::UnixDatagram;
 
 use rustix::process::Signal;
 
-use crate::support::{Program, command, folder};
+use crate::support::{Program, command, temp_dir};
 
 fn output(command: &mut std::process::Command) -> (Option<i32>, String, String) {
     let output = command.output().expect("it runs");
@@ -18,8 +18,8 @@ fn output(command: &mut std::process::Command) -> (Option<i32>, String, String) 
 
 #[test]
 fn check_config_tells_what_differs_and_starts_nothing() {
-    let folder = folder();
-    let data = folder.path().join("data");
+    let dir = temp_dir();
+    let data = dir.path().join("data");
     let options = ["--set", "limits.heartbeat=30s", "check-config"];
     let (code, told, _) = output(&mut command(&data, &options));
     assert_eq!(code, Some(0), "{told}");
@@ -33,12 +33,12 @@ fn check_config_tells_what_differs_and_starts_nothing() {
 
 #[test]
 fn check_config_tells_the_faults_of_policy_files() {
-    let folder = folder();
-    let config = folder.path().join("broker.yaml");
+    let dir = temp_dir();
+    let config = dir.path().join("broker.yaml");
     std::fs::write(&config, "").expect("written");
-    std::fs::write(folder.path().join("policies.yaml"), "vhost: {}\n").expect("written");
+    std::fs::write(dir.path().join("policies.yaml"), "vhost: {}\n").expect("written");
     let options = ["check-config", "--config", config.to_str().expect("a text")];
-    let (code, _, told) = output(&mut command(&folder.path().join("data"), &options));
+    let (code, _, told) = output(&mut command(&dir.path().join("data"), &options));
     assert_eq!(code, Some(78), "{told}");
     assert!(
         told.contains("unknown key `vhost`; did you mean `vhosts`?"),
@@ -48,14 +48,14 @@ fn check_config_tells_the_faults_of_policy_files() {
 
 #[test]
 fn explain_tells_meaning_default_value_and_variable() {
-    let folder = folder();
+    let dir = temp_dir();
     let options = [
         "explain",
         "limits.heartbeat",
         "--set",
         "limits.heartbeat=30s",
     ];
-    let (code, told, _) = output(&mut command(folder.path(), &options));
+    let (code, told, _) = output(&mut command(dir.path(), &options));
     assert_eq!(code, Some(0));
     for words in [
         "Heartbeat period that is proposed to clients",
@@ -65,15 +65,15 @@ fn explain_tells_meaning_default_value_and_variable() {
     ] {
         assert!(told.contains(words), "{words}: {told}");
     }
-    let (code, _, told) = output(&mut command(folder.path(), &["explain", "limits.hartbeat"]));
+    let (code, _, told) = output(&mut command(dir.path(), &["explain", "limits.hartbeat"]));
     assert_eq!(code, Some(64));
     assert!(told.contains("did you mean `limits.heartbeat`?"), "{told}");
 }
 
 #[test]
 fn explain_tells_what_is_said_under_names_and_in_lists() {
-    let folder = folder();
-    let config = folder.path().join("broker.yaml");
+    let dir = temp_dir();
+    let config = dir.path().join("broker.yaml");
     let text = "flow:\n  clients: [{product: x, obeys_flow: true}]\n  users:\n    batch:\n      \
                 channel_flow: never\n";
     std::fs::write(&config, text).expect("written");
@@ -95,7 +95,7 @@ fn explain_tells_what_is_said_under_names_and_in_lists() {
     ];
     for (key, words) in said {
         let options = ["explain", key, "--config", config];
-        let (code, told, _) = output(&mut command(folder.path(), &options));
+        let (code, told, _) = output(&mut command(dir.path(), &options));
         assert_eq!(code, Some(0), "{key}");
         assert!(told.contains(words), "{words}: {told}");
     }
@@ -103,12 +103,12 @@ fn explain_tells_what_is_said_under_names_and_in_lists() {
 
 #[test]
 fn a_rabbitmq_conf_is_taken_over_and_what_is_lost_is_named() {
-    let folder = folder();
-    let conf = folder.path().join("rabbitmq.conf");
+    let dir = temp_dir();
+    let conf = dir.path().join("rabbitmq.conf");
     std::fs::write(&conf, "heartbeat = 30\nshovel.x = y\n").expect("written");
     let conf = conf.to_str().expect("a text");
     let options = ["check-config", "--rabbitmq-conf", conf];
-    let (code, told, _) = output(&mut command(&folder.path().join("data"), &options));
+    let (code, told, _) = output(&mut command(&dir.path().join("data"), &options));
     assert_eq!(code, Some(0), "{told}");
     assert!(
         told.contains("rabbitmq.conf:1: heartbeat maps to limits.heartbeat"),
@@ -119,7 +119,7 @@ fn a_rabbitmq_conf_is_taken_over_and_what_is_lost_is_named() {
         "{told}"
     );
     let options = ["--rabbitmq-conf", conf];
-    let mut program = Program::start(command(&folder.path().join("data"), &options));
+    let mut program = Program::start(command(&dir.path().join("data"), &options));
     let line = program.line_with("ignoring unsupported rabbitmq.conf setting");
     assert!(line.contains("shovel.x"), "{line}");
     program.ready();
@@ -127,8 +127,8 @@ fn a_rabbitmq_conf_is_taken_over_and_what_is_lost_is_named() {
 
 #[test]
 fn variables_of_container_images_are_honoured_and_unknown_ones_named_once() {
-    let folder = folder();
-    let mut named = command(folder.path(), &[]);
+    let dir = temp_dir();
+    let mut named = command(dir.path(), &[]);
     named.env("RABBITMQ_NODENAME", "rabbit@here");
     named.env("RABBITMQ_DEFAULT_USER", "admin");
     named.env("RABBITMQ_DEFAULT_PASS", "x");
@@ -149,12 +149,12 @@ fn variables_of_container_images_are_honoured_and_unknown_ones_named_once() {
 
 #[test]
 fn a_user_that_the_environment_names_is_made_even_where_others_are() {
-    let folder = folder();
-    let mut first = Program::start(command(folder.path(), &[]));
+    let dir = temp_dir();
+    let mut first = Program::start(command(dir.path(), &[]));
     first.ready();
     first.signal(Signal::TERM);
     assert_eq!(first.end().0.code(), Some(0));
-    let mut named = command(folder.path(), &[]);
+    let mut named = command(dir.path(), &[]);
     named.env("RABBITMQ_DEFAULT_USER", "admin");
     named.env("RABBITMQ_DEFAULT_PASS", "x");
     let mut second = Program::start(named);
@@ -167,13 +167,13 @@ fn a_user_that_the_environment_names_is_made_even_where_others_are() {
 
 #[test]
 fn the_service_manager_is_told_ready_reloading_and_stopping() {
-    let folder = folder();
-    let path = folder.path().join("notify");
+    let dir = temp_dir();
+    let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
     socket
-        .set_read_timeout(Some(crate::support::PATIENCE))
+        .set_read_timeout(Some(crate::support::TIMEOUT))
         .expect("set");
-    let mut notified = command(&folder.path().join("data"), &[]);
+    let mut notified = command(&dir.path().join("data"), &[]);
     notified.env("NOTIFY_SOCKET", &path);
     let mut program = Program::start(notified);
     program.ready();
@@ -196,12 +196,12 @@ fn the_service_manager_is_told_ready_reloading_and_stopping() {
 
 #[test]
 fn completions_and_manual_pages_name_the_subcommands() {
-    let folder = folder();
-    let data = folder.path().join("data");
+    let dir = temp_dir();
+    let data = dir.path().join("data");
     let (code, script, _) = output(&mut command(&data, &["completions", "bash"]));
     assert_eq!(code, Some(0));
     assert!(script.contains("check-config"), "{script}");
-    let pages = folder.path().join("man1");
+    let pages = dir.path().join("man1");
     let (code, ..) = output(command(&data, &["man-pages"]).arg(&pages));
     assert_eq!(code, Some(0));
     assert!(pages.join("sluicemq.1").exists() && pages.join("sluicemq-check-data.1").exists());
@@ -210,21 +210,21 @@ fn completions_and_manual_pages_name_the_subcommands() {
 
 #[test]
 fn explain_takes_a_key_of_rabbitmq_conf() {
-    let folder = folder();
+    let dir = temp_dir();
     let options = ["explain", "vm_memory_high_watermark.relative"];
-    let (code, told, _) = output(&mut command(folder.path(), &options));
+    let (code, told, _) = output(&mut command(dir.path(), &options));
     assert_eq!(code, Some(0));
     assert!(told.contains("sets:\nmemory.high_watermark\n"), "{told}");
 }
 
 #[test]
 fn a_comment_before_json_definitions_is_a_json_error() {
-    let folder = folder();
-    let file = folder.path().join("commented.json");
+    let dir = temp_dir();
+    let file = dir.path().join("commented.json");
     std::fs::write(&file, "// exported\n{\"queues\": []}").expect("written");
     let setting = format!("definitions.path={}", file.display());
     let options = ["check-config", "--set", setting.as_str()];
-    let (code, _, told) = output(&mut command(folder.path(), &options));
+    let (code, _, told) = output(&mut command(dir.path(), &options));
     assert_eq!(code, Some(78));
     assert!(told.contains("; remove the comment"), "{told}");
 }

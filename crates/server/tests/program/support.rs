@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 /// No step takes nearly so long; a test that waits for it has failed.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running program; it is killed when the test ends.
 pub(crate) struct Program {
@@ -39,7 +39,7 @@ pub(crate) fn command(data_dir: &Path, options: &[&str]) -> Command {
     command
 }
 
-pub(crate) fn folder() -> TempDir {
+pub(crate) fn temp_dir() -> TempDir {
     tempfile::tempdir().expect("a temporary folder")
 }
 
@@ -66,7 +66,7 @@ impl Program {
     #[track_caller]
     pub(crate) fn line_with(&mut self, what: &str) -> String {
         loop {
-            match self.lines.recv_timeout(PATIENCE) {
+            match self.lines.recv_timeout(TIMEOUT) {
                 Ok(line) if line.contains(what) => return line,
                 Ok(line) => self.told.push(line),
                 Err(_) => panic!("no line with {what:?} in:\n{}", self.told.join("\n")),
@@ -177,7 +177,7 @@ pub(crate) fn until<T: std::fmt::Debug>(ask: impl Fn() -> T, wanted: impl Fn(&T)
         if wanted(&answer) {
             return answer;
         }
-        assert!(begun.elapsed() < PATIENCE, "still {answer:?}");
+        assert!(begun.elapsed() < TIMEOUT, "still {answer:?}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

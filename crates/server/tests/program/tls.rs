@@ -20,11 +20,11 @@ use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion,
 };
 
-use crate::support::{PATIENCE, Program, command, exchange, folder, http, refused, until};
+use crate::support::{Program, TIMEOUT, command, exchange, http, refused, temp_dir, until};
 
 /// An authority, and a folder for what it signs.
 struct Authority {
-    folder: TempDir,
+    dir: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
@@ -36,7 +36,7 @@ impl Authority {
         let key = KeyPair::generate().expect("a key");
         let issuer = CertifiedIssuer::self_signed(params, key).expect("an authority");
         let authority = Self {
-            folder: folder(),
+            dir: temp_dir(),
             issuer,
         };
         fs::write(authority.path("ca.pem"), authority.issuer.pem()).expect("written");
@@ -44,7 +44,7 @@ impl Authority {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Signs a certificate and writes it with its key; answers both paths.
@@ -137,7 +137,7 @@ impl Client {
         let name = ServerName::try_from(host.to_owned()).expect("a name");
         let session = ClientConnection::new(self.config.clone(), name).expect("a session");
         let socket = TcpStream::connect(address).expect("it listens");
-        socket.set_read_timeout(Some(PATIENCE)).expect("set");
+        socket.set_read_timeout(Some(TIMEOUT)).expect("set");
         let mut stream = StreamOwned::new(session, socket);
         while stream.conn.is_handshaking() {
             stream
@@ -158,7 +158,7 @@ pub(crate) struct Amqp<S> {
 impl Amqp<TcpStream> {
     pub(crate) fn plain(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("set");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("set");
         Self::over(stream)
     }
 }
@@ -296,9 +296,9 @@ fn set(options: &mut Vec<String>, assignment: &str) {
 #[test]
 fn the_listeners_are_logged_in_rabbitmqs_words() {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let files = authority.server("server", "broker.test");
-    let (program, [amqps, _, _]) = start(folder.path(), &tls_options(&files));
+    let (program, [amqps, _, _]) = start(dir.path(), &tls_options(&files));
     let log = program.told.join("\n");
     let encrypted = format!("started TLS (SSL) listener on {amqps}");
     assert!(log.contains(&encrypted), "{log}");
@@ -308,9 +308,9 @@ fn the_listeners_are_logged_in_rabbitmqs_words() {
 #[test]
 fn amqp_and_http_are_served_over_tls_and_shown_as_such() {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let files = authority.server("server", "broker.test");
-    let (_program, [amqps, https, management]) = start(folder.path(), &tls_options(&files));
+    let (_program, [amqps, https, management]) = start(dir.path(), &tls_options(&files));
     let client = Client::any(&authority);
 
     let mut amqp = Amqp::over(client.connect(amqps, "broker.test").expect("trusted"));
@@ -345,9 +345,9 @@ fn amqp_and_http_are_served_over_tls_and_shown_as_such() {
 #[test]
 fn a_certificate_that_is_replaced_is_used_and_open_connections_stay() {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let files = authority.server("server", "old.test");
-    let (_program, [amqps, ..]) = start(folder.path(), &tls_options(&files));
+    let (_program, [amqps, ..]) = start(dir.path(), &tls_options(&files));
     let client = Client::any(&authority);
     let mut open = Amqp::over(client.connect(amqps, "old.test").expect("trusted"));
     open.log_in_plain();
@@ -362,10 +362,10 @@ fn a_certificate_that_is_replaced_is_used_and_open_connections_stay() {
 #[test]
 fn a_certificate_that_runs_out_soon_fails_its_check_until_it_is_replaced() {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let ten_days = Duration::from_secs(10 * 24 * 60 * 60);
     let files = authority.server_for(ten_days, "server", "broker.test");
-    let (_program, [amqps, _, management]) = start(folder.path(), &tls_options(&files));
+    let (_program, [amqps, _, management]) = start(dir.path(), &tls_options(&files));
     let check = |within: &str| {
         let path = format!("/api/health/checks/certificate-expiration/{within}");
         http(management, "GET", &path, "")
@@ -387,9 +387,9 @@ fn a_certificate_that_runs_out_soon_fails_its_check_until_it_is_replaced() {
 #[test]
 fn a_private_key_of_another_certificate_leaves_the_old_one_in_use() {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let files = authority.server("server", "broker.test");
-    let (mut program, [amqps, _, management]) = start(folder.path(), &tls_options(&files));
+    let (mut program, [amqps, _, management]) = start(dir.path(), &tls_options(&files));
     let other = authority.server("other", "other.test");
     fs::copy(&other[1], &files[1]).expect("copied");
     let line =
@@ -410,12 +410,12 @@ fn a_private_key_of_another_certificate_leaves_the_old_one_in_use() {
 #[test]
 fn files_that_do_not_go_together_end_the_start_with_the_files_name() {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let [certificate, _] = authority.server("server", "broker.test");
     let [_, key] = authority.server("other", "other.test");
     let options = tls_options(&[certificate, key]);
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
-    let (code, told) = refused(command(folder.path(), &options));
+    let (code, told) = refused(command(dir.path(), &options));
     assert_eq!(code, Some(78), "{told}");
     assert!(
         told.contains("other.key: the private key does not match the certificate"),
@@ -426,12 +426,12 @@ fn files_that_do_not_go_together_end_the_start_with_the_files_name() {
 #[test]
 fn clients_that_ask_for_a_name_get_its_certificate() {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let mut options = tls_options(&authority.server("server", "broker.test"));
     let [certificate, key] = authority.server("tenant", "tenant.test");
     let named = format!("tenant.test={}:{}", certificate.display(), key.display());
     set(&mut options, &format!("tls.certificates_by_name={named}"));
-    let (_program, [amqps, ..]) = start(folder.path(), &options);
+    let (_program, [amqps, ..]) = start(dir.path(), &options);
     let client = Client::any(&authority);
     for host in ["tenant.test", "broker.test"] {
         assert!(client.connect(amqps, host).is_ok(), "{host}");
@@ -441,11 +441,11 @@ fn clients_that_ask_for_a_name_get_its_certificate() {
 #[test]
 fn versions_and_ciphers_can_be_narrowed() {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let mut options = tls_options(&authority.server("server", "broker.test"));
     set(&mut options, "tls.minimum_version=1.3");
     set(&mut options, "tls.cipher_suites=TLS_AES_128_GCM_SHA256");
-    let (_program, [amqps, ..]) = start(folder.path(), &options);
+    let (_program, [amqps, ..]) = start(dir.path(), &options);
     let old = Client::new(&authority, None, &[&TLS12]);
     assert!(old.connect(amqps, "broker.test").is_err(), "TLS 1.2");
     let stream = Client::any(&authority).connect(amqps, "broker.test");
@@ -457,7 +457,7 @@ fn versions_and_ciphers_can_be_narrowed() {
 /// A broker that takes EXTERNAL, with a user of this name.
 fn external(login_from: &[&str], user: &str) -> (Authority, TempDir, Program, SocketAddr) {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let mut options = tls_options(&authority.server("server", "broker.test"));
     set(&mut options, "auth.mechanisms=PLAIN,EXTERNAL");
     set(&mut options, "tls.client_certificates=optional");
@@ -469,7 +469,7 @@ fn external(login_from: &[&str], user: &str) -> (Authority, TempDir, Program, So
     for assignment in login_from {
         set(&mut options, assignment);
     }
-    let (program, [amqps, _, management]) = start(folder.path(), &options);
+    let (program, [amqps, _, management]) = start(dir.path(), &options);
     let path = user
         .replace(',', "%2C")
         .replace('=', "%3D")
@@ -479,7 +479,7 @@ fn external(login_from: &[&str], user: &str) -> (Authority, TempDir, Program, So
     let body = r#"{"password_hash":"","tags":""}"#;
     let (status, answer) = http(management, "PUT", &format!("/api/users/{path}"), body);
     assert_eq!(status, 201, "{answer}");
-    (authority, folder, program, amqps)
+    (authority, dir, program, amqps)
 }
 
 /// Whether a client with this certificate is let in by EXTERNAL.
@@ -492,7 +492,7 @@ fn let_in(authority: &Authority, amqps: SocketAddr, certificate: &[PathBuf; 2]) 
 
 #[test]
 fn external_logs_in_by_distinguished_name_and_is_offered_with_a_certificate_only() {
-    let (authority, _folder, _program, amqps) = external(&[], "CN=alice,O=Shop");
+    let (authority, _dir, _program, amqps) = external(&[], "CN=alice,O=Shop");
     let subject = [
         (DnType::OrganizationName, "Shop"),
         (DnType::CommonName, "alice"),
@@ -512,7 +512,7 @@ fn external_accepts_a_user_named_as_in_rabbitmq_or_in_the_legacy_form() {
     let given_name = DnType::CustomDnType(vec![2, 5, 4, 42]);
     let subject = [(given_name, "Ann"), (DnType::CommonName, "Zoë")];
     for user in [r"CN=Zo\C3\AB,GIVENNAME=Ann", "CN=Zoë,GN=Ann"] {
-        let (authority, _folder, _program, amqps) = external(&[], user);
+        let (authority, _dir, _program, amqps) = external(&[], user);
         let certificate = authority.sign("zoe", &subject, Vec::new());
         assert!(let_in(&authority, amqps, &certificate), "{user}");
     }
@@ -521,7 +521,7 @@ fn external_accepts_a_user_named_as_in_rabbitmq_or_in_the_legacy_form() {
 #[test]
 fn both_listeners_log_why_a_certificate_is_refused() {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let mut options = tls_options(&authority.server("server", "broker.test"));
     set(&mut options, "tls.client_certificates=required");
     let ca = authority.path("ca.pem");
@@ -529,7 +529,7 @@ fn both_listeners_log_why_a_certificate_is_refused() {
         &mut options,
         &format!("tls.client_authorities={}", ca.display()),
     );
-    let (mut program, [amqps, https, _]) = start(folder.path(), &options);
+    let (mut program, [amqps, https, _]) = start(dir.path(), &options);
     let strangers = Authority::new("strangers");
     for (address, name) in [(amqps, "over-amqp"), (https, "over-http")] {
         let certificate = strangers.sign(name, &[(DnType::CommonName, name)], Vec::new());
@@ -545,7 +545,7 @@ fn both_listeners_log_why_a_certificate_is_refused() {
 #[test]
 fn external_logs_in_by_common_name_or_alternative_name() {
     let login_from = ["tls.login_from=common_name"];
-    let (authority, _folder, _program, amqps) = external(&login_from, "alice");
+    let (authority, _dir, _program, amqps) = external(&login_from, "alice");
     let subject = [
         (DnType::CommonName, "alice"),
         (DnType::OrganizationName, "Shop"),
@@ -561,7 +561,7 @@ fn external_logs_in_by_common_name_or_alternative_name() {
         "tls.login_san_type=email",
         "tls.login_san_index=1",
     ];
-    let (authority, _folder, _program, amqps) = external(&login_from, "a@shop.test");
+    let (authority, _dir, _program, amqps) = external(&login_from, "a@shop.test");
     let names = ["first@shop.test", "a@shop.test"]
         .map(|name| SanType::Rfc822Name(name.try_into().expect("a mailbox")));
     let subject = [(DnType::CommonName, "whoever")];
@@ -575,7 +575,7 @@ fn external_logs_in_by_common_name_or_alternative_name() {
 #[test]
 fn a_certificate_of_another_authority_is_refused_and_required_ones_are_required() {
     let authority = Authority::new("test authority");
-    let folder = folder();
+    let dir = temp_dir();
     let mut options = tls_options(&authority.server("server", "broker.test"));
     set(&mut options, "tls.client_certificates=required");
     let ca = authority.path("ca.pem");
@@ -583,7 +583,7 @@ fn a_certificate_of_another_authority_is_refused_and_required_ones_are_required(
         &mut options,
         &format!("tls.client_authorities={}", ca.display()),
     );
-    let (_program, [amqps, ..]) = start(folder.path(), &options);
+    let (_program, [amqps, ..]) = start(dir.path(), &options);
     let strangers = Authority::new("strangers");
     let stranger = strangers.sign("stranger", &[(DnType::CommonName, "x")], Vec::new());
     let known = authority.sign("known", &[(DnType::CommonName, "x")], Vec::new());

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use serde_json::Value;
 
-use crate::support::{GUEST, Program, command, folder, http};
+use crate::support::{GUEST, Program, command, http, temp_dir};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -34,8 +34,8 @@ fn download_backup(address: SocketAddr) -> Vec<u8> {
 
 #[test]
 fn the_version_is_printed_and_ends_with_zero() {
-    let folder = folder();
-    let output = command(folder.path(), &["--version"]).output();
+    let dir = temp_dir();
+    let output = command(dir.path(), &["--version"]).output();
     let output = output.expect("it runs");
     assert_eq!(output.status.code(), Some(0));
     let expected = format!("sluicemq {}\n", version_with_commit());
@@ -44,14 +44,14 @@ fn the_version_is_printed_and_ends_with_zero() {
 
 #[test]
 fn the_log_the_node_list_and_a_backup_name_the_version_even_as_rabbitmq() {
-    let folder = folder();
+    let dir = temp_dir();
     let options = [
         "--set",
         "listeners.management=127.0.0.1:0",
         "--set",
         "node.product=RabbitMQ",
     ];
-    let mut program = Program::start(command(&folder.path().join("data"), &options));
+    let mut program = Program::start(command(&dir.path().join("data"), &options));
     let line = program.line_with("starting");
     assert!(line.contains(VERSION), "{line}");
     assert!(
@@ -65,9 +65,9 @@ fn the_log_the_node_list_and_a_backup_name_the_version_even_as_rabbitmq() {
     assert_eq!(nodes[0]["sluicemq_version"], VERSION);
     assert_eq!(nodes[0]["sluicemq_commit"].as_str(), commit());
 
-    let archive = folder.path().join("backup.tar");
+    let archive = dir.path().join("backup.tar");
     fs::write(&archive, download_backup(address)).expect("written");
-    let mut restore = command(&folder.path().join("restored"), &["restore"]);
+    let mut restore = command(&dir.path().join("restored"), &["restore"]);
     let output = restore.arg(&archive).output().expect("it runs");
     let expected = format!("made by SluiceMQ {}\n", version_with_commit());
     let printed = String::from_utf8_lossy(&output.stdout);

@@ -5,7 +5,7 @@ use amqp::{PropertiesBuilder, Table};
 use broker::{BindQueue, Publish};
 use broker_core::QueueName;
 
-use super::{Kind, Node, TURN, consume, message, play};
+use super::{Kind, Node, TURN, consume, message, run_rounds};
 
 pub(super) const ROUNDS: u64 = 50;
 const QUEUES: u64 = 20;
@@ -46,7 +46,7 @@ pub(super) fn run(rounds: u64) {
     let messages = Vec::from_iter((0..(2 * ROUNDS + 1) * TURN).map(Message::numbered));
     let mut turns = messages.chunks(TURN as usize);
     let body = vec![7; BODY_BYTES_MAX as usize];
-    play(rounds, || {
+    run_rounds(rounds, || {
         publish(&mut node, turns.next().expect("enough messages"), &body);
         node.ack_each();
     });
