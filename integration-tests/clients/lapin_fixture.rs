@@ -2,7 +2,7 @@
 //! the test wants one.
 
 use std::future::Future;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use integration_tests::connection::TIMEOUT;
 use integration_tests::http::Http;
@@ -228,15 +228,6 @@ impl Fixture {
 pub(crate) fn now_ms() -> u64 {
     let elapsed = UNIX_EPOCH.elapsed().expect("The clock is after 1970.");
     u64::try_from(elapsed.as_millis()).expect("The time fits.")
-}
-
-/// Waits until `holds`.
-pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
-    let end = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < end, "{what} never came");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 pub(crate) fn body(delivery: &Delivery) -> String {

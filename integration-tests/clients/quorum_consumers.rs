@@ -10,8 +10,9 @@ use lapin::options::{
 };
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Consumer};
+use test_kit::wait::until;
 
-use crate::lapin_fixture::{Fixture, back, body, header, table, text, until, with_broker};
+use crate::lapin_fixture::{Fixture, back, body, header, table, text, with_broker};
 
 async fn consume(
     channel: &Channel,

@@ -7,7 +7,7 @@ use std::thread;
 
 use integration_tests::http::Http;
 use integration_tests::ports::free_addresses;
-use integration_tests::{BrokerProcess, Channel, Connection, expect_soon};
+use integration_tests::{BrokerProcess, Channel, Connection, expect_soon, poll_for};
 use serde_json::{Value, json};
 
 use crate::delay_proxy::DelayProxy;
@@ -381,18 +381,8 @@ impl TestCluster {
                     .all(|copy| Some(*copy) == first && copy.0.is_some());
                 (copies.len() == NODES as usize && same, said.to_string())
             };
-            let end = std::time::Instant::now() + EQUAL_WITHIN;
-            loop {
-                let (same, said) = equal();
-                if same {
-                    break;
-                }
-                assert!(
-                    std::time::Instant::now() < end,
-                    "the members of {queue} differ: {said}"
-                );
-                thread::sleep(std::time::Duration::from_millis(200));
-            }
+            let what = format!("the members of {queue} differ");
+            poll_for(EQUAL_WITHIN, &what, equal, |(same, _)| *same);
         }
     }
 

@@ -3,14 +3,13 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use test_kit::wait::{expect_soon, poll_for};
 
 use crate::connection::{Close, Connection, Content, Instead, QUIET, TIMEOUT, encode_publish};
 use crate::request::{self, ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
 use crate::wire::{Argument, Method, Properties, Table, frame};
-
-/// How often a condition that must come true is looked at.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// A message handed out by the broker.
 #[derive(Clone, Debug, PartialEq)]
@@ -405,17 +404,9 @@ impl Channel {
     /// basic.get until there is a message.
     #[track_caller]
     pub fn get_soon(&self, queue: &str) -> Delivery {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            if let Some(delivery) = self.get(queue) {
-                return delivery;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "expected a message in {queue}; it stays empty"
-            );
-            std::thread::sleep(LOOK_AGAIN);
-        }
+        let what = format!("expected a message in {queue}");
+        let found = poll_for(TIMEOUT, &what, || self.get(queue), Option::is_some);
+        found.expect("It was checked.")
     }
 
     /// The texts of all messages ready, taken out.
@@ -548,39 +539,5 @@ fn delivery(method: &Method, content: Option<Content>) -> Delivery {
         properties: content.properties,
         body: content.body,
         frame_bytes: content.frame_bytes,
-    }
-}
-
-/// Looks until `look` gives `wanted`.
-///
-/// # Panics
-/// When it does not within the usual patience; tells what it gave last.
-#[track_caller]
-pub fn expect_soon<T: PartialEq + std::fmt::Debug>(what: &str, wanted: &T, look: impl Fn() -> T) {
-    expect_after(Duration::ZERO, what, wanted, look);
-}
-
-/// Like [`expect_soon`], for something that a timer of the broker delays by up to `delay`.
-///
-/// # Panics
-/// When `look` does not give `wanted` within that delay and the usual patience.
-#[track_caller]
-pub fn expect_after<T: PartialEq + std::fmt::Debug>(
-    delay: Duration,
-    what: &str,
-    wanted: &T,
-    look: impl Fn() -> T,
-) {
-    let deadline = Instant::now() + delay + TIMEOUT;
-    loop {
-        let came = look();
-        if came == *wanted {
-            return;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "{what}: expected {wanted:?}; came: {came:?}"
-        );
-        std::thread::sleep(LOOK_AGAIN);
     }
 }

@@ -9,6 +9,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+pub use test_kit::wait::TIMEOUT;
+
 use crate::channel::Channel;
 pub use crate::login::{Login, Tune};
 use crate::request::{self, Publication};
@@ -18,8 +20,6 @@ use crate::wire::frame;
 use crate::wire::method::id_of;
 use crate::wire::{Method, Properties, Table};
 
-/// How long a test waits for something that must come.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long nothing may come before a test believes that nothing comes.
 pub const QUIET: Duration = Duration::from_millis(300);
 /// The header that opens AMQP 0-9-1.

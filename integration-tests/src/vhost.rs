@@ -2,8 +2,9 @@
 //! Knows where things of a virtual host are in the API, not what a broker should answer.
 
 use serde_json::{Value as Json, json};
+use test_kit::wait::expect_soon;
 
-use crate::channel::{Channel, expect_soon};
+use crate::channel::Channel;
 use crate::connection::Connection;
 use crate::fixture::TestContext;
 use crate::http::{Answer, Http, Request};

@@ -3,10 +3,8 @@
 
 #[path = "../../fuzz/harnesses/rabbitmq_conf.rs"]
 mod harness;
-#[path = "../../fuzz/mutation.rs"]
-mod mutation;
 
 #[test]
 fn mutated_rabbitmq_conf_files_never_panic() {
-    mutation::check(harness::run, &harness::seeds(), 200);
+    test_kit::mutation::check(harness::run, &harness::seeds(), 200);
 }

@@ -1,11 +1,11 @@
 //! What is on the disk, what keeps it there, and what happens when there is little room.
 
 use std::path::Path;
-use std::time::Duration;
 
 use broker::observe::{IncidentKind, MessageState, QueueDiskUsage};
 use broker::{Broker, BrokerOptions, StorageOptions};
 use broker_core::metadata::{MetadataChange, QueueDeclaration, QueueId};
+use test_kit::wait::until;
 
 use crate::client::{Client, Left, open, quorum};
 
@@ -34,20 +34,10 @@ pub(crate) fn id_of(broker: &Broker, queue: &str) -> QueueId {
     found.expect("the queue is declared").id
 }
 
-pub(crate) async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let waiting = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(30), waiting).await;
-    assert!(waited.is_ok(), "gave up waiting until {what}");
-}
-
 /// Waits until the queue has let go of the messages: their bytes count on disk before they are written.
 pub(crate) async fn page_out(broker: &Broker, queue: QueueId, keep_bytes: u64) {
     assert!(broker.page_out(queue, keep_bytes));
-    wait_until("the rest is on disk", || {
+    until("the rest is on disk", || {
         broker.queue_flow(queue).unwrap().resident_bytes <= keep_bytes
     })
     .await;
@@ -93,7 +83,7 @@ async fn one_stuck_message_holds_little_and_the_report_names_it_and_who_holds_it
     }
     let id = id_of(&broker, "q");
     let look = || broker.disk_report_of(id).unwrap();
-    wait_until("little but the stuck message is in segments", || {
+    until("little but the stuck message is in segments", || {
         let report = look();
         !report.pins.is_empty() && report.live_bytes + report.dead_bytes < 200 << 10
     })
@@ -147,7 +137,7 @@ async fn a_deep_queue_is_served_from_journal_files_that_became_its_segments() {
     let mut sent = 0;
     publish(&mut client, "deep", 0..3_000, &mut sent).await;
     let deep = id_of(&broker, "deep");
-    wait_until("most of it has left the journal", || {
+    until("most of it has left the journal", || {
         broker.disk_report_of(deep).unwrap().live_bytes > 400_000
     })
     .await;
@@ -194,7 +184,7 @@ async fn paged_messages_come_back_in_order_and_the_durable_ones_after_a_restart(
     }
     let expected: Vec<String> = (100..2_500).map(body).collect();
     assert_eq!(client.drain("transient").await, expected);
-    wait_until("the paged store is empty", || {
+    until("the paged store is empty", || {
         broker.disk_report_of(transient).unwrap().paged_bytes == 0
     })
     .await;
@@ -409,7 +399,7 @@ async fn publishers_are_held_while_the_disk_is_short_of_room_and_consumers_are_n
     client.channel.confirm_select().unwrap();
     let mut sent = 0;
     publish(&mut client, "q", 0..10, &mut sent).await;
-    wait_until("the disk was looked at", || {
+    until("the disk was looked at", || {
         broker.disk_report().free_bytes > 0
     })
     .await;
@@ -421,7 +411,7 @@ async fn publishers_are_held_while_the_disk_is_short_of_room_and_consumers_are_n
     let mut options = BrokerOptions::new(dir.path());
     options.flow.disk_free_limit_bytes = u64::MAX;
     let broker = Broker::open(options).await.unwrap();
-    wait_until("the alarm is raised", || broker.is_disk_low()).await;
+    until("the alarm is raised", || broker.is_disk_low()).await;
     let mut publisher = Client::connect(&broker);
     publisher.channel.confirm_select().unwrap();
     publisher.publish("", "q", "waits");

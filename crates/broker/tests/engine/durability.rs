@@ -2,9 +2,9 @@
 
 use broker::{Broker, BrokerOptions, OpenError, StorageError, StorageOptions};
 use broker_core::QueueName;
+use test_kit::wait::until;
 
 use crate::client::{Client, Left, open, open_with, quorum};
-use crate::disk::wait_until;
 use crate::flow::policy;
 use crate::quorum::counts;
 use crate::streams::copy_files;
@@ -344,10 +344,10 @@ async fn what_expires_while_a_node_is_down_is_dead_lettered_after_a_replayed_pol
     client.confirmed(1).await;
     copy_files(dir.path(), crashed.path());
     let has_dead_letter = |broker: &Broker| counts(broker, "dead").ready > 0;
-    wait_until("the message has expired", || has_dead_letter(&broker)).await;
+    until("the message has expired", || has_dead_letter(&broker)).await;
 
     let restarted = open(crashed.path()).await;
-    wait_until("the dead letter has arrived", || {
+    until("the dead letter has arrived", || {
         has_dead_letter(&restarted)
     })
     .await;

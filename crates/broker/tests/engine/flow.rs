@@ -10,7 +10,6 @@ mod release;
 mod worked_example;
 
 use std::path::Path;
-use std::time::Duration;
 
 use amqp::Value;
 use broker::observe::{IncidentKind, QueueFlowView};
@@ -18,6 +17,7 @@ use broker::{Broker, BrokerOptions};
 use broker_core::metadata::{MetadataChange, QueueId};
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
+use test_kit::wait::until;
 
 use crate::client::{Client, Left, open_with, quorum};
 
@@ -48,17 +48,6 @@ fn id_of(broker: &Broker, queue: &str) -> QueueId {
 
 fn flow_of(broker: &Broker, queue: &str) -> QueueFlowView {
     broker.queue_flow(id_of(broker, queue)).unwrap()
-}
-
-/// Waits until something holds.
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let waiting = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await;
-    assert!(waited.is_ok(), "waited in vain until {what}");
 }
 
 /// Publishes so many messages, as bodies numbered from `first`, in one turn.

@@ -13,19 +13,9 @@ use broker_core::queue::QueueCounts;
 use broker_core::settings::SettingOrigin;
 use broker_core::{QueueName, VhostName};
 use std::sync::Arc;
+use test_kit::wait::until;
 
 use crate::client::{Client, Left, open};
-
-/// Waits until something holds.
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    let waiting = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await;
-    waited.unwrap_or_else(|_| panic!("never: {what}"));
-}
 
 fn record(broker: &Broker, queue: &str) -> Arc<QueueRecord> {
     let metadata = broker.metadata();

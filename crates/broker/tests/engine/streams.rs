@@ -7,9 +7,10 @@ use amqp::Value;
 use broker::admin::{BrowseFrom, IncidentKind, StreamView};
 use broker::{Broker, Consume};
 use broker_core::{ConsumerTag, QueueName};
+use test_kit::wait::until;
 
 use crate::client::{Client, Left, open, open_with};
-use crate::disk::{damage, id_of, small_files, wait_until};
+use crate::disk::{damage, id_of, small_files};
 
 fn body(offset: u64) -> String {
     format!("{offset:0>500}")
@@ -109,7 +110,7 @@ async fn a_crash_between_the_blocks_and_their_checkpoint_changes_no_offset() {
         let id = id_of(broker, "s");
         assert!(broker.page_out(id, 0));
         let in_journal = || broker.disk_report_of(id).unwrap().journal_bytes;
-        wait_until("the messages are in blocks", || in_journal() == 0).await;
+        until("the messages are in blocks", || in_journal() == 0).await;
     };
     let broker = open(dir.path()).await;
     declare(&broker, &[]).await;
@@ -151,10 +152,10 @@ async fn retention_frees_the_disk_and_reports_the_consumer_that_it_overtakes() {
 
     // 20 messages make a segment, so four closed ones are kept, and the newest.
     publish(&broker, 1..1_200).await;
-    wait_until("it is trimmed", || view(&broker).first_offset == 1_100).await;
+    until("it is trimmed", || view(&broker).first_offset == 1_100).await;
     assert_holds(&broker, 1_100..1_200).await;
     let on_disk = || broker.disk_report().segment_bytes;
-    wait_until("the files are removed", || on_disk() < 300_000).await;
+    until("the files are removed", || on_disk() < 300_000).await;
 
     slow.channel.ack(1, false).unwrap();
     slow.channel.end_turn();
@@ -238,7 +239,7 @@ async fn a_replay_passes_through_many_stored_blocks_into_the_tail_in_order() {
     let id = id_of(&broker, "s");
     assert!(broker.page_out(id, 0));
     let in_journal = || broker.disk_report_of(id).unwrap().journal_bytes;
-    wait_until("the messages are in blocks", || in_journal() == 0).await;
+    until("the messages are in blocks", || in_journal() == 0).await;
     publish(&broker, 100..110).await;
 
     let mut client = Client::connect(&broker);
@@ -256,7 +257,7 @@ async fn an_unreadable_block_is_one_incident_however_often_it_is_read() {
     let id = id_of(&broker, "s");
     assert!(broker.page_out(id, 0));
     let in_journal = || broker.disk_report_of(id).unwrap().journal_bytes;
-    wait_until("the messages are in a block", || in_journal() == 0).await;
+    until("the messages are in a block", || in_journal() == 0).await;
     damage(&dir.path().join("segments"), &body(7));
 
     for _ in 0..2 {

@@ -387,8 +387,4 @@ fn leaving() -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[path = "../../../fuzz/mutation.rs"]
-mod mutation;
-
-#[cfg(test)]
 mod tests;

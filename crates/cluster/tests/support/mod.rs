@@ -16,19 +16,9 @@ use storage::{
     Disk, DiskFile, DiskLock, Journal, Options, RealDisk, ReplayedRecord, Storage, StorageError,
     StreamId,
 };
+pub use test_kit::wait::wait_until;
 
 pub const NODE: NodeId = NodeId(1);
-
-pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    while !holds() {
-        assert!(
-            std::time::Instant::now() < deadline,
-            "gave up waiting until {what}"
-        );
-        std::thread::sleep(std::time::Duration::from_millis(1));
-    }
-}
 
 /// A command is a number and some filling.
 pub fn command(buffer: &mut Vec<u8>, number: u64, filling: usize) {

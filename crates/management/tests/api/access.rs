@@ -13,7 +13,10 @@ async fn without_credentials_a_login_is_asked_for() {
         .await
         .expect_status(401);
     assert_eq!(
-        answer.header("www-authenticate"),
+        answer
+            .header("www-authenticate")
+            .map(str::to_lowercase)
+            .as_deref(),
         Some("basic realm=\"rabbitmq management\"")
     );
     assert_eq!(answer.text, "");
@@ -41,7 +44,7 @@ async fn a_refused_request_with_a_body_does_not_end_its_connection() {
         body.len()
     );
     let next = "GET /api/overview HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n";
-    let answers = server.nobody().say(&(refused + next)).await;
+    let answers = server.nobody().send_raw(&(refused + next)).await;
     assert_eq!(answers.matches("HTTP/1.1 401").count(), 2, "{answers}");
 }
 
@@ -113,7 +116,7 @@ async fn unknown_paths_wrong_methods_and_options_are_answered_before_the_login()
         .await
         .expect_status(405);
     assert_eq!(
-        wrong.header("allow"),
+        wrong.header("allow").map(str::to_lowercase).as_deref(),
         Some("head, get, put, delete, options")
     );
     assert_eq!(wrong.text, "");

@@ -114,7 +114,7 @@ async fn a_body_may_arrive_in_chunks() {
              {:x}\r\n{body}\r\n0\r\n\r\n",
             body.len()
         );
-        let answer = server.nobody().say(&request).await;
+        let answer = server.nobody().send_raw(&request).await;
         assert!(answer.starts_with("HTTP/1.1 201"), "{answer}");
         assert_eq!(server.admin().get(&path).await.json()["value"], value);
     }

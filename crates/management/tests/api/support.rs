@@ -1,16 +1,13 @@
 //! A broker with its HTTP side on free ports, and a client that knows just enough HTTP.
 
-use std::io::Read;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use broker::{Broker, Session, SessionOptions};
-use flate2::read::GzDecoder;
 use management::ManagementOptions;
 use serde_json::Value;
 use tempfile::TempDir;
+use test_kit::http::{Answer, basic_credentials, encode_request, read_answer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -54,10 +51,10 @@ impl TestServer {
     }
 
     pub(crate) fn user(&self, name: &str, password: &str) -> Http {
-        let credentials = BASE64_STANDARD.encode(format!("{name}:{password}"));
+        let credentials = basic_credentials(name, password);
         Http {
             address: self.api,
-            headers: vec![format!("authorization: Basic {credentials}")],
+            headers: vec![format!("authorization: {credentials}")],
         }
     }
 
@@ -111,15 +108,6 @@ pub(crate) struct Http {
     headers: Vec<String>,
 }
 
-/// What came back.
-#[derive(Clone, Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) head: String,
-    /// The body, decompressed if it was compressed.
-    pub(crate) text: String,
-}
-
 impl Http {
     /// The same client with one more header.
     pub(crate) fn with_header(mut self, header: &str) -> Self {
@@ -155,85 +143,23 @@ impl Http {
         self.send("DELETE", path, "").await
     }
 
-    /// Sends this to the letter; answers all that comes until the connection ends.
-    pub(crate) async fn say(&self, words: &str) -> String {
-        String::from_utf8(self.exchange(words).await).expect("text")
-    }
-
-    async fn exchange(&self, words: &str) -> Vec<u8> {
-        let connected = TcpStream::connect(self.address).await;
-        let mut stream = connected.expect("a connection");
-        let sent = stream.write_all(words.as_bytes()).await;
-        sent.expect("a sent request");
-        let mut bytes = Vec::new();
-        stream.read_to_end(&mut bytes).await.expect("an answer");
-        bytes
+    /// Sends raw text, and returns all that arrives until the connection ends.
+    pub(crate) async fn send_raw(&self, request: &str) -> String {
+        String::from_utf8(self.exchange(request.as_bytes()).await).expect("text")
     }
 
     pub(crate) async fn send(&self, method: &str, path: &str, body: &str) -> Answer {
-        let mut request = format!(
-            "{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ncontent-length: {}\r\n",
-            body.len()
-        );
-        for header in &self.headers {
-            request.push_str(header);
-            request.push_str("\r\n");
-        }
-        request.push_str("\r\n");
-        request.push_str(body);
-        let answer = self.exchange(&request).await;
-        let head_end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
-        let head_end = head_end.expect("a head");
-        let head = std::str::from_utf8(&answer[..head_end]).expect("text");
-        let mut content = &answer[head_end + 4..];
-        let mut text = String::new();
-        let read = match head.contains("content-encoding: gzip") {
-            true => GzDecoder::new(content).read_to_string(&mut text),
-            false => Read::read_to_string(&mut content, &mut text),
-        };
-        read.expect("text");
-        let status = head
-            .split(' ')
-            .nth(1)
-            .expect("a status")
-            .parse()
-            .expect("a number");
-        Answer {
-            status,
-            head: head.to_lowercase(),
-            text,
-        }
-    }
-}
-
-impl Answer {
-    #[track_caller]
-    pub(crate) fn expect_status(self, status: u16) -> Self {
-        assert_eq!(self.status, status, "{self:?}");
-        self
+        let headers = [&["host: test".to_owned()], &self.headers[..]].concat();
+        let request = encode_request(method, path, &headers, body.as_bytes());
+        read_answer(&self.exchange(&request).await).expect("an HTTP response")
     }
 
-    #[track_caller]
-    pub(crate) fn json(&self) -> Value {
-        serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {self:?}"))
-    }
-
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        let lines = self.head.lines();
-        lines
-            .filter_map(|line| line.split_once(": "))
-            .find(|(key, _)| *key == name)
-            .map(|(_, v)| v)
-    }
-
-    /// Status and the two fields of a refusal.
-    #[track_caller]
-    pub(crate) fn expect_refusal(self, status: u16, error: &str, reason: &str) {
-        let answer = self.expect_status(status);
-        let json = answer.json();
-        assert_eq!(
-            (&json["error"], &json["reason"]),
-            (&error.into(), &reason.into())
-        );
+    async fn exchange(&self, request: &[u8]) -> Vec<u8> {
+        let connected = TcpStream::connect(self.address).await;
+        let mut stream = connected.expect("a connection");
+        stream.write_all(request).await.expect("a sent request");
+        let mut bytes = Vec::new();
+        stream.read_to_end(&mut bytes).await.expect("an answer");
+        bytes
     }
 }

@@ -133,7 +133,7 @@ async fn a_binding_is_found_and_removed_by_the_key_of_its_location() {
         ),
     ] {
         let made = admin.post(path, body.clone()).await.expect_status(201);
-        let location = made.header("location").expect("a location");
+        let location = made.header("location").expect("a location").to_lowercase();
         assert!(location.starts_with(&format!("q/{key}")), "{location}");
         let listed = admin.get(path).await.json();
         assert_eq!(listed.as_array().map(Vec::len), Some(1), "{listed}");

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use support::{Program, TIMEOUT, command, dir, refused};
+use support::{Program, TIMEOUT, command, refused, temp_dir};
 
 #[test]
 fn the_broker_starts_with_nothing_but_a_folder_and_stops_with_zero_on_term() {

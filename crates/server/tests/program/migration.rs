@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{Program, address_in, exchange_as, http, refused, temp_dir, until};
+use crate::support::{Program, address_in, http, http_as, refused, temp_dir, until};
 
 const LISTENERS: &str = "listeners.tcp.1 = 127.0.0.1:0\nprometheus.tcp.listener = none\n\
                          management.listener.ip = 127.0.0.1\nmanagement.listener.port = 0\n";
@@ -42,8 +42,7 @@ fn check(mut command: Command) -> (Option<i32>, String) {
 }
 
 fn as_app(api: SocketAddr, method: &str, path: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(api).expect("it listens");
-    exchange_as(APP, &mut stream, method, path, "")
+    http_as(APP, api, method, path, "")
 }
 
 /// Writes definitions with the user `app` and the queue `jobs`, and one section replaced.

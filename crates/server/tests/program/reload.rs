@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{Program, TIMEOUT, command, exchange_as, http, refused, temp_dir, until};
+use crate::support::{Program, TIMEOUT, command, http, http_as, refused, temp_dir, until};
 
 const MANAGEMENT: [&str; 2] = ["--set", "listeners.management=127.0.0.1:0"];
 
@@ -323,10 +323,7 @@ fn users_of_a_file_of_definitions_may_have_a_password_in_the_clear() {
     let options = [MANAGEMENT[0], MANAGEMENT[1], "--set", &set];
     let mut program = Program::start(command(&dir.path().join("data"), &options));
     let management = program.listens("management");
-    let whoami = |credentials: &str| {
-        let mut stream = std::net::TcpStream::connect(management).expect("it listens");
-        exchange_as(credentials, &mut stream, "GET", "/api/whoami", "").0
-    };
+    let whoami = |credentials: &str| http_as(credentials, management, "GET", "/api/whoami", "").0;
     // `by hand:in the clear`, and the same user with another password.
     assert_eq!(whoami("YnkgaGFuZDppbiB0aGUgY2xlYXI="), 200);
     assert_eq!(whoami("YnkgaGFuZDpzb21ldGhpbmcgZWxzZQ=="), 401);

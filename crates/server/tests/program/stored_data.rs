@@ -7,7 +7,7 @@
 mod release_0_2_0;
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Command;
 
@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{Program, command, exchange_as, http, refused, temp_dir, until};
+use crate::support::{Program, command, http, http_as, refused, temp_dir, until};
 
 /// `alice:wonderland`, in base64.
 const ALICE: &str = "YWxpY2U6d29uZGVybGFuZA==";
@@ -41,8 +41,7 @@ fn unpack(fixture: &str) -> TempDir {
 }
 
 fn request(address: SocketAddr, method: &str, path: &str, body: &str) -> Value {
-    let mut stream = TcpStream::connect(address).expect("it listens");
-    let (status, answer) = exchange_as(ALICE, &mut stream, method, path, body);
+    let (status, answer) = http_as(ALICE, address, method, path, body);
     assert_eq!(status, 200, "{path}: {answer}");
     serde_json::from_str(&answer).expect("the answer is JSON")
 }

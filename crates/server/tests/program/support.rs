@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use test_kit::http::{encode_request, read_answer};
+use test_kit::wait::poll_for;
 
 /// No step takes nearly so long; a test that waits for it has failed.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -120,64 +122,47 @@ pub(crate) fn address_in(line: &str, listener: &str) -> Option<SocketAddr> {
     word.parse().ok()
 }
 
-/// A request to the HTTP API as guest; answers status and body.
-pub(crate) fn http(address: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(address).expect("it listens");
-    exchange(&mut stream, method, path, body)
-}
-
 /// `guest:guest`, as basic authentication has it.
 pub(crate) const GUEST: &str = "Z3Vlc3Q6Z3Vlc3Q=";
 
-/// A request over any stream.
-pub(crate) fn exchange(
-    stream: &mut (impl Read + Write),
-    method: &str,
-    path: &str,
-    body: &str,
-) -> (u16, String) {
-    exchange_as(GUEST, stream, method, path, body)
+/// Sends a request to the HTTP API as guest. Returns the status and the body.
+pub(crate) fn http(address: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
+    http_as(GUEST, address, method, path, body)
 }
 
-/// The same with other credentials, in base64.
-pub(crate) fn exchange_as(
+/// Like [`http`], with other credentials in base64.
+pub(crate) fn http_as(
     credentials: &str,
-    stream: &mut (impl Read + Write),
+    address: SocketAddr,
     method: &str,
     path: &str,
     body: &str,
 ) -> (u16, String) {
-    let length = body.len();
-    write!(
-        stream,
-        "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
-         Authorization: Basic {credentials}\r\nContent-Length: {length}\r\n\r\n{body}"
-    )
-    .expect("sent");
-    let mut answer = Vec::new();
-    // A TLS stream may end without its own goodbye.
-    let _ = stream.read_to_end(&mut answer);
-    let answer = String::from_utf8_lossy(&answer).into_owned();
-    let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
-    let body = answer
-        .split_once("\r\n\r\n")
-        .map(|(_, body)| body.to_owned());
-    (
-        status.unwrap_or_else(|| panic!("no answer: {answer:?}")),
-        body.unwrap_or_default(),
-    )
+    let stream = TcpStream::connect(address).expect("it listens");
+    http_over(stream, credentials, method, path, body)
 }
 
-/// Asks until the answer is as wanted; the last answer if it never is.
+/// Like [`http_as`], over any stream.
+pub(crate) fn http_over(
+    mut stream: impl Read + Write,
+    credentials: &str,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> (u16, String) {
+    let authorization = format!("Authorization: Basic {credentials}");
+    let headers = ["Host: localhost".to_owned(), authorization];
+    let request = encode_request(method, path, &headers, body.as_bytes());
+    stream.write_all(&request).expect("sent");
+    let mut bytes = Vec::new();
+    // A TLS stream may end without `close_notify`.
+    let _ = stream.read_to_end(&mut bytes);
+    let answer = read_answer(&bytes).expect("an HTTP response");
+    (answer.status, answer.text)
+}
+
+/// Calls `poll` until `is_wanted` accepts its result, and returns that result.
 #[track_caller]
-pub(crate) fn until<T: std::fmt::Debug>(ask: impl Fn() -> T, wanted: impl Fn(&T) -> bool) -> T {
-    let begun = std::time::Instant::now();
-    loop {
-        let answer = ask();
-        if wanted(&answer) {
-            return answer;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "still {answer:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+pub(crate) fn until<T: std::fmt::Debug>(poll: impl Fn() -> T, is_wanted: impl Fn(&T) -> bool) -> T {
+    poll_for(TIMEOUT, "gave up waiting", poll, is_wanted)
 }

@@ -20,7 +20,7 @@ use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion,
 };
 
-use crate::support::{Program, TIMEOUT, command, exchange, http, refused, temp_dir, until};
+use crate::support::{GUEST, Program, TIMEOUT, command, http, http_over, refused, temp_dir, until};
 
 /// An authority, and a folder for what it signs.
 struct Authority {
@@ -317,7 +317,7 @@ fn amqp_and_http_are_served_over_tls_and_shown_as_such() {
     amqp.log_in_plain();
     amqp.open_vhost();
     let mut stream = client.connect(https, "broker.test").expect("trusted");
-    let (status, body) = exchange(&mut stream, "GET", "/api/overview", "");
+    let (status, body) = http_over(&mut stream, GUEST, "GET", "/api/overview", "");
     assert_eq!(status, 200, "{body}");
     for protocol in ["amqp/ssl", "https"] {
         assert!(

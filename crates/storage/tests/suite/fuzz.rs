@@ -3,12 +3,10 @@
 
 #[path = "../../../fuzz/harnesses/data_files/mod.rs"]
 mod harness;
-#[path = "../../../fuzz/mutation.rs"]
-mod mutation;
 
 #[test]
 fn mutated_data_files_never_panic() {
-    mutation::check(harness::run, &harness::seeds(), 3_000);
+    test_kit::mutation::check(harness::run, &harness::seeds(), 3_000);
 }
 
 #[test]

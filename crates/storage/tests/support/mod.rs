@@ -9,6 +9,8 @@ pub mod model_owner;
 pub mod sink;
 pub mod workload;
 
+pub use test_kit::wait::wait_until;
+
 /// A small generator of numbers: the same seed, the same run (SplitMix64).
 #[derive(Debug, Clone)]
 pub struct Dice(u64);
@@ -32,23 +34,5 @@ impl Dice {
 
     pub fn chance(&mut self, one_in: u64) -> bool {
         self.below(one_in) == 0
-    }
-}
-
-/// Waits until the condition holds; fails loudly if it never does.
-pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    let mut tries = 0;
-    while !holds() {
-        assert!(
-            std::time::Instant::now() < deadline,
-            "gave up waiting until {what}"
-        );
-        tries += 1;
-        if tries < 50 {
-            std::thread::yield_now();
-        } else {
-            std::thread::sleep(std::time::Duration::from_micros(200));
-        }
     }
 }

@@ -5,9 +5,10 @@ use std::task::{Context, Waker};
 
 use amqp::Value;
 use broker_core::Refusal;
+use test_kit::wait::until;
 
 use super::ends::impatient;
-use super::{KINDS, bodies, declare, flow_of, id_of, numbers, options, publish, until};
+use super::{KINDS, bodies, declare, flow_of, id_of, numbers, options, publish};
 use crate::client::{Client, open_with};
 
 /// Closes the client's channel. The returned future ends when `close-ok` or an error is due.

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use broker::{Broker, Signal};
 use broker_core::Refusal;
+use test_kit::wait::until;
 
 use super::ends::impatient;
-use super::{KINDS, declare, flow_of, id_of, numbers, options, publish, until};
+use super::{KINDS, declare, flow_of, id_of, numbers, options, publish};
 use crate::client::{Client, Left, open_with};
 
 /// Waits until the client's commit no longer waits for a queue, and continues it.

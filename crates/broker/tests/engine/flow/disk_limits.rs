@@ -2,8 +2,9 @@
 
 use amqp::Value;
 use broker_core::flow::DiskLimit;
+use test_kit::wait::until;
 
-use super::{declare, flow_of, id_of, options, until};
+use super::{declare, flow_of, id_of, options};
 use crate::client::{Client, open_with, quorum};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

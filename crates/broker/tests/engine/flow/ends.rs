@@ -2,8 +2,9 @@
 
 use broker::{BrokerOptions, Signal};
 use broker_core::Refusal;
+use test_kit::wait::until;
 
-use super::{declare, flow_of, id_of, numbers, options, publish, until};
+use super::{declare, flow_of, id_of, numbers, options, publish};
 use crate::client::{Client, Left, open_with};
 
 pub(super) fn impatient(dir: &std::path::Path) -> BrokerOptions {

@@ -3,8 +3,9 @@
 use broker::{Broker, BrokerOptions, Signal};
 use broker_core::flow::{ClientOverride, FlowPolicy, SignalMode, UserOverride};
 use broker_core::{UserName, VhostName};
+use test_kit::wait::until;
 
-use super::{declare, flow_of, options, publish, until};
+use super::{declare, flow_of, options, publish};
 use crate::client::{Client, open_with};
 
 fn small_park(dir: &std::path::Path) -> BrokerOptions {

@@ -3,8 +3,9 @@
 use amqp::Value;
 use broker_core::metadata::MetadataChange;
 use broker_core::policy_value::PolicyValue;
+use test_kit::wait::until;
 
-use super::{KINDS, flow_of, options, publish, until};
+use super::{KINDS, flow_of, options, publish};
 use crate::client::{Client, Left, open_with, quorum};
 
 async fn declare(client: &mut Client, queue: &str, kind: &str) {

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use amqp::Value;
 use broker_core::metadata::{MetadataChange, QueueDeleteReason};
 use broker_core::policy::PolicyScope;
+use test_kit::wait::until;
 
-use super::{KINDS, bodies, declare, flow_of, id_of, numbers, options, publish, until};
+use super::{KINDS, bodies, declare, flow_of, id_of, numbers, options, publish};
 use crate::client::{Client, open_with};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,8 +4,9 @@
 
 use amqp::Value;
 use broker_core::ConsumerTag;
+use test_kit::wait::until;
 
-use super::{KINDS, flow_of, id_of, options, until};
+use super::{KINDS, flow_of, id_of, options};
 use crate::client::{Client, Left, open_with, quorum};
 
 const MESSAGE: u64 = 102_400;

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn mutated_frames_never_panic_a_member() {
-    mutation::check(run, &seeds(), 1_000);
+    test_kit::mutation::check(run, &seeds(), 1_000);
 }
 
 #[test]

@@ -12,7 +12,7 @@
 //! - The paused queue `paused` with one message.
 //! - The shovel `move` from `in` to `out`, which has moved the message `before`.
 
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
@@ -22,7 +22,7 @@ use super::{
     ALICE, MANAGEMENT, assert_whole, can_listen, member, request, run_cluster, run_task, stop,
     unpack,
 };
-use crate::support::{Program, command, exchange_as, until};
+use crate::support::{Program, command, http_as, until};
 
 /// `bob:builder`, in base64.
 const BOB: &str = "Ym9iOmJ1aWxkZXI=";
@@ -34,8 +34,7 @@ const LINKS: [&str; 3] = [
 ];
 
 fn status_as(credentials: &str, address: SocketAddr, method: &str, path: &str) -> u16 {
-    let mut stream = TcpStream::connect(address).expect("it listens");
-    exchange_as(credentials, &mut stream, method, path, "").0
+    http_as(credentials, address, method, path, "").0
 }
 
 /// Returns the first messages of a queue, and leaves them in it.

@@ -1,4 +1,4 @@
-//! Runs a fuzz harness on seeded mutations of its valid inputs. Each crate's tests include this file.
+//! Runs a fuzz harness on seeded mutations of its valid inputs.
 
 use std::cell::Cell;
 use std::panic;
@@ -20,7 +20,7 @@ thread_local! {
 }
 
 /// Checks that `run` accepts every seed, accepts some mutations and refuses others, and never panics.
-pub(crate) fn check(run: fn(&[u8]) -> bool, seeds: &[Vec<u8>], rounds: usize) {
+pub fn check(run: fn(&[u8]) -> bool, seeds: &[Vec<u8>], rounds: usize) {
     for (number, seed) in seeds.iter().enumerate() {
         assert!(run_once(run, seed), "seed {number} was refused");
     }

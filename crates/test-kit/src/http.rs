@@ -1,5 +1,7 @@
-//! The smallest HTTP client that the tests need for the management API.
-//! Knows one request a connection, basic authentication and JSON.
+//! A small HTTP client for the management API, with one connection per request.
+//!
+//! [`Http`] blocks. Tests that need another transport, such as TLS or an async socket, use
+//! [`encode_request`] and [`read_answer`].
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,9 +9,10 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use flate2::read::GzDecoder;
 use serde_json::Value as Json;
 
-use crate::connection::TIMEOUT;
+use crate::wait::TIMEOUT;
 
 /// The HTTP API at one address, as guest.
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +21,7 @@ pub struct Http {
     timeout: Duration,
 }
 
-/// A request on its way together.
+/// A request that is being built.
 #[derive(Clone, Debug)]
 pub struct Request {
     address: SocketAddr,
@@ -39,7 +42,7 @@ pub struct Answer {
     pub headers: Vec<(String, String)>,
     /// The body; null when it is not JSON.
     pub body: Json,
-    /// The body as it came.
+    /// The body as text, decompressed if it was compressed.
     pub text: String,
 }
 
@@ -48,6 +51,25 @@ impl Answer {
     pub fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(header, _)| header == name);
         found.map(|(_, value)| value.as_str())
+    }
+
+    /// Checks the status code.
+    #[track_caller]
+    pub fn expect_status(self, status: u16) -> Answer {
+        assert_eq!(self.status, status, "{self:?}");
+        self
+    }
+
+    /// Returns the body, which must be JSON.
+    #[track_caller]
+    pub fn json(&self) -> Json {
+        serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+
+    /// Checks the status, `error` and `reason` of a refusal.
+    #[track_caller]
+    pub fn expect_refusal(&self, status: u16, error: &str, reason: &str) {
+        assert_eq!(self.refusal(), (status, error, &reason.into()));
     }
 
     /// Status, `error` and `reason` of a refusal.
@@ -64,8 +86,7 @@ impl Request {
     /// As this user instead of guest.
     #[must_use]
     pub fn as_user(mut self, user: &str, password: &str) -> Request {
-        let credentials = BASE64_STANDARD.encode(format!("{user}:{password}"));
-        self.authorization = Some(format!("Basic {credentials}"));
+        self.authorization = Some(basic_credentials(user, password));
         self
     }
 
@@ -96,33 +117,6 @@ impl Request {
         self
     }
 
-    fn head(&self) -> String {
-        let mut head = format!(
-            "{} {} HTTP/1.1\r\nHost: {}\r\nContent-Length: {}\r\nConnection: close\r\n",
-            self.verb,
-            self.path,
-            self.address,
-            self.body.len(),
-        );
-        let authorization = self
-            .authorization
-            .iter()
-            .map(|value| ("Authorization", value));
-        let headers = self.headers.iter().map(|(name, value)| (&**name, value));
-        for (name, value) in authorization.chain(headers) {
-            head.push_str(&format!("{name}: {value}\r\n"));
-        }
-        if !self
-            .headers
-            .iter()
-            .any(|(name, _)| name.eq_ignore_ascii_case("content-type"))
-        {
-            head.push_str("Content-Type: application/json\r\n");
-        }
-        head.push_str("\r\n");
-        head
-    }
-
     /// Sends it.
     ///
     /// # Panics
@@ -133,15 +127,29 @@ impl Request {
         stream
             .set_read_timeout(Some(self.timeout))
             .expect("A positive time is a valid one.");
-        let octets = [self.head().into_bytes(), self.body.clone()].concat();
+        let mut headers = vec![format!("Host: {}", self.address)];
+        headers.extend(
+            self.authorization
+                .iter()
+                .map(|value| format!("Authorization: {value}")),
+        );
+        headers.extend(
+            self.headers
+                .iter()
+                .map(|(name, value)| format!("{name}: {value}")),
+        );
+        let mut names = self.headers.iter().map(|(name, _)| name);
+        if !names.any(|name| name.eq_ignore_ascii_case("content-type")) {
+            headers.push("Content-Type: application/json".to_owned());
+        }
+        let Self { verb, path, .. } = self;
         stream
-            .write_all(&octets)
+            .write_all(&encode_request(verb, path, &headers, &self.body))
             .expect("The HTTP API must take a request.");
         let mut answer = Vec::new();
         stream
             .read_to_end(&mut answer)
             .expect("The HTTP API must answer.");
-        let Self { verb, path, .. } = self;
         read_answer(&answer)
             .unwrap_or_else(|| panic!("{verb} {path}: came {:?}", String::from_utf8_lossy(&answer)))
     }
@@ -235,8 +243,24 @@ impl Http {
     }
 }
 
-/// Status, headers and body of what came.
-fn read_answer(octets: &[u8]) -> Option<Answer> {
+/// Returns the value of an `Authorization` header.
+pub fn basic_credentials(user: &str, password: &str) -> String {
+    let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
+    format!("Basic {encoded}")
+}
+
+/// Encodes a request that closes its connection. `headers` are whole lines, such as `Host: test`.
+pub fn encode_request(verb: &str, path: &str, headers: &[String], body: &[u8]) -> Vec<u8> {
+    let (headers, length) = (headers.join("\r\n"), body.len());
+    let head = format!(
+        "{verb} {path} HTTP/1.1\r\n{headers}\r\nContent-Length: {length}\r\n\
+         Connection: close\r\n\r\n"
+    );
+    [head.as_bytes(), body].concat()
+}
+
+/// Parses a whole response. Returns `None` if it is not HTTP.
+pub fn read_answer(octets: &[u8]) -> Option<Answer> {
     const END: &[u8] = b"\r\n\r\n";
     let head_bytes = octets.windows(END.len()).position(|window| window == END)?;
     let head = std::str::from_utf8(&octets[..head_bytes]).ok()?;
@@ -247,15 +271,17 @@ fn read_answer(octets: &[u8]) -> Option<Answer> {
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
-    let is_chunked = headers
-        .iter()
-        .any(|(name, value)| name == "transfer-encoding" && value == "chunked");
-    let body = if is_chunked {
+    let has = |name: &str, value: &str| headers.contains(&(name.to_owned(), value.to_owned()));
+    let body = if has("transfer-encoding", "chunked") {
         unchunked(body)
     } else {
         body.to_vec()
     };
-    let text = String::from_utf8_lossy(&body).into_owned();
+    let text = if has("content-encoding", "gzip") {
+        std::io::read_to_string(GzDecoder::new(&body[..])).ok()?
+    } else {
+        String::from_utf8_lossy(&body).into_owned()
+    };
     Some(Answer {
         status,
         headers,
