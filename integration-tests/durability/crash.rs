@@ -6,7 +6,7 @@ use std::sync::Barrier;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use integration_tests::{BrokerProcess, Connection, QueueSpec, own_broker, say};
+use integration_tests::{BrokerProcess, Connection, QueueSpec, say};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -207,17 +207,15 @@ fn survives(settings: &[&str]) {
 // amqp 1.8.1: persistent messages; rabbitmq: what a confirm promises
 #[test]
 fn what_was_confirmed_survives_kill_9() {
-    own_broker(|| survives(&[]));
+    survives(&[]);
 }
 
 // The same with files that fill up within a cycle, so that sealing and recycling are interrupted.
 #[test]
 fn what_was_confirmed_survives_kill_9_while_files_are_recycled() {
-    own_broker(|| {
-        survives(&[
-            "storage.journal_file_size=1MiB",
-            "storage.journal_cap=4MiB",
-            "storage.segment_size=256KiB",
-        ]);
-    });
+    survives(&[
+        "storage.journal_file_size=1MiB",
+        "storage.journal_cap=4MiB",
+        "storage.segment_size=256KiB",
+    ]);
 }

@@ -3,7 +3,7 @@
 use integration_tests::http::Http;
 use integration_tests::{
     BrokerProcess, Channel, Connection, ExchangeSpec, Login, Properties, Publication, QueueSpec,
-    expect_soon, own_broker,
+    expect_soon,
 };
 use serde_json::json;
 
@@ -48,88 +48,78 @@ fn delay(channel: &Channel, text: &str) {
 
 #[test]
 fn delayed_messages_go_with_their_vhost() {
-    own_broker(|| {
-        for spec in [ExchangeSpec::durable, ExchangeSpec::transient] {
-            let exchange = delayed(spec("x", "x-delayed-message"));
-            let broker = BrokerProcess::start();
-            let old = create_vhost(&broker);
-            declare(&old, &exchange);
-            delay(&old, "old");
-            delete_vhost(&broker);
-            let new = create_vhost(&broker);
-            declare(&new, &exchange);
-            delay(&new, "new");
-            assert_eq!(new.get_soon("q").text(), "new");
-        }
-    });
-}
-
-#[test]
-fn delayed_messages_of_a_deleted_vhost_do_not_return_with_a_restart() {
-    own_broker(|| {
-        let exchange = delayed(ExchangeSpec::durable("x", "x-delayed-message"));
-        let mut broker = BrokerProcess::start();
+    for spec in [ExchangeSpec::durable, ExchangeSpec::transient] {
+        let exchange = delayed(spec("x", "x-delayed-message"));
+        let broker = BrokerProcess::start();
         let old = create_vhost(&broker);
         declare(&old, &exchange);
         delay(&old, "old");
         delete_vhost(&broker);
-        declare(&create_vhost(&broker), &exchange);
-        broker.kill9();
-        broker.restart();
-        let new = connect(&broker);
+        let new = create_vhost(&broker);
+        declare(&new, &exchange);
         delay(&new, "new");
         assert_eq!(new.get_soon("q").text(), "new");
-    });
+    }
+}
+
+#[test]
+fn delayed_messages_of_a_deleted_vhost_do_not_return_with_a_restart() {
+    let exchange = delayed(ExchangeSpec::durable("x", "x-delayed-message"));
+    let mut broker = BrokerProcess::start();
+    let old = create_vhost(&broker);
+    declare(&old, &exchange);
+    delay(&old, "old");
+    delete_vhost(&broker);
+    declare(&create_vhost(&broker), &exchange);
+    broker.kill9();
+    broker.restart();
+    let new = connect(&broker);
+    delay(&new, "new");
+    assert_eq!(new.get_soon("q").text(), "new");
 }
 
 #[test]
 fn the_history_of_an_exchange_goes_with_its_vhost() {
-    own_broker(|| {
-        let exchange = ExchangeSpec::durable("x", "x-recent-history");
-        let broker = BrokerProcess::start();
-        let old = create_vhost(&broker);
-        declare(&old, &exchange);
-        assert!(old.publish_confirmed(&Publication::new("x", "", "old")));
-        delete_vhost(&broker);
-        let new = create_vhost(&broker);
-        declare(&new, &exchange);
-        assert!(new.publish_confirmed(&Publication::new("x", "", "new")));
-        assert_eq!(new.take_all("q"), ["new"]);
-    });
+    let exchange = ExchangeSpec::durable("x", "x-recent-history");
+    let broker = BrokerProcess::start();
+    let old = create_vhost(&broker);
+    declare(&old, &exchange);
+    assert!(old.publish_confirmed(&Publication::new("x", "", "old")));
+    delete_vhost(&broker);
+    let new = create_vhost(&broker);
+    declare(&new, &exchange);
+    assert!(new.publish_confirmed(&Publication::new("x", "", "new")));
+    assert_eq!(new.take_all("q"), ["new"]);
 }
 
 #[test]
 fn incidents_go_with_their_vhost() {
-    own_broker(|| {
-        let broker = BrokerProcess::start();
-        let old = create_vhost(&broker);
-        let full = QueueSpec::durable("full").argument("x-max-length", 0);
-        old.declare(&full.argument("x-overflow", "reject-publish"));
-        assert!(!old.publish_confirmed(&Publication::to_queue("full", "m")));
-        let incidents = || http(&broker).ok("GET", "/api/incidents/tenant", None);
-        expect_soon("an incident", &true, || incidents()[0].is_object());
-        delete_vhost(&broker);
-        create_vhost(&broker);
-        assert_eq!(incidents(), json!([]));
-    });
+    let broker = BrokerProcess::start();
+    let old = create_vhost(&broker);
+    let full = QueueSpec::durable("full").argument("x-max-length", 0);
+    old.declare(&full.argument("x-overflow", "reject-publish"));
+    assert!(!old.publish_confirmed(&Publication::to_queue("full", "m")));
+    let incidents = || http(&broker).ok("GET", "/api/incidents/tenant", None);
+    expect_soon("an incident", &true, || incidents()[0].is_object());
+    delete_vhost(&broker);
+    create_vhost(&broker);
+    assert_eq!(incidents(), json!([]));
 }
 
 #[test]
 fn message_counts_go_with_their_vhost() {
-    own_broker(|| {
-        let broker = BrokerProcess::start();
-        let old = create_vhost(&broker);
-        old.declare(&QueueSpec::durable("q"));
-        old.put_all("q", ["a", "b", "c"]);
-        delete_vhost(&broker);
-        // Its channel ends after the virtual host.
-        old.connection().drop_socket();
-        let new = create_vhost(&broker);
-        new.declare(&QueueSpec::durable("q"));
-        new.put_all("q", ["d"]);
-        expect_soon("publishes of the new virtual host", &Some(1), || {
-            let vhost = http(&broker).ok("GET", "/api/vhosts/tenant", None);
-            vhost["message_stats"]["publish"].as_u64()
-        });
+    let broker = BrokerProcess::start();
+    let old = create_vhost(&broker);
+    old.declare(&QueueSpec::durable("q"));
+    old.put_all("q", ["a", "b", "c"]);
+    delete_vhost(&broker);
+    // Its channel ends after the virtual host.
+    old.connection().drop_socket();
+    let new = create_vhost(&broker);
+    new.declare(&QueueSpec::durable("q"));
+    new.put_all("q", ["d"]);
+    expect_soon("publishes of the new virtual host", &Some(1), || {
+        let vhost = http(&broker).ok("GET", "/api/vhosts/tenant", None);
+        vhost["message_stats"]["publish"].as_u64()
     });
 }

@@ -5,9 +5,7 @@ use std::net::TcpStream;
 
 use integration_tests::broker_process::is_clean_exit;
 use integration_tests::connection::TIMEOUT;
-use integration_tests::{
-    BrokerProcess, Channel, Connection, Publication, QueueSpec, expect_soon, own_broker,
-};
+use integration_tests::{BrokerProcess, Channel, Connection, Publication, QueueSpec, expect_soon};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 /// Small journal files, so that the storage keeps opening new ones.
@@ -41,45 +39,41 @@ fn expect_all_after_restart(mut broker: BrokerProcess) {
 
 #[test]
 fn connections_cannot_take_the_descriptors_that_the_storage_needs() {
-    own_broker(|| {
-        let launcher = ["sh", "-c", "ulimit -n 256 && exec \"$@\"", "sh"];
-        let broker = BrokerProcess::start_by(&launcher, &SETTINGS, &[]);
-        assert!(broker.stderr_tail().contains("open_files_limit=256"));
-        let channel = publisher(&broker);
-        let connect = |address| TcpStream::connect(address).unwrap();
-        let http = [broker.management().unwrap(), broker.metrics().unwrap()];
-        let idle_http: Vec<_> = http.repeat(60).into_iter().map(connect).collect();
-        let mut idle: Vec<_> = (0..300).map(|_| connect(broker.address())).collect();
-        let last = idle.last_mut().unwrap();
-        last.set_read_timeout(Some(TIMEOUT)).unwrap();
-        assert_eq!(last.read(&mut [0]).unwrap(), 0, "closed by the broker");
-        publish_confirmed(&channel);
-        drop((idle, idle_http, channel));
-        expect_all_after_restart(broker);
-    });
+    let launcher = ["sh", "-c", "ulimit -n 256 && exec \"$@\"", "sh"];
+    let broker = BrokerProcess::start_by(&launcher, &SETTINGS, &[]);
+    assert!(broker.stderr_tail().contains("open_files_limit=256"));
+    let channel = publisher(&broker);
+    let connect = |address| TcpStream::connect(address).unwrap();
+    let http = [broker.management().unwrap(), broker.metrics().unwrap()];
+    let idle_http: Vec<_> = http.repeat(60).into_iter().map(connect).collect();
+    let mut idle: Vec<_> = (0..300).map(|_| connect(broker.address())).collect();
+    let last = idle.last_mut().unwrap();
+    last.set_read_timeout(Some(TIMEOUT)).unwrap();
+    assert_eq!(last.read(&mut [0]).unwrap(), 0, "closed by the broker");
+    publish_confirmed(&channel);
+    drop((idle, idle_http, channel));
+    expect_all_after_restart(broker);
 }
 
 #[test]
 fn the_storage_waits_for_a_descriptor_instead_of_failing() {
-    own_broker(|| {
-        let broker = BrokerProcess::start_with(&SETTINGS);
-        let channel = publisher(&broker);
-        let pid = Pid::from_raw(broker.pid().try_into().unwrap());
-        let none_left = Rlimit {
-            current: Some(3),
-            ..getrlimit(Resource::Nofile)
-        };
-        let before = prlimit(pid, Resource::Nofile, none_left).unwrap();
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                expect_soon("whether the shortage is logged", &true, || {
-                    broker.stderr_tail().contains("out of file descriptors")
-                });
-                prlimit(pid, Resource::Nofile, before).unwrap();
+    let broker = BrokerProcess::start_with(&SETTINGS);
+    let channel = publisher(&broker);
+    let pid = Pid::from_raw(broker.pid().try_into().unwrap());
+    let none_left = Rlimit {
+        current: Some(3),
+        ..getrlimit(Resource::Nofile)
+    };
+    let before = prlimit(pid, Resource::Nofile, none_left).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            expect_soon("whether the shortage is logged", &true, || {
+                broker.stderr_tail().contains("out of file descriptors")
             });
-            publish_confirmed(&channel);
+            prlimit(pid, Resource::Nofile, before).unwrap();
         });
-        drop(channel);
-        expect_all_after_restart(broker);
+        publish_confirmed(&channel);
     });
+    drop(channel);
+    expect_all_after_restart(broker);
 }

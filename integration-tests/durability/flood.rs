@@ -12,7 +12,7 @@ use integration_tests::connection::{TIMEOUT, encode_publish};
 use integration_tests::request::basic_ack;
 use integration_tests::wire::frame::{ENVELOPE_BYTES, METHOD, frame};
 use integration_tests::{
-    BrokerProcess, Connection, ConsumerSpec, Properties, Publication, QueueSpec, own_broker, say,
+    BrokerProcess, Connection, ConsumerSpec, Properties, Publication, QueueSpec, say,
 };
 
 use crate::from_environment;
@@ -215,11 +215,11 @@ fn passes(kind: &str, messages: u64) {
 #[test]
 fn millions_of_messages_through_a_durable_queue_leave_a_small_disk() {
     let messages = from_environment("SLUICEMQ_TEST_FLOOD_MESSAGES", MESSAGES);
-    own_broker(|| passes("classic", messages));
+    passes("classic", messages);
 }
 
 #[test]
 fn millions_of_messages_through_a_quorum_queue_leave_a_small_disk() {
     let messages = from_environment("SLUICEMQ_TEST_FLOOD_MESSAGES", MESSAGES);
-    own_broker(|| passes("quorum", messages));
+    passes("quorum", messages);
 }

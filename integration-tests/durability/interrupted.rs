@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use integration_tests::{
-    BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec, own_broker, say,
+    BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec, say,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -126,69 +126,65 @@ fn seeded(what: &str) -> (SmallRng, u32) {
 #[test]
 fn a_recovery_that_is_killed_again_and_again_loses_nothing() {
     let (mut random, cuts) = seeded("recovery");
-    own_broker(|| {
-        let mut broker = BrokerProcess::start_with(SMALL_FILES);
-        declare(&broker);
-        for kind in KINDS {
-            let channel = Connection::open(broker.address()).channel(1);
-            publish(&channel, kind, 0..MESSAGES);
-            settle(&channel, kind);
-            publish(&channel, kind, MESSAGES..2 * MESSAGES);
-        }
-        broker.kill9();
-        for _ in 0..cuts {
-            let after = random.random_range(0..CUT_WITHIN_US);
-            broker.cut_start(Duration::from_micros(after));
-        }
-        broker.restart();
-        let survivors = (0..MESSAGES).filter(|number| number % SURVIVOR_IN == 0);
-        let expected: Vec<u64> = survivors.chain(MESSAGES..2 * MESSAGES).collect();
-        for kind in KINDS {
-            let gone_for_long = BTreeSet::new();
-            expect_numbers(
-                &broker,
-                kind,
-                &expected,
-                &gone_for_long,
-                "after the last start",
-            );
-        }
-    });
+    let mut broker = BrokerProcess::start_with(SMALL_FILES);
+    declare(&broker);
+    for kind in KINDS {
+        let channel = Connection::open(broker.address()).channel(1);
+        publish(&channel, kind, 0..MESSAGES);
+        settle(&channel, kind);
+        publish(&channel, kind, MESSAGES..2 * MESSAGES);
+    }
+    broker.kill9();
+    for _ in 0..cuts {
+        let after = random.random_range(0..CUT_WITHIN_US);
+        broker.cut_start(Duration::from_micros(after));
+    }
+    broker.restart();
+    let survivors = (0..MESSAGES).filter(|number| number % SURVIVOR_IN == 0);
+    let expected: Vec<u64> = survivors.chain(MESSAGES..2 * MESSAGES).collect();
+    for kind in KINDS {
+        let gone_for_long = BTreeSet::new();
+        expect_numbers(
+            &broker,
+            kind,
+            &expected,
+            &gone_for_long,
+            "after the last start",
+        );
+    }
 }
 
 #[test]
 fn a_compaction_that_is_killed_again_and_again_loses_nothing() {
     let (mut random, cuts) = seeded("compaction");
-    own_broker(|| {
-        let mut broker = BrokerProcess::start_with(SMALL_FILES);
-        declare(&broker);
-        let mut expected = Vec::new();
-        let mut returned: [BTreeSet<u64>; 2] = Default::default();
-        for cut in 0..u64::from(cuts) {
-            let numbers = cut * MESSAGES / 4..(cut + 1) * MESSAGES / 4;
-            expected.extend(numbers.clone().filter(|number| number % SURVIVOR_IN == 0));
-            for kind in KINDS {
-                let channel = Connection::open(broker.address()).channel(1);
-                publish(&channel, kind, numbers.clone());
-            }
-            // What was not settled before goes to segments with the rest, so it is compacted with it.
-            for kind in KINDS {
-                let channel = Connection::open(broker.address()).channel(1);
-                settle(&channel, kind);
-            }
-            let after = random.random_range(0..COMPACTED_WITHIN_US);
-            thread::sleep(Duration::from_micros(after));
-            broker.kill9();
-            broker.restart();
-            for (kind, returned) in KINDS.into_iter().zip(&mut returned) {
-                // What was settled just before the kill, for the first time or once more.
-                returned.extend(numbers.clone());
-                let when = format!("after kill {cut}");
-                *returned = expect_numbers(&broker, kind, &expected, returned, &when);
-            }
+    let mut broker = BrokerProcess::start_with(SMALL_FILES);
+    declare(&broker);
+    let mut expected = Vec::new();
+    let mut returned: [BTreeSet<u64>; 2] = Default::default();
+    for cut in 0..u64::from(cuts) {
+        let numbers = cut * MESSAGES / 4..(cut + 1) * MESSAGES / 4;
+        expected.extend(numbers.clone().filter(|number| number % SURVIVOR_IN == 0));
+        for kind in KINDS {
+            let channel = Connection::open(broker.address()).channel(1);
+            publish(&channel, kind, numbers.clone());
         }
-        let left = broker.disk_bytes();
-        let live = 2 * expected.len() as u64 * BODY_BYTES as u64;
-        say(&format!("{live} octets live, {left} on disk"));
-    });
+        // What was not settled before goes to segments with the rest, so it is compacted with it.
+        for kind in KINDS {
+            let channel = Connection::open(broker.address()).channel(1);
+            settle(&channel, kind);
+        }
+        let after = random.random_range(0..COMPACTED_WITHIN_US);
+        thread::sleep(Duration::from_micros(after));
+        broker.kill9();
+        broker.restart();
+        for (kind, returned) in KINDS.into_iter().zip(&mut returned) {
+            // What was settled just before the kill, for the first time or once more.
+            returned.extend(numbers.clone());
+            let when = format!("after kill {cut}");
+            *returned = expect_numbers(&broker, kind, &expected, returned, &when);
+        }
+    }
+    let left = broker.disk_bytes();
+    let live = 2 * expected.len() as u64 * BODY_BYTES as u64;
+    say(&format!("{live} octets live, {left} on disk"));
 }

@@ -13,7 +13,7 @@ use integration_tests::ports::free_addresses;
 use integration_tests::request::confirm_select;
 use integration_tests::{
     BrokerProcess, Channel, Connection, ConsumerSpec, Login, Properties, Publication, SettingsFile,
-    expect_soon, own_broker, programs,
+    expect_soon, programs,
 };
 use serde_json::{Value, json};
 
@@ -190,104 +190,102 @@ fn policy_names(target: &BrokerProcess) -> Value {
 
 #[test]
 fn a_migration_loses_nothing_although_each_broker_is_killed() {
-    own_broker(|| {
-        let mut source = start_source();
-        let source_definitions = definitions_of(&source);
-        let settings = SettingsFile::new("log:\n  level: warn\n");
-        settings.write_beside("policies.yaml", POLICY_FILE);
-        let mut target = settings.start_broker(&[]);
-        let load = Arc::new(Load::default());
-        let (confirms, confirmed) = mpsc::channel();
-        let publisher = std::thread::spawn({
-            let (load, address) = (Arc::clone(&load), source.address());
-            move || load.run(address, &confirms)
-        });
-
-        let before = definitions_of(&target);
-        let plan = report(migrate(&source, &target, "plan"));
-        assert_eq!(plan["queues"], 3, "{plan}");
-        let differences = plan["differences"].as_array().expect("A list.");
-        assert!(differences.iter().any(|item| item["name"] == "temporary"));
-        assert_eq!(definitions_of(&target), before);
-
-        assert_eq!(
-            report(migrate(&source, &target, "start"))["linked_queues"],
-            3
-        );
-        let started = definitions_of(&target);
-        report(migrate(&source, &target, "start"));
-        assert_eq!(definitions_of(&target), started);
-        let effective = |queue: &str, key: &str| {
-            get(&target, &format!("/api/queues/%2F/{queue}"))["effective_policy_definition"][key]
-                .clone()
-        };
-        assert_eq!(effective("orders", "delivery-limit"), 50);
-        assert_eq!(effective("mail%20(1)", "max-length"), 1_000_000);
-
-        let mut received = BTreeSet::new();
-        let orders = consumer(&target, QUEUES[0]);
-        catch_up(&orders, &load, &mut received);
-        source.kill9();
-        source.restart();
-        catch_up(&orders, &load, &mut received);
-        target.kill9();
-        target.restart();
-        let orders = consumer(&target, QUEUES[0]);
-        catch_up(&orders, &load, &mut received);
-        orders.connection().close();
-
-        // The publisher has just reconnected, and a new connection is not listed at once.
-        expect_soon("the number of clients on the source", &Some(1), || {
-            let status = report(migrate(&source, &target, "status"));
-            status["clients"].as_array().map(Vec::len)
-        });
-        let status = report(migrate(&source, &target, "status"));
-        assert!(status["messages_left"].as_u64() > Some(0), "{status}");
-        expect_exit(69, migrate(&source, &target, "finish"));
-        load.is_stopped.store(true, Ordering::SeqCst);
-        publisher.join().expect("The publisher ends.");
-        expect_soon("whether it can finish", &json!(true), || {
-            report(migrate(&source, &target, "status"))["can_finish"].clone()
-        });
-
-        // The command and the target die while the queues are drained.
-        let mut finish = migrate(&source, &target, "finish");
-        let mut finish = finish.stdout(Stdio::null()).spawn().expect("It starts.");
-        let own_policies = json!([{"name": "mail"}, {"name": "orders"}]);
-        expect_soon("the policies", &own_policies, || policy_names(&target));
-        target.kill9();
-        finish.kill().expect("It has not been reaped.");
-        finish.wait().expect("It ends.");
-        target.restart();
-        assert_eq!(
-            report(migrate(&source, &target, "finish"))["queues_emptied"],
-            3
-        );
-
-        assert_eq!(get(&target, "/api/parameters"), json!([]));
-        assert_eq!(policy_names(&target), own_policies);
-        assert_eq!(definitions_of(&source), source_definitions);
-        for queue in QUEUES {
-            assert_eq!(
-                Connection::open(source.address()).channel(1).ready(queue),
-                0
-            );
-            let ready = Connection::open(target.address()).channel(1).ready(queue);
-            let rest = consumer(&target, queue);
-            for _ in 0..ready {
-                receive(&rest, &mut received);
-            }
-        }
-        let lost: Vec<u64> = confirmed
-            .try_iter()
-            .filter(|number| !received.contains(number))
-            .collect();
-        assert!(lost.is_empty(), "confirmed and lost: {lost:?}");
-        let login = Login {
-            vhost: "shop".into(),
-            ..Login::of("mover", PASSWORD)
-        };
-        let shop = Connection::open_as(target.address(), &login).channel(1);
-        assert_eq!(shop.get_soon("carts").text(), "cart");
+    let mut source = start_source();
+    let source_definitions = definitions_of(&source);
+    let settings = SettingsFile::new("log:\n  level: warn\n");
+    settings.write_beside("policies.yaml", POLICY_FILE);
+    let mut target = settings.start_broker(&[]);
+    let load = Arc::new(Load::default());
+    let (confirms, confirmed) = mpsc::channel();
+    let publisher = std::thread::spawn({
+        let (load, address) = (Arc::clone(&load), source.address());
+        move || load.run(address, &confirms)
     });
+
+    let before = definitions_of(&target);
+    let plan = report(migrate(&source, &target, "plan"));
+    assert_eq!(plan["queues"], 3, "{plan}");
+    let differences = plan["differences"].as_array().expect("A list.");
+    assert!(differences.iter().any(|item| item["name"] == "temporary"));
+    assert_eq!(definitions_of(&target), before);
+
+    assert_eq!(
+        report(migrate(&source, &target, "start"))["linked_queues"],
+        3
+    );
+    let started = definitions_of(&target);
+    report(migrate(&source, &target, "start"));
+    assert_eq!(definitions_of(&target), started);
+    let effective = |queue: &str, key: &str| {
+        get(&target, &format!("/api/queues/%2F/{queue}"))["effective_policy_definition"][key]
+            .clone()
+    };
+    assert_eq!(effective("orders", "delivery-limit"), 50);
+    assert_eq!(effective("mail%20(1)", "max-length"), 1_000_000);
+
+    let mut received = BTreeSet::new();
+    let orders = consumer(&target, QUEUES[0]);
+    catch_up(&orders, &load, &mut received);
+    source.kill9();
+    source.restart();
+    catch_up(&orders, &load, &mut received);
+    target.kill9();
+    target.restart();
+    let orders = consumer(&target, QUEUES[0]);
+    catch_up(&orders, &load, &mut received);
+    orders.connection().close();
+
+    // The publisher has just reconnected, and a new connection is not listed at once.
+    expect_soon("the number of clients on the source", &Some(1), || {
+        let status = report(migrate(&source, &target, "status"));
+        status["clients"].as_array().map(Vec::len)
+    });
+    let status = report(migrate(&source, &target, "status"));
+    assert!(status["messages_left"].as_u64() > Some(0), "{status}");
+    expect_exit(69, migrate(&source, &target, "finish"));
+    load.is_stopped.store(true, Ordering::SeqCst);
+    publisher.join().expect("The publisher ends.");
+    expect_soon("whether it can finish", &json!(true), || {
+        report(migrate(&source, &target, "status"))["can_finish"].clone()
+    });
+
+    // The command and the target die while the queues are drained.
+    let mut finish = migrate(&source, &target, "finish");
+    let mut finish = finish.stdout(Stdio::null()).spawn().expect("It starts.");
+    let own_policies = json!([{"name": "mail"}, {"name": "orders"}]);
+    expect_soon("the policies", &own_policies, || policy_names(&target));
+    target.kill9();
+    finish.kill().expect("It has not been reaped.");
+    finish.wait().expect("It ends.");
+    target.restart();
+    assert_eq!(
+        report(migrate(&source, &target, "finish"))["queues_emptied"],
+        3
+    );
+
+    assert_eq!(get(&target, "/api/parameters"), json!([]));
+    assert_eq!(policy_names(&target), own_policies);
+    assert_eq!(definitions_of(&source), source_definitions);
+    for queue in QUEUES {
+        assert_eq!(
+            Connection::open(source.address()).channel(1).ready(queue),
+            0
+        );
+        let ready = Connection::open(target.address()).channel(1).ready(queue);
+        let rest = consumer(&target, queue);
+        for _ in 0..ready {
+            receive(&rest, &mut received);
+        }
+    }
+    let lost: Vec<u64> = confirmed
+        .try_iter()
+        .filter(|number| !received.contains(number))
+        .collect();
+    assert!(lost.is_empty(), "confirmed and lost: {lost:?}");
+    let login = Login {
+        vhost: "shop".into(),
+        ..Login::of("mover", PASSWORD)
+    };
+    let shop = Connection::open_as(target.address(), &login).channel(1);
+    assert_eq!(shop.get_soon("carts").text(), "cart");
 }

@@ -1,7 +1,7 @@
 //! A queue stays paused, or resumed, when the broker restarts.
 
 use integration_tests::http::Http;
-use integration_tests::{BrokerProcess, Connection, QueueSpec, own_broker};
+use integration_tests::{BrokerProcess, Connection, QueueSpec};
 
 const QUEUES: [&str; 2] = ["classic", "quorum"];
 
@@ -23,30 +23,28 @@ fn expect_paused(broker: &BrokerProcess) {
 
 #[test]
 fn a_pause_and_a_resume_survive_a_kill() {
-    own_broker(|| {
-        let mut broker = BrokerProcess::start();
-        let channel = Connection::open(broker.address()).channel(1);
-        for queue in QUEUES {
-            channel.declare(&QueueSpec::durable(queue).argument("x-queue-type", queue));
-            channel.put_all(queue, ["m"]);
-            channel.expect_ready(queue, 1);
-        }
-        put_all(&broker, "pause");
-        broker.kill9();
-        broker.restart();
-        expect_paused(&broker);
+    let mut broker = BrokerProcess::start();
+    let channel = Connection::open(broker.address()).channel(1);
+    for queue in QUEUES {
+        channel.declare(&QueueSpec::durable(queue).argument("x-queue-type", queue));
+        channel.put_all(queue, ["m"]);
+        channel.expect_ready(queue, 1);
+    }
+    put_all(&broker, "pause");
+    broker.kill9();
+    broker.restart();
+    expect_paused(&broker);
 
-        // A clean stop writes a checkpoint, so the next start does not depend on the log.
-        broker.terminate();
-        broker.restart();
-        expect_paused(&broker);
+    // A clean stop writes a checkpoint, so the next start does not depend on the log.
+    broker.terminate();
+    broker.restart();
+    expect_paused(&broker);
 
-        put_all(&broker, "resume");
-        broker.kill9();
-        broker.restart();
-        let channel = Connection::open(broker.address()).channel(1);
-        for queue in QUEUES {
-            assert_eq!(channel.get_soon(queue).text(), "m", "{queue}");
-        }
-    });
+    put_all(&broker, "resume");
+    broker.kill9();
+    broker.restart();
+    let channel = Connection::open(broker.address()).channel(1);
+    for queue in QUEUES {
+        assert_eq!(channel.get_soon(queue).text(), "m", "{queue}");
+    }
 }

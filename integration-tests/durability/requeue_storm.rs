@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use integration_tests::request::{basic_consume, basic_nack};
 use integration_tests::wire::frame::{METHOD, frame};
-use integration_tests::{BrokerProcess, Connection, ConsumerSpec, QueueSpec, own_broker, say};
+use integration_tests::{BrokerProcess, Connection, ConsumerSpec, QueueSpec, say};
 
 use crate::flood::{DISK_BYTES_MAX, Scanner, number, publish};
 use crate::from_environment;
@@ -55,29 +55,27 @@ fn give_back(broker: &BrokerProcess, queue: &str, returns: u64) -> u64 {
 #[test]
 fn a_storm_of_returns_leaves_a_small_disk_and_every_message() {
     let returns = from_environment("SLUICEMQ_TEST_STORM_RETURNS", RETURNS);
-    own_broker(|| {
-        let mut broker = BrokerProcess::start();
-        let channel = Connection::open(broker.address()).channel(1);
-        let unlimited = QueueSpec::durable("storm").argument("x-queue-type", "quorum");
-        channel.declare(&unlimited.argument("x-delivery-limit", -1));
-        publish(broker.address(), "storm", MESSAGES);
-        let started = Instant::now();
-        let most_octets = give_back(&broker, "storm", returns);
-        let took = started.elapsed();
-        say(&format!(
-            "{returns} returns in {took:?}, at most {most_octets} octets on disk"
-        ));
-        assert!(
-            most_octets <= DISK_BYTES_MAX,
-            "expected at most {DISK_BYTES_MAX} octets on disk; came {most_octets}"
-        );
-        drop(channel);
-        broker.kill9();
-        broker.restart();
-        let channel = Connection::open(broker.address()).channel(1);
-        channel.expect_ready("storm", MESSAGES);
-        let counted = channel.get_soon("storm");
-        let headers = format!("{:?}", counted.properties);
-        assert!(headers.contains("x-delivery-count"), "{headers}");
-    });
+    let mut broker = BrokerProcess::start();
+    let channel = Connection::open(broker.address()).channel(1);
+    let unlimited = QueueSpec::durable("storm").argument("x-queue-type", "quorum");
+    channel.declare(&unlimited.argument("x-delivery-limit", -1));
+    publish(broker.address(), "storm", MESSAGES);
+    let started = Instant::now();
+    let most_octets = give_back(&broker, "storm", returns);
+    let took = started.elapsed();
+    say(&format!(
+        "{returns} returns in {took:?}, at most {most_octets} octets on disk"
+    ));
+    assert!(
+        most_octets <= DISK_BYTES_MAX,
+        "expected at most {DISK_BYTES_MAX} octets on disk; came {most_octets}"
+    );
+    drop(channel);
+    broker.kill9();
+    broker.restart();
+    let channel = Connection::open(broker.address()).channel(1);
+    channel.expect_ready("storm", MESSAGES);
+    let counted = channel.get_soon("storm");
+    let headers = format!("{:?}", counted.properties);
+    assert!(headers.contains("x-delivery-count"), "{headers}");
 }

@@ -3,7 +3,7 @@
 use integration_tests::request::{exchange_bind, exchange_declare, queue_declare};
 use integration_tests::{
     BrokerProcess, Channel, Connection, ExchangeSpec, Login, Method, Properties, Publication,
-    QueueSpec, own_broker,
+    QueueSpec,
 };
 
 /// How the broker ends in a test.
@@ -19,15 +19,13 @@ const ENDS: [(&str, End); 2] = [
 
 /// Runs a test once for each way to end a broker: `before` it ends and `after` it is back.
 fn over_restart(before: impl Fn(&Channel), after: impl Fn(&Channel, &str)) {
-    own_broker(|| {
-        for (name, end) in ENDS {
-            let mut broker = BrokerProcess::start();
-            before(&Connection::open(broker.address()).channel(1));
-            end(&mut broker);
-            broker.restart();
-            after(&Connection::open(broker.address()).channel(1), name);
-        }
-    });
+    for (name, end) in ENDS {
+        let mut broker = BrokerProcess::start();
+        before(&Connection::open(broker.address()).channel(1));
+        end(&mut broker);
+        broker.restart();
+        after(&Connection::open(broker.address()).channel(1), name);
+    }
 }
 
 /// Whether a passive declare finds what it asks for.
@@ -284,23 +282,21 @@ fn messages_expire_over_a_restart() {
 // rabbitmq: the first user is made once and stays.
 #[test]
 fn users_stay() {
-    own_broker(|| {
-        for (name, end) in ENDS {
-            let first = [
-                ("RABBITMQ_DEFAULT_USER", "carol"),
-                ("RABBITMQ_DEFAULT_PASS", "secret"),
-            ];
-            let mut broker = BrokerProcess::start_in(&[], &first);
-            let carol = Login::of("carol", "secret");
-            let channel = Connection::open_as(broker.address(), &carol).channel(1);
-            channel.declare(&QueueSpec::durable("hers"));
-            end(&mut broker);
-            broker.forget_environment();
-            broker.restart();
-            let channel = Connection::open_as(broker.address(), &carol).channel(1);
-            assert!(exists(&channel, &queue("hers")), "{name}");
-        }
-    });
+    for (name, end) in ENDS {
+        let first = [
+            ("RABBITMQ_DEFAULT_USER", "carol"),
+            ("RABBITMQ_DEFAULT_PASS", "secret"),
+        ];
+        let mut broker = BrokerProcess::start_in(&[], &first);
+        let carol = Login::of("carol", "secret");
+        let channel = Connection::open_as(broker.address(), &carol).channel(1);
+        channel.declare(&QueueSpec::durable("hers"));
+        end(&mut broker);
+        broker.forget_environment();
+        broker.restart();
+        let channel = Connection::open_as(broker.address(), &carol).channel(1);
+        assert!(exists(&channel, &queue("hers")), "{name}");
+    }
 }
 
 // rabbitmq: a redelivery says so, a restart in between or not.
@@ -329,46 +325,42 @@ fn unacked_messages_are_back_after_a_restart() {
 // One message at a time: each confirm is kept by itself, with nothing behind it to push it out.
 #[test]
 fn a_single_confirmed_message_survives_kill_9_at_once() {
-    own_broker(|| {
-        let mut broker = BrokerProcess::start();
-        for round in 0..6 {
-            let channel = Connection::open(broker.address()).channel(1);
-            for name in ["single.classic", "single.quorum"] {
-                let kind = name.trim_start_matches("single.");
-                channel.declare(&QueueSpec::durable(name).argument("x-queue-type", kind));
-                channel.put_all(name, [round.to_string()]);
-            }
-            broker.kill9();
-            broker.restart();
-        }
+    let mut broker = BrokerProcess::start();
+    for round in 0..6 {
         let channel = Connection::open(broker.address()).channel(1);
         for name in ["single.classic", "single.quorum"] {
-            assert_eq!(
-                channel.take_all(name),
-                ["0", "1", "2", "3", "4", "5"],
-                "{name}"
-            );
+            let kind = name.trim_start_matches("single.");
+            channel.declare(&QueueSpec::durable(name).argument("x-queue-type", kind));
+            channel.put_all(name, [round.to_string()]);
         }
-    });
+        broker.kill9();
+        broker.restart();
+    }
+    let channel = Connection::open(broker.address()).channel(1);
+    for name in ["single.classic", "single.quorum"] {
+        assert_eq!(
+            channel.take_all(name),
+            ["0", "1", "2", "3", "4", "5"],
+            "{name}"
+        );
+    }
 }
 
 // A broker that is told to start on a data directory in use must say so and leave it alone.
 #[test]
 fn a_second_broker_on_the_same_data_is_refused() {
-    own_broker(|| {
-        let broker = BrokerProcess::start();
-        let channel = Connection::open(broker.address()).channel(1);
-        channel.declare(&QueueSpec::durable("mine"));
-        let refusal = broker.second_start();
-        assert!(
-            !refusal.status.success(),
-            "expected a refusal; came {refusal:?}"
-        );
-        let said = String::from_utf8_lossy(&refusal.stderr);
-        let has_panicked = said.contains("panicked");
-        assert!(!has_panicked, "{said}");
-        channel.put_all("mine", ["still served"]);
-    });
+    let broker = BrokerProcess::start();
+    let channel = Connection::open(broker.address()).channel(1);
+    channel.declare(&QueueSpec::durable("mine"));
+    let refusal = broker.second_start();
+    assert!(
+        !refusal.status.success(),
+        "expected a refusal; came {refusal:?}"
+    );
+    let said = String::from_utf8_lossy(&refusal.stderr);
+    let has_panicked = said.contains("panicked");
+    assert!(!has_panicked, "{said}");
+    channel.put_all("mine", ["still served"]);
 }
 
 #[test]

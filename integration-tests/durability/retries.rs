@@ -4,7 +4,7 @@ use integration_tests::http::Http;
 use integration_tests::request::{exchange_bind, exchange_unbind};
 use integration_tests::{
     BrokerProcess, Channel, Connection, ExchangeSpec, Properties, Publication, QueueSpec,
-    expect_soon, own_broker,
+    expect_soon,
 };
 use serde_json::json;
 
@@ -81,118 +81,104 @@ fn move_to(broker: &BrokerProcess, to: &serde_json::Value) -> (Option<u64>, Opti
 
 #[test]
 fn a_dead_letter_is_retried_only_for_the_target_that_refused_it() {
-    own_broker(|| {
-        for kinds in KINDS {
-            let broker = BrokerProcess::start();
-            let channel = targets(&broker, &fanout(), kinds);
-            dead_letter_all(&channel);
-            expect_one_copy_in_each_target(&channel);
-        }
-    });
+    for kinds in KINDS {
+        let broker = BrokerProcess::start();
+        let channel = targets(&broker, &fanout(), kinds);
+        dead_letter_all(&channel);
+        expect_one_copy_in_each_target(&channel);
+    }
 }
 
 #[test]
 fn a_delayed_message_is_retried_only_for_the_target_that_refused_it() {
-    own_broker(|| {
-        for kinds in KINDS {
-            let broker = BrokerProcess::start();
-            let channel = targets(&broker, &delayed_fanout(), kinds);
-            delay_all(&channel);
-            expect_one_copy_in_each_target(&channel);
-        }
-    });
+    for kinds in KINDS {
+        let broker = BrokerProcess::start();
+        let channel = targets(&broker, &delayed_fanout(), kinds);
+        delay_all(&channel);
+        expect_one_copy_in_each_target(&channel);
+    }
 }
 
 #[test]
 fn a_retried_message_enters_a_history_once() {
-    own_broker(|| {
-        let broker = BrokerProcess::start();
-        let channel = targets(&broker, &delayed_fanout(), KINDS[0]);
-        channel.declare_exchange(&ExchangeSpec::durable("history", "x-recent-history"));
-        channel.call(&exchange_bind("history", "fan", ""));
-        delay_all(&channel);
-        assert_eq!(channel.take_retried("full", TEXTS.len()), TEXTS);
-        // Without a way to it, a message that is still being confirmed cannot reach the new queue by a retry.
-        channel.call(&exchange_unbind("history", "fan", ""));
-        channel.declare(&QueueSpec::durable("late"));
-        channel.bind("late", "history", "");
-        assert_eq!(channel.take_retried("late", TEXTS.len()), TEXTS);
-    });
+    let broker = BrokerProcess::start();
+    let channel = targets(&broker, &delayed_fanout(), KINDS[0]);
+    channel.declare_exchange(&ExchangeSpec::durable("history", "x-recent-history"));
+    channel.call(&exchange_bind("history", "fan", ""));
+    delay_all(&channel);
+    assert_eq!(channel.take_retried("full", TEXTS.len()), TEXTS);
+    // Without a way to it, a message that is still being confirmed cannot reach the new queue by a retry.
+    channel.call(&exchange_unbind("history", "fan", ""));
+    channel.declare(&QueueSpec::durable("late"));
+    channel.bind("late", "history", "");
+    assert_eq!(channel.take_retried("late", TEXTS.len()), TEXTS);
 }
 
 #[test]
 fn a_random_exchange_picks_no_further_queue_for_a_retry() {
-    own_broker(|| {
-        let broker = BrokerProcess::start();
-        let channel = targets(&broker, &fanout(), KINDS[0]);
-        channel.declare_exchange(&ExchangeSpec::durable("random", "x-random"));
-        channel.call(&exchange_bind("random", "fan", ""));
-        let workers = ["w1", "w2", "w3", "w4"];
-        for worker in workers {
-            channel.declare(&QueueSpec::durable(worker));
-            channel.bind(worker, "random", "");
-        }
-        dead_letter_all(&channel);
-        expect_one_copy_in_each_target(&channel);
-        let copies = || workers.iter().map(|name| channel.ready(name)).sum::<u64>();
-        expect_soon("copies in all workers", &4, copies);
-    });
+    let broker = BrokerProcess::start();
+    let channel = targets(&broker, &fanout(), KINDS[0]);
+    channel.declare_exchange(&ExchangeSpec::durable("random", "x-random"));
+    channel.call(&exchange_bind("random", "fan", ""));
+    let workers = ["w1", "w2", "w3", "w4"];
+    for worker in workers {
+        channel.declare(&QueueSpec::durable(worker));
+        channel.bind(worker, "random", "");
+    }
+    dead_letter_all(&channel);
+    expect_one_copy_in_each_target(&channel);
+    let copies = || workers.iter().map(|name| channel.ready(name)).sum::<u64>();
+    expect_soon("copies in all workers", &4, copies);
 }
 
 #[test]
 fn a_dead_letter_that_one_target_has_reaches_the_other_after_a_crash() {
-    own_broker(|| {
-        let mut broker = BrokerProcess::start();
-        let channel = targets(&broker, &fanout(), (QueueSpec::quorum, QueueSpec::quorum));
-        channel.put_all("full", ["filler"]);
-        dead_letter_all(&channel);
-        channel.expect_ready("audit", 4);
-        broker.kill9();
-        broker.restart();
-        let channel = Connection::open(broker.address()).channel(1);
-        // A rejection that the crash has undone is made again.
-        while let Some(delivery) = channel.get("source") {
-            channel.discard(&delivery);
-        }
-        assert_eq!(
-            channel.take_retried("full", 5),
-            ["a", "b", "c", "d", "filler"]
-        );
-    });
+    let mut broker = BrokerProcess::start();
+    let channel = targets(&broker, &fanout(), (QueueSpec::quorum, QueueSpec::quorum));
+    channel.put_all("full", ["filler"]);
+    dead_letter_all(&channel);
+    channel.expect_ready("audit", 4);
+    broker.kill9();
+    broker.restart();
+    let channel = Connection::open(broker.address()).channel(1);
+    // A rejection that the crash has undone is made again.
+    while let Some(delivery) = channel.get("source") {
+        channel.discard(&delivery);
+    }
+    assert_eq!(
+        channel.take_retried("full", 5),
+        ["a", "b", "c", "d", "filler"]
+    );
 }
 
 #[test]
 fn a_repeated_move_goes_only_to_the_target_that_refused() {
-    own_broker(|| {
-        for kinds in KINDS {
-            let broker = BrokerProcess::start();
-            let channel = targets(&broker, &fanout(), kinds);
-            channel.declare(&QueueSpec::quorum("source"));
-            channel.put_all("source", TEXTS);
-            for (left, text) in (0..4).rev().zip(TEXTS) {
-                let report = move_to(&broker, &json!({"exchange": "fan"}));
-                assert_eq!(report, (Some(1), Some(left)));
-                assert_eq!(channel.take_all("full"), [text]);
-            }
-            assert_eq!(channel.take_all("audit"), TEXTS);
-            channel.expect_ready("source", 0);
+    for kinds in KINDS {
+        let broker = BrokerProcess::start();
+        let channel = targets(&broker, &fanout(), kinds);
+        channel.declare(&QueueSpec::quorum("source"));
+        channel.put_all("source", TEXTS);
+        for (left, text) in (0..4).rev().zip(TEXTS) {
+            let report = move_to(&broker, &json!({"exchange": "fan"}));
+            assert_eq!(report, (Some(1), Some(left)));
+            assert_eq!(channel.take_all("full"), [text]);
         }
-    });
+        assert_eq!(channel.take_all("audit"), TEXTS);
+        channel.expect_ready("source", 0);
+    }
 }
 
 #[test]
 fn a_move_to_another_destination_is_no_retry() {
-    own_broker(|| {
-        let broker = BrokerProcess::start();
-        let channel = targets(&broker, &fanout(), KINDS[0]);
-        channel.put_all("full", ["filler"]);
-        channel.declare(&QueueSpec::quorum("source"));
-        channel.put_all("source", ["a"]);
-        let report = move_to(&broker, &json!({"exchange": "fan"}));
-        assert_eq!(report, (Some(0), Some(1)));
-        assert_eq!(channel.take_all("audit"), ["a"]);
-        let report = move_to(&broker, &json!({"queue": "audit"}));
-        assert_eq!(report, (Some(1), Some(0)));
-        assert_eq!(channel.take_all("audit"), ["a"]);
-    });
+    let broker = BrokerProcess::start();
+    let channel = targets(&broker, &fanout(), KINDS[0]);
+    channel.put_all("full", ["filler"]);
+    channel.declare(&QueueSpec::quorum("source"));
+    channel.put_all("source", ["a"]);
+    let report = move_to(&broker, &json!({"exchange": "fan"}));
+    assert_eq!(report, (Some(0), Some(1)));
+    assert_eq!(channel.take_all("audit"), ["a"]);
+    let report = move_to(&broker, &json!({"queue": "audit"}));
+    assert_eq!(report, (Some(1), Some(0)));
+    assert_eq!(channel.take_all("audit"), ["a"]);
 }

@@ -5,9 +5,7 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use integration_tests::connection::encode_publish;
-use integration_tests::{
-    BrokerProcess, Connection, ConsumerSpec, Publication, QueueSpec, own_broker,
-};
+use integration_tests::{BrokerProcess, Connection, ConsumerSpec, Publication, QueueSpec};
 
 use crate::declare;
 
@@ -51,80 +49,74 @@ fn flood(connection: Connection, confirm: bool) -> u64 {
 
 #[test]
 fn a_publisher_that_ignores_everything_is_not_read_and_costs_little_memory() {
-    own_broker(|| {
-        for confirm in [true, false] {
-            let broker = BrokerProcess::start();
-            let control = Connection::open(broker.address()).channel(1);
-            declare(&control, "q", 1, 0);
-            let before = broker.rss_bytes();
-            let sent = flood(Connection::open(broker.address()), confirm);
-            assert!(
-                sent < FLOOD_BYTES / 2,
-                "{sent} bytes were taken (confirm {confirm})"
-            );
-            let growth = broker.rss_bytes().saturating_sub(before);
-            assert!(
-                growth < GROWTH_MAX,
-                "memory grew by {growth} (confirm {confirm})"
-            );
-            control.sync();
-        }
-    });
+    for confirm in [true, false] {
+        let broker = BrokerProcess::start();
+        let control = Connection::open(broker.address()).channel(1);
+        declare(&control, "q", 1, 0);
+        let before = broker.rss_bytes();
+        let sent = flood(Connection::open(broker.address()), confirm);
+        assert!(
+            sent < FLOOD_BYTES / 2,
+            "{sent} bytes were taken (confirm {confirm})"
+        );
+        let growth = broker.rss_bytes().saturating_sub(before);
+        assert!(
+            growth < GROWTH_MAX,
+            "memory grew by {growth} (confirm {confirm})"
+        );
+        control.sync();
+    }
 }
 
 #[test]
 fn a_publisher_that_shares_its_connection_with_a_consumer_fills_its_disk_part_at_most() {
-    own_broker(|| {
-        let broker = BrokerProcess::start_with(&["flow.park_disk=16MiB", "flow.grace=1s"]);
-        let control = Connection::open(broker.address()).channel(1);
-        declare(&control, "q", 1, 0);
-        control.declare(&QueueSpec::durable("mine"));
-        let before = broker.rss_bytes();
-        let connection = Connection::open(broker.address());
-        let (publisher, consumer) = (connection.channel(1), connection.channel(2));
-        consumer.consume(&ConsumerSpec::of("mine"));
-        let body = vec![b'x'; BODY_BYTES];
-        // The close comes when more than both parts have come, and the grace is over.
-        let end = Instant::now() + Duration::from_secs(30);
-        let close = loop {
-            assert!(Instant::now() < end, "the channel must be closed");
-            let came = connection.wait_within(1, &["channel.close"], Duration::from_millis(1));
-            match came {
-                Ok((close, _)) => break close,
-                Err(_) => publisher.publish(&Publication::to_queue("q", &body)),
-            }
-        };
-        assert_eq!(close.number(0), 406);
-        let growth = broker.rss_bytes().saturating_sub(before);
-        assert!(growth < GROWTH_MAX, "memory grew by {growth}");
-        control.put("mine", "still there");
-        assert_eq!(consumer.expect_texts(1), ["still there"]);
-    });
+    let broker = BrokerProcess::start_with(&["flow.park_disk=16MiB", "flow.grace=1s"]);
+    let control = Connection::open(broker.address()).channel(1);
+    declare(&control, "q", 1, 0);
+    control.declare(&QueueSpec::durable("mine"));
+    let before = broker.rss_bytes();
+    let connection = Connection::open(broker.address());
+    let (publisher, consumer) = (connection.channel(1), connection.channel(2));
+    consumer.consume(&ConsumerSpec::of("mine"));
+    let body = vec![b'x'; BODY_BYTES];
+    // The close comes when more than both parts have come, and the grace is over.
+    let end = Instant::now() + Duration::from_secs(30);
+    let close = loop {
+        assert!(Instant::now() < end, "the channel must be closed");
+        let came = connection.wait_within(1, &["channel.close"], Duration::from_millis(1));
+        match came {
+            Ok((close, _)) => break close,
+            Err(_) => publisher.publish(&Publication::to_queue("q", &body)),
+        }
+    };
+    assert_eq!(close.number(0), 406);
+    let growth = broker.rss_bytes().saturating_sub(before);
+    assert!(growth < GROWTH_MAX, "memory grew by {growth}");
+    control.put("mine", "still there");
+    assert_eq!(consumer.expect_texts(1), ["still there"]);
 }
 
 #[test]
 fn the_alarm_of_memory_ends_when_the_queue_that_filled_it_is_empty() {
-    own_broker(|| {
-        let broker = BrokerProcess::start_with(&["memory.high_watermark=100MiB"]);
-        let control = Connection::open(broker.address()).channel(1);
-        control.declare(&QueueSpec::quorum("deep"));
-        // The smaller the messages, the more of the memory is what the broker knows of them.
-        let connection = Connection::open(broker.address());
-        let message = Publication::to_queue("deep", "x");
-        let octets = encode_publish(1, &message, connection.frame_max()).repeat(1_000);
-        drop(connection.channel(1));
-        let mut stream = connection.into_stream();
-        let patience = Some(Duration::from_secs(2));
-        stream
-            .set_write_timeout(patience)
-            .expect("A timeout above zero can be set.");
-        while stream.write_all(&octets).is_ok() {}
-        drop(stream);
-        control.purge("deep");
-        let publisher = Connection::open(broker.address()).channel(1);
-        publisher.confirm_select();
-        assert!(publisher.publish_confirmed(&Publication::to_queue("deep", "y")));
-    });
+    let broker = BrokerProcess::start_with(&["memory.high_watermark=100MiB"]);
+    let control = Connection::open(broker.address()).channel(1);
+    control.declare(&QueueSpec::quorum("deep"));
+    // The smaller the messages, the more of the memory is what the broker knows of them.
+    let connection = Connection::open(broker.address());
+    let message = Publication::to_queue("deep", "x");
+    let octets = encode_publish(1, &message, connection.frame_max()).repeat(1_000);
+    drop(connection.channel(1));
+    let mut stream = connection.into_stream();
+    let patience = Some(Duration::from_secs(2));
+    stream
+        .set_write_timeout(patience)
+        .expect("A timeout above zero can be set.");
+    while stream.write_all(&octets).is_ok() {}
+    drop(stream);
+    control.purge("deep");
+    let publisher = Connection::open(broker.address()).channel(1);
+    publisher.confirm_select();
+    assert!(publisher.publish_confirmed(&Publication::to_queue("deep", "y")));
 }
 
 /// How long the long flood lasts; a shorter one shows the same sooner.
@@ -169,29 +161,27 @@ fn ignore_everything(broker: &BrokerProcess, confirm: bool, shared: bool, end: I
 #[test]
 #[ignore = "takes ten minutes, or SLUICEMQ_TEST_FLOOD_SECONDS"]
 fn memory_stays_bounded_while_clients_of_every_kind_ignore_everything() {
-    own_broker(|| {
-        let broker = BrokerProcess::start_with(&["flow.hold_timeout=20s"]);
-        let control = Connection::open(broker.address()).channel(1);
-        declare(&control, "q", 1, 0);
-        control.declare(&QueueSpec::durable("mine"));
-        let before = broker.rss_bytes();
-        let end = Instant::now() + flood_time();
-        let mut highest = 0;
-        std::thread::scope(|scope| {
-            for (confirm, shared) in [(true, true), (true, false), (false, true), (false, false)] {
-                let broker = &broker;
-                scope.spawn(move || ignore_everything(broker, confirm, shared, end));
-            }
-            while Instant::now() < end {
-                std::thread::sleep(Duration::from_secs(1));
-                highest = highest.max(broker.rss_bytes());
-            }
-        });
-        let growth = highest.saturating_sub(before);
-        println!("memory grew by {growth} bytes at most");
-        // Four channels have a part in memory each.
-        assert!(growth < GROWTH_MAX + 3 * 4 * MIB, "memory grew by {growth}");
-        control.sync();
-        assert_eq!(control.ready("q"), 2, "nothing came in above the capacity");
+    let broker = BrokerProcess::start_with(&["flow.hold_timeout=20s"]);
+    let control = Connection::open(broker.address()).channel(1);
+    declare(&control, "q", 1, 0);
+    control.declare(&QueueSpec::durable("mine"));
+    let before = broker.rss_bytes();
+    let end = Instant::now() + flood_time();
+    let mut highest = 0;
+    std::thread::scope(|scope| {
+        for (confirm, shared) in [(true, true), (true, false), (false, true), (false, false)] {
+            let broker = &broker;
+            scope.spawn(move || ignore_everything(broker, confirm, shared, end));
+        }
+        while Instant::now() < end {
+            std::thread::sleep(Duration::from_secs(1));
+            highest = highest.max(broker.rss_bytes());
+        }
     });
+    let growth = highest.saturating_sub(before);
+    println!("memory grew by {growth} bytes at most");
+    // Four channels have a part in memory each.
+    assert!(growth < GROWTH_MAX + 3 * 4 * MIB, "memory grew by {growth}");
+    control.sync();
+    assert_eq!(control.ready("q"), 2, "nothing came in above the capacity");
 }

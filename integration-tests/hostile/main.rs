@@ -6,7 +6,7 @@ mod attacks;
 
 use std::net::SocketAddr;
 
-use integration_tests::{BrokerProcess, Channel, Connection, QueueSpec, own_broker};
+use integration_tests::{BrokerProcess, Channel, Connection, QueueSpec};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -54,44 +54,42 @@ impl Bystander {
 /// Runs one attack many times against a broker of its own.
 #[track_caller]
 fn withstands(attack: fn(SocketAddr, &mut SmallRng)) {
-    own_broker(|| {
-        let mut broker = BrokerProcess::start_with(&["auth.failure_delay=1ms"]);
-        let address = broker.address();
-        let mut bystander = Bystander::new(address);
-        // A fixed seed: a failure comes again.
-        let mut random = SmallRng::seed_from_u64(0x511CE);
-        let mut attack_times = |times: usize| {
-            for n in 0..times {
-                attack(address, &mut random);
-                if n % BYSTANDER_EVERY == 0 {
-                    bystander.check();
-                }
+    let mut broker = BrokerProcess::start_with(&["auth.failure_delay=1ms"]);
+    let address = broker.address();
+    let mut bystander = Bystander::new(address);
+    // A fixed seed: a failure comes again.
+    let mut random = SmallRng::seed_from_u64(0x511CE);
+    let mut attack_times = |times: usize| {
+        for n in 0..times {
+            attack(address, &mut random);
+            if n % BYSTANDER_EVERY == 0 {
+                bystander.check();
             }
-        };
-        attack_times(WARM_UP_CONNECTIONS);
-        let before = broker.rss_bytes();
-        attack_times(HOSTILE_CONNECTIONS);
-        let grown = broker.rss_bytes().saturating_sub(before);
-        assert!(
-            broker.is_alive(),
-            "the broker has ended:\n{}",
-            broker.stderr_tail()
-        );
-        bystander.check();
-        bystander.channel.connection().close();
-        Connection::open(address).close();
-        assert!(
-            grown <= RSS_GROWTH_BYTES_MAX,
-            "expected growth of at most {RSS_GROWTH_BYTES_MAX} octets over {HOSTILE_CONNECTIONS} \
+        }
+    };
+    attack_times(WARM_UP_CONNECTIONS);
+    let before = broker.rss_bytes();
+    attack_times(HOSTILE_CONNECTIONS);
+    let grown = broker.rss_bytes().saturating_sub(before);
+    assert!(
+        broker.is_alive(),
+        "the broker has ended:\n{}",
+        broker.stderr_tail()
+    );
+    bystander.check();
+    bystander.channel.connection().close();
+    Connection::open(address).close();
+    assert!(
+        grown <= RSS_GROWTH_BYTES_MAX,
+        "expected growth of at most {RSS_GROWTH_BYTES_MAX} octets over {HOSTILE_CONNECTIONS} \
              connections; came {grown} on top of {before}"
-        );
-        let said = broker.stderr_tail();
-        // The words of the broker's panic hook.
-        assert!(
-            !said.contains("task panicked"),
-            "the broker panicked:\n{said}"
-        );
-    });
+    );
+    let said = broker.stderr_tail();
+    // The words of the broker's panic hook.
+    assert!(
+        !said.contains("task panicked"),
+        "the broker panicked:\n{said}"
+    );
 }
 
 #[test]
