@@ -75,7 +75,7 @@ struct Alarms {
 
 /// Whether some channel is held for memory.
 fn is_held_for_memory(http: Http) -> bool {
-    let channels = http.ok("GET", "/api/channels", None);
+    let channels = http.get("/api/channels");
     let channels = channels.as_array().into_iter().flatten();
     let causes = channels.filter_map(|channel| channel.pointer("/hold/held_by/0/cause"));
     causes
@@ -100,7 +100,7 @@ impl Alarms {
                     Turn::Settings(text) => settings.write(text),
                     Turn::Memory(bytes) => {
                         let limit = json!({"value": bytes});
-                        http.ok("PUT", "/api/vhost-limits/%2F/max-memory", Some(&limit));
+                        http.put("/api/vhost-limits/%2F/max-memory", &limit);
                     }
                 }
                 // A test that failed has dropped the sender.

@@ -13,10 +13,6 @@ use serde_json::{Value, json};
 const EVENTS: &str = "amq.rabbitmq.event";
 const SECRET: &str = "s3cret";
 
-fn http_of(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The HTTP API is on."))
-}
-
 /// Returns the event, object, user and interface of a record.
 fn summary(record: &Value) -> String {
     let field = |name: &str| record[name].as_str().unwrap_or("-").to_owned();
@@ -27,7 +23,7 @@ fn summary(record: &Value) -> String {
 
 /// Returns the broker's records, oldest first.
 fn records(http: &Http) -> Vec<Value> {
-    let list = http.ok("GET", "/api/audit?sort_reverse=true", None);
+    let list = http.get("/api/audit?sort_reverse=true");
     list.as_array().expect("The records are a list.").clone()
 }
 
@@ -37,7 +33,7 @@ fn actions_are_recorded_with_their_actor_and_without_secrets() {
         let directory = tempfile::tempdir().expect("A directory can be made.");
         let path = directory.path().join("audit.jsonl");
         let mut broker = BrokerProcess::start_with(&[&format!("audit.file={}", path.display())]);
-        let http = http_of(&broker);
+        let http = broker.http();
         let at_start = records(&http).len();
 
         http.add_user("ann", SECRET, ".*", ".*", ".*");
@@ -50,17 +46,17 @@ fn actions_are_recorded_with_their_actor_and_without_secrets() {
         channel.put_all("orders", ["a", "b"]);
         channel.expect_ready("orders", 2);
         let to = json!({"to": {"queue": "archive"}});
-        http.ok("POST", "/api/queues/%2F/orders/move", Some(&to));
+        http.post("/api/queues/%2F/orders/move", &to);
         channel.purge("archive");
-        http.ok("DELETE", "/api/queues/%2F/orders", None);
-        let hash = http.ok("GET", "/api/users/ann", None)["password_hash"].clone();
+        http.delete("/api/queues/%2F/orders");
+        let hash = http.get("/api/users/ann")["password_hash"].clone();
         for user in [
             json!({"password_hash": hash, "tags": ""}),
             json!({"password": SECRET, "tags": "monitoring"}),
         ] {
-            http.ok("PUT", "/api/users/ann", Some(&user));
+            http.put("/api/users/ann", &user);
         }
-        http.ok("DELETE", "/api/reset", None);
+        http.delete("/api/reset");
         let read_as = |password: &str| {
             http.request("GET", "/api/audit")
                 .as_user("ann", password)
@@ -73,12 +69,12 @@ fn actions_are_recorded_with_their_actor_and_without_secrets() {
         stranger.send(0, &Login::of("eve", SECRET).start_ok());
         assert_eq!(stranger.expect_close(0).code, 403);
         stranger.drop_socket();
-        let listed_name = || http.ok("GET", "/api/connections", None)[0]["name"].clone();
+        let listed_name = || http.get("/api/connections")[0]["name"].clone();
         expect_soon("the connection is listed", &true, || {
             listed_name().is_string()
         });
         let name = listed_name();
-        http.ok("DELETE", "/api/connections/username/ann", None);
+        http.delete("/api/connections/username/ann");
         connection.drop_socket();
 
         let all = records(&http);
@@ -138,7 +134,7 @@ fn actions_are_recorded_with_their_actor_and_without_secrets() {
         assert!(!text.contains(SECRET) && !text.contains(hash.as_str().expect("A hash.")));
 
         broker.restart();
-        let replayed = records(&http_of(&broker));
+        let replayed = records(&broker.http());
         assert!(
             replayed.iter().all(|record| record["user"].is_null()),
             "{replayed:?}"
@@ -152,12 +148,12 @@ fn the_event_exchange_appears_on_first_use_and_reports_clients_of_every_vhost() 
         let files = SettingsFile::new("policies: {path: policies.yaml}\n");
         files.write_beside("policies.yaml", "vhosts: {}\n");
         let broker = files.start_broker(&[]);
-        let http = http_of(&broker);
-        http.ok("PUT", "/api/vhosts/shop", Some(&json!({})));
+        let http = broker.http();
+        http.put("/api/vhosts/shop", &json!({}));
         let path = format!("/api/exchanges/%2F/{EVENTS}");
-        assert_eq!(http.send("GET", &path, None).status, 404);
+        assert_eq!(http.status(&path), 404);
 
-        let listener = Connection::open(broker.address()).channel(1);
+        let listener = broker.channel();
         listener.declare(&QueueSpec::durable("events"));
         for key in [
             "connection.*",
@@ -170,7 +166,7 @@ fn the_event_exchange_appears_on_first_use_and_reports_clients_of_every_vhost() 
         }
         listener.consume(&ConsumerSpec::of("events").no_ack());
         assert_eq!(listener.expect_delivery().routing_key, "consumer.created");
-        assert_eq!(http.ok("GET", &path, None)["internal"], true);
+        assert_eq!(http.get(&path)["internal"], true);
 
         let client = Connection::open_as(broker.address(), &Login::in_vhost("shop"));
         let channel = client.channel(1);
@@ -217,10 +213,10 @@ fn the_event_exchange_needs_a_monitoring_tag_unless_it_is_open_to_all_users() {
     const SETTING: &str = "audit.event_exchange_for_all_users";
     own_broker(|| {
         let broker = BrokerProcess::start_with(&[]);
-        let http = http_of(&broker);
+        let http = broker.http();
         let set_tags = |tags: &str| {
             let user = json!({"password": SECRET, "tags": tags});
-            http.ok("PUT", "/api/users/ann", Some(&user));
+            http.put("/api/users/ann", &user);
         };
         http.add_user("ann", SECRET, ".*", ".*", ".*");
         set_tags("policymaker");
@@ -246,7 +242,7 @@ fn the_event_exchange_needs_a_monitoring_tag_unless_it_is_open_to_all_users() {
             "pattern": "event$", "apply-to": "exchanges",
             "definition": {"alternate-exchange": "amq.fanout"},
         });
-        http.ok("PUT", "/api/policies/%2F/unrouted", Some(&policy));
+        http.put("/api/policies/%2F/unrouted", &policy);
         channel.bind("q", "amq.fanout", "");
         set_tags("monitoring");
         channel.bind("q", EVENTS, "queue.created");
@@ -255,7 +251,7 @@ fn the_event_exchange_needs_a_monitoring_tag_unless_it_is_open_to_all_users() {
         assert_eq!(channel.expect_delivery().routing_key, "queue.created");
 
         let broker = BrokerProcess::start_with(&[&format!("{SETTING}=true")]);
-        http_of(&broker).add_user("bob", SECRET, ".*", ".*", ".*");
+        broker.http().add_user("bob", SECRET, ".*", ".*", ".*");
         let bob = Connection::open_as(broker.address(), &Login::of("bob", SECRET)).channel(1);
         bob.declare(&QueueSpec::durable("q"));
         bob.bind("q", EVENTS, "#");
@@ -274,10 +270,10 @@ fn an_imported_binding_creates_the_event_exchange_unless_that_is_turned_off() {
         });
         for (is_on, status) in [(true, 200), (false, 404)] {
             let broker = BrokerProcess::start_with(&[&format!("audit.event_exchange={is_on}")]);
-            let http = http_of(&broker);
-            http.ok("POST", "/api/definitions", Some(&definitions));
+            let http = broker.http();
+            http.post("/api/definitions", &definitions);
             let binding = format!("/api/bindings/%2F/e/{EVENTS}/q/q/k");
-            assert_eq!(http.send("GET", &binding, None).status, status);
+            assert_eq!(http.status(&binding), status);
         }
     });
 }

@@ -18,29 +18,28 @@ impl Site {
     fn start(name: &str) -> Site {
         let site = Site(BrokerProcess::start());
         let name = json!({"name": name});
-        site.http().ok("PUT", "/api/cluster-name", Some(&name));
+        site.http().put("/api/cluster-name", &name);
         site
     }
 
     fn http(&self) -> Http {
-        Http::new(self.0.management().expect("The broker serves HTTP."))
+        self.0.http()
     }
 
     fn channel(&self) -> Channel {
-        Connection::open(self.0.address()).channel(1)
+        self.0.channel()
     }
 
     fn set_upstream(&self, other: &Site, mut keys: Value) {
         keys["uri"] = json!(format!("amqp://guest:guest@{}", other.0.address()));
-        let path = "/api/parameters/federation-upstream/%2F/other";
-        self.http().ok("PUT", path, Some(&json!({"value": keys})));
+        self.http().add_upstream("other", &keys);
     }
 
     fn set_policy(&self, pattern: &str, priority: u32) {
         let policy = json!({
             "pattern": pattern, "priority": priority, "definition": {"federation-upstream": "other"},
         });
-        self.http().ok("PUT", "/api/policies/%2F/p", Some(&policy));
+        self.http().put("/api/policies/%2F/p", &policy);
     }
 
     fn list(&self, path: &str, field: &str) -> Vec<String> {
@@ -118,7 +117,7 @@ fn buffered_messages_outlive_a_stop_and_edits_and_the_buffer_goes_with_the_polic
         );
         assert_eq!(first.properties.user_id, None);
         assert_eq!(received_from(&first, "cluster-name"), ["up"]);
-        let uri = format!("amqp://{}", up.0.address());
+        let uri = up.0.uri();
         assert_eq!(received_from(&first, "uri"), [uri]);
         local.bind("q", "x", "us.*");
         local.unbind("q", "x", "eu.*");
@@ -212,7 +211,7 @@ fn a_queue_takes_from_a_configured_upstream_only_for_a_waiting_consumer() {
         local.cancel(&tag);
         remote.expect_consumers("q", 0);
 
-        let link = &down.http().ok("GET", "/api/federation-links/%2F", None)[0];
+        let link = &down.http().get("/api/federation-links/%2F")[0];
         assert_eq!(link["consumer_tag"], "federation-link-other");
         assert!(!link.to_string().contains("wrong"), "{link}");
         let text = |field: &str| link[field].as_str().unwrap_or_default();

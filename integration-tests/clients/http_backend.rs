@@ -31,7 +31,7 @@ impl Fixture {
         settings.extend(urls.iter().map(String::as_str));
         settings.extend(more);
         let broker = BrokerProcess::start_with(&settings);
-        let http = Http::new(broker.management().expect("The management listener is on."));
+        let http = broker.http();
         Fixture {
             service,
             broker,
@@ -56,9 +56,7 @@ impl Fixture {
     }
 
     fn has_problem(&self) -> bool {
-        let problems = self.http.ok("GET", "/api/problems", None);
-        let mut items = problems["items"].as_array().into_iter().flatten();
-        items.any(|item| item["kind"] == "auth-backend-failing")
+        !self.http.problems("auth-backend-failing").is_empty()
     }
 
     /// Returns the exit code and the output of `sluicectl`, run as guest.
@@ -92,9 +90,7 @@ fn the_service_decides_logins_and_amqp_permissions() {
         let fixture = Fixture::start(&[]);
         // A stored user of the same name must not lend its permissions.
         fixture.http.add_user("ann", "stored", ".*", ".*", ".*");
-        fixture
-            .http
-            .ok("PUT", "/api/vhosts/other", Some(&json!({})));
+        fixture.http.put("/api/vhosts/other", &json!({}));
         assert!(!fixture.accepts(&Login::of("ann", "wrong")));
         assert!(!fixture.accepts(&Login::of("x&username=ann", PASSWORD)));
         assert!(!fixture.accepts(&Login {
@@ -151,12 +147,8 @@ fn the_service_decides_http_requests_and_auth_test_explains_it() {
     own_broker(|| {
         let fixture = Fixture::start(&["auth_http.method=get"]);
         let (none, durable) = (Json::Null, json!({"durable": true}));
-        fixture
-            .http
-            .ok("PUT", "/api/vhosts/other", Some(&json!({})));
-        fixture
-            .http
-            .ok("PUT", "/api/queues/other/q", Some(&durable));
+        fixture.http.put("/api/vhosts/other", &json!({}));
+        fixture.http.put("/api/queues/other/q", &durable);
         assert_eq!(
             fixture.as_ann("GET", "/api/whoami", &none).body,
             json!({"name": "ann", "tags": ["management"], "is_internal_user": false})
@@ -182,7 +174,7 @@ fn the_service_decides_http_requests_and_auth_test_explains_it() {
         let stream = json!({"durable": true, "arguments": {"x-queue-type": "stream"}});
         for (name, expected) in [("ann.log", 404), ("bob.log", 401)] {
             let path = format!("/api/queues/%2F/{name}");
-            fixture.http.ok("PUT", &path, Some(&stream));
+            fixture.http.put(&path, &stream);
             let offset = format!("{path}/offsets/missing");
             assert_eq!(status("DELETE", &offset, &none), expected, "{name}");
         }

@@ -187,8 +187,7 @@ impl Fixture {
 
     /// A queue of vhost `/` as the API shows it.
     pub(crate) fn queue(&self, queue: &str) -> Json {
-        self.http()
-            .ok("GET", &format!("/api/queues/%2F/{queue}"), None)
+        self.http().get(&format!("/api/queues/%2F/{queue}"))
     }
 
     pub(crate) async fn get_soon(&self, queue: &str) -> lapin::Result<Delivery> {

@@ -6,41 +6,35 @@ use serde_json::json;
 
 const MAKER: &str = "maker";
 
-fn http(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The broker serves HTTP."))
-}
-
 /// Starts a broker with the policymaker [`MAKER`]. Like `guest`, it has its name as its password.
 fn start(settings: &[&str]) -> BrokerProcess {
     let broker = BrokerProcess::start_with(settings);
-    let api = http(&broker);
+    let api = broker.http();
     api.add_user(MAKER, MAKER, ".*", ".*", ".*");
     let user = json!({"password": MAKER, "tags": "policymaker"});
-    api.ok("PUT", "/api/users/maker", Some(&user));
+    api.put("/api/users/maker", &user);
     broker
 }
 
 /// Defines a shovel from `source` as `author`, and waits until its status contains `expected`.
 #[track_caller]
 fn expect_shovel(broker: &BrokerProcess, author: &str, source: &str, expected: &str) {
-    let (api, path) = (http(broker), "/api/parameters/shovel/%2F/s");
+    let (api, path) = (broker.http(), "/api/parameters/shovel/%2F/s");
     let shovel = json!({"value": {
         "src-uri": source, "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
     }});
     let request = api.request("PUT", path).as_user(author, author);
     assert_eq!(request.json(&shovel).send().status, 201);
     expect_soon(expected, &Ok(()), || {
-        let status = api.ok("GET", "/api/shovels", None).to_string();
+        let status = api.get("/api/shovels").to_string();
         if status.contains(expected) {
             Ok(())
         } else {
             Err(status)
         }
     });
-    api.ok("DELETE", path, None);
-    expect_soon("no shovel", &json!([]), || {
-        api.ok("GET", "/api/shovels", None)
-    });
+    api.delete(path);
+    expect_soon("no shovel", &json!([]), || api.get("/api/shovels"));
 }
 
 #[test]

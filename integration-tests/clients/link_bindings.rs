@@ -12,31 +12,22 @@ use serde_json::{Value, json};
 /// The interval at which links bind again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-fn http(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The broker serves HTTP."))
-}
-
 /// Starts the broker `down`, whose exchange `x` has one binding and is federated from `up`.
 fn start_downstream(up: &BrokerProcess) -> BrokerProcess {
     let down = BrokerProcess::start_with(&["node.cluster_name=down"]);
-    let (api, channel) = (http(&down), Connection::open(down.address()).channel(1));
+    let (api, channel) = (down.http(), down.channel());
     channel.declare_exchange(&ExchangeSpec::durable("x", "topic"));
     channel.declare(&QueueSpec::durable("q"));
     channel.bind("q", "x", "k");
-    let uri = format!("amqp://{}", up.address());
-    let upstream = json!({"value": {"uri": uri, "reconnect-delay": 0.1}});
-    api.ok(
-        "PUT",
-        "/api/parameters/federation-upstream/%2F/up",
-        Some(&upstream),
-    );
+    let uri = up.uri();
+    api.add_upstream("up", &json!({"uri": uri, "reconnect-delay": 0.1}));
     let policy = json!({"pattern": "^x$", "definition": {"federation-upstream": "up"}});
-    api.ok("PUT", "/api/policies/%2F/p", Some(&policy));
+    api.put("/api/policies/%2F/p", &policy);
     down
 }
 
 fn count(broker: &BrokerProcess, path: &str) -> usize {
-    let listed = http(broker).send("GET", path, None).body;
+    let listed = broker.http().send("GET", path, None).body;
     listed.as_array().map_or(0, Vec::len)
 }
 
@@ -45,14 +36,14 @@ fn binding_count(broker: &BrokerProcess) -> usize {
 }
 
 fn link(broker: &BrokerProcess) -> Value {
-    http(broker).ok("GET", "/api/federation-links", None)[0].clone()
+    broker.http().get("/api/federation-links")[0].clone()
 }
 
 #[test]
 fn a_link_changes_nothing_while_a_former_one_can_still_send_requests() {
     own_broker(|| {
         let up = BrokerProcess::start();
-        let former = Connection::open(up.address());
+        let former = up.connect();
         let channel = former.channel(1);
         channel.declare(&QueueSpec::transient("federation: x -> down L").exclusive());
         let down = start_downstream(&up);
@@ -75,14 +66,14 @@ fn a_link_changes_nothing_while_a_former_one_can_still_send_requests() {
 fn links_bind_again_to_an_exchange_that_was_declared_again() {
     own_broker(|| {
         let up = BrokerProcess::start();
-        let channel = Connection::open(up.address()).channel(1);
+        let channel = up.channel();
         channel.declare_exchange(&ExchangeSpec::durable("x", "topic"));
         let down = start_downstream(&up);
-        let shovel = json!({"value": {
-            "src-uri": format!("amqp://{}", up.address()), "src-exchange": "x",
-            "src-exchange-key": "k", "dest-uri": "amqp://", "dest-queue": "q",
-        }});
-        http(&down).ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
+        let keys = json!({
+            "src-uri": up.uri(), "src-exchange": "x", "src-exchange-key": "k", "dest-queue": "q",
+            "src-queue": null,
+        });
+        down.http().add_shovel("s", &keys);
         expect_soon("the bindings", &2, || binding_count(&up));
 
         channel.call(&exchange_delete("x"));

@@ -40,7 +40,7 @@ fn sluicectl_manages_shovels_and_federation() {
         expect_output(&broker, states, "name,state,reason\ns,terminated,paused\n");
         run(&broker, 0, "publish --key in one");
         run(&broker, 0, "shovel resume s");
-        let channel = Connection::open(broker.address()).channel(1);
+        let channel = broker.channel();
         assert_eq!(channel.get_soon("out").text(), "one");
         run(&broker, 0, "restart_shovel s");
         assert!(run(&broker, 0, "shovel_status -s").starts_with("s\t/\tdynamic\t"));

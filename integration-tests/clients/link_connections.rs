@@ -4,23 +4,18 @@ use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, Connection, QueueSpec, expect_soon, own_broker};
 use serde_json::json;
 
-fn http(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The broker serves HTTP."))
-}
-
 /// Defines a shovel between two queues with its own name.
 fn define(broker: &BrokerProcess, name: &str, source: &str, destination: &str) {
-    let shovel = json!({"value": {
-        "src-uri": source, "src-queue": name, "src-predeclared": true,
-        "dest-uri": destination, "dest-queue": name, "reconnect-delay": 0.1,
-    }});
-    let path = format!("/api/parameters/shovel/%2F/{name}");
-    http(broker).ok("PUT", &path, Some(&shovel));
+    let keys = json!({
+        "src-uri": source, "src-queue": name, "src-predeclared": true, "dest-uri": destination,
+        "dest-queue": name, "reconnect-delay": 0.1,
+    });
+    broker.http().add_shovel(name, &keys);
 }
 
 /// Returns the names of the connections of shovels, which contain their ports.
 fn connections(broker: &BrokerProcess) -> Vec<String> {
-    let listed = http(broker).ok("GET", "/api/connections", None);
+    let listed = broker.http().get("/api/connections");
     let all = listed.as_array().into_iter().flatten();
     let mut names: Vec<String> = all
         .filter(|own| own["client_properties"].to_string().contains("Shovel "))
@@ -35,9 +30,9 @@ fn links_share_connections_within_the_channel_limit_and_fail_alone() {
     own_broker(|| {
         let far = BrokerProcess::start_with(&["limits.channel_max=6"]);
         let near = BrokerProcess::start();
-        let source = Connection::open(far.address()).channel(1);
-        let destination = Connection::open(near.address()).channel(1);
-        let uri = format!("amqp://{}", far.address());
+        let source = far.channel();
+        let destination = near.channel();
+        let uri = far.uri();
         let names = ["a", "b", "c", "d", "e"];
         for name in names {
             source.declare(&QueueSpec::durable(name));
@@ -49,7 +44,7 @@ fn links_share_connections_within_the_channel_limit_and_fail_alone() {
 
         source.delete("b");
         expect_soon("the refusal of one link", &true, || {
-            let listed = http(&near).ok("GET", "/api/shovels", None);
+            let listed = near.http().get("/api/shovels");
             listed.to_string().contains("NOT_FOUND")
         });
         source.declare(&QueueSpec::durable("b"));
@@ -61,7 +56,7 @@ fn links_share_connections_within_the_channel_limit_and_fail_alone() {
 
         for name in names {
             let path = format!("/api/parameters/shovel/%2F/{name}");
-            http(&near).ok("DELETE", &path, None);
+            near.http().delete(&path);
         }
         expect_soon("connections", &0, || connections(&far).len());
     });
@@ -71,9 +66,9 @@ fn links_share_connections_within_the_channel_limit_and_fail_alone() {
 fn a_publishing_link_does_not_use_the_connection_of_consuming_links() {
     own_broker(|| {
         let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
-        let remote = Connection::open(far.address()).channel(1);
-        let local = Connection::open(near.address()).channel(1);
-        let uri = format!("amqp://{}", far.address());
+        let remote = far.channel();
+        let local = near.channel();
+        let uri = far.uri();
         for name in ["a", "b"] {
             remote.declare(&QueueSpec::durable(name));
             define(&near, name, &uri, "amqp://");

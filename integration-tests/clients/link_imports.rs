@@ -3,8 +3,6 @@
 use integration_tests::{SettingsFile, expect_soon, own_broker};
 use serde_json::{Value, json};
 
-use crate::link_waits::{http, status};
-
 #[test]
 fn a_shovel_from_a_file_declares_no_queue_before_the_import_does() {
     own_broker(|| {
@@ -20,11 +18,11 @@ fn a_shovel_from_a_file_declares_no_queue_before_the_import_does() {
             .collect();
         queues.push(json!({"vhost": "shop", "name": "last", "type": "quorum", "durable": true}));
         let definitions = json!({"vhosts": [{"name": "shop"}], "queues": queues});
-        http(&broker).ok("POST", "/api/definitions", Some(&definitions));
+        broker.http().post("/api/definitions", &definitions);
         expect_soon("the shovel's state", &json!("running"), || {
-            status(&broker)["state"].clone()
+            broker.http().shovel_status()["state"].clone()
         });
-        let last = http(&broker).ok("GET", "/api/queues/shop/last", None);
+        let last = broker.http().get("/api/queues/shop/last");
         assert_eq!(last["type"], "quorum");
     });
 }

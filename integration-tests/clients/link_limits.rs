@@ -4,43 +4,32 @@ use integration_tests::{BrokerProcess, ConsumerSpec, QueueSpec, expect_soon, own
 use serde_json::json;
 
 use crate::link_waits::{
-    channel, declare_full_queue, define_shovel, expect_arrival, http, refused_publishes, status,
-    texts, uri,
+    declare_full_queue, define_shovel, expect_arrival, refused_publishes, texts, uri,
 };
 
 const STOPPED: &str = "delivery limit of the source";
-
-#[track_caller]
-fn expect_problem(broker: &BrokerProcess, cause: &str) {
-    expect_soon(cause, &true, || {
-        let problems = http(broker).ok("GET", "/api/problems", None);
-        problems.to_string().contains(cause)
-    });
-}
 
 #[test]
 fn a_stated_limit_outlasts_restarts_of_the_node_and_an_early_resume() {
     own_broker(|| {
         let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());
-        let source = channel(&far);
+        let source = far.channel();
         source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 2));
         source.put_all("in", texts(5, 0));
         declare_full_queue(&near);
-        let shovel = json!({"value": {
-            "src-uri": uri(&far), "src-queue": "in", "src-delivery-limit": 2,
-            "dest-uri": "amqp://", "dest-queue": "out",
-        }});
-        http(&near).ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
-        expect_problem(&near, "refuses messages");
+        near.http()
+            .add_shovel("s", &json!({"src-uri": uri(&far), "src-delivery-limit": 2}));
+        near.http().expect_problem("refuses messages");
         for _ in 0..3 {
             near.kill9();
             near.restart();
-            expect_problem(&near, STOPPED);
+            near.http().expect_problem(STOPPED);
         }
         source.expect_ready("in", 5);
 
         // The first message has no return left, so the shovel must keep it.
-        http(&near).ok("PUT", "/api/shovels/vhost/%2F/s/resume", None);
+        near.http()
+            .ok("PUT", "/api/shovels/vhost/%2F/s/resume", None);
         expect_soon("the refusals of several seconds", &true, || {
             refused_publishes(&near) >= 7
         });
@@ -52,35 +41,34 @@ fn a_stated_limit_outlasts_restarts_of_the_node_and_an_early_resume() {
 fn a_federated_queue_stays_stopped_until_its_link_is_restarted() {
     own_broker(|| {
         let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());
-        let source = channel(&far);
+        let source = far.channel();
         source.declare(&QueueSpec::quorum("out").argument("x-delivery-limit", 1));
         source.put_all("out", texts(3, 0));
-        let upstream = json!({"value": {"uri": uri(&far), "delivery-limit": {"out": 1}}});
-        let path = "/api/parameters/federation-upstream/%2F/up";
-        http(&near).ok("PUT", path, Some(&upstream));
-        channel(&near).declare(&QueueSpec::durable("out"));
+        let keys = json!({"uri": uri(&far), "delivery-limit": {"out": 1}});
+        near.http().add_upstream("up", &keys);
+        near.channel().declare(&QueueSpec::durable("out"));
         let full = json!({"federation-upstream": "up", "max-length": 0,
             "overflow": "reject-publish"});
-        http(&near).add_policy("out", &full);
-        let consumer = channel(&near);
+        near.http().add_policy("out", &full);
+        let consumer = near.channel();
         consumer.consume(&ConsumerSpec::of("out").no_ack());
-        expect_problem(&near, STOPPED);
+        near.http().expect_problem(STOPPED);
 
         near.kill9();
         near.restart();
-        expect_problem(&near, STOPPED);
+        near.http().expect_problem(STOPPED);
         source.expect_ready("out", 3);
 
-        let api = http(&near);
+        let api = near.http();
         api.add_policy("out", &json!({"federation-upstream": "up"}));
-        let links = api.ok("GET", "/api/federation-links", None);
+        let links = api.get("/api/federation-links");
         let id = links[0]["id"].as_str().expect("A text.");
         let restart = format!("/api/federation-links/vhost/%2F/{id}/any/restart");
-        api.ok("DELETE", &restart, None);
-        let consumer = channel(&near);
+        api.delete(&restart);
+        let consumer = near.channel();
         consumer.consume(&ConsumerSpec::of("out").no_ack());
         assert_eq!(consumer.expect_texts(3), texts(3, 0));
-        let parameters = api.ok("GET", "/api/global-parameters", None).to_string();
+        let parameters = api.get("/api/global-parameters").to_string();
         assert!(!parameters.contains("federation_stop"), "{parameters}");
     });
 }
@@ -89,19 +77,19 @@ fn a_federated_queue_stays_stopped_until_its_link_is_restarted() {
 fn a_source_does_not_expire_while_its_shovel_takes_nothing() {
     own_broker(|| {
         let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
-        let source = channel(&far);
+        let source = far.channel();
         declare_full_queue(&near);
         let queue = QueueSpec::quorum("in").argument("x-consumer-timeout", 2_000);
         source.declare(&queue.argument("x-expires", 4_000));
         source.put_all("in", texts(5, 0));
         define_shovel(&near, &uri(&far));
         expect_soon("a shovel that takes nothing", &true, || {
-            let status = status(&near);
+            let status = near.http().shovel_status();
             status["state"] == "starting" && status["reason"].to_string().contains("refuses")
         });
         source.declare(&QueueSpec::durable("later").argument("x-expires", 5_000));
         expect_soon("a queue that expires later", &404, || {
-            http(&far).send("GET", "/api/queues/%2F/later", None).status
+            far.http().status("/api/queues/%2F/later")
         });
         expect_arrival(&near, &texts(5, 0));
     });

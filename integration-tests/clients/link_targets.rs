@@ -20,8 +20,8 @@ struct Fixture {
 impl Fixture {
     fn start(mut keys: Value) -> Fixture {
         let broker = BrokerProcess::start();
-        let api = Http::new(broker.management().expect("The broker serves HTTP."));
-        let channel = Connection::open(broker.address()).channel(1);
+        let api = broker.http();
+        let channel = broker.channel();
         for exchange in ["from", "to"] {
             channel.declare_exchange(&ExchangeSpec::durable(exchange, "topic"));
         }
@@ -35,9 +35,9 @@ impl Fixture {
             keys[key] = json!(value);
         }
         let parameter = json!({"value": keys});
-        api.ok("PUT", "/api/parameters/shovel/%2F/s", Some(&parameter));
+        api.put("/api/parameters/shovel/%2F/s", &parameter);
         expect_soon("the shovel's state", &json!("running"), || {
-            api.ok("GET", "/api/shovels", None)[0]["state"].clone()
+            api.shovel_status()["state"].clone()
         });
         Fixture {
             broker,
@@ -63,23 +63,6 @@ impl Fixture {
             assert!(self.channel.publish_confirmed(&publication));
         }
     }
-
-    fn metric(&self, name: &str) -> u64 {
-        let metrics = Http::new(self.broker.metrics().expect("They are served."));
-        let text = metrics.send("GET", "/metrics", None).text;
-        text.lines()
-            .filter(|line| line.starts_with(name))
-            .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
-            .sum()
-    }
-
-    #[track_caller]
-    fn expect_problem(&self, cause: &str) {
-        expect_soon(cause, &true, || {
-            let problems = self.api.ok("GET", "/api/problems", None);
-            problems.to_string().contains(cause)
-        });
-    }
 }
 
 #[test]
@@ -90,8 +73,8 @@ fn a_shovel_from_an_exchange_drops_and_counts_what_nobody_subscribes_to() {
         fixture.publish("log", 12);
         fixture.publish("order", 2);
         fixture.channel.expect_ready("orders", 2);
-        expect_soon(DROPPED, &12, || fixture.metric(DROPPED));
-        assert_eq!(fixture.metric(REFUSED), 0);
+        expect_soon(DROPPED, &12, || fixture.broker.metric(DROPPED));
+        assert_eq!(fixture.broker.metric(REFUSED), 0);
     });
 }
 
@@ -100,10 +83,10 @@ fn with_dest_mandatory_a_message_waits_for_a_subscriber() {
     own_broker(|| {
         let fixture = Fixture::start(json!({"dest-mandatory": true}));
         fixture.publish("log", 2);
-        fixture.expect_problem("cannot route");
+        fixture.api.expect_problem("cannot route");
         fixture.subscribe("logs", "log");
         fixture.channel.expect_ready("logs", 2);
-        assert_eq!(fixture.metric(DROPPED), 0);
+        assert_eq!(fixture.broker.metric(DROPPED), 0);
     });
 }
 
@@ -118,7 +101,7 @@ fn a_full_queue_neither_stops_nor_floods_the_others() {
         for key in ["a", "b", "c"] {
             fixture.publish(key, 3);
         }
-        fixture.expect_problem("refuses messages");
+        fixture.api.expect_problem("refuses messages");
         fixture.channel.expect_ready("other", 3);
 
         // A queue that recovers does not wait for one that stays full.
@@ -137,10 +120,10 @@ fn a_message_is_complete_when_the_queue_that_refused_it_is_unbound() {
         fixture.subscribe_full("full", "a");
         fixture.subscribe("free", "a");
         fixture.publish("a", 3);
-        expect_soon(REFUSED, &true, || fixture.metric(REFUSED) > 3);
+        expect_soon(REFUSED, &true, || fixture.broker.metric(REFUSED) > 3);
         fixture.channel.unbind("full", "to", "a");
         expect_soon("the forwarded messages", &3, || {
-            fixture.metric("sluicemq_link_forwarded_total")
+            fixture.broker.metric("sluicemq_link_forwarded_total")
         });
         assert_eq!(fixture.channel.take_all("free"), ["0", "1", "2"]);
     });

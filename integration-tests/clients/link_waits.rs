@@ -7,14 +7,6 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-pub(crate) fn http(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The broker serves HTTP."))
-}
-
-pub(crate) fn channel(broker: &BrokerProcess) -> Channel {
-    Connection::open(broker.address()).channel(1)
-}
-
 pub(crate) fn uri(broker: &BrokerProcess) -> String {
     format!("amqp://guest:guest@{}", broker.address())
 }
@@ -27,26 +19,20 @@ pub(crate) fn texts(count: usize, bytes: usize) -> Vec<String> {
 
 /// Declares the queue `out`, which refuses every message until its policy is removed.
 pub(crate) fn declare_full_queue(broker: &BrokerProcess) {
-    channel(broker).declare(&QueueSpec::durable("out"));
+    broker.channel().declare(&QueueSpec::durable("out"));
     let full = json!({"max-length": 0, "overflow": "reject-publish"});
-    http(broker).add_policy("out", &full);
+    broker.http().add_policy("out", &full);
 }
 
 pub(crate) fn define_shovel(broker: &BrokerProcess, source_uri: &str) {
-    let shovel = json!({"value": {
-        "src-uri": source_uri, "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
-        "reconnect-delay": 0.1,
-    }});
-    http(broker).ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
-}
-
-pub(crate) fn status(broker: &BrokerProcess) -> Value {
-    http(broker).ok("GET", "/api/shovels", None)[0].clone()
+    broker
+        .http()
+        .add_shovel("s", &json!({"src-uri": source_uri, "reconnect-delay": 0.1}));
 }
 
 fn expect_refusals(broker: &BrokerProcess) {
     expect_soon("a shovel that is refused", &true, || {
-        let reason = status(broker)["reason"].to_string();
+        let reason = broker.http().shovel_status()["reason"].to_string();
         reason.contains("refuses messages")
     });
 }
@@ -54,7 +40,7 @@ fn expect_refusals(broker: &BrokerProcess) {
 /// Restarts the shovel, and waits until its next attempt has been refused too.
 fn restart_shovel(broker: &BrokerProcess, events: &Channel) {
     events.purge("events");
-    http(broker).ok("DELETE", "/api/shovels/vhost/%2F/s/restart", None);
+    broker.http().delete("/api/shovels/vhost/%2F/s/restart");
     events.get_soon("events");
     let before = refused_publishes(broker);
     expect_soon("another refusal", &true, || {
@@ -63,16 +49,11 @@ fn restart_shovel(broker: &BrokerProcess, events: &Channel) {
 }
 
 pub(crate) fn refused_publishes(broker: &BrokerProcess) -> u64 {
-    let metrics = Http::new(broker.metrics().expect("They are served."));
-    let text = metrics.send("GET", "/metrics", None).text;
-    text.lines()
-        .filter(|line| line.starts_with("sluicemq_link_refused_total"))
-        .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
-        .sum()
+    broker.metric("sluicemq_link_refused_total")
 }
 
 fn shovel_events(broker: &BrokerProcess) -> Channel {
-    let events = channel(broker);
+    let events = broker.channel();
     events.declare(&QueueSpec::durable("events"));
     events.bind("events", "amq.rabbitmq.event", "shovel.#");
     events
@@ -80,8 +61,8 @@ fn shovel_events(broker: &BrokerProcess) -> Channel {
 
 /// Lets `out` accept messages, and expects each of these exactly once.
 pub(crate) fn expect_arrival(broker: &BrokerProcess, wanted: &[String]) {
-    http(broker).remove_policy("out");
-    let reader = channel(broker);
+    broker.http().remove_policy("out");
+    let reader = broker.channel();
     reader.consume(&ConsumerSpec::of("out").no_ack());
     let mut moved = reader.expect_texts(wanted.len());
     moved.sort();
@@ -93,7 +74,7 @@ pub(crate) fn expect_arrival(broker: &BrokerProcess, wanted: &[String]) {
 fn restarts_of_a_waiting_shovel_do_not_count_at_a_local_source() {
     own_broker(|| {
         let broker = BrokerProcess::start();
-        let (source, events) = (channel(&broker), shovel_events(&broker));
+        let (source, events) = (broker.channel(), shovel_events(&broker));
         source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 1));
         source.put_all("in", texts(5, 0));
         declare_full_queue(&broker);
@@ -110,7 +91,7 @@ fn restarts_of_a_waiting_shovel_do_not_count_at_a_local_source() {
 fn a_shovel_that_is_restarted_while_it_waits_leaves_the_messages_at_a_remote_source() {
     own_broker(|| {
         let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
-        let (source, events) = (channel(&far), shovel_events(&near));
+        let (source, events) = (far.channel(), shovel_events(&near));
         source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 2));
         source.put_all("in", texts(20, 0));
         declare_full_queue(&near);
@@ -121,10 +102,7 @@ fn a_shovel_that_is_restarted_while_it_waits_leaves_the_messages_at_a_remote_sou
         }
         source.expect_ready("in", 20);
         source.expect_consumers("in", 0);
-        expect_soon("the problem of the shovel", &true, || {
-            let problems = http(&near).ok("GET", "/api/problems", None);
-            problems.to_string().contains("link-down")
-        });
+        near.http().expect_problem("link-down");
         expect_arrival(&near, &texts(20, 0));
     });
 }
@@ -133,7 +111,7 @@ fn a_shovel_that_is_restarted_while_it_waits_leaves_the_messages_at_a_remote_sou
 fn a_waiting_shovel_pauses_itself_before_restarts_of_its_node_use_up_the_limit() {
     own_broker(|| {
         let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());
-        let source = channel(&far);
+        let source = far.channel();
         source.declare(&QueueSpec::quorum("in"));
         source.put_all("in", texts(1, 0));
         for _ in 0..15 {
@@ -143,16 +121,17 @@ fn a_waiting_shovel_pauses_itself_before_restarts_of_its_node_use_up_the_limit()
         define_shovel(&near, &uri(&far));
         for _ in 0..7 {
             expect_soon("a paused shovel with a reason", &true, || {
-                let problems = http(&near).ok("GET", "/api/problems", None).to_string();
+                let problems = near.http().get("/api/problems").to_string();
                 problems.contains("is paused") && problems.contains("delivery limit of the source")
             });
             near.kill9();
             near.restart();
         }
         source.expect_ready("in", 1);
-        http(&near).remove_policy("out");
-        http(&near).ok("PUT", "/api/shovels/vhost/%2F/s/resume", None);
-        assert_eq!(channel(&near).get_soon("out").text(), "000");
+        near.http().remove_policy("out");
+        near.http()
+            .ok("PUT", "/api/shovels/vhost/%2F/s/resume", None);
+        assert_eq!(near.channel().get_soon("out").text(), "000");
     });
 }
 
@@ -160,14 +139,14 @@ fn a_waiting_shovel_pauses_itself_before_restarts_of_its_node_use_up_the_limit()
 fn consumer_timeouts_of_a_remote_source_end_before_its_limit() {
     own_broker(|| {
         let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
-        let source = channel(&far);
+        let source = far.channel();
         let queue = QueueSpec::quorum("in").argument("x-delivery-limit", 2);
         source.declare(&queue.argument("x-consumer-timeout", 2_000));
         source.put_all("in", texts(20, 0));
         declare_full_queue(&near);
         define_shovel(&near, &uri(&far));
         expect_soon("a shovel that takes nothing", &true, || {
-            let status = status(&near);
+            let status = near.http().shovel_status();
             status["state"] == "starting" && status["reason"].to_string().contains("refuses")
         });
         source.expect_ready("in", 20);
@@ -183,13 +162,13 @@ fn a_waiting_shovel_reads_more_than_it_can_hold_and_then_takes_fewer_at_a_time()
             QueueSpec::durable("in").auto_delete(),
         ] {
             let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
-            let (source, large) = (channel(&far), texts(80, 500_000));
+            let (source, large) = (far.channel(), texts(80, 500_000));
             source.declare(&queue);
             source.put_all("in", &large);
             declare_full_queue(&near);
             define_shovel(&near, &uri(&far));
             let prefetch = || {
-                let consumers = http(&far).ok("GET", "/api/consumers", None);
+                let consumers = far.http().get("/api/consumers");
                 consumers[0]["prefetch_count"].as_u64()
             };
             expect_soon("the placeholder's prefetch count", &Some(1), prefetch);
@@ -203,24 +182,22 @@ fn a_waiting_shovel_reads_more_than_it_can_hold_and_then_takes_fewer_at_a_time()
 fn a_quorum_buffer_replaces_one_that_has_a_delivery_limit() {
     own_broker(|| {
         let (up, down) = (BrokerProcess::start(), BrokerProcess::start());
-        let (api, buffer) = (http(&down), "federation: x -> down");
-        api.ok("PUT", "/api/cluster-name", Some(&json!({"name": "down"})));
-        let remote = channel(&up);
+        let (api, buffer) = (down.http(), "federation: x -> down");
+        api.put("/api/cluster-name", &json!({"name": "down"}));
+        let remote = up.channel();
         remote.declare(&QueueSpec::quorum(buffer));
         remote.put(buffer, "old");
         remote.expect_ready(buffer, 1);
-        let local = channel(&down);
+        let local = down.channel();
         local.declare_exchange(&ExchangeSpec::durable("x", "fanout"));
         local.declare(&QueueSpec::durable("out"));
         local.bind("out", "x", "");
-        let upstream = json!({"value": {"uri": uri(&up), "queue-type": "quorum"}});
-        let path = "/api/parameters/federation-upstream/%2F/up";
-        api.ok("PUT", path, Some(&upstream));
+        api.add_upstream("up", &json!({"uri": uri(&up), "queue-type": "quorum"}));
         let policy = json!({"pattern": "^x$", "definition": {"federation-upstream": "up"}});
-        api.ok("PUT", "/api/policies/%2F/p", Some(&policy));
+        api.put("/api/policies/%2F/p", &policy);
         expect_soon("the buffer's limit", &json!(i32::MAX), || {
             let path = "/api/queues/%2F/federation%3A%20x%20-%3E%20down";
-            http(&up).send("GET", path, None).body["arguments"]["x-delivery-limit"].clone()
+            up.http().send("GET", path, None).body["arguments"]["x-delivery-limit"].clone()
         });
         assert_eq!(local.get_soon("out").text(), "old");
     });

@@ -76,7 +76,7 @@ impl Fixture {
     }
 
     fn http(&self) -> Http {
-        Http::new(self.broker.management().expect("The HTTP API is on."))
+        self.broker.http()
     }
 
     fn sluicectl(&self) -> Command {
@@ -130,7 +130,7 @@ fn scopes_decide_what_a_token_may_do() {
         assert_eq!(connection.expect_close(0).code, 530);
 
         // Internal users still log in.
-        Connection::open(fixture.broker.address()).close();
+        fixture.broker.connect().close();
     });
 }
 
@@ -287,10 +287,10 @@ fn the_http_api_and_sluicectl_take_a_token() {
 fn passwords_can_be_refused_over_http() {
     own_broker(|| {
         let fixture = Fixture::start_with(&["management_oauth2.disable_basic_auth=true"]);
-        assert_eq!(fixture.http().send("GET", "/api/whoami", None).status, 401);
+        assert_eq!(fixture.http().status("/api/whoami"), 401);
         let token = fixture.token(json!({}));
         assert_eq!(fixture.get("/api/whoami", &token).status, 200);
-        Connection::open(fixture.broker.address()).close();
+        fixture.broker.connect().close();
     });
 }
 

@@ -87,10 +87,10 @@ fn another_source_connects_directly_and_its_header_is_refused() {
         for header in [TEXT_HEADER, BINARY_HEADER] {
             dial_with(broker.address(), &[header, &PROTOCOL_HEADER[..]].concat()).expect_gone();
         }
-        let _direct = Connection::open(broker.address());
-        let http = Http::new(broker.management().expect("The HTTP API is on."));
+        let _direct = broker.connect();
+        let http = broker.http();
         expect_soon("the client's address", &json!("127.0.0.1"), || {
-            http.ok("GET", "/api/connections", None)[0]["peer_host"].clone()
+            http.get("/api/connections")[0]["peer_host"].clone()
         });
     });
 }

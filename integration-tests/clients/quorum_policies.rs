@@ -11,7 +11,7 @@ use crate::lapin_fixture::{Fixture, back, body, header, now_ms, text, with_broke
 /// The value of a setting and where it comes from.
 fn setting(fixture: &Fixture, queue: &str, key: &str) -> (Json, String) {
     let path = format!("/api/queues/%2F/{queue}/settings");
-    let answer = fixture.http().ok("GET", &path, None);
+    let answer = fixture.http().get(&path);
     let settings = answer["settings"].as_array().cloned().unwrap_or_default();
     let found = settings.iter().find(|setting| setting["key"] == key);
     let found = found.unwrap_or_else(|| panic!("{key} is missing in {answer}"));
@@ -24,7 +24,7 @@ fn operator_policy(fixture: &Fixture, queue: &str, definition: &Json) {
         "pattern": format!("^{queue}$"), "definition": definition, "apply-to": "queues",
     });
     let path = format!("/api/operator-policies/%2F/{queue}");
-    fixture.http().ok("PUT", &path, Some(&policy));
+    fixture.http().put(&path, &policy);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_classic_queue_holds_returns_back_when_a_policy_wants_it() {
         assert!(fixture.publish("", "q", "mark", kept).await?);
         until("the delay", || fixture.queue("q")["messages_delayed"] == 1).await;
         let until_ms = fixture.queue("q")["next_delayed_at"].clone();
-        let peeked = fixture.http().ok("GET", "/api/queues/%2F/q/peek", None);
+        let peeked = fixture.http().get("/api/queues/%2F/q/peek");
         assert_eq!(peeked[0]["state"], "delayed");
         assert_eq!(peeked[0]["delayed_until"], until_ms);
         fixture.crash().await?;
@@ -110,7 +110,7 @@ fn a_classic_queue_holds_returns_back_when_a_policy_wants_it() {
 
 /// How often a kind of incident happened.
 fn incidents_counted(fixture: &Fixture, kind: &str) -> Option<u64> {
-    let counts = fixture.http().ok("GET", "/api/incident-counts", None);
+    let counts = fixture.http().get("/api/incident-counts");
     let of_kind = counts
         .as_array()?
         .iter()
@@ -144,7 +144,7 @@ fn what_went_wrong_in_a_queue_is_listed_with_who_did_it() {
                 .await?;
             until("the timeout", || !slow.status().connected()).await;
             let path = "/api/incidents/%2F/q";
-            let incidents = fixture.http().ok("GET", path, None);
+            let incidents = fixture.http().get(path);
             let find = |kind: &str| {
                 let mut all = incidents.as_array().into_iter().flatten();
                 all.find(|incident| incident["kind"] == kind).cloned()

@@ -59,7 +59,6 @@ struct Fixture {
     files: SettingsFile,
     broker: BrokerProcess,
     http: Http,
-    metrics: Http,
 }
 
 impl Fixture {
@@ -69,11 +68,9 @@ impl Fixture {
         let files = SettingsFile::new(&said.settings());
         files.write_beside(POLICY_FILE, &said.policies());
         let broker = files.start_broker(&[]);
-        let served = "Every listener has a port.";
         Fixture {
             files,
-            http: Http::new(broker.management().expect(served)),
-            metrics: Http::new(broker.metrics().expect(served)),
+            http: broker.http(),
             broker,
         }
     }
@@ -82,7 +79,7 @@ impl Fixture {
     #[track_caller]
     fn effective(&self, queue: &str, key: &str) -> Value {
         let path = format!("/api/queues/%2F/{queue}/settings");
-        let told = self.http.ok("GET", &path, None);
+        let told = self.http.get(&path);
         let mut settings = told["settings"].as_array().into_iter().flatten();
         let found = settings
             .find(|setting| setting["key"] == key)
@@ -106,7 +103,7 @@ impl Fixture {
     }
 
     fn metric(&self, name: &str) -> String {
-        let text = self.metrics.request("GET", "/metrics").send().text;
+        let text = self.broker.scrape();
         let line = text.lines().find(|line| line.starts_with(name));
         let value = line.and_then(|line| line.rsplit(' ').next());
         value.unwrap_or_default().to_owned()

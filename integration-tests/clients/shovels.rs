@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use integration_tests::http::Http;
+use integration_tests::http::shovel_parameter;
 use integration_tests::ports::free_addresses;
 use integration_tests::{
     BrokerProcess, Channel, Connection, ConsumerSpec, ExchangeSpec, QueueSpec, SettingsFile,
@@ -14,40 +14,23 @@ use serde_json::{Value, json};
 const PARAMETER: &str = "/api/parameters/shovel/%2F/s";
 const PASSWORD: &str = "s3cret";
 
-fn http(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The broker serves HTTP."))
-}
-
-fn channel(broker: &BrokerProcess) -> Channel {
-    Connection::open(broker.address()).channel(1)
-}
-
-/// Returns the parameter of a local shovel from `in` to `out`, with changes. `null` removes a key.
+/// Returns the parameter of a local shovel from `in` to `out` that reconnects quickly, with changes.
 fn parameter(changes: &Value) -> Value {
-    let mut value = json!({
-        "src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
-        "reconnect-delay": 0.1,
-    });
-    let keys = value.as_object_mut().expect("An object.");
-    keys.extend(changes.as_object().cloned().expect("An object."));
-    keys.retain(|_, value| !value.is_null());
-    json!({"value": value})
+    let mut parameter = shovel_parameter(changes);
+    parameter["value"]["reconnect-delay"] = json!(0.1);
+    parameter
 }
 
 #[track_caller]
 fn define(broker: &BrokerProcess, changes: &Value) {
-    http(broker).ok("PUT", PARAMETER, Some(&parameter(changes)));
-}
-
-fn status(broker: &BrokerProcess) -> Value {
-    http(broker).ok("GET", "/api/shovels", None)[0].clone()
+    broker.http().put(PARAMETER, &parameter(changes));
 }
 
 /// Waits until a field of the shovel's status contains a text.
 #[track_caller]
 fn expect_status(broker: &BrokerProcess, field: &str, text: &str) {
     expect_soon(field, &Ok(()), || {
-        let status = status(broker);
+        let status = broker.http().shovel_status();
         match status[field].to_string().contains(text) {
             true => Ok(()),
             false => Err(status),
@@ -63,16 +46,14 @@ fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
 fn every_ack_mode_moves_messages_in_order_and_a_count_is_exact() {
     own_broker(|| {
         let (near, far) = (BrokerProcess::start(), BrokerProcess::start());
-        let (source, destination) = (channel(&near), channel(&far));
+        let (source, destination) = (near.channel(), far.channel());
         source.declare(&QueueSpec::durable("in"));
         destination.declare(&QueueSpec::durable("out"));
-        let uri = format!("amqp://{}", far.address());
+        let uri = far.uri();
         source.put_all("in", numbers(0..50));
         let counted = json!({"dest-uri": uri, "src-delete-after": 30, "src-prefetch-count": 7});
         define(&near, &counted);
-        expect_soon("the parameter", &404, || {
-            http(&near).send("GET", PARAMETER, None).status
-        });
+        expect_soon("the parameter", &404, || near.http().status(PARAMETER));
         assert_eq!(destination.take_all("out"), numbers(0..30));
         assert_eq!(source.take_all("in"), numbers(30..50));
 
@@ -86,7 +67,7 @@ fn every_ack_mode_moves_messages_in_order_and_a_count_is_exact() {
             assert_eq!(texts, numbers(0..200), "{mode}");
             assert!(moved[0].properties.get("x-shovelled").is_some());
             expect_status(&near, "forwarded", "200");
-            http(&near).ok("DELETE", PARAMETER, None);
+            near.http().delete(PARAMETER);
             source.expect_consumers("in", 0);
             assert_eq!(source.ready("in"), 0, "{mode}");
         }
@@ -97,21 +78,18 @@ fn every_ack_mode_moves_messages_in_order_and_a_count_is_exact() {
 fn unroutable_and_refused_messages_are_kept_and_explained() {
     own_broker(|| {
         let broker = BrokerProcess::start();
-        let (api, channel) = (http(&broker), channel(&broker));
+        let (api, channel) = (broker.http(), broker.channel());
         channel.declare_exchange(&ExchangeSpec::durable("x", "fanout"));
         channel.declare(&QueueSpec::durable("in"));
         channel.declare(&QueueSpec::durable("out"));
         channel.put_all("in", numbers(0..3));
-        let uri = format!("amqp://{}", broker.address());
+        let uri = broker.uri();
         let keys = json!({"dest-uri": uri, "dest-queue": null, "dest-exchange": "x"});
         define(&broker, &keys);
         expect_status(&broker, "reason", "cannot route");
-        let why = api.ok("GET", "/api/queues/%2F/in/why", None);
+        let why = api.get("/api/queues/%2F/in/why");
         assert!(why["text"].to_string().contains("shovel 's'"), "{why}");
-        expect_soon("the problem", &true, || {
-            let problems = api.ok("GET", "/api/problems", None);
-            problems.to_string().contains("link-down")
-        });
+        api.expect_problem("link-down");
 
         api.ok("PUT", "/api/shovels/vhost/%2F/s/pause", None);
         channel.expect_ready("in", 3);
@@ -132,7 +110,7 @@ fn unroutable_and_refused_messages_are_kept_and_explained() {
 fn a_shovel_waits_for_a_missing_exchange_before_it_consumes_again() {
     own_broker(|| {
         let broker = BrokerProcess::start();
-        let channel = channel(&broker);
+        let channel = broker.channel();
         channel.declare(&QueueSpec::durable("in"));
         channel.declare(&QueueSpec::durable("out"));
         channel.put_all("in", ["kept"]);
@@ -140,7 +118,7 @@ fn a_shovel_waits_for_a_missing_exchange_before_it_consumes_again() {
         expect_status(&broker, "reason", "failed to set up topology: 404");
         channel.declare_exchange(&ExchangeSpec::durable("x", "fanout"));
         channel.bind("out", "x", "");
-        http(&broker).ok("DELETE", "/api/shovels/vhost/%2F/s/restart", None);
+        broker.http().delete("/api/shovels/vhost/%2F/s/restart");
         assert_eq!(channel.get_soon("out").text(), "kept");
     });
 }
@@ -149,26 +127,21 @@ fn a_shovel_waits_for_a_missing_exchange_before_it_consumes_again() {
 fn a_destination_that_keeps_failing_does_not_use_up_the_delivery_limit() {
     own_broker(|| {
         let broker = BrokerProcess::start();
-        let (api, channel) = (http(&broker), channel(&broker));
+        let (api, channel) = (broker.http(), broker.channel());
         api.add_user("mover", PASSWORD, ".*", "^$", ".*");
         channel.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 1));
         channel.declare(&QueueSpec::durable("out"));
         channel.put_all("in", numbers(0..5));
         let uri = format!("amqp://mover:{PASSWORD}@{}", broker.address());
         define(&broker, &json!({"dest-uri": uri}));
-        let metrics = Http::new(broker.metrics().expect("They are served."));
         expect_soon("three failures", &true, || {
-            let text = metrics.send("GET", "/metrics", None).text;
-            text.lines()
-                .filter(|line| line.starts_with("sluicemq_link_failures_total"))
-                .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
-                .any(|failures| failures >= 3)
+            broker.metric("sluicemq_link_failures_total") >= 3
         });
         expect_status(&broker, "state", "terminated");
         expect_status(&broker, "reason", "ACCESS_REFUSED");
 
         let everything = json!({"configure": ".*", "write": ".*", "read": ".*"});
-        api.ok("PUT", "/api/permissions/%2F/mover", Some(&everything));
+        api.put("/api/permissions/%2F/mover", &everything);
         expect_status(&broker, "forwarded", "5");
         assert_eq!(channel.take_all("out"), numbers(0..5));
     });
@@ -178,7 +151,7 @@ fn a_destination_that_keeps_failing_does_not_use_up_the_delivery_limit() {
 fn the_event_exchange_reports_the_states_of_a_shovel() {
     own_broker(|| {
         let broker = BrokerProcess::start();
-        let listener = channel(&broker);
+        let listener = broker.channel();
         listener.declare(&QueueSpec::durable("events"));
         listener.bind("events", "amq.rabbitmq.event", "shovel.#");
         listener.consume(&ConsumerSpec::of("events").no_ack());
@@ -191,7 +164,7 @@ fn the_event_exchange_reports_the_states_of_a_shovel() {
         define(&broker, &json!({}));
         expect("shovel.worker.status", Some("starting"));
         expect("shovel.worker.status", Some("running"));
-        http(&broker).ok("DELETE", PARAMETER, None);
+        broker.http().delete(PARAMETER);
         expect("shovel.worker.removed", None);
     });
 }
@@ -200,11 +173,11 @@ fn the_event_exchange_reports_the_states_of_a_shovel() {
 fn local_ends_obey_the_author_and_a_pause_outlives_a_restart() {
     own_broker(|| {
         let mut broker = BrokerProcess::start();
-        let api = http(&broker);
+        let api = broker.http();
         api.add_user("maker", PASSWORD, ".*", ".*", "^$");
         let user = json!({"password": PASSWORD, "tags": "policymaker"});
-        api.ok("PUT", "/api/users/maker", Some(&user));
-        api.ok("PUT", "/api/vhosts/other", Some(&json!({})));
+        api.put("/api/users/maker", &user);
+        api.put("/api/vhosts/other", &json!({}));
         let put = |changes: Value| {
             let request = api.request("PUT", PARAMETER).as_user("maker", PASSWORD);
             request.json(&parameter(&changes)).send()
@@ -220,19 +193,18 @@ fn local_ends_obey_the_author_and_a_pause_outlives_a_restart() {
         });
         let imported = api.send("POST", "/api/definitions", Some(&invalid));
         assert_eq!(imported.status, 400);
-        assert_eq!(
-            api.send("GET", "/api/queues/%2F/imported", None).status,
-            404
-        );
+        assert_eq!(api.status("/api/queues/%2F/imported"), 404);
 
         api.ok("PUT", "/api/shovels/vhost/%2F/s/pause", None);
         broker.terminate();
         broker.restart();
-        assert_eq!(status(&broker)["paused"], true);
-        http(&broker).ok("PUT", "/api/shovels/vhost/%2F/s/resume", None);
+        assert_eq!(broker.http().shovel_status()["paused"], true);
+        broker
+            .http()
+            .ok("PUT", "/api/shovels/vhost/%2F/s/resume", None);
         expect_status(&broker, "reason", "ACCESS_REFUSED");
         let everything = json!({"configure": ".*", "write": ".*", "read": ".*"});
-        http(&broker).ok("PUT", "/api/permissions/%2F/maker", Some(&everything));
+        broker.http().put("/api/permissions/%2F/maker", &everything);
         expect_status(&broker, "state", "running");
     });
 }
@@ -263,8 +235,8 @@ fn a_configured_shovel_verifies_tls_reads_its_secret_and_follows_the_file() {
             &format!("tls.certificate={}", file("own.pem")),
             &format!("tls.private_key={}", file("own.key")),
         ]);
-        http(&far).add_user("mover", PASSWORD, ".*", ".*", ".*");
-        let source = channel(&far);
+        far.http().add_user("mover", PASSWORD, ".*", ".*", ".*");
+        let source = far.channel();
         source.declare(&QueueSpec::durable("in"));
         source.put_all("in", ["over TLS"]);
 
@@ -284,16 +256,16 @@ fn a_configured_shovel_verifies_tls_reads_its_secret_and_follows_the_file() {
         expect_status(&near, "reason", "failed to connect to source: TLS");
         declare(&format!("?cacertfile={}", file("ca.pem")));
         expect_status(&near, "state", "running");
-        assert_eq!(channel(&near).get_soon("out").text(), "over TLS");
+        assert_eq!(near.channel().get_soon("out").text(), "over TLS");
 
-        let api = http(&near);
-        assert_eq!(status(&near)["type"], "static");
+        let api = near.http();
+        assert_eq!(near.http().shovel_status()["type"], "static");
         assert_eq!(api.send("DELETE", PARAMETER, None).status, 400);
-        let exported = api.ok("GET", "/api/definitions", None);
+        let exported = api.get("/api/definitions");
         assert_eq!(exported["parameters"], json!([]));
         assert!(!near.stderr_tail().contains(PASSWORD));
         settings.write_beside("shovels.yaml", "shovels: []\n");
-        expect_soon("the shovel", &Value::Null, || status(&near));
+        expect_soon("the shovel", &Value::Null, || near.http().shovel_status());
     });
 }
 
@@ -305,25 +277,25 @@ fn nothing_is_lost_when_each_side_is_killed() {
             BrokerProcess::start_with(&[&listener]),
             BrokerProcess::start(),
         );
-        http(&far).add_user("mover", PASSWORD, ".*", ".*", ".*");
-        channel(&far).declare(&QueueSpec::durable("in"));
+        far.http().add_user("mover", PASSWORD, ".*", ".*", ".*");
+        far.channel().declare(&QueueSpec::durable("in"));
         let uri = format!("amqp://mover:{PASSWORD}@{}", far.address());
         define(&near, &json!({"src-uri": uri, "src-prefetch-count": 20}));
         expect_status(&near, "state", "running");
 
-        channel(&far).put_all("in", numbers(0..500));
+        far.channel().put_all("in", numbers(0..500));
         far.kill9();
         expect_status(&near, "reason", "source");
-        assert!(!status(&near).to_string().contains(PASSWORD));
+        assert!(!near.http().shovel_status().to_string().contains(PASSWORD));
         far.restart();
-        http(&near).ok("DELETE", "/api/shovels/vhost/%2F/s/restart", None);
+        near.http().delete("/api/shovels/vhost/%2F/s/restart");
         expect_status(&near, "state", "running");
-        channel(&far).put_all("in", numbers(500..1_000));
+        far.channel().put_all("in", numbers(500..1_000));
         near.kill9();
         assert!(!near.stderr_tail().contains(PASSWORD));
         near.restart();
 
-        let consumer = channel(&near);
+        let consumer = near.channel();
         consumer.consume(&ConsumerSpec::of("out").no_ack());
         let mut missing: BTreeSet<String> = numbers(0..1_000).into_iter().collect();
         while !missing.is_empty() {

@@ -27,7 +27,7 @@ fn every_node_shows_the_balance_and_the_dead_letter_outlives_the_leader() {
     let wanted = json!({"entered": 2, "present": 1, "removed": {"default_dead_letter_queue": 1}});
     for node in 1..=3 {
         expect_soon("the balance", &wanted, || {
-            cluster.http(node).ok("GET", "/api/queues/%2F/work", None)["message_balance"].take()
+            cluster.http(node).get("/api/queues/%2F/work")["message_balance"].take()
         });
     }
     cluster.kill(leader);
@@ -54,7 +54,7 @@ fn a_stop_and_a_drain_of_the_consumers_node_use_up_no_delivery_limit() {
     let worker = hold_both(&cluster, drained);
     let path = format!("/api/nodes/{}/actions", name_of(drained));
     let drain = json!({"action": "drain"});
-    cluster.http(drained).ok("POST", &path, Some(&drain));
+    cluster.http(drained).post(&path, &drain);
     assert_eq!(worker.expect_close().code, 320);
     cluster.channel(leader).expect_ready("work", 2);
 }

@@ -22,19 +22,19 @@ fn each_action_is_recorded_once_and_listed_by_every_node() {
     home.expect_ready("jobs", 1);
     let other = cluster.http(3);
     let to = json!({"to": {"queue": "jobs"}, "limit": 1});
-    other.ok("POST", "/api/queues/%2F/jobs/move", Some(&to));
+    other.post("/api/queues/%2F/jobs/move", &to);
     assert_eq!(
         listener.expect_delivery().routing_key,
         "queue.messages.moved"
     );
-    other.ok("DELETE", "/api/queues/%2F/jobs/contents", None);
+    other.delete("/api/queues/%2F/jobs/contents");
     assert_eq!(listener.expect_delivery().routing_key, "queue.purged");
-    other.ok("DELETE", "/api/queues/%2F/jobs", None);
+    other.delete("/api/queues/%2F/jobs");
     assert_eq!(listener.expect_delivery().routing_key, "queue.deleted");
 
     let listed = |cluster: &TestCluster, node: u64, filter: &str| -> Value {
         let path = format!("/api/audit?sort=event&filter={filter}");
-        let list = cluster.http(node).ok("GET", &path, None);
+        let list = cluster.http(node).get(&path);
         let records = list.as_array().into_iter().flatten();
         let row = |record: &Value| json!([record["event"], record["user"], record["node"]]);
         records.map(row).collect()

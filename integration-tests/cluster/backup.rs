@@ -162,7 +162,7 @@ fn cluster_id(data_dir: &Path) -> String {
 #[test]
 fn a_standalone_node_is_saved_under_load_and_restored() {
     let mut broker = BrokerProcess::start_with(&SMALL);
-    declare(&Connection::open(broker.address()).channel(1));
+    declare(&broker.channel());
     let archive = Archive::new();
     let confirmed = archive.save_under_load(&broker);
     expect_failure(&archive.try_save(&broker, &[]), "already exists");
@@ -187,7 +187,7 @@ fn a_standalone_node_is_saved_under_load_and_restored() {
     std::fs::write(archive.path(), whole).expect("It can be written.");
     archive.restore(&broker, &[]);
     broker.restart();
-    expect_one_instant(&Connection::open(broker.address()).channel(1), confirmed);
+    expect_one_instant(&broker.channel(), confirmed);
 }
 
 #[test]

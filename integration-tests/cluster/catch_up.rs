@@ -29,7 +29,7 @@ fn a_killed_member_comes_back_with_every_message_of_the_first_queue() {
     cluster.expect_equal_members(std::iter::once("first".to_owned()));
     for node in 1..=NODES {
         let http = cluster.http(node);
-        let held = || http.ok("GET", "/api/queues/%2F/first", None)["messages"].as_u64();
+        let held = || http.get("/api/queues/%2F/first")["messages"].as_u64();
         // One whose confirm did not come in time may be there as well.
         expect_soon("every message is there", &true, || {
             held().is_some_and(|held| held >= confirmed)
@@ -90,12 +90,12 @@ fn a_policy_that_was_lifted_stays_so_under_the_next_leader_and_after_a_restart()
     let (http, path) = (cluster.http(1), "/api/policies/%2F/tight");
     let definition = serde_json::json!({"max-length": 2, "message-ttl": 1});
     let policy = serde_json::json!({"pattern": "", "definition": definition});
-    http.ok("PUT", path, Some(&policy));
+    http.put(path, &policy);
     let channel = cluster.channel(1);
     channel.declare(&QueueSpec::quorum("replicated"));
     channel.declare(&QueueSpec::durable("local"));
     cluster.expect_voters(std::iter::once("replicated".to_owned()));
-    http.ok("DELETE", path, None);
+    http.delete(path);
     let add_ten = |cluster: &TestCluster, in_all| {
         let channel = cluster.channel(1);
         for queue in ["replicated", "local"] {

@@ -112,7 +112,7 @@ fn a_queue_that_cannot_be_reached_has_no_counts_and_is_not_empty() {
     cluster.channel(3).declare(&QueueSpec::durable("q"));
     cluster.channel(3).put_all("q", ["m"]);
     let http = cluster.http(1);
-    let get = |rest: &str| http.ok("GET", &format!("/api/queues/%2F{rest}"), None);
+    let get = |rest: &str| http.get(&format!("/api/queues/%2F{rest}"));
     let counts = |queue: &str| get(&format!("/{queue}?columns=state,messages,consumers"));
     let running = json!({"state": "running", "messages": 1, "consumers": 0});
     assert_eq!(counts("q"), running, "without waiting for a report");

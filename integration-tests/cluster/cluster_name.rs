@@ -11,8 +11,7 @@ use crate::local_cluster::{NODES, TestCluster, name_of};
 /// Returns the values that the nodes have in a label of `rabbitmq_identity_info`.
 fn identity_labels(cluster: &TestCluster, label: &str) -> BTreeSet<String> {
     let value_on = |node| {
-        let metrics = cluster.node(node).metrics().expect("A metrics listener.");
-        let text = Http::new(metrics).send("GET", "/metrics", None).text;
+        let text = cluster.node(node).scrape();
         let mut lines = text.lines();
         let line = lines.find(|line| line.starts_with("rabbitmq_identity_info"));
         let rest = line.and_then(|line| line.split_once(&format!("{label}=\"")));
@@ -28,7 +27,7 @@ fn expect_name(cluster: &TestCluster, name: &str) {
         identity_labels(cluster, "rabbitmq_cluster")
     });
     for node in 1..=NODES {
-        let overview = cluster.http(node).ok("GET", "/api/overview", None);
+        let overview = cluster.http(node).get("/api/overview");
         assert_eq!(overview["cluster_name"], name);
     }
 }
@@ -49,9 +48,7 @@ fn all_nodes_have_one_name_and_an_id_that_outlasts_it() {
     expect_name(&cluster, "production");
 
     let renamed = json!({"name": "renamed"});
-    cluster
-        .http(2)
-        .ok("PUT", "/api/cluster-name", Some(&renamed));
+    cluster.http(2).put("/api/cluster-name", &renamed);
     expect_name(&cluster, "renamed");
     assert_eq!(ids(&cluster), id);
 }

@@ -24,7 +24,7 @@ fn publish(channel: &Channel, numbers: std::ops::Range<u32>) {
 /// A node that was killed with messages 10 to 99 in both queues, in segments and in the journal.
 fn killed_standalone_node() -> BrokerProcess {
     let mut broker = BrokerProcess::start_with(&SMALL);
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.declare(&QueueSpec::quorum("quorum"));
     channel.declare(&QueueSpec::durable("classic"));
     channel.confirm_select();
@@ -35,7 +35,7 @@ fn killed_standalone_node() -> BrokerProcess {
     // Nothing confirms a removal, so only a clean stop makes it certain.
     broker.terminate();
     broker.restart();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.confirm_select();
     publish(&channel, 99..100);
     broker.kill9();

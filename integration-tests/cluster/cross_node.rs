@@ -120,15 +120,15 @@ fn an_alarm_of_one_node_holds_the_publishers_of_all() {
     let limits = format!("/api/nodes/{}/alarm-limits", name_of(1));
     let raise = |raised: bool| {
         let body = json!({"disk_alarm": raised});
-        cluster.http(1).ok("PUT", &limits, Some(&body));
+        cluster.http(1).put(&limits, &body);
     };
     raise(true);
     let check = || {
         let http = cluster.http(3);
-        http.send("GET", "/api/health/checks/alarms", None).status
+        http.status("/api/health/checks/alarms")
     };
     expect_soon("the check of another node", &503, check);
-    let connection = Connection::open(cluster.node(3).address());
+    let connection = cluster.node(3).connect();
     let publisher = connection.channel(1);
     publisher.confirm_select();
     publisher.publish(&Publication::to_queue("q", "waits"));

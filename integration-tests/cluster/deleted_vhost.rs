@@ -10,9 +10,9 @@ use crate::local_cluster::TestCluster;
 /// Creates the virtual host with a delayed exchange that leads to `q`, and publishes to it, all through one node.
 fn create_and_delay(cluster: &TestCluster, node: u64, text: &str) -> Channel {
     let http = cluster.http(node);
-    http.ok("PUT", "/api/vhosts/tenant", Some(&json!({})));
+    http.put("/api/vhosts/tenant", &json!({}));
     let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
-    http.ok("PUT", "/api/permissions/tenant/guest", Some(&all));
+    http.put("/api/permissions/tenant/guest", &all);
     let login = Login::in_vhost("tenant");
     let channel = Connection::open_as(cluster.node(node).address(), &login).channel(1);
     let exchange = ExchangeSpec::durable("x", "x-delayed-message");
@@ -28,7 +28,7 @@ fn create_and_delay(cluster: &TestCluster, node: u64, text: &str) -> Channel {
 fn delayed_messages_go_with_their_vhost_on_every_node() {
     let cluster = TestCluster::start();
     let _old = create_and_delay(&cluster, 1, "old");
-    cluster.http(2).ok("DELETE", "/api/vhosts/tenant", None);
+    cluster.http(2).delete("/api/vhosts/tenant");
     let new = create_and_delay(&cluster, 3, "new");
     assert_eq!(new.get_soon("q").text(), "new");
 }

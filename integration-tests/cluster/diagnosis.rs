@@ -45,10 +45,9 @@ fn expect_everywhere(cluster: &TestCluster, path: &str, texts: &[&str]) {
 
 /// Returns the severity, the object and the count of each problem of this kind.
 fn problems(cluster: &TestCluster, node: u64, kind: &str) -> Value {
-    let list = cluster.http(node).ok("GET", "/api/problems", None);
-    let items = list["items"].as_array().into_iter().flatten();
-    items
-        .filter(|item| item["kind"] == kind)
+    let problems = cluster.http(node).problems(kind);
+    problems
+        .iter()
         .map(|item| json!([item["severity"], item["object"]["name"], item["count"]]))
         .collect()
 }
@@ -82,7 +81,7 @@ fn every_node_finds_the_publishers_that_a_queue_blocks_on_other_nodes() {
     // Another user's publisher stays hidden, whichever node it is on.
     let user = json!({"password": "secret", "tags": "management"});
     let http = cluster.http(second);
-    http.ok("PUT", "/api/users/ann", Some(&user));
+    http.put("/api/users/ann", &user);
     let hidden = http.request("GET", "/api/publishers/billing/why");
     assert_eq!(hidden.as_user("ann", "secret").send().status, 404);
 }
@@ -126,22 +125,13 @@ fn every_node_counts_the_refused_messages() {
 fn every_node_names_a_drained_node_and_a_link_without_progress() {
     let cluster = TestCluster::start();
     let actions = format!("/api/nodes/{}/actions", name_of(3));
-    let act = |action: &str| {
-        cluster
-            .http(3)
-            .ok("POST", &actions, Some(&json!({"action": action})))
-    };
+    let act = |action: &str| cluster.http(3).post(&actions, &json!({"action": action}));
     act("drain");
     let home = cluster.channel(1);
     home.declare(&QueueSpec::durable("in"));
     home.declare(&QueueSpec::durable("out").argument("x-capacity-messages", 1));
     home.put_all("in", ["a", "b", "c", "d", "e"]);
-    let shovel = json!({"value": {
-        "src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
-    }});
-    cluster
-        .http(1)
-        .ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
+    cluster.http(1).add_shovel("s", &json!({}));
 
     let wanted = json!([["critical", "s", null]]);
     expect_after(STALLED_AFTER, "the link", &wanted, || {

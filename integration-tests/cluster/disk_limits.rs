@@ -20,9 +20,9 @@ fn a_node_at_its_limit_holds_remote_dead_letter_sources_but_no_neutral_commit() 
         assert!(home.publish_confirmed(&message("in")));
     }
     let (http, limit) = (cluster.http(2), json!({"value": 20_000}));
-    http.ok("PUT", "/api/vhost-limits/%2F/max-disk", Some(&limit));
+    http.put("/api/vhost-limits/%2F/max-disk", &limit);
     expect_soon("the source is held", &true, || {
-        let why = http.ok("GET", "/api/queues/%2F/source/why", None);
+        let why = http.get("/api/queues/%2F/source/why");
         why["text"].to_string().contains("max-disk is reached")
     });
 

@@ -222,24 +222,14 @@ fn a_deletion_whose_answer_is_lost_does_not_take_the_next_queue_of_that_name() {
     deleting.send(&queue_delete("q"));
     // Until the link is given up, and the deletion with it.
     sleep(FAULT);
-    let has_arrived = cluster
-        .http(1)
-        .send("GET", "/api/queues/%2F/q", None)
-        .status
-        == 404;
+    let has_arrived = cluster.http(1).status("/api/queues/%2F/q") == 404;
     if has_arrived {
         other.declare(&QueueSpec::durable("q"));
     }
     cluster.net().heal();
     deleting.wait_for(&["queue.delete-ok"]);
     deleting.delete("other");
-    let is_there = || {
-        cluster
-            .http(1)
-            .send("GET", "/api/queues/%2F/q", None)
-            .status
-            == 200
-    };
+    let is_there = || cluster.http(1).status("/api/queues/%2F/q") == 200;
     expect_soon("the second queue", &has_arrived, is_there);
 }
 

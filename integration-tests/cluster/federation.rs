@@ -12,20 +12,19 @@ fn a_federated_queue_serves_a_consumer_of_another_node_before_and_after_its_lead
     cluster.expect_voters(["q".to_owned()].into_iter());
     let leader = cluster.leader("q", 1);
     let [near, far] = others(leader);
-    let remote = Connection::open(upstream.address()).channel(1);
+    let remote = upstream.channel();
     remote.declare(&QueueSpec::durable("q"));
     remote.put("q", "before");
 
     let http = cluster.http(far);
     let uri = format!("amqp://guest:guest@{}", upstream.address());
-    let path = "/api/parameters/federation-upstream/%2F/up";
-    http.ok("PUT", path, Some(&json!({"value": {"uri": uri}})));
+    http.add_upstream("up", &json!({"uri": uri}));
     http.add_policy("q", &json!({"federation-upstream": "up"}));
     let consumer = cluster.channel(near);
     consumer.consume(&ConsumerSpec::of("q").no_ack());
     assert_eq!(consumer.expect_texts(1), ["before"]);
     expect_soon("one link, on the leader", &true, || {
-        let links = http.ok("GET", "/api/federation-links", None);
+        let links = http.get("/api/federation-links");
         links.as_array().map(Vec::len) == Some(1)
             && links[0]["node"] == name_of(cluster.leader("q", far))
     });

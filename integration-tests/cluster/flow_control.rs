@@ -178,7 +178,7 @@ fn a_disk_limit_blocks_the_publishers_of_other_nodes_until_the_queue_is_drained(
     let limit = json!({"value": 5_000});
     cluster
         .http(3)
-        .ok("PUT", "/api/vhost-limits/%2F/max-disk", Some(&limit));
+        .put("/api/vhost-limits/%2F/max-disk", &limit);
     for (queue, node) in [
         ("classic", 2),
         ("quorum", others(cluster.leader("quorum", 1))[0]),
@@ -189,7 +189,7 @@ fn a_disk_limit_blocks_the_publishers_of_other_nodes_until_the_queue_is_drained(
         expect_soon(&format!("{queue} blocks its publisher"), &true, || {
             publisher.put(queue, &"x".repeat(1_000));
             published.set(published.get() + 1);
-            let channels = http.ok("GET", "/api/channels", None).to_string();
+            let channels = http.get("/api/channels").to_string();
             channels.contains(&format!("Queue {queue}, max-disk"))
         });
         publisher.connection().wait_for(0, &["connection.blocked"]);
@@ -223,7 +223,7 @@ fn every_node_tells_the_same_of_a_queue() {
         for queue in ["classic", "quorum"] {
             let path = format!("/api/queues/%2F/{queue}");
             let said = || {
-                let said = http.ok("GET", &path, None);
+                let said = http.get(&path);
                 let figures = ["messages_ready", "messages_unacknowledged", "consumers"];
                 figures.map(|figure| said[figure].as_u64())
             };
@@ -237,9 +237,7 @@ fn every_node_tells_the_same_of_a_queue() {
 fn a_classic_queue_that_an_operator_declares_is_one_queue() {
     let mut cluster = TestCluster::start();
     let path = "/api/queues/%2F/by-hand";
-    cluster
-        .http(2)
-        .ok("PUT", path, Some(&json!({"durable": true})));
+    cluster.http(2).put(path, &json!({"durable": true}));
     let publisher = cluster.channel(3);
     assert!(publisher.publish_confirmed(&Publication::to_queue("by-hand", "m")));
     for node in 1..=NODES {
@@ -247,6 +245,6 @@ fn a_classic_queue_that_an_operator_declares_is_one_queue() {
     }
     cluster.kill(2);
     let http = cluster.http(1);
-    let state = || http.ok("GET", path, None)["state"].clone();
+    let state = || http.get(path)["state"].clone();
     expect_soon("the state", &json!("down"), state);
 }

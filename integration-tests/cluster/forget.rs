@@ -32,7 +32,7 @@ fn expect_confirms(cluster: &TestCluster, node: u64, queues: &[String], body: &s
 
 fn members(cluster: &TestCluster, queue: &str) -> BTreeSet<String> {
     let path = format!("/api/queues/quorum/%2F/{queue}/status");
-    let status = cluster.http(1).ok("GET", &path, None);
+    let status = cluster.http(1).get(&path);
     let rows = status.as_array().expect("A list.").iter();
     rows.filter_map(|row| row["Node Name"].as_str().map(str::to_owned))
         .collect()
@@ -42,7 +42,7 @@ fn members(cluster: &TestCluster, queue: &str) -> BTreeSet<String> {
 #[track_caller]
 fn expect_running(cluster: &TestCluster, wanted: &[u64]) {
     expect_soon("the running nodes", &wanted.to_vec(), || {
-        let nodes = cluster.http(1).ok("GET", "/api/cluster/nodes", None);
+        let nodes = cluster.http(1).get("/api/cluster/nodes");
         let nodes = nodes.as_array().expect("A list.").iter();
         let running = nodes.filter(|node| node["running"] == true);
         Vec::from_iter(running.filter_map(|node| node["number"].as_u64()))

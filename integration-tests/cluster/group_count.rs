@@ -40,7 +40,7 @@ fn publish(cluster: &TestCluster, nodes: [u64; 3], queues: &[String]) {
 fn groups_of(cluster: &TestCluster, queues: &[String]) -> Vec<u64> {
     let group_of = |queue: &String| {
         let path = format!("/api/queues/quorum/%2F/{queue}/status");
-        let members = cluster.http(1).ok("GET", &path, None);
+        let members = cluster.http(1).get(&path);
         members[0]["Group"].as_u64().expect("A group.")
     };
     queues.iter().map(group_of).collect()
@@ -51,7 +51,7 @@ fn groups_of(cluster: &TestCluster, queues: &[String]) -> Vec<u64> {
 fn expect_groups_in_use(cluster: &TestCluster, nodes: [u64; 3], count: u64) {
     for node in nodes {
         expect_after(RAISED_AFTER, "the groups in use", &Some(count), || {
-            cluster.http(node).ok("GET", "/api/cluster/nodes", None)[0]["groups"].as_u64()
+            cluster.http(node).get("/api/cluster/nodes")[0]["groups"].as_u64()
         });
         expect_readiness(cluster, node, 200, "ok");
     }
@@ -103,7 +103,7 @@ fn the_number_is_raised_after_a_node_was_replaced() {
     cluster.terminate_nodes(&[3]);
     cluster.expect_missed(1);
     let path = format!("/api/cluster/nodes/{}", name_of(3));
-    cluster.http(1).ok("DELETE", &path, None);
+    cluster.http(1).delete(&path);
     cluster.start_one_more(&[1, 2], &["quorum.groups=2"]);
     cluster.expect_voters(old.into_iter());
     let nodes = [1, 2, 4];

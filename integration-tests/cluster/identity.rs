@@ -95,9 +95,7 @@ fn an_intact_node_stops_rather_than_follow_a_node_that_was_restored_from_an_olde
     cluster.restart(&[1, 3]);
     fill(&cluster, &spec, "q", 90);
     let term = |cluster: &TestCluster| {
-        let members = cluster
-            .http(3)
-            .ok("GET", "/api/queues/quorum/%2F/q/status", None);
+        let members = cluster.http(3).get("/api/queues/quorum/%2F/q/status");
         let members = members.as_array().expect("A list.").iter();
         members.filter_map(|member| member["Term"].as_u64()).max()
     };

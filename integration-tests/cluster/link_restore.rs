@@ -9,14 +9,12 @@ use crate::local_cluster::TestCluster;
 #[test]
 fn a_node_that_was_left_out_of_the_backup_takes_nothing_from_a_remote_source() {
     let (mut cluster, far) = (TestCluster::start(), BrokerProcess::start());
-    let remote = Connection::open(far.address()).channel(1);
+    let remote = far.channel();
     remote.declare(&QueueSpec::durable("in"));
-    let uri = format!("amqp://{}", far.address());
-    let shovel = json!({"value": {
-        "src-uri": uri, "src-queue": "in", "dest-uri": uri, "dest-queue": "out",
-    }});
-    let path = "/api/parameters/shovel/%2F/s";
-    cluster.http(1).ok("PUT", path, Some(&shovel));
+    let uri = far.uri();
+    cluster
+        .http(1)
+        .add_shovel("s", &json!({"src-uri": uri, "dest-uri": uri}));
     cluster.lose_disk(3);
     cluster.expect_missed(1);
     let archive = Archive::new();
@@ -32,7 +30,7 @@ fn a_node_that_was_left_out_of_the_backup_takes_nothing_from_a_remote_source() {
 
     cluster.restart(&[1, 2, 3]);
     expect_soon("a paused shovel", &json!(true), || {
-        cluster.http(3).ok("GET", "/api/shovels", None)[0]["paused"].clone()
+        cluster.http(3).shovel_status()["paused"].clone()
     });
     assert_eq!(remote.take_all("in"), ["of the original"]);
 }

@@ -7,20 +7,13 @@ use serde_json::{Value, json};
 use crate::backup::Archive;
 use crate::local_cluster::TestCluster;
 
-fn http(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The broker serves HTTP."))
-}
-
 fn define_shovel(api: &Http, name: &str, source_uri: &str, destination_uri: &str) {
-    let shovel = json!({"value": {
-        "src-uri": source_uri, "src-queue": "in", "dest-uri": destination_uri, "dest-queue": "out",
-    }});
-    let path = format!("/api/parameters/shovel/%2F/{name}");
-    api.ok("PUT", &path, Some(&shovel));
+    let keys = json!({"src-uri": source_uri, "dest-uri": destination_uri});
+    api.add_shovel(name, &keys);
 }
 
 fn fields(api: &Http, path: &str, field: &str) -> Value {
-    let listed = api.ok("GET", path, None);
+    let listed = api.get(path);
     let rows = listed.as_array().into_iter().flatten();
     rows.map(|row| row[field].clone()).collect()
 }
@@ -38,17 +31,12 @@ fn expect_links(api: &Http, shovels: [&str; 2], federation: &str) {
 #[test]
 fn a_restore_pauses_the_links_to_other_brokers_unless_it_is_told_to_resume_them() {
     let (mut broker, far) = (BrokerProcess::start(), BrokerProcess::start());
-    let (api, uri) = (http(&broker), format!("amqp://{}", far.address()));
+    let (api, uri) = (broker.http(), far.uri());
     define_shovel(&api, "local", "amqp://", "amqp://");
     define_shovel(&api, "remote", &uri, "amqp://");
-    let upstream = json!({"value": {"uri": uri}});
-    api.ok(
-        "PUT",
-        "/api/parameters/federation-upstream/%2F/up",
-        Some(&upstream),
-    );
+    api.add_upstream("up", &json!({"uri": uri}));
     api.add_policy("q", &json!({"federation-upstream": "up"}));
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.declare(&QueueSpec::durable("q"));
     expect_links(&api, ["running", "running"], "running");
     let archive = Archive::new();
@@ -62,10 +50,10 @@ fn a_restore_pauses_the_links_to_other_brokers_unless_it_is_told_to_resume_them(
     assert!(printed.contains("federation-upstream 'up'"), "{printed}");
     assert!(!printed.contains("'local'"), "{printed}");
     broker.restart();
-    let api = http(&broker);
+    let api = broker.http();
     expect_links(&api, ["running", "terminated"], "error");
     expect_soon("the problems", &true, || {
-        let problems = api.ok("GET", "/api/problems", None).to_string();
+        let problems = api.get("/api/problems").to_string();
         problems.contains("sluicectl shovel resume")
             && problems.contains("sluicectl federation restart")
     });
@@ -74,25 +62,25 @@ fn a_restore_pauses_the_links_to_other_brokers_unless_it_is_told_to_resume_them(
     let ids = fields(&api, "/api/federation-links", "id");
     let id = ids[0].as_str().expect("A text.");
     let restart = format!("/api/federation-links/vhost/%2F/{id}/any/restart");
-    api.ok("DELETE", &restart, None);
+    api.delete(&restart);
     broker.terminate();
     broker.restart();
-    expect_links(&http(&broker), ["running", "running"], "running");
+    expect_links(&broker.http(), ["running", "running"], "running");
 
     broker.kill9();
     broker.empty_disk();
     let output = archive.try_restore(&broker, &["--resume-links"]);
     assert!(output.status.success(), "{output:?}");
     broker.restart();
-    expect_links(&http(&broker), ["running", "running"], "running");
+    expect_links(&broker.http(), ["running", "running"], "running");
 }
 
 #[test]
 fn a_node_that_waits_for_its_start_is_assigned_no_shovel() {
     const SHOVELS: usize = 12;
     let (mut cluster, far) = (TestCluster::of_nodes(5, &[]), BrokerProcess::start());
-    let (api, uri) = (cluster.http(1), format!("amqp://{}", far.address()));
-    let remote = Connection::open(far.address()).channel(1);
+    let (api, uri) = (cluster.http(1), far.uri());
+    let remote = far.channel();
     remote.declare(&QueueSpec::durable("in"));
     for number in 0..SHOVELS {
         define_shovel(&api, &format!("s{number}"), &uri, &uri);
@@ -116,8 +104,8 @@ fn a_node_that_waits_for_its_start_is_assigned_no_shovel() {
         });
         // A new shovel makes the nodes assign all of them again.
         define_shovel(&api, "t", &uri, &uri);
-        api.ok("GET", "/api/shovels", None);
-        api.ok("DELETE", "/api/parameters/shovel/%2F/t", None);
+        api.get("/api/shovels");
+        api.delete("/api/parameters/shovel/%2F/t");
         expect_running();
     };
     cluster.restart_ahead(4, meanwhile, &[5]);

@@ -29,13 +29,12 @@ fn a_queue_whose_node_is_down_neither_stops_nor_floods_the_others() {
 
     // The link starts only now, so that it does not move and publish a message twice.
     let uri = format!("amqp://guest:guest@{}", upstream.address());
-    let path = "/api/parameters/federation-upstream/%2F/up";
-    api.ok("PUT", path, Some(&json!({"value": {"uri": uri}})));
+    api.add_upstream("up", &json!({"uri": uri}));
     let policy = json!({"pattern": "^x$", "definition": {"federation-upstream": "up"}});
-    api.ok("PUT", "/api/policies/%2F/p", Some(&policy));
-    let link = || api.ok("GET", "/api/federation-links", None)[0].clone();
+    api.put("/api/policies/%2F/p", &policy);
+    let link = || api.get("/api/federation-links")[0].clone();
     expect_soon("the link", &json!("running"), || link()["status"].clone());
-    let remote = Connection::open(upstream.address()).channel(1);
+    let remote = upstream.channel();
     for number in 0..COUNT {
         let message = Publication::new("x", "", number.to_string());
         assert!(remote.publish_confirmed(&message.with(Properties::persistent())));

@@ -247,11 +247,11 @@ impl TestCluster {
 
     /// A channel on this node.
     pub(crate) fn channel(&self, number: u64) -> Channel {
-        Connection::open(self.node(number).address()).channel(1)
+        self.node(number).channel()
     }
 
     pub(crate) fn http(&self, number: u64) -> Http {
-        Http::new(self.node(number).management().expect("It is served."))
+        self.node(number).http()
     }
 
     pub(crate) fn kill(&mut self, number: u64) {
@@ -354,7 +354,7 @@ impl TestCluster {
         for queue in queues {
             let path = format!("/api/queues/quorum/%2F/{queue}/status");
             let look = || {
-                let said = http.ok("GET", &path, None);
+                let said = http.get(&path);
                 count(said.as_array().map_or(&[], Vec::as_slice))
             };
             expect_soon(&format!("members of {queue} {what}"), wanted, look);
@@ -368,7 +368,7 @@ impl TestCluster {
         for queue in queues {
             let path = format!("/api/queues/quorum/%2F/{queue}/status");
             let equal = || {
-                let said = http.ok("GET", &path, None);
+                let said = http.get(&path);
                 let members = said.as_array().cloned().unwrap_or_default();
                 let copies: Vec<_> = members
                     .iter()
@@ -402,11 +402,7 @@ impl TestCluster {
     pub(crate) fn leader(&self, queue: &str, seen_from: u64) -> u64 {
         let http = self.http(seen_from);
         let path = format!("/api/queues/%2F/{queue}");
-        let look = || {
-            http.ok("GET", &path, None)["leader"]
-                .as_str()
-                .and_then(number_of)
-        };
+        let look = || http.get(&path)["leader"].as_str().and_then(number_of);
         expect_soon("somebody leads", &true, || look().is_some());
         look().expect("It was there a moment ago.")
     }
@@ -416,7 +412,7 @@ impl TestCluster {
     pub(crate) fn expect_missed(&self, seen_from: u64) {
         let path = "/api/health/checks/reached-target-cluster-size";
         expect_soon("a node is missed", &503, || {
-            self.http(seen_from).send("GET", path, None).status
+            self.http(seen_from).status(path)
         });
     }
 
@@ -425,8 +421,7 @@ impl TestCluster {
         let columns = "name,leader,messages_ready,messages_unacknowledged,consumers";
         let path = format!("/api/queues?columns={columns}");
         // The failure that is being told may be that of a node: another one is asked then.
-        let ask =
-            |node| catch_unwind(AssertUnwindSafe(|| self.http(node).ok("GET", &path, None))).ok();
+        let ask = |node| catch_unwind(AssertUnwindSafe(|| self.http(node).get(&path))).ok();
         let queues = (1..=NODES).find_map(ask).unwrap_or_default();
         let queues = queues.as_array().into_iter().flatten();
         queues.map(|queue| format!("{queue}\n")).collect()
@@ -436,7 +431,7 @@ impl TestCluster {
     pub(crate) fn move_leader(&self, queue: &str, to: u64, asked_at: u64) {
         let path = format!("/api/queues/quorum/%2F/{queue}/leader");
         let next = json!({"node": name_of(to)});
-        self.http(asked_at).ok("POST", &path, Some(&next));
+        self.http(asked_at).post(&path, &next);
     }
 
     /// The ends of the nodes' logs, for a failure.

@@ -244,14 +244,14 @@ fn a_minority_confirms_nothing_says_why_and_goes_on_with_the_majority() {
     cluster.kill(3);
     let http = cluster.http(2);
     let why = |queue| {
-        let why = http.ok("GET", &format!("/api/queues/%2F/{queue}/why"), None);
+        let why = http.get(&format!("/api/queues/%2F/{queue}/why"));
         why["verdict"].as_str().unwrap_or_default().to_owned()
     };
     expect_soon("the verdict", &"no_majority".to_owned(), || {
         why("cluster.0")
     });
     expect_soon("the verdict", &"node_down".to_owned(), || why("on%20one"));
-    let said = http.ok("GET", "/api/queues/%2F/cluster.0/why", None);
+    let said = http.get("/api/queues/%2F/cluster.0/why");
     let text = said["text"].as_str().unwrap_or_default();
     assert!(text.contains("1 of 3 members"), "{text}");
     let publisher = cluster.channel(2);
@@ -303,7 +303,7 @@ fn all_nodes_come_back_at_other_addresses_and_find_each_other() {
     // What they say of themselves is written down: one may move alone as well.
     let http = cluster.http(2);
     let listed = || {
-        let nodes = http.ok("GET", "/api/cluster/nodes", None);
+        let nodes = http.get("/api/cluster/nodes");
         let nodes = nodes.as_array().cloned().unwrap_or_default();
         let addresses = nodes.iter().filter_map(|node| node["address"].as_str());
         addresses.map(str::to_owned).collect::<Vec<_>>()

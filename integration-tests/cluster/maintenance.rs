@@ -19,7 +19,7 @@ fn a_drained_node_sends_its_clients_away_and_leads_nothing_until_it_is_revived()
     let own = format!("/api/nodes/{}", name_of(1));
     let act = |action: &str| {
         let actions = format!("{own}/actions");
-        http.ok("POST", &actions, Some(&json!({"action": action})));
+        http.post(&actions, &json!({"action": action}));
     };
     act("drain");
     let close = guest.connection().expect_close(0);
@@ -34,13 +34,13 @@ fn a_drained_node_sends_its_clients_away_and_leads_nothing_until_it_is_revived()
             .count()
     };
     expect_soon("queues that it leads", &0, led);
-    assert_eq!(http.ok("GET", &own, None)["being_drained"], true);
+    assert_eq!(http.get(&own)["being_drained"], true);
     let service = "/api/health/checks/is-in-service";
-    assert_eq!(http.send("GET", service, None).status, 503);
+    assert_eq!(http.status(service), 503);
     assert_eq!(publish_all(&publisher, "meanwhile ", 80).len(), 80);
     act("revive");
     expect_soon("whether it lets clients in", &true, lets_in);
-    assert_eq!(http.send("GET", service, None).status, 200);
+    assert_eq!(http.status(service), 200);
     let back = cluster.channel(1);
     back.expect_ready("cluster.0", 10);
 }
@@ -51,7 +51,7 @@ fn a_node_that_is_in_service_keeps_listening_when_it_is_revived_or_resumed() {
     let actions = format!("/api/nodes/{}/actions", name_of(1));
     for action in ["resume_listeners", "revive", "resume_listeners"] {
         let body = json!({"action": action});
-        cluster.http(1).ok("POST", &actions, Some(&body));
+        cluster.http(1).post(&actions, &body);
         declare_all(&cluster.channel(1));
     }
 }
@@ -63,11 +63,11 @@ fn a_node_is_drained_and_revived_through_another_node() {
     let actions = format!("/api/nodes/{}/actions", name_of(1));
     let is_drained = |node| {
         let own = format!("/api/nodes/{}", name_of(node));
-        http.ok("GET", &own, None)["being_drained"] == true
+        http.get(&own)["being_drained"] == true
     };
-    http.ok("POST", &actions, Some(&json!({"action": "drain"})));
+    http.post(&actions, &json!({"action": "drain"}));
     assert!(is_drained(1) && !is_drained(2));
-    http.ok("POST", &actions, Some(&json!({"action": "revive"})));
+    http.post(&actions, &json!({"action": "revive"}));
     assert!(!is_drained(1));
     let unknown = json!({"action": "restart"});
     assert_eq!(http.send("POST", &actions, Some(&unknown)).status, 400);

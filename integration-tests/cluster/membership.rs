@@ -11,9 +11,7 @@ use crate::{consume_all, declare_all, expect_all, publish_all, queues};
 
 /// Which nodes the cluster has, as this node knows it.
 fn nodes(cluster: &TestCluster, seen_from: u64) -> BTreeSet<u64> {
-    let listed = cluster
-        .http(seen_from)
-        .ok("GET", "/api/cluster/nodes", None);
+    let listed = cluster.http(seen_from).get("/api/cluster/nodes");
     let listed = listed.as_array().cloned().unwrap_or_default();
     let numbers = listed.iter().filter_map(|node| node["number"].as_u64());
     numbers.collect()
@@ -22,7 +20,7 @@ fn nodes(cluster: &TestCluster, seen_from: u64) -> BTreeSet<u64> {
 /// The members of a queue that have a vote.
 fn voters(cluster: &TestCluster, seen_from: u64, queue: &str) -> BTreeSet<u64> {
     let path = format!("/api/queues/quorum/%2F/{queue}/status");
-    let said = cluster.http(seen_from).ok("GET", &path, None);
+    let said = cluster.http(seen_from).get(&path);
     let members = said.as_array().cloned().unwrap_or_default();
     let voting = members
         .iter()
@@ -213,20 +211,17 @@ fn members_change_under_load_and_nothing_is_lost() {
         match round {
             0 => assert_eq!(cluster.start_one_more(&[1], &[]), 4),
             1 => {
-                let grown = cluster.http(1).ok(
-                    "POST",
+                let grown = cluster.http(1).post(
                     "/api/queues/quorum/replicas/on/rabbit-4@127.0.0.1/grow",
-                    Some(&json!({"strategy": "all"})),
+                    &json!({"strategy": "all"}),
                 );
                 let grown = grown.as_array().cloned().unwrap_or_default();
                 assert!(grown.iter().all(|one| one["result"] == "ok"), "{grown:?}");
             }
             2 => {
-                cluster.http(1).ok(
-                    "DELETE",
-                    "/api/queues/quorum/replicas/on/rabbit-2@127.0.0.1/shrink",
-                    None,
-                );
+                cluster
+                    .http(1)
+                    .delete("/api/queues/quorum/replicas/on/rabbit-2@127.0.0.1/shrink");
                 cluster.kill(2);
             }
             _ => {}
@@ -318,11 +313,9 @@ fn the_node_that_began_alone_comes_back_to_the_others_with_an_empty_disk() {
 #[test]
 fn groups_stay_shrunk_through_a_restart_and_for_queues_that_come_later() {
     let mut cluster = TestCluster::start();
-    cluster.http(1).ok(
-        "DELETE",
-        "/api/queues/quorum/replicas/on/rabbit-3@127.0.0.1/shrink",
-        None,
-    );
+    cluster
+        .http(1)
+        .delete("/api/queues/quorum/replicas/on/rabbit-3@127.0.0.1/shrink");
     cluster.terminate();
     cluster.restart(&[1, 2, 3]);
     fill_all(&cluster);

@@ -60,9 +60,7 @@ fn a_node_that_is_cut_off_confirms_nothing_that_bindings_route_and_says_why() {
     assert!(!channel.publish_confirmed(&Publication::to_queue("unheard of", "!")));
     assert!(channel.publish_confirmed(&Publication::to_queue("own", "!")));
     assert_eq!(channel.ready("own"), stored + 1);
-    let why = cluster
-        .http(2)
-        .ok("GET", "/api/publishers/127.0.0.1/why", None);
+    let why = cluster.http(2).get("/api/publishers/127.0.0.1/why");
     assert!(why["reasons"].to_string().contains("cut off"), "{why}");
     cluster.restart(&[1]);
     expect_soon("a confirm", &true, publish);

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::local_cluster::{NODES, TestCluster, name_of};
 
 fn list(http: &Http, path: &str) -> Vec<Value> {
-    let listed = http.ok("GET", path, None);
+    let listed = http.get(path);
     listed.as_array().cloned().unwrap_or_default()
 }
 
@@ -30,7 +30,7 @@ fn every_node_lists_the_connections_of_all_and_closes_them() {
     let cluster = TestCluster::start();
     let connections: Vec<Connection> = (1..=NODES)
         .map(|node| {
-            let connection = Connection::open(cluster.node(node).address());
+            let connection = cluster.node(node).connect();
             drop(connection.channel(1));
             connection
         })
@@ -43,9 +43,9 @@ fn every_node_lists_the_connections_of_all_and_closes_them() {
         for path in ["/api/connections", "/api/vhosts/%2F/connections"] {
             expect_soon(path, &names, || nodes_in(&http, path));
         }
-        let totals = http.ok("GET", "/api/overview", None)["object_totals"].clone();
+        let totals = http.get("/api/overview")["object_totals"].clone();
         assert_eq!(totals["connections"], NODES, "as seen from node {node}");
-        let page = http.ok("GET", "/api/connections?page=1&page_size=2&sort=node", None);
+        let page = http.get("/api/connections?page=1&page_size=2&sort=node");
         assert_eq!(
             (&page["total_count"], &page["page_count"]),
             (&3.into(), &2.into())
@@ -57,7 +57,7 @@ fn every_node_lists_the_connections_of_all_and_closes_them() {
     let name = last.and_then(|row| row["name"].as_str());
     let name = name.expect("Its node was in the list.").replace(' ', "%20");
     let path = format!("/api/connections/{}", name.replace('>', "%3E"));
-    assert_eq!(http.ok("GET", &path, None)["node"], names[2].as_str());
+    assert_eq!(http.get(&path)["node"], names[2].as_str());
     assert_eq!(http.send("DELETE", &path, None).status, 204);
     let close = connections[2].expect_close(0);
     assert_eq!(close.code, 320, "{close:?}");
@@ -79,12 +79,10 @@ fn every_node_tells_of_the_machines_of_all() {
     for node in 1..=NODES {
         assert_eq!(memory(node), [true; 3], "as seen from node {node}");
     }
-    let one = cluster
-        .http(1)
-        .ok("GET", "/api/nodes/rabbit-3@127.0.0.1", None);
+    let one = cluster.http(1).get("/api/nodes/rabbit-3@127.0.0.1");
     assert!(one["disk_free"].is_u64(), "{one}");
     let http = cluster.http(1);
-    let overview = http.ok("GET", "/api/overview", None);
+    let overview = http.get("/api/overview");
     let mut listeners = overview["listeners"].as_array().into_iter().flatten();
     let for_nodes = listeners.find(|listener| listener["protocol"] == "clustering");
     let port = for_nodes.and_then(|listener| listener["port"].as_u64());
@@ -101,7 +99,7 @@ fn every_node_tells_of_the_machines_of_all() {
     };
     let wanted = vec![Some(true), Some(true), Some(false)];
     expect_soon("one is gone", &wanted, running);
-    let partitions = || http.ok("GET", "/api/nodes/rabbit-1@127.0.0.1", None)["partitions"].clone();
+    let partitions = || http.get("/api/nodes/rabbit-1@127.0.0.1")["partitions"].clone();
     expect_soon("a stopped node is no partition", &json!([]), partitions);
 }
 
@@ -152,11 +150,11 @@ fn every_node_tells_whose_consumers_a_queue_has_and_which_of_them_is_stuck() {
             seen.sort_by(|one, other| one.0.cmp(&other.0));
             seen
         };
-        assert_eq!(seen(&http.ok("GET", "/api/consumers", None)), wanted);
-        assert_eq!(seen(&http.ok("GET", "/api/consumers/%2F", None)), wanted);
-        let page = http.ok("GET", "/api/queues/%2F/jobs", None);
+        assert_eq!(seen(&http.get("/api/consumers")), wanted);
+        assert_eq!(seen(&http.get("/api/consumers/%2F")), wanted);
+        let page = http.get("/api/queues/%2F/jobs");
         assert_eq!(seen(&page["consumer_details"]), wanted, "from node {node}");
-        let why = http.ok("GET", "/api/queues/%2F/jobs/why", None);
+        let why = http.get("/api/queues/%2F/jobs/why");
         let holds = why["consumers"].as_array().into_iter().flatten();
         let mut holds = holds.filter(|consumer| consumer["unacked"] == 1);
         let holder = holds.next().map(|consumer| &consumer["consumer_tag"]);
@@ -171,7 +169,7 @@ fn every_node_tells_whose_consumers_a_queue_has_and_which_of_them_is_stuck() {
     assert_eq!(one["consumer_count"], 1, "{one}");
     let name = one["name"].as_str().unwrap_or_default();
     let name = name.replace(' ', "%20").replace('>', "%3E");
-    let page = http.ok("GET", &format!("/api/channels/{name}"), None);
+    let page = http.get(&format!("/api/channels/{name}"));
     assert_eq!(known(&page["consumer_details"][0]), wanted[0]);
 }
 
@@ -182,7 +180,7 @@ fn expect_on_every_node(cluster: &TestCluster, path: &str, wanted: &Value) {
         .expect("The fields are given as an object.");
     for node in 1..=NODES {
         expect_soon(&format!("{path} on node {node}"), wanted, || {
-            let shown = cluster.http(node).ok("GET", path, None);
+            let shown = cluster.http(node).get(path);
             let picked = fields.keys().map(|key| (key.clone(), shown[key].clone()));
             Value::Object(picked.collect())
         });
@@ -266,7 +264,7 @@ fn every_node_has_the_history_of_the_cluster_and_the_reports_of_the_others() {
         .add_policy("q", &json!({"capacity-messages": 2}));
     for node in 1..=NODES {
         let http = cluster.http(node);
-        let get = |path: &str| http.ok("GET", &format!("/api/{path}?{MINUTE}"), None);
+        let get = |path: &str| http.get(&format!("/api/{path}?{MINUTE}"));
         let newest = |details: &Value| details["samples"][0]["sample"].clone();
         let wanted = json!([3, 2, true, 3, 3, 3]);
         expect_after(SAMPLED_AFTER, "the newest samples", &wanted, || {
@@ -284,7 +282,7 @@ fn every_node_has_the_history_of_the_cluster_and_the_reports_of_the_others() {
     }
     let http = cluster.http(1);
     for report in ["memory/tree", "disk"] {
-        let shown = http.ok("GET", &format!("/api/nodes/{}/{report}", name_of(2)), None);
+        let shown = http.get(&format!("/api/nodes/{}/{report}", name_of(2)));
         assert_eq!(shown["node"], name_of(2), "{report}");
     }
     expect_soon("the lag in the queue's group", &json!([[0, 0, 0]]), || {

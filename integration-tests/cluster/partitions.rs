@@ -28,9 +28,9 @@ fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
     }
     let partitions = || {
         let http = cluster.http(1);
-        let own = http.ok("GET", "/api/overview", None)["node"].take();
+        let own = http.get("/api/overview")["node"].take();
         let path = format!("/api/nodes/{}", own.as_str().expect("A node has a name."));
-        let listed = http.ok("GET", &path, None)["partitions"].take();
+        let listed = http.get(&path)["partitions"].take();
         listed.as_array().map(Vec::len)
     };
     expect_soon("the broken link is reported", &Some(1), partitions);

@@ -30,7 +30,7 @@ fn a_client_of_another_node_is_named_and_measured() {
     for node in 1..=NODES {
         let wanted = json!(["billing", 1, true, true, true, true]);
         expect_soon(&format!("the load on node {node}"), &wanted, || {
-            let queue = cluster.http(node).ok("GET", "/api/queues/%2F/jobs", None);
+            let queue = cluster.http(node).get("/api/queues/%2F/jobs");
             let consumer = &queue["consumer_details"][0];
             json!([
                 consumer["client_name"],
@@ -54,7 +54,7 @@ fn a_client_of_another_node_is_named_and_measured() {
         ["poison-loop", "billing", null],
     ]);
     expect_soon("the incidents", &wanted, || {
-        let listed = http.ok("GET", "/api/incidents", None);
+        let listed = http.get("/api/incidents");
         let rows = listed.as_array().into_iter().flatten();
         rows.map(|row| json!([row["kind"], row["client"], row["channel"]]))
             .collect::<Value>()

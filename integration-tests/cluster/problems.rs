@@ -47,7 +47,7 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
         let http = cluster.http(node);
         let what = format!("the problems on node {node}");
         expect_after(FOUND_AFTER, &what, &wanted, || {
-            let list = http.ok("GET", "/api/problems", None);
+            let list = http.get("/api/problems");
             let items = list["items"].as_array().into_iter().flatten();
             let row = |item: &Value| {
                 let cause = item["cause"].as_str().unwrap_or_default();
@@ -66,7 +66,7 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
     let http = cluster.http(3);
     let kinds = json!(["consumer-stuck", "unacked-without-consumer"]);
     expect_after(SHARED_AFTER, "the queue's problems", &kinds, || {
-        http.ok("GET", "/api/queues/%2F/jobs", None)["problems"].clone()
+        http.get("/api/queues/%2F/jobs")["problems"].clone()
     });
 
     cluster.channel(3).declare(&QueueSpec::quorum("replicated"));
@@ -79,7 +79,7 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
         ("node-unreachable", name_of(2)),
     ];
     expect_soon("the lost nodes", &[true; 3], || {
-        let list = http.ok("GET", "/api/problems", None);
+        let list = http.get("/api/problems");
         wanted.each_ref().map(|(kind, name)| {
             let mut items = list["items"].as_array().into_iter().flatten();
             items.any(|item| item["kind"] == *kind && item["object"]["name"] == *name)
@@ -89,7 +89,7 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
         "one problem for all groups, with the queue",
         &vec![true],
         || {
-            let list = http.ok("GET", "/api/problems", None);
+            let list = http.get("/api/problems");
             let items = list["items"].as_array().into_iter().flatten();
             let groups = items.filter(|item| item["kind"] == "no-majority");
             let names_queue =
@@ -97,9 +97,9 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
             groups.map(names_queue).collect::<Vec<bool>>()
         },
     );
-    let queue = http.ok("GET", "/api/queues/%2F/replicated", None);
+    let queue = http.get("/api/queues/%2F/replicated");
     assert_eq!(queue["problems"], json!(["no-majority"]));
-    let nodes = http.ok("GET", "/api/cluster/nodes", None);
+    let nodes = http.get("/api/cluster/nodes");
     let leads: Value = (0..3).map(|row| nodes[row]["leads"].clone()).collect();
     assert_eq!(leads, json!([0, 0, 0]), "no group has a majority");
 }

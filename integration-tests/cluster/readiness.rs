@@ -27,7 +27,7 @@ fn a_node_is_not_ready_while_it_is_drained_or_has_no_majority() {
     let actions = format!("/api/nodes/{}/actions", name_of(1));
     for (action, status, words) in [("drain", 503, "maintenance mode"), ("revive", 200, "ok")] {
         let action = json!({"action": action});
-        cluster.http(1).ok("POST", &actions, Some(&action));
+        cluster.http(1).post(&actions, &action);
         expect_readiness(&cluster, 1, status, words);
     }
     cluster.kill(2);
@@ -35,7 +35,7 @@ fn a_node_is_not_ready_while_it_is_drained_or_has_no_majority() {
     expect_readiness(&cluster, 1, 200, "ok");
     // There is no quorum queue, but the metadata store needs this node now.
     let critical = "/api/health/checks/node-is-quorum-critical";
-    assert_eq!(cluster.http(1).send("GET", critical, None).status, 503);
+    assert_eq!(cluster.http(1).status(critical), 503);
     cluster.kill(3);
     expect_readiness(&cluster, 1, 503, "majority");
     cluster.restart(&[2]);
@@ -52,7 +52,7 @@ fn a_node_that_lost_its_disk_is_not_ready_before_it_votes() {
     expect_readiness(&cluster, 3, 200, "ok");
     for queue in queues() {
         let path = format!("/api/queues/quorum/%2F/{queue}/status");
-        let members = cluster.http(3).ok("GET", &path, None);
+        let members = cluster.http(3).get(&path);
         let mut members = members.as_array().expect("a list").iter();
         let own = members.find(|member| member["Node Name"] == name_of(3));
         assert_eq!(own.expect("a member")["Membership"], "voter", "{queue}");

@@ -14,7 +14,7 @@ fn status_path(queue: &str) -> String {
 }
 
 pub(crate) fn members(http: &Http, queue: &str) -> BTreeSet<String> {
-    let said = http.ok("GET", &status_path(queue), None);
+    let said = http.get(&status_path(queue));
     let members = said.as_array().cloned().unwrap_or_default();
     let names = members
         .iter()
@@ -41,7 +41,7 @@ fn a_member_leaves_a_group_and_comes_back_to_all_of_it() {
     outside.confirm_select();
     assert!(outside.publish_confirmed(&Publication::to_queue("cluster.0", "from outside")));
     outside.expect_ready("cluster.0", 21);
-    http.ok("POST", &format!("{group}/add"), Some(&third));
+    http.post(&format!("{group}/add"), &third);
     let three: BTreeSet<String> = (1..=NODES).map(name_of).collect();
     expect_soon("the members", &three, || members(&http, "cluster.0"));
     cluster.expect_equal_members(queues().into_iter());
@@ -113,7 +113,7 @@ fn health_checks_tell_what_a_cluster_cannot_lose_and_what_it_lacks() {
     let statuses = || {
         [WHOLE, CRITICAL, LED].map(|check| {
             let path = format!("/api/health/checks/{check}");
-            http.send("GET", &path, None).status
+            http.status(&path)
         })
     };
     expect_soon("all is well", &[200, 200, 200], statuses);

@@ -12,10 +12,9 @@ const FOUND_AFTER: Duration = Duration::from_secs(1);
 
 /// Returns the node and the cause of each problem about settings.
 fn differences(cluster: &TestCluster) -> Value {
-    let list = cluster.http(1).ok("GET", "/api/problems", None);
-    let items = list["items"].as_array().into_iter().flatten();
-    items
-        .filter(|item| item["kind"] == "settings-differ")
+    let problems = cluster.http(1).problems("settings-differ");
+    problems
+        .iter()
         .map(|item| json!([item["object"]["name"], item["cause"]]))
         .collect()
 }

@@ -8,20 +8,17 @@ use crate::local_cluster::{TestCluster, name_of, others};
 #[test]
 fn a_shovel_runs_once_and_moves_when_its_node_dies() {
     let (mut cluster, far) = (TestCluster::start(), BrokerProcess::start());
-    let remote = Connection::open(far.address()).channel(1);
+    let remote = far.channel();
     remote.declare(&QueueSpec::durable("in"));
     cluster.channel(1).declare(&QueueSpec::quorum("out"));
     cluster.expect_voters(["out".to_owned()].into_iter());
-    let shovel = json!({"value": {
-        "src-uri": format!("amqp://{}", far.address()), "src-queue": "in",
-        "dest-uri": "amqp://", "dest-queue": "out", "reconnect-delay": 0.1,
-    }});
-    let path = "/api/parameters/shovel/%2F/s";
-    cluster.http(1).ok("PUT", path, Some(&shovel));
+    cluster
+        .http(1)
+        .add_shovel("s", &json!({"src-uri": far.uri(), "reconnect-delay": 0.1}));
 
     // Returns the node that runs the shovel, as the node `asked` reports it.
     let runner = |cluster: &TestCluster, asked: u64| {
-        let listed = cluster.http(asked).ok("GET", "/api/shovels", None);
+        let listed = cluster.http(asked).get("/api/shovels");
         let is_running = listed[0]["state"] == "running";
         (1..=3).find(|node| is_running && listed[0]["node"] == name_of(*node))
     };

@@ -36,10 +36,9 @@ fn publish_until(
 
 /// Returns the node and the cause of each `node-slow` problem.
 fn slow_nodes(cluster: &TestCluster, asked: u64) -> Vec<String> {
-    let list = cluster.http(asked).ok("GET", "/api/problems", None);
-    let items = list["items"].as_array().into_iter().flatten();
-    items
-        .filter(|item| item["kind"] == "node-slow")
+    let problems = cluster.http(asked).problems("node-slow");
+    problems
+        .iter()
         .map(|item| format!("{} {}", item["object"]["name"], item["cause"]))
         .collect()
 }
@@ -55,7 +54,7 @@ fn expect_handover(cluster: &TestCluster, slow: u64, cause: &str) {
         HANDED_OVER_AFTER,
         "another leader",
         || {
-            let queue = http.ok("GET", &path, None);
+            let queue = http.get(&path);
             let leader = queue["leader"].as_str();
             leader.is_some_and(|leader| !leader.starts_with(&name))
         },

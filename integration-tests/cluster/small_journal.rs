@@ -186,7 +186,7 @@ fn a_member_that_was_removed_while_it_was_away_serves_other_queues_and_can_come_
     }
     other.expect_whole(&cluster);
 
-    http.ok("POST", &format!("{replicas}/add"), Some(&third));
+    http.post(&format!("{replicas}/add"), &third);
     cluster.expect_voters(std::iter::once(left.name.clone()));
     kill_and_start(&mut cluster, &[3]);
     left.expect_whole(&cluster);
@@ -214,7 +214,7 @@ fn a_member_is_removed_under_load_and_added_again_by_the_same_leader() {
     for _ in 0..3 {
         other.fill(&cluster, follower, JOURNAL_OF_MESSAGES);
     }
-    http.ok("POST", &format!("{replicas}/add"), Some(&member));
+    http.post(&format!("{replicas}/add"), &member);
     cluster.expect_voters(std::iter::once(left.name.clone()));
     left.expect_whole(&cluster);
 }

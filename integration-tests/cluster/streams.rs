@@ -7,9 +7,7 @@ use serde_json::{Value, json};
 use crate::local_cluster::{NODES, TestCluster, name_of, others};
 
 fn named_offset(cluster: &TestCluster, node: u64) -> Value {
-    let offsets = cluster
-        .http(node)
-        .ok("GET", "/api/queues/%2F/s/offsets", None);
+    let offsets = cluster.http(node).get("/api/queues/%2F/s/offsets");
     offsets[0]["next_offset"].clone()
 }
 
@@ -34,7 +32,7 @@ fn offsets_and_consumers_outlive_the_leader() {
     // A publish that was on its way to the dead leader would be nacked.
     for node in [near, far] {
         expect_soon("a new leader", &true, || {
-            let shown = cluster.http(node).ok("GET", "/api/queues/%2F/s", None);
+            let shown = cluster.http(node).get("/api/queues/%2F/s");
             let name = shown["leader"].as_str();
             name.is_some_and(|name| name != name_of(leader))
         });
@@ -56,7 +54,7 @@ fn a_node_without_a_replica_serves_publishers_consumers_and_browsing() {
     let cluster = TestCluster::start();
     let single = stream("s").argument("x-initial-cluster-size", 1);
     cluster.channel(1).declare(&single);
-    let members = || cluster.http(1).ok("GET", "/api/queues/%2F/s", None)["members"].clone();
+    let members = || cluster.http(1).get("/api/queues/%2F/s")["members"].clone();
     expect_soon("the number of members", &Some(1), || {
         members().as_array().map(Vec::len)
     });
@@ -76,7 +74,7 @@ fn a_node_without_a_replica_serves_publishers_consumers_and_browsing() {
         named_offset(&cluster, outside)
     });
     let path = "/api/queues/%2F/s/peek?offset=2&count=1";
-    let browsed = cluster.http(outside).ok("GET", path, None);
+    let browsed = cluster.http(outside).get(path);
     assert_eq!(browsed[0]["message"]["payload"], "c");
 }
 
@@ -89,9 +87,7 @@ fn retention_frees_the_copy_of_a_node_that_has_left_the_group() {
     let [former, _] = others(leader);
     cluster.channel(leader).put_all("s", ["a", "b", "c"]);
     let has_copy = || {
-        let disk = cluster
-            .http(former)
-            .ok("GET", "/api/queues/%2F/s/disk", None);
+        let disk = cluster.http(former).get("/api/queues/%2F/s/disk");
         disk["journal_bytes"] != 0 || disk["live_bytes"] != 0
     };
     expect_soon("a copy of the messages", &true, has_copy);
@@ -101,10 +97,10 @@ fn retention_frees_the_copy_of_a_node_that_has_left_the_group() {
     let path = "/api/queues/quorum/%2F/s/replicas/delete";
     http.ok("DELETE", path, Some(&member));
     expect_soon("the number of members", &Some(2), || {
-        let shown = http.ok("GET", "/api/queues/%2F/s", None);
+        let shown = http.get("/api/queues/%2F/s");
         shown["members"].as_array().map(Vec::len)
     });
     let policy = json!({"pattern": "^s$", "definition": {"max-age": "1s"}});
-    http.ok("PUT", "/api/policies/%2F/short", Some(&policy));
+    http.put("/api/policies/%2F/short", &policy);
     expect_soon("a copy of the messages", &false, has_copy);
 }

@@ -27,11 +27,11 @@ fn connections_to_all_nodes_count_towards_a_limit_of_their_user() {
     let mut cluster = TestCluster::start();
     let http = cluster.http(1);
     let user = json!({"password": "secret", "tags": ""});
-    http.ok("PUT", "/api/users/tenant", Some(&user));
+    http.put("/api/users/tenant", &user);
     let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
-    http.ok("PUT", "/api/permissions/%2F/tenant", Some(&all));
+    http.put("/api/permissions/%2F/tenant", &all);
     let two = json!({"value": 2});
-    http.ok("PUT", "/api/user-limits/tenant/max-connections", Some(&two));
+    http.put("/api/user-limits/tenant/max-connections", &two);
     // Every node knows the user by then.
     for node in 1..=3 {
         let http = cluster.http(node);

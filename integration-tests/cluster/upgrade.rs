@@ -62,11 +62,11 @@ impl Node {
     }
 
     fn channel(&self) -> Channel {
-        Connection::open(self.process.address()).channel(1)
+        self.process.channel()
     }
 
     fn http(&self) -> Http {
-        Http::new(self.process.management().expect("It is served."))
+        self.process.http()
     }
 
     /// Runs `sluicectl` against this node until it succeeds, and returns its output.
@@ -152,12 +152,9 @@ impl Cluster {
         for queue in [rejecting, stream("events"), QueueSpec::durable("classic")] {
             channel.declare(&queue);
         }
-        let shovel = json!({"value": {
-            "src-uri": "amqp://", "src-queue": "in",
-            "dest-uri": "amqp://", "dest-queue": "out", "reconnect-delay": 0.1,
-        }});
-        let path = "/api/parameters/shovel/%2F/s";
-        self.node(1).http().ok("PUT", path, Some(&shovel));
+        self.node(1)
+            .http()
+            .add_shovel("s", &json!({"reconnect-delay": 0.1}));
     }
 
     /// Stops one node, and checks the cluster without it.
@@ -255,7 +252,7 @@ impl Cluster {
         });
         for path in ["/api/nodes", "/api/cluster/nodes"] {
             expect_soon(&format!("{path} of node {asked}"), &expected, || {
-                let rows = node.http().ok("GET", path, None);
+                let rows = node.http().get(path);
                 [&rows[0], &rows[1], &rows[2]]
                     .map(|row| json!([row["sluicemq_version"], row["sluicemq_commit"]]))
             });

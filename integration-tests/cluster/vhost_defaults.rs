@@ -10,9 +10,7 @@ use crate::local_cluster::{NODES, TestCluster};
 
 /// Returns a setting of the queue `q` and its origin, as a node computes them.
 fn setting(cluster: &TestCluster, node: u64, key: &str) -> Value {
-    let answer = cluster
-        .http(node)
-        .ok("GET", "/api/queues/%2F/q/settings", None);
+    let answer = cluster.http(node).get("/api/queues/%2F/q/settings");
     let mut settings = answer["settings"].as_array().into_iter().flatten();
     let found = settings.find(|setting| setting["key"] == key);
     found.map_or(Value::Null, |found| {

@@ -93,13 +93,12 @@ fn messages_are_looked_at_and_moved_through_any_node() {
     following.consume(&ConsumerSpec::of("q").tag("worker"));
     following.expect_delivery();
     let http = cluster.http(others(cluster.leader("q", 1))[1]);
-    let report = http.ok(
-        "POST",
+    let report = http.post(
         "/api/queues/%2F/q/move",
-        Some(&json!({"to": {"queue": "target"}})),
+        &json!({"to": {"queue": "target"}}),
     );
     assert_eq!((report["moved"].as_u64(), leading.ready("q")), (Some(2), 0));
-    let shown = |path| http.ok("GET", &format!("/api/queues/%2F/{path}"), None);
+    let shown = |path| http.get(&format!("/api/queues/%2F/{path}"));
     assert_eq!(shown("target/peek").as_array().map(Vec::len), Some(2));
     assert!(shown("q/unacked").to_string().contains("worker"));
 }

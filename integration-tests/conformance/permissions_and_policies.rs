@@ -238,7 +238,7 @@ fn put_policy(http: Http, kind: &str, name: &str, queue: &str, priority: i32, de
         "pattern": format!("^{}$", queue.replace('.', "\\.")), "definition": definition,
         "priority": priority, "apply-to": "queues",
     });
-    http.ok("PUT", &format!("/api/{kind}/%2F/{name}"), Some(&policy));
+    http.put(&format!("/api/{kind}/%2F/{name}"), &policy);
 }
 
 // rabbitmq: one policy, the whole of it, by priority
@@ -267,13 +267,13 @@ fn of_two_policies_the_one_of_higher_priority_counts_whole() {
             assert!(channel.publish_confirmed(&Publication::to_queue(&queue, text)));
         }
         assert_eq!(channel.ready(&queue), 1);
-        http.ok("DELETE", &format!("/api/policies/%2F/{high}"), None);
+        http.delete(&format!("/api/policies/%2F/{high}"));
         let more = Publication::to_queue(&queue, "more");
         expect_soon("taken by the full queue", &false, || {
             channel.publish_confirmed(&more)
         });
         assert_eq!(channel.ready(&queue), 3);
-        http.ok("DELETE", &format!("/api/policies/%2F/{low}"), None);
+        http.delete(&format!("/api/policies/%2F/{low}"));
     });
 }
 
@@ -303,7 +303,7 @@ fn of_a_policy_and_an_operators_the_smaller_limit_counts() {
             channel.sync();
             assert_eq!(channel.take_all(&queue), ["b"]);
             for kind in ["policies", "operator-policies"] {
-                http.ok("DELETE", &format!("/api/{kind}/%2F/{name}"), None);
+                http.delete(&format!("/api/{kind}/%2F/{name}"));
             }
         }
     });

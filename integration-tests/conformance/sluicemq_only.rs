@@ -56,7 +56,7 @@ fn every_listed_difference_names_a_test_of_this_suite() {
 #[test]
 fn by_default_every_return_counts_towards_the_delivery_limit() {
     own_broker(|| {
-        let channel = Connection::open(broker().address()).channel(1);
+        let channel = broker().channel();
         quorum(&channel, "returns", "x-delivery-limit", 2);
         for n in 0..3 {
             let delivery = channel.get_soon("returns");
@@ -92,7 +92,7 @@ fn retry_loop(channel: &Channel, work: &str, wait: &str) {
 #[test]
 fn by_default_a_retry_loop_through_the_delivery_limit_keeps_its_message() {
     own_broker(|| {
-        let channel = Connection::open(broker().address()).channel(1);
+        let channel = broker().channel();
         retry_loop(&channel, "loop.work", "loop.wait");
         channel.put_all("loop.work", ["a"]);
         for _ in 0..3 {
@@ -109,7 +109,7 @@ fn by_default_a_retry_loop_through_the_delivery_limit_keeps_its_message() {
 fn rabbitmqs_rule_drops_the_message_of_a_retry_loop() {
     own_broker(|| {
         let broker = BrokerProcess::start_with(&["quorum.delivery_limit_cycles=drop"]);
-        let channel = Connection::open(broker.address()).channel(1);
+        let channel = broker.channel();
         retry_loop(&channel, "work", "wait");
         channel.put_all("work", ["a"]);
         channel.requeue(&channel.get_soon("work"));
@@ -139,7 +139,7 @@ fn by_default_a_late_ack_closes_the_channel_with_406() {
 #[test]
 fn the_product_is_sluicemq_and_speaks_the_level_of_rabbitmq_4_3() {
     own_broker(|| {
-        let properties = Connection::open(broker().address()).server_properties();
+        let properties = broker().connect().server_properties();
         let text = |key| properties.get(key).and_then(Value::as_text);
         assert_eq!(text("product"), Some("SluiceMQ"));
         assert_eq!(text("version"), Some("4.3.6"));
@@ -152,7 +152,7 @@ fn the_product_is_sluicemq_and_speaks_the_level_of_rabbitmq_4_3() {
 fn the_product_name_can_be_set() {
     own_broker(|| {
         let broker = BrokerProcess::start_with(&["node.product=RabbitMQ"]);
-        let properties = Connection::open(broker.address()).server_properties();
+        let properties = broker.connect().server_properties();
         assert_eq!(
             properties.get("product").and_then(Value::as_text),
             Some("RabbitMQ")
@@ -164,7 +164,7 @@ fn the_product_name_can_be_set() {
 #[test]
 fn a_rejected_message_is_where_it_went_when_the_next_question_is_answered() {
     let broker = broker();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.declare(&QueueSpec::durable("own.dead"));
     let source = QueueSpec::durable("own.rejecting").argument("x-dead-letter-exchange", "");
     channel.declare(&source.argument("x-dead-letter-routing-key", "own.dead"));
@@ -180,7 +180,7 @@ fn a_rejected_message_is_where_it_went_when_the_next_question_is_answered() {
 #[test]
 fn a_dead_letter_routing_key_beyond_255_bytes_is_cut() {
     own_broker(|| {
-        let channel = Connection::open(broker().address()).channel(1);
+        let channel = broker().channel();
         channel.declare(&QueueSpec::durable("own.cut"));
         channel.bind("own.cut", "amq.fanout", "");
         let source =

@@ -142,7 +142,7 @@ fn survives(settings: &[&str]) {
     let mut random = SmallRng::seed_from_u64(seed);
     let mut broker = BrokerProcess::start_with(settings);
     let mut subjects = subjects();
-    let declaring = Connection::open(broker.address()).channel(1);
+    let declaring = broker.channel();
     for subject in &subjects {
         let spec = QueueSpec::durable(subject.queue).argument("x-queue-type", subject.kind);
         // The count of failures is another test's business: here nothing may be dropped for it.

@@ -10,24 +10,20 @@ use serde_json::json;
 /// Long enough for a message to be waiting still when its virtual host has been replaced.
 const DELAY_MS: i32 = 3_000;
 
-fn http(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The HTTP API is on."))
-}
-
 fn connect(broker: &BrokerProcess) -> Channel {
     Connection::open_as(broker.address(), &Login::in_vhost("tenant")).channel(1)
 }
 
 fn create_vhost(broker: &BrokerProcess) -> Channel {
-    let http = http(broker);
-    http.ok("PUT", "/api/vhosts/tenant", Some(&json!({})));
+    let http = broker.http();
+    http.put("/api/vhosts/tenant", &json!({}));
     let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
-    http.ok("PUT", "/api/permissions/tenant/guest", Some(&all));
+    http.put("/api/permissions/tenant/guest", &all);
     connect(broker)
 }
 
 fn delete_vhost(broker: &BrokerProcess) {
-    http(broker).ok("DELETE", "/api/vhosts/tenant", None);
+    broker.http().delete("/api/vhosts/tenant");
 }
 
 /// Declares the exchange `x` and binds the queue `q` to it.
@@ -99,7 +95,7 @@ fn incidents_go_with_their_vhost() {
     let full = QueueSpec::durable("full").argument("x-max-length", 0);
     old.declare(&full.argument("x-overflow", "reject-publish"));
     assert!(!old.publish_confirmed(&Publication::to_queue("full", "m")));
-    let incidents = || http(&broker).ok("GET", "/api/incidents/tenant", None);
+    let incidents = || broker.http().get("/api/incidents/tenant");
     expect_soon("an incident", &true, || incidents()[0].is_object());
     delete_vhost(&broker);
     create_vhost(&broker);
@@ -119,7 +115,7 @@ fn message_counts_go_with_their_vhost() {
     new.declare(&QueueSpec::durable("q"));
     new.put_all("q", ["d"]);
     expect_soon("publishes of the new virtual host", &Some(1), || {
-        let vhost = http(&broker).ok("GET", "/api/vhosts/tenant", None);
+        let vhost = broker.http().get("/api/vhosts/tenant");
         vhost["message_stats"]["publish"].as_u64()
     });
 }

@@ -14,13 +14,13 @@ fn text_and_count(delivery: &Delivery) -> (String, i64) {
 fn crash(broker: &mut BrokerProcess) -> Channel {
     broker.kill9();
     broker.restart();
-    Connection::open(broker.address()).channel(1)
+    broker.channel()
 }
 
 #[test]
 fn a_message_that_is_unacknowledged_at_every_crash_is_dead_lettered_and_the_next_one_is_not() {
     let mut broker = BrokerProcess::start();
-    let mut channel = Connection::open(broker.address()).channel(1);
+    let mut channel = broker.channel();
     channel.declare(&QueueSpec::quorum("dead"));
     let spec = QueueSpec::quorum("q")
         .argument("x-delivery-limit", 2)
@@ -44,13 +44,13 @@ fn a_message_that_is_unacknowledged_at_every_crash_is_dead_lettered_and_the_next
 #[test]
 fn an_ordinary_delivery_counts_once_it_was_held_for_a_moment_and_later_ones_at_once() {
     let mut broker = BrokerProcess::start();
-    let mut channel = Connection::open(broker.address()).channel(1);
+    let mut channel = broker.channel();
     channel.declare(&QueueSpec::quorum("q"));
     channel.prefetch(1);
     channel.consume(&ConsumerSpec::of("q"));
-    let http = Http::new(broker.management().expect("The HTTP API is on."));
+    let http = broker.http();
     let index = |name: &str| {
-        let members = http.ok("GET", "/api/queues/quorum/%2F/q/status", None);
+        let members = http.get("/api/queues/quorum/%2F/q/status");
         members[0][name].as_u64().expect("An index.")
     };
     let before = index("Last Log Index");

@@ -17,7 +17,7 @@ const SETTINGS: [&str; 3] = [
 const MESSAGES: u64 = 100;
 
 fn publisher(broker: &BrokerProcess) -> Channel {
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.declare(&QueueSpec::quorum("q"));
     channel.confirm_select();
     channel

@@ -67,7 +67,7 @@ fn settle(channel: &Channel, queue: &str) {
 
 /// Gets all that is ready, in order; it is ready again afterwards.
 fn found_in(broker: &BrokerProcess, queue: &str) -> Vec<u64> {
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     let mut found = Vec::new();
     look_through(&channel, queue, |number| {
         found.push(number);
@@ -105,7 +105,7 @@ fn expect_numbers(
 }
 
 fn declare(broker: &BrokerProcess) {
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     for kind in KINDS {
         let spec = QueueSpec::durable(kind).argument("x-queue-type", kind);
         let limit = if kind == "quorum" { Some(-1) } else { None };
@@ -129,7 +129,7 @@ fn a_recovery_that_is_killed_again_and_again_loses_nothing() {
     let mut broker = BrokerProcess::start_with(SMALL_FILES);
     declare(&broker);
     for kind in KINDS {
-        let channel = Connection::open(broker.address()).channel(1);
+        let channel = broker.channel();
         publish(&channel, kind, 0..MESSAGES);
         settle(&channel, kind);
         publish(&channel, kind, MESSAGES..2 * MESSAGES);
@@ -165,12 +165,12 @@ fn a_compaction_that_is_killed_again_and_again_loses_nothing() {
         let numbers = cut * MESSAGES / 4..(cut + 1) * MESSAGES / 4;
         expected.extend(numbers.clone().filter(|number| number % SURVIVOR_IN == 0));
         for kind in KINDS {
-            let channel = Connection::open(broker.address()).channel(1);
+            let channel = broker.channel();
             publish(&channel, kind, numbers.clone());
         }
         // What was not settled before goes to segments with the rest, so it is compacted with it.
         for kind in KINDS {
-            let channel = Connection::open(broker.address()).channel(1);
+            let channel = broker.channel();
             settle(&channel, kind);
         }
         let after = random.random_range(0..COMPACTED_WITHIN_US);

@@ -32,12 +32,8 @@ vhosts:
           max-length: 1000000
 ";
 
-fn http(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The HTTP API is on."))
-}
-
 fn get(broker: &BrokerProcess, path: &str) -> Value {
-    http(broker).ok("GET", path, None)
+    broker.http().get(path)
 }
 
 /// Returns the exported definitions, with each list in a fixed order.
@@ -77,7 +73,7 @@ fn start_source() -> BrokerProcess {
         ],
         "bindings": QUEUES.map(binding),
     });
-    http(&source).ok("POST", "/api/definitions", Some(&definitions));
+    source.http().post("/api/definitions", &definitions);
     let connection = Connection::open_as(source.address(), &Login::in_vhost("shop"));
     let cart = Publication::to_queue("carts", "cart").with(Properties::persistent());
     assert!(connection.channel(1).publish_confirmed(&cart));
@@ -164,7 +160,7 @@ fn report(step: Command) -> Value {
 }
 
 fn consumer(target: &BrokerProcess, queue: &str) -> Channel {
-    let channel = Connection::open(target.address()).channel(1);
+    let channel = target.channel();
     channel.prefetch(500);
     channel.consume(&ConsumerSpec::of(queue));
     channel
@@ -267,11 +263,8 @@ fn a_migration_loses_nothing_although_each_broker_is_killed() {
     assert_eq!(policy_names(&target), own_policies);
     assert_eq!(definitions_of(&source), source_definitions);
     for queue in QUEUES {
-        assert_eq!(
-            Connection::open(source.address()).channel(1).ready(queue),
-            0
-        );
-        let ready = Connection::open(target.address()).channel(1).ready(queue);
+        assert_eq!(source.channel().ready(queue), 0);
+        let ready = target.channel().ready(queue);
         let rest = consumer(&target, queue);
         for _ in 0..ready {
             receive(&rest, &mut received);

@@ -6,7 +6,7 @@ use integration_tests::{BrokerProcess, Connection, QueueSpec};
 const QUEUES: [&str; 2] = ["classic", "quorum"];
 
 fn put_all(broker: &BrokerProcess, verb: &str) {
-    let http = Http::new(broker.management().expect("The HTTP API is on."));
+    let http = broker.http();
     for queue in QUEUES {
         http.ok("PUT", &format!("/api/queues/%2F/{queue}/{verb}"), None);
     }
@@ -14,7 +14,7 @@ fn put_all(broker: &BrokerProcess, verb: &str) {
 
 #[track_caller]
 fn expect_paused(broker: &BrokerProcess) {
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     for queue in QUEUES {
         channel.expect_ready(queue, 1);
         assert!(channel.get(queue).is_none(), "{queue}");
@@ -24,7 +24,7 @@ fn expect_paused(broker: &BrokerProcess) {
 #[test]
 fn a_pause_and_a_resume_survive_a_kill() {
     let mut broker = BrokerProcess::start();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     for queue in QUEUES {
         channel.declare(&QueueSpec::durable(queue).argument("x-queue-type", queue));
         channel.put_all(queue, ["m"]);
@@ -43,7 +43,7 @@ fn a_pause_and_a_resume_survive_a_kill() {
     put_all(&broker, "resume");
     broker.kill9();
     broker.restart();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     for queue in QUEUES {
         assert_eq!(channel.get_soon(queue).text(), "m", "{queue}");
     }

@@ -22,7 +22,7 @@ const LOOK_EVERY: u64 = 200_000;
 
 /// Gives back what comes until it was so many; answers the most octets that were seen on disk.
 fn give_back(broker: &BrokerProcess, queue: &str, returns: u64) -> u64 {
-    let connection = Connection::open(broker.address());
+    let connection = broker.connect();
     connection.channel(1).prefetch(PREFETCH);
     connection.send(1, &basic_consume(&ConsumerSpec::of(queue)));
     let mut stream = connection.into_stream();
@@ -56,7 +56,7 @@ fn give_back(broker: &BrokerProcess, queue: &str, returns: u64) -> u64 {
 fn a_storm_of_returns_leaves_a_small_disk_and_every_message() {
     let returns = from_environment("SLUICEMQ_TEST_STORM_RETURNS", RETURNS);
     let mut broker = BrokerProcess::start();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     let unlimited = QueueSpec::durable("storm").argument("x-queue-type", "quorum");
     channel.declare(&unlimited.argument("x-delivery-limit", -1));
     publish(broker.address(), "storm", MESSAGES);
@@ -73,7 +73,7 @@ fn a_storm_of_returns_leaves_a_small_disk_and_every_message() {
     drop(channel);
     broker.kill9();
     broker.restart();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.expect_ready("storm", MESSAGES);
     let counted = channel.get_soon("storm");
     let headers = format!("{:?}", counted.properties);

@@ -21,10 +21,10 @@ const ENDS: [(&str, End); 2] = [
 fn over_restart(before: impl Fn(&Channel), after: impl Fn(&Channel, &str)) {
     for (name, end) in ENDS {
         let mut broker = BrokerProcess::start();
-        before(&Connection::open(broker.address()).channel(1));
+        before(&broker.channel());
         end(&mut broker);
         broker.restart();
-        after(&Connection::open(broker.address()).channel(1), name);
+        after(&broker.channel(), name);
     }
 }
 
@@ -327,7 +327,7 @@ fn unacked_messages_are_back_after_a_restart() {
 fn a_single_confirmed_message_survives_kill_9_at_once() {
     let mut broker = BrokerProcess::start();
     for round in 0..6 {
-        let channel = Connection::open(broker.address()).channel(1);
+        let channel = broker.channel();
         for name in ["single.classic", "single.quorum"] {
             let kind = name.trim_start_matches("single.");
             channel.declare(&QueueSpec::durable(name).argument("x-queue-type", kind));
@@ -336,7 +336,7 @@ fn a_single_confirmed_message_survives_kill_9_at_once() {
         broker.kill9();
         broker.restart();
     }
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     for name in ["single.classic", "single.quorum"] {
         assert_eq!(
             channel.take_all(name),
@@ -350,7 +350,7 @@ fn a_single_confirmed_message_survives_kill_9_at_once() {
 #[test]
 fn a_second_broker_on_the_same_data_is_refused() {
     let broker = BrokerProcess::start();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.declare(&QueueSpec::durable("mine"));
     let refusal = broker.second_start();
     assert!(
@@ -366,26 +366,23 @@ fn a_second_broker_on_the_same_data_is_refused() {
 #[test]
 fn a_time_to_live_that_was_lifted_does_not_come_back_with_a_restart() {
     let mut broker = BrokerProcess::start();
-    let http = integration_tests::http::Http::new(broker.management().expect("It is served."));
+    let http = broker.http();
     let policy = serde_json::json!({"pattern": "", "definition": {"message-ttl": 1}});
-    http.ok("PUT", "/api/policies/%2F/brief", Some(&policy));
-    let channel = Connection::open(broker.address()).channel(1);
+    http.put("/api/policies/%2F/brief", &policy);
+    let channel = broker.channel();
     channel.declare(&QueueSpec::quorum("q"));
-    http.ok("DELETE", "/api/policies/%2F/brief", None);
+    http.delete("/api/policies/%2F/brief");
     channel.put_all("q", ["stays"]);
     broker.kill9();
     broker.restart();
-    assert_eq!(
-        Connection::open(broker.address()).channel(1).take_all("q"),
-        ["stays"]
-    );
+    assert_eq!(broker.channel().take_all("q"), ["stays"]);
 }
 
 #[test]
 fn a_relaxed_redeclaration_keeps_a_quorum_queue_and_still_compares_its_limits() {
     use integration_tests::request::queue_declare;
     let broker = BrokerProcess::start_with(&["quorum.relaxed_redeclaration=true"]);
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.declare(&QueueSpec::quorum("q"));
     channel.declare(&QueueSpec::transient("q"));
     let limited = QueueSpec::durable("q").argument("x-max-length", 1);

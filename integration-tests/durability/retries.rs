@@ -35,7 +35,7 @@ fn delayed_fanout() -> ExchangeSpec {
 
 /// Declares the exchange `fan`, which leads to `audit` and to `full`. The latter has room for one message.
 fn targets(broker: &BrokerProcess, fan: &ExchangeSpec, (audit, full): (Kind, Kind)) -> Channel {
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.declare_exchange(fan);
     channel.declare(&audit("audit"));
     let full = full("full").argument("x-max-length", 1);
@@ -73,9 +73,9 @@ fn expect_one_copy_in_each_target(channel: &Channel) {
 
 /// Moves the messages of `source`; answers how many went and how many stay.
 fn move_to(broker: &BrokerProcess, to: &serde_json::Value) -> (Option<u64>, Option<u64>) {
-    let http = Http::new(broker.management().expect("The HTTP API is on."));
+    let http = broker.http();
     let request = json!({ "to": to });
-    let report = http.ok("POST", "/api/queues/%2F/source/move", Some(&request));
+    let report = http.post("/api/queues/%2F/source/move", &request);
     (report["moved"].as_u64(), report["refused"].as_u64())
 }
 
@@ -140,7 +140,7 @@ fn a_dead_letter_that_one_target_has_reaches_the_other_after_a_crash() {
     channel.expect_ready("audit", 4);
     broker.kill9();
     broker.restart();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     // A rejection that the crash has undone is made again.
     while let Some(delivery) = channel.get("source") {
         channel.discard(&delivery);

@@ -25,7 +25,7 @@ fn shutdown() -> Close {
 #[test]
 fn idle_connections_are_closed_with_320_and_the_broker_exits_with_0() {
     let mut broker = BrokerProcess::start();
-    let connections = [0, 1, 2].map(|_| Connection::open(broker.address()));
+    let connections = [0, 1, 2].map(|_| broker.connect());
     let channel = connections[1].channel(1);
     let queue = channel.declare(&QueueSpec::transient("").exclusive()).name;
     channel.consume(&ConsumerSpec::of(&queue));
@@ -63,7 +63,7 @@ fn unfinished_http_requests_do_not_hold_up_a_stop() {
 fn a_publisher_in_flight_keeps_what_was_confirmed() {
     for kind in ["classic", "quorum"] {
         let mut broker = BrokerProcess::start();
-        let connection = Connection::open(broker.address());
+        let connection = broker.connect();
         let channel = connection.channel(1);
         let spec = QueueSpec::durable("flight").argument("x-queue-type", kind);
         channel.declare(&spec);
@@ -119,7 +119,7 @@ fn a_publisher_in_flight_keeps_what_was_confirmed() {
             "{kind}: expected exit code 0; came {status}"
         );
         broker.restart();
-        let channel = Connection::open(broker.address()).channel(1);
+        let channel = broker.channel();
         let there: Vec<u64> = channel
             .take_all("flight")
             .iter()
@@ -144,7 +144,7 @@ fn a_publisher_in_flight_keeps_what_was_confirmed() {
 fn a_consumer_in_flight_loses_nothing() {
     for kind in ["classic", "quorum"] {
         let mut broker = BrokerProcess::start();
-        let connection = Connection::open(broker.address());
+        let connection = broker.connect();
         let channel = connection.channel(1);
         channel.declare(&QueueSpec::durable("held").argument("x-queue-type", kind));
         let texts: Vec<String> = (0..100).map(|n| n.to_string()).collect();
@@ -158,7 +158,7 @@ fn a_consumer_in_flight_loses_nothing() {
             "{kind}: expected exit code 0; came {status}"
         );
         broker.restart();
-        let channel = Connection::open(broker.address()).channel(1);
+        let channel = broker.channel();
         let mut there = channel.take_all("held");
         there.sort_by_key(|text| text.parse::<u32>().ok());
         assert_eq!(there, texts, "{kind}");

@@ -11,7 +11,7 @@ const UNCONFIRMED: usize = 200;
 
 /// Publishes a marker, and returns the texts of all messages up to it. Their offsets must be dense.
 fn read_all(broker: &BrokerProcess, marker: &str) -> Vec<String> {
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.put_all("s", [marker]);
     let channel = start_reading(channel, u16::MAX, &reader("s", "first"));
     let mut texts: Vec<String> = Vec::new();
@@ -27,25 +27,25 @@ fn read_all(broker: &BrokerProcess, marker: &str) -> Vec<String> {
 fn confirmed_messages_and_named_offsets_survive_kills() {
     let mut broker = BrokerProcess::start();
     let small_segments = stream("s").argument("x-stream-max-segment-size-bytes", 20_000);
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.declare(&small_segments);
     let named = reader("s", "first").argument("x-stream-offset-name", "worker");
     let mut known: Vec<String> = Vec::new();
     for round in 0..3 {
         let text = |number: usize| format!("{round} {number:0200}");
-        let publisher = Connection::open(broker.address()).channel(1);
+        let publisher = broker.channel();
         publisher.put_all("s", (0..CONFIRMED).map(text));
         known.extend((0..CONFIRMED).map(text));
 
         // Each round continues where the previous one has acknowledged.
-        let worker = start_reading(Connection::open(broker.address()).channel(1), 1, &named);
+        let worker = start_reading(broker.channel(), 1, &named);
         let delivery = worker.expect_delivery();
         assert_eq!(offset_of(&delivery), round);
         worker.ack(&delivery);
         worker.close();
-        let http = Http::new(broker.management().expect("The HTTP API is on."));
+        let http = broker.http();
         expect_soon("the named offset", &json!(round + 1), || {
-            http.ok("GET", "/api/queues/%2F/s/offsets", None)[0]["next_offset"].clone()
+            http.get("/api/queues/%2F/s/offsets")[0]["next_offset"].clone()
         });
         // A confirm shows that everything before it in the log is on the disk.
         publisher.put_all("s", ["barrier"]);

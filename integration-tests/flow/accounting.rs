@@ -9,7 +9,7 @@ use integration_tests::{
 };
 use serde_json::json;
 
-use crate::{api, declare, open};
+use crate::declare;
 
 pub(crate) const DEFAULT_QUEUE: &str = "sluicemq.dead-letters";
 
@@ -23,7 +23,7 @@ pub(crate) struct Balance {
 /// Returns the balance of a queue, after checking that it adds up.
 #[track_caller]
 pub(crate) fn balance(http: &Http, queue: &str) -> Balance {
-    let shown = http.ok("GET", &format!("/api/queues/%2F/{queue}"), None);
+    let shown = http.get(&format!("/api/queues/%2F/{queue}"));
     let shown = &shown["message_balance"];
     let balance = Balance {
         entered: shown["entered"].as_u64().expect("A count."),
@@ -44,7 +44,7 @@ fn expect_removed(http: &Http, queue: &str, reason: &str, count: u64) {
 #[track_caller]
 fn expect_problems(http: &Http, wanted: &[&str]) {
     expect_soon("the problems", &json!(wanted), || {
-        let problems = http.ok("GET", "/api/problems", None);
+        let problems = http.get("/api/problems");
         let items = problems["items"].as_array().into_iter().flatten();
         items.map(|item| item["kind"].clone()).collect()
     });
@@ -67,7 +67,7 @@ fn exhaust(channel: &Channel, count: u8) {
 
 /// Declares the queue `source` with three messages, and the overfull queue `full`.
 fn source_and_full_destination(broker: &BrokerProcess) -> Channel {
-    let control = open(broker);
+    let control = broker.channel();
     control.declare(&without_retries("source"));
     control.put_all("source", ["a", "b", "c"]);
     declare(&control, "full", 1, 0);
@@ -80,7 +80,7 @@ fn commits_that_time_out_at_a_full_queue_use_up_no_delivery_limit() {
     let broker = BrokerProcess::start_with(&["flow.hold_timeout=100ms"]);
     let control = source_and_full_destination(&broker);
     for _ in 0..3 {
-        let worker = open(&broker);
+        let worker = broker.channel();
         worker.call(&Method::new("tx.select", vec![]));
         worker.consume(&ConsumerSpec::of("source"));
         worker.ack(&worker.expect_deliveries(3)[0]);
@@ -96,7 +96,7 @@ fn commits_that_time_out_at_a_full_queue_use_up_no_delivery_limit() {
 fn only_the_requeues_of_a_worker_that_is_not_blocked_count() {
     let broker = BrokerProcess::start();
     let control = source_and_full_destination(&broker);
-    let blocked = open(&broker);
+    let blocked = broker.channel();
     blocked.confirm_select();
     blocked.put("full", "result");
     blocked.sync();
@@ -104,20 +104,17 @@ fn only_the_requeues_of_a_worker_that_is_not_blocked_count() {
         blocked.requeue(&blocked.get_soon("source"));
     }
     control.expect_ready("source", 3);
-    let free = open(&broker);
+    let free = broker.channel();
     free.requeue(&free.get_soon("source"));
-    expect_removed(&api(&broker), "source", "default_dead_letter_queue", 1);
+    expect_removed(&broker.http(), "source", "default_dead_letter_queue", 1);
 }
 
 #[test]
 fn a_shovel_that_waits_for_a_full_queue_uses_up_no_delivery_limit() {
     let broker = BrokerProcess::start_with(&["flow.hold_timeout=50ms"]);
-    let (http, control) = (api(&broker), source_and_full_destination(&broker));
-    let shovel = json!({"value": {
-        "src-uri": "amqp://", "src-queue": "source", "dest-uri": "amqp://", "dest-queue": "full",
-        "reconnect-delay": 1,
-    }});
-    http.ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
+    let (http, control) = (broker.http(), source_and_full_destination(&broker));
+    let keys = json!({"src-queue": "source", "dest-queue": "full", "reconnect-delay": 1});
+    http.add_shovel("s", &keys);
     expect_soon("several refusals", &true, || {
         balance(&http, "full").removed.get("hold_timeout") > Some(&3)
     });
@@ -131,12 +128,12 @@ fn a_shovel_that_waits_for_a_full_queue_uses_up_no_delivery_limit() {
 #[test]
 fn the_default_queue_keeps_a_message_with_its_history_across_a_crash() {
     let mut broker = BrokerProcess::start();
-    exhaust(&open(&broker), 2);
-    expect_removed(&api(&broker), "work", "default_dead_letter_queue", 2);
-    expect_problems(&api(&broker), &["dead-letters-waiting"]);
+    exhaust(&broker.channel(), 2);
+    expect_removed(&broker.http(), "work", "default_dead_letter_queue", 2);
+    expect_problems(&broker.http(), &["dead-letters-waiting"]);
     broker.kill9();
     broker.restart();
-    let reader = open(&broker);
+    let reader = broker.channel();
     let mut both = [(); 2].map(|()| reader.get_soon(DEFAULT_QUEUE));
     both.sort_by_key(|kept| kept.body[0]);
     for (number, kept) in (0..).zip(both) {
@@ -153,14 +150,16 @@ fn the_default_queue_keeps_a_message_with_its_history_across_a_crash() {
 fn a_setting_and_a_policy_key_turn_the_default_queue_off() {
     let by_setting = BrokerProcess::start_with(&["quorum.default_dead_letter_queue=false"]);
     let by_policy = BrokerProcess::start();
-    api(&by_policy).add_policy("work", &json!({"default-dead-letter-queue": false}));
+    by_policy
+        .http()
+        .add_policy("work", &json!({"default-dead-letter-queue": false}));
     for broker in [by_setting, by_policy] {
-        let http = api(&broker);
-        exhaust(&open(&broker), 1);
+        let http = broker.http();
+        exhaust(&broker.channel(), 1);
         expect_removed(&http, "work", "delivery_limit", 1);
         expect_problems(&http, &["messages-dropped"]);
         let path = format!("/api/queues/%2F/{DEFAULT_QUEUE}");
-        assert_eq!(http.send("GET", &path, None).status, 404);
+        assert_eq!(http.status(&path), 404);
     }
 }
 
@@ -170,7 +169,7 @@ fn the_default_queue_drops_its_oldest_messages_at_its_size_and_age() {
     {
         let setting = format!("quorum.default_dead_letter_queue_{setting}");
         let broker = BrokerProcess::start_with(&[&setting]);
-        let (http, channel) = (api(&broker), open(&broker));
+        let (http, channel) = (broker.http(), broker.channel());
         // Dead letters that wait for its creation can be overtaken.
         channel.declare(&QueueSpec::quorum(DEFAULT_QUEUE));
         exhaust(&channel, 5);
@@ -187,11 +186,11 @@ fn the_default_queue_drops_its_oldest_messages_at_its_size_and_age() {
 fn the_total_size_of_the_default_queues_cuts_the_largest_one() {
     let setting = "quorum.default_dead_letter_queue_max_total_size=55kB";
     let broker = BrokerProcess::start_with(&[setting]);
-    let http = api(&broker);
+    let http = broker.http();
     http.ok("PUT", "/api/vhosts/small", None);
     let small = Connection::open_as(broker.address(), &Login::in_vhost("small")).channel(1);
     exhaust(&small, 1);
-    let large = open(&broker);
+    let large = broker.channel();
     exhaust(&large, 10);
     expect_removed(&http, "work", "default_dead_letter_queue", 10);
     large.expect_ready(DEFAULT_QUEUE, 4);
@@ -201,9 +200,9 @@ fn the_total_size_of_the_default_queues_cuts_the_largest_one() {
 #[test]
 fn no_policy_and_no_limit_of_its_virtual_host_applies_to_the_default_queue() {
     let broker = BrokerProcess::start();
-    let (http, channel) = (api(&broker), open(&broker));
+    let (http, channel) = (broker.http(), broker.channel());
     let one = json!({"value": 1});
-    http.ok("PUT", "/api/vhost-limits/%2F/max-queues", Some(&one));
+    http.put("/api/vhost-limits/%2F/max-queues", &one);
     let definition = json!({"max-length": 1, "capacity-messages": 1, "delivery-limit": 0});
     http.add_policy(DEFAULT_QUEUE, &definition);
     exhaust(&channel, 3);

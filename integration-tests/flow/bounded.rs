@@ -51,10 +51,10 @@ fn flood(connection: Connection, confirm: bool) -> u64 {
 fn a_publisher_that_ignores_everything_is_not_read_and_costs_little_memory() {
     for confirm in [true, false] {
         let broker = BrokerProcess::start();
-        let control = Connection::open(broker.address()).channel(1);
+        let control = broker.channel();
         declare(&control, "q", 1, 0);
         let before = broker.rss_bytes();
-        let sent = flood(Connection::open(broker.address()), confirm);
+        let sent = flood(broker.connect(), confirm);
         assert!(
             sent < FLOOD_BYTES / 2,
             "{sent} bytes were taken (confirm {confirm})"
@@ -71,11 +71,11 @@ fn a_publisher_that_ignores_everything_is_not_read_and_costs_little_memory() {
 #[test]
 fn a_publisher_that_shares_its_connection_with_a_consumer_fills_its_disk_part_at_most() {
     let broker = BrokerProcess::start_with(&["flow.park_disk=16MiB", "flow.grace=1s"]);
-    let control = Connection::open(broker.address()).channel(1);
+    let control = broker.channel();
     declare(&control, "q", 1, 0);
     control.declare(&QueueSpec::durable("mine"));
     let before = broker.rss_bytes();
-    let connection = Connection::open(broker.address());
+    let connection = broker.connect();
     let (publisher, consumer) = (connection.channel(1), connection.channel(2));
     consumer.consume(&ConsumerSpec::of("mine"));
     let body = vec![b'x'; BODY_BYTES];
@@ -99,10 +99,10 @@ fn a_publisher_that_shares_its_connection_with_a_consumer_fills_its_disk_part_at
 #[test]
 fn the_alarm_of_memory_ends_when_the_queue_that_filled_it_is_empty() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=100MiB"]);
-    let control = Connection::open(broker.address()).channel(1);
+    let control = broker.channel();
     control.declare(&QueueSpec::quorum("deep"));
     // The smaller the messages, the more of the memory is what the broker knows of them.
-    let connection = Connection::open(broker.address());
+    let connection = broker.connect();
     let message = Publication::to_queue("deep", "x");
     let octets = encode_publish(1, &message, connection.frame_max()).repeat(1_000);
     drop(connection.channel(1));
@@ -114,7 +114,7 @@ fn the_alarm_of_memory_ends_when_the_queue_that_filled_it_is_empty() {
     while stream.write_all(&octets).is_ok() {}
     drop(stream);
     control.purge("deep");
-    let publisher = Connection::open(broker.address()).channel(1);
+    let publisher = broker.channel();
     publisher.confirm_select();
     assert!(publisher.publish_confirmed(&Publication::to_queue("deep", "y")));
 }
@@ -129,7 +129,7 @@ fn flood_time() -> Duration {
 /// Publishes as fast as it can until the end, hears nothing, and comes again when it was closed.
 fn ignore_everything(broker: &BrokerProcess, confirm: bool, shared: bool, end: Instant) {
     while Instant::now() < end {
-        let connection = Connection::open(broker.address());
+        let connection = broker.connect();
         let channel = connection.channel(1);
         if confirm {
             channel.confirm_select();
@@ -162,7 +162,7 @@ fn ignore_everything(broker: &BrokerProcess, confirm: bool, shared: bool, end: I
 #[ignore = "takes ten minutes, or SLUICEMQ_TEST_FLOOD_SECONDS"]
 fn memory_stays_bounded_while_clients_of_every_kind_ignore_everything() {
     let broker = BrokerProcess::start_with(&["flow.hold_timeout=20s"]);
-    let control = Connection::open(broker.address()).channel(1);
+    let control = broker.channel();
     declare(&control, "q", 1, 0);
     control.declare(&QueueSpec::durable("mine"));
     let before = broker.rss_bytes();

@@ -7,14 +7,14 @@ use integration_tests::{
     expect_soon,
 };
 
-use crate::{declare, open};
+use crate::declare;
 
 const TIMED_OUT: &str =
     "PRECONDITION_FAILED - flow control of queue 'q' in vhost '/' ignored or timed out";
 
 /// Declares the queue `q` and makes it overfull with the messages `a` and `b`.
 fn fill(broker: &BrokerProcess) -> Channel {
-    let control = open(broker);
+    let control = broker.channel();
     declare(&control, "q", 1, 0);
     control.put_all("q", ["a", "b"]);
     control
@@ -38,7 +38,7 @@ fn a_channel_close_waits_while_its_deliveries_are_requeued_and_other_channels_wo
     let control = fill(&broker);
     control.declare(&QueueSpec::durable("jobs"));
     control.put_all("jobs", ["job"]);
-    let publisher = open(&broker);
+    let publisher = broker.channel();
     let other = publisher.connection().channel(2);
     publisher.get_soon("jobs");
     publisher.put("q", "c");
@@ -97,14 +97,14 @@ fn a_close_waits_for_the_end_of_an_alarm_and_heartbeats_continue() {
     }
     settings.write("");
     connection.wait_for(0, &["connection.close-ok"]);
-    assert_eq!(open(&broker).ready("q"), 1);
+    assert_eq!(broker.channel().ready("q"), 1);
 }
 
 #[test]
 fn the_hold_timeout_closes_the_connection_without_close_ok() {
     let broker = BrokerProcess::start_with(&["flow.hold_timeout=1s"]);
     let _control = fill(&broker);
-    let publishers = [(); 2].map(|()| open(&broker));
+    let publishers = [(); 2].map(|()| broker.channel());
     for publisher in &publishers {
         publisher.put("q", "c");
     }
@@ -126,7 +126,7 @@ fn the_hold_timeout_closes_the_connection_without_close_ok() {
 fn a_close_that_crosses_the_error_of_a_hold_timeout_fails() {
     let broker = BrokerProcess::start_with(&["flow.hold_timeout=100ms"]);
     let _control = fill(&broker);
-    let publisher = open(&broker);
+    let publisher = broker.channel();
     publisher.put("q", "c");
     // The client does not answer this close, as if it had not read it yet.
     publisher.wait_for(&["channel.close"]);
@@ -134,7 +134,7 @@ fn a_close_that_crosses_the_error_of_a_hold_timeout_fails() {
     assert_eq!(close, Close::connection(406, TIMED_OUT, ""));
 
     // A client that has acknowledged the error closes as usual.
-    let informed = open(&broker);
+    let informed = broker.channel();
     informed.put("q", "c");
     assert_eq!(informed.expect_close().scope, Scope::Channel);
     informed.connection().close();
@@ -144,7 +144,7 @@ fn a_close_that_crosses_the_error_of_a_hold_timeout_fails() {
 fn a_channel_number_can_be_reopened_while_its_close_waits() {
     let broker = BrokerProcess::start();
     let control = fill(&broker);
-    let publisher = open(&broker);
+    let publisher = broker.channel();
     let connection = publisher.connection();
     publisher.put("q", "c");
     publisher.send(&channel_close());
@@ -160,7 +160,7 @@ fn a_channel_number_can_be_reopened_while_its_close_waits() {
 #[test]
 fn a_connection_close_does_not_wait_for_its_own_exclusive_queue() {
     let broker = BrokerProcess::start();
-    let publisher = open(&broker);
+    let publisher = broker.channel();
     let spec = QueueSpec::transient("mine").exclusive();
     publisher.declare(&spec.argument("x-capacity-messages", 1));
     for _ in 0..4 {
@@ -174,7 +174,7 @@ fn a_connection_close_does_not_wait_for_its_own_exclusive_queue() {
 fn a_stop_fails_a_waiting_close_and_logs_the_dropped_messages() {
     let mut broker = BrokerProcess::start();
     fill(&broker).connection().close();
-    let [waiting, gone] = [(); 2].map(|()| open(&broker));
+    let [waiting, gone] = [(); 2].map(|()| broker.channel());
     for publisher in [&waiting, &gone] {
         publisher.put("q", "c");
         publisher.sync();

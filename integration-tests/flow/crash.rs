@@ -7,7 +7,7 @@ use crate::declare;
 #[test]
 fn a_crash_keeps_what_was_confirmed_and_promises_nothing_that_waited() {
     let mut broker = BrokerProcess::start();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     declare(&channel, "q", 10, 5);
     channel.confirm_select();
     for number in 0..100 {
@@ -23,7 +23,7 @@ fn a_crash_keeps_what_was_confirmed_and_promises_nothing_that_waited() {
     assert_eq!(confirmed, 11);
     broker.kill9();
     broker.restart();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     let texts: Vec<String> = (0..11).map(|number| number.to_string()).collect();
     assert_eq!(channel.take_all("q"), texts);
     let parked = std::fs::read_dir(broker.data_dir()).expect("The directory is there.");

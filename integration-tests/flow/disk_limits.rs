@@ -7,14 +7,12 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::{api, open};
-
 const BODY_BYTES: usize = 10_000;
 const MAX_DISK: &str = "/api/vhost-limits/%2F/max-disk";
 
 /// Returns the usage of the node at a path such as `/store`.
 fn usage(http: &Http, path: &str) -> Value {
-    let nodes = http.ok("GET", "/api/nodes", None);
+    let nodes = http.get("/api/nodes");
     nodes[0]["usage"].pointer(path).cloned().unwrap_or_default()
 }
 
@@ -54,7 +52,7 @@ fn delayed(delay_ms: i32) -> Publication {
 fn the_store_limit_blocks_the_largest_queue_until_it_is_drained() {
     let settings = SettingsFile::new("storage: {store_limit: 100kB}");
     let broker = settings.start_broker(&[]);
-    let (http, publisher, other) = (api(&broker), open(&broker), open(&broker));
+    let (http, publisher, other) = (broker.http(), broker.channel(), broker.channel());
     other.declare(&QueueSpec::durable("small"));
     other.declare(&QueueSpec::quorum("big"));
     // Transient messages do not count.
@@ -77,11 +75,10 @@ fn the_store_limit_blocks_the_largest_queue_until_it_is_drained() {
     let health = http.send("GET", "/api/health/checks/alarms", None);
     assert_eq!(health.status, 503);
     assert_eq!(health.body["alarms"][0]["resource"], "store");
-    let why = http.ok("GET", "/api/queues/%2F/big/why", None);
+    let why = http.get("/api/queues/%2F/big/why");
     let text = why["text"].as_str().unwrap_or_default();
     assert!(text.starts_with("storage.store_limit is reached"), "{text}");
-    let metrics = Http::new(broker.metrics().expect("They are served."));
-    let metrics = metrics.send("GET", "/metrics", None).text;
+    let metrics = broker.scrape();
     for line in [
         r#"sluicemq_usage_limit_bytes{resource="store"} 100000"#,
         r#"sluicemq_usage_limit_reached{resource="store"} 1"#,
@@ -101,7 +98,7 @@ fn the_store_limit_blocks_the_largest_queue_until_it_is_drained() {
 #[test]
 fn paging_stops_at_the_temporary_limit_and_publishers_are_blocked() {
     let broker = BrokerProcess::start_with(&["storage.temp_limit=100kB"]);
-    let (http, publisher, consumer) = (api(&broker), open(&broker), open(&broker));
+    let (http, publisher, consumer) = (broker.http(), broker.channel(), broker.channel());
     consumer.declare(&QueueSpec::durable("q").argument("x-memory-limit", 50_000));
     publisher.confirm_select();
     for _ in 0..20 {
@@ -113,7 +110,7 @@ fn paging_stops_at_the_temporary_limit_and_publishers_are_blocked() {
     assert!((100_000..110_000).contains(&bytes), "{used}");
     assert_eq!(usage(&http, "/store/used_bytes"), 0);
     expect_soon("the most urgent problem", &json!("temp-limit"), || {
-        http.ok("GET", "/api/problems", None)["items"][0]["kind"].clone()
+        http.get("/api/problems")["items"][0]["kind"].clone()
     });
 
     consumer.consume(&ConsumerSpec::of("q").no_ack());
@@ -125,22 +122,22 @@ fn paging_stops_at_the_temporary_limit_and_publishers_are_blocked() {
 #[test]
 fn delayed_messages_count_towards_max_disk_and_a_commit_at_that_limit_is_rolled_back() {
     let mut broker = BrokerProcess::start_with(&["flow.hold_timeout=300ms"]);
-    let channel = open(&broker);
+    let channel = broker.channel();
     declare_delayed(&channel);
     for _ in 0..6 {
         assert!(channel.publish_confirmed(&delayed(3_600_000)));
     }
-    let http = api(&broker);
+    let http = broker.http();
     let refused = http.send("PUT", MAX_DISK, Some(&json!({"value": "much"})));
     assert_eq!(refused.status, 400);
-    http.ok("PUT", MAX_DISK, Some(&json!({"value": 58_000})));
+    http.put(MAX_DISK, &json!({"value": 58_000}));
     broker.kill9();
     broker.restart();
 
-    let (http, channel, observer) = (api(&broker), open(&broker), open(&broker));
+    let (http, channel, observer) = (broker.http(), broker.channel(), broker.channel());
     // The limit is enforced before the first client connects.
     assert_eq!(usage(&http, "/vhosts/~1/disk/reached"), true);
-    let disk = &http.ok("GET", "/api/vhosts/%2F", None)["usage"]["disk"];
+    let disk = &http.get("/api/vhosts/%2F")["usage"]["disk"];
     assert!(disk["used_bytes"].as_u64() >= Some(60_000), "{disk}");
     channel.call(&Method::new("tx.select", vec![]));
     channel.put("due", "x");
@@ -150,19 +147,19 @@ fn delayed_messages_count_towards_max_disk_and_a_commit_at_that_limit_is_rolled_
     assert!(close.code == 406 && close.text.contains(why), "{close:?}");
     assert_eq!(observer.ready("due"), 0);
     // The limit of one virtual host is no alarm of the node.
-    http.ok("GET", "/api/health/checks/alarms", None);
+    http.get("/api/health/checks/alarms");
 }
 
 #[test]
 fn a_delayed_message_that_was_blocked_is_released_when_the_limit_is_removed() {
     let broker = BrokerProcess::start_with(&["limits.vhost_defaults=[{max_disk: 1kB}]"]);
-    let (http, publisher, observer) = (api(&broker), open(&broker), open(&broker));
+    let (http, publisher, observer) = (broker.http(), broker.channel(), broker.channel());
     declare_delayed(&publisher);
     assert!(publisher.publish_confirmed(&delayed(3_600_000)));
     expect_usage(&http, "/vhosts/~1/disk/reached", json!(true));
     publisher.publish(&delayed(1));
     expect_blocked(&publisher, "max-disk");
-    http.ok("PUT", MAX_DISK, Some(&json!({"value": -1})));
+    http.put(MAX_DISK, &json!({"value": -1}));
     expect_resumed(&publisher);
     observer.expect_ready("due", 1);
 }

@@ -7,8 +7,6 @@ use integration_tests::{
 };
 use serde_json::json;
 
-use crate::{api, open};
-
 const BODY_BYTES: usize = 10_000;
 const BACKLOG: u64 = 20;
 
@@ -18,13 +16,13 @@ fn message(queue: &str, bytes: usize) -> Publication {
 
 fn set_max_disk(http: &Http, bytes: usize) {
     let limit = json!({"value": bytes});
-    http.ok("PUT", "/api/vhost-limits/%2F/max-disk", Some(&limit));
+    http.put("/api/vhost-limits/%2F/max-disk", &limit);
 }
 
 /// Waits until `queue why` names a disk limit, and returns its advice.
 #[track_caller]
 fn expect_held(http: &Http, queue: &str) -> String {
-    let why = || http.ok("GET", &format!("/api/queues/%2F/{queue}/why"), None);
+    let why = || http.get(&format!("/api/queues/%2F/{queue}/why"));
     expect_soon("a disk limit holds the queue", &true, || {
         why()["text"].to_string().contains("is reached")
     });
@@ -33,7 +31,7 @@ fn expect_held(http: &Http, queue: &str) -> String {
 
 /// Fills `in` to twice the limit, which also holds the empty queue `out`.
 fn over_the_limit(broker: &BrokerProcess, out: &QueueSpec) -> (Http, Channel) {
-    let (http, channel) = (api(broker), open(broker));
+    let (http, channel) = (broker.http(), broker.channel());
     channel.declare(&QueueSpec::durable("in"));
     channel.declare(out);
     for _ in 0..BACKLOG {
@@ -44,13 +42,6 @@ fn over_the_limit(broker: &BrokerProcess, out: &QueueSpec) -> (Http, Channel) {
     (http, channel)
 }
 
-fn add_shovel(http: &Http) {
-    let shovel = json!({"value": {
-        "src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
-    }});
-    http.ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
-}
-
 #[test]
 fn dead_letters_block_the_publishers_of_their_empty_source() {
     // The limit does not count a queue that is not durable.
@@ -59,7 +50,7 @@ fn dead_letters_block_the_publishers_of_their_empty_source() {
         QueueSpec::transient("w").exclusive(),
     ] {
         let broker = BrokerProcess::start_with(&["storage.store_limit=100kB"]);
-        let (http, publisher, reader) = (api(&broker), open(&broker), open(&broker));
+        let (http, publisher, reader) = (broker.http(), broker.channel(), broker.channel());
         reader.declare(&QueueSpec::quorum("dead"));
         let source = source
             .argument("x-message-ttl", 0)
@@ -85,7 +76,7 @@ fn dead_letters_block_the_publishers_of_their_empty_source() {
 fn a_commit_passes_only_if_it_frees_as_much_as_it_adds() {
     let broker = BrokerProcess::start_with(&["flow.hold_timeout=300ms"]);
     let (_, observer) = over_the_limit(&broker, &QueueSpec::quorum("out"));
-    let (worker, commit) = (open(&broker), Method::new("tx.commit", vec![]));
+    let (worker, commit) = (broker.channel(), Method::new("tx.commit", vec![]));
     worker.call(&Method::new("tx.select", vec![]));
     for _ in 1..BACKLOG {
         worker.ack(&worker.get_soon("in"));
@@ -104,12 +95,12 @@ fn a_move_and_a_local_shovel_pass() {
     let broker = BrokerProcess::start_with(&[]);
     let (http, observer) = over_the_limit(&broker, &QueueSpec::quorum("out"));
     let to_out = json!({"to": {"queue": "out"}});
-    let report = http.ok("POST", "/api/queues/%2F/in/move", Some(&to_out));
+    let report = http.post("/api/queues/%2F/in/move", &to_out);
     assert_eq!(report["moved"], BACKLOG);
     let back = json!({"to": {"queue": "in"}});
-    let report = http.ok("POST", "/api/queues/%2F/out/move", Some(&back));
+    let report = http.post("/api/queues/%2F/out/move", &back);
     assert_eq!(report["moved"], BACKLOG);
-    add_shovel(&http);
+    http.add_shovel("s", &json!({}));
     observer.expect_ready("out", BACKLOG);
 }
 
@@ -118,7 +109,7 @@ fn a_shovel_that_has_waited_for_a_capacity_continues_at_the_limit() {
     let broker = BrokerProcess::start_with(&[]);
     let out = QueueSpec::quorum("out").argument("x-capacity-messages", 2);
     let (http, consumer) = over_the_limit(&broker, &out);
-    add_shovel(&http);
+    http.add_shovel("s", &json!({}));
     consumer.expect_ready("out", 3);
     consumer.consume(&ConsumerSpec::of("out").no_ack());
     consumer.expect_deliveries(BACKLOG as usize);
@@ -130,13 +121,10 @@ fn a_shovel_that_multiplies_messages_is_blocked() {
     let (http, observer) = over_the_limit(&broker, &QueueSpec::quorum("out"));
     observer.bind("out", "amq.fanout", "");
     observer.bind("in", "amq.fanout", "");
-    let shovel = json!({"value": {
-        "src-uri": "amqp://", "src-queue": "in",
-        "dest-uri": "amqp://", "dest-exchange": "amq.fanout",
-    }});
-    http.ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
+    let keys = json!({"dest-exchange": "amq.fanout", "dest-queue": null});
+    http.add_shovel("s", &keys);
     expect_soon("the shovel is held", &true, || {
-        let why = http.ok("GET", "/api/queues/%2F/out/why", None);
+        let why = http.get("/api/queues/%2F/out/why");
         why["text"].to_string().contains("1 publisher blocked")
     });
     assert_eq!(observer.ready("out"), 0);
@@ -145,10 +133,10 @@ fn a_shovel_that_multiplies_messages_is_blocked() {
 #[test]
 fn retention_frees_a_stream_under_a_limit_that_is_smaller_than_its_segment() {
     let broker = BrokerProcess::start_with(&[]);
-    let (http, publisher) = (api(&broker), open(&broker));
+    let (http, publisher) = (broker.http(), broker.channel());
     set_max_disk(&http, 10 * BODY_BYTES);
     publisher.declare(&stream("s").argument("x-max-length-bytes", 30_000));
-    let shown = || http.ok("GET", "/api/queues/%2F/s", None);
+    let shown = || http.get("/api/queues/%2F/s");
     for round in 0..2 {
         for _ in 0..20 {
             assert!(publisher.publish_confirmed(&message("s", BODY_BYTES)));

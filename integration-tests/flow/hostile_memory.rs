@@ -88,7 +88,7 @@ fn abuse_http(http: &Http) {
         "count=1&reason=expired",
         "count=100&truncate=9999999",
     ] {
-        http.ok("GET", &format!("/api/queues/%2F/deep/peek?{query}"), None);
+        http.get(&format!("/api/queues/%2F/deep/peek?{query}"));
     }
     let bomb = format!(r#"{{"a":[{}0]}}"#, r#"{"":0},"#.repeat(2_000_000));
     for path in ["/api/queues/%2F/deep/get", "/api/definitions", "/api/login"] {
@@ -98,10 +98,9 @@ fn abuse_http(http: &Http) {
             "{path}: {answer:?}"
         );
     }
-    let moved = http.ok(
-        "POST",
+    let moved = http.post(
         "/api/queues/%2F/deep/move",
-        Some(&json!({"to": {"queue": "sink"}})),
+        &json!({"to": {"queue": "sink"}}),
     );
     assert!(
         moved["moved"].as_u64() > Some(0) && moved["refused"] == 0,
@@ -112,10 +111,7 @@ fn abuse_http(http: &Http) {
 #[test]
 fn hostile_clients_stay_within_the_documented_peak_while_a_bystander_is_served() {
     let broker = start();
-    let (address, http) = (
-        broker.address(),
-        Http::new(broker.management().expect("It is served.")).with_timeout(TIMEOUT),
-    );
+    let (address, http) = (broker.address(), broker.http().with_timeout(TIMEOUT));
     let bystander = open(address);
     bystander.declare(&QueueSpec::durable("sink").argument("x-max-length", 0));
     for queue in ["bystander", "deep", "committed"] {
@@ -162,8 +158,8 @@ fn hostile_clients_stay_within_the_documented_peak_while_a_bystander_is_served()
 #[test]
 fn a_commit_during_a_memory_alarm_is_applied_whole() {
     let broker = BrokerProcess::start_with(&["flow.park_memory=1MiB", "flow.park_disk=2MiB"]);
-    let http = Http::new(broker.management().expect("It is served."));
-    let node = http.ok("GET", "/api/overview", None)["node"].clone();
+    let http = broker.http();
+    let node = http.get("/api/overview")["node"].clone();
     let path = format!(
         "/api/nodes/{}/alarm-limits",
         node.as_str().expect("A name.")
@@ -172,10 +168,10 @@ fn a_commit_during_a_memory_alarm_is_applied_whole() {
     observer.declare(&QueueSpec::quorum("q"));
     let channel = fill_transaction(broker.address(), "q", 10);
     channel.sync();
-    http.ok("PUT", &path, Some(&json!({"memory_alarm": true})));
+    http.put(&path, &json!({"memory_alarm": true}));
     channel.send(&Method::new("tx.commit", vec![]));
     channel.connection().wait_for(0, &["connection.blocked"]);
-    http.ok("PUT", &path, Some(&json!({"memory_alarm": false})));
+    http.put(&path, &json!({"memory_alarm": false}));
     channel.wait_for(&["tx.commit-ok"]);
     observer.expect_ready("q", 10);
 }
@@ -183,8 +179,7 @@ fn a_commit_during_a_memory_alarm_is_applied_whole() {
 #[test]
 fn a_publisher_without_permission_is_refused_before_its_body() {
     let broker = start();
-    Http::new(broker.management().expect("It is served."))
-        .add_user("reader", "secret", "", "", ".*");
+    broker.http().add_user("reader", "secret", "", "", ".*");
     let login = Login::of("reader", "secret");
     let channel = Connection::open_as(broker.address(), &login).channel(1);
     announce(&channel, 16 << 20);
@@ -199,7 +194,7 @@ fn silent_connections_do_not_take_the_http_port() {
     let address = broker.management().expect("It is served.");
     let connect = |_| TcpStream::connect(address).expect("The port accepts.");
     let _silent = Vec::from_iter((0..200).map(connect));
-    Http::new(address).ok("GET", "/api/overview", None);
+    Http::new(address).get("/api/overview");
     assert!(
         broker
             .stderr_tail()

@@ -15,7 +15,6 @@ use integration_tests::{
 use serde_json::{Value, json};
 
 use crate::hostile_memory::{MIB, TIMEOUT, WATERMARK, peak_bytes, start};
-use crate::{api, open};
 
 /// How long the broker lets a client keep memory that others wait for.
 const STALL_TIME: Duration = Duration::from_secs(10);
@@ -27,8 +26,10 @@ fn open_in(address: SocketAddr, vhost: &str) -> Channel {
 
 fn add_other_vhost(broker: &BrokerProcess) -> Channel {
     let everything = json!({"configure": ".*", "write": ".*", "read": ".*"});
-    api(broker).ok("PUT", "/api/vhosts/other", Some(&json!({})));
-    api(broker).ok("PUT", "/api/permissions/other/guest", Some(&everything));
+    broker.http().put("/api/vhosts/other", &json!({}));
+    broker
+        .http()
+        .put("/api/permissions/other/guest", &everything);
     open_in(broker.address(), "other")
 }
 
@@ -54,7 +55,7 @@ fn not_reading(
     prefetch: u16,
     consumer: &ConsumerSpec,
 ) -> Vec<Channel> {
-    let one = |_| start_reading(open(broker), prefetch, consumer);
+    let one = |_| start_reading(broker.channel(), prefetch, consumer);
     (0..count).map(one).collect()
 }
 
@@ -73,9 +74,9 @@ fn find(list: &Value, key: &str, value: &str) -> Value {
 
 /// Returns the bytes of the memory tree's part at this path below `in-flight`.
 fn held(http: &Http, path: &[&str]) -> usize {
-    let node = http.ok("GET", "/api/overview", None)["node"].clone();
+    let node = http.get("/api/overview")["node"].clone();
     let node = node.as_str().expect("A name.");
-    let tree = http.ok("GET", &format!("/api/nodes/{node}/memory/tree"), None);
+    let tree = http.get(&format!("/api/nodes/{node}/memory/tree"));
     let mut part = find(&tree["tree"]["children"], "name", "in-flight");
     assert!(part.is_object(), "{tree}");
     for name in path {
@@ -87,30 +88,29 @@ fn held(http: &Http, path: &[&str]) -> usize {
 #[track_caller]
 fn expect_problem(http: &Http, words: &str) {
     expect_after(STALL_TIME, words, &true, || {
-        let problems = http.ok("GET", "/api/problems?limit=500", None);
+        let problems = http.get("/api/problems?limit=500");
         let cause = find(&problems["items"], "kind", "in-flight-memory")["cause"].clone();
         cause.as_str().is_some_and(|cause| cause.contains(words))
     });
 }
 
 fn add_shovel(http: &Http, name: &str, source_uri: &str) {
-    let value = json!({"value": {
-        "src-uri": source_uri, "src-queue": "source", "dest-uri": "amqp://", "dest-queue": "full",
-    }});
-    let path = format!("/api/parameters/shovel/%2F/{name}");
-    http.ok("PUT", &path, Some(&value));
+    let keys = json!({"src-uri": source_uri, "src-queue": "source", "dest-queue": "full"});
+    http.add_shovel(name, &keys);
 }
 
 fn add_blocked_shovels(broker: &BrokerProcess, count: usize) {
-    open(broker).declare(&QueueSpec::quorum("full").argument("x-capacity-messages", 1));
+    broker
+        .channel()
+        .declare(&QueueSpec::quorum("full").argument("x-capacity-messages", 1));
     for number in 0..count {
-        add_shovel(&api(broker), &format!("blocked-{number}"), "amqp://");
+        add_shovel(&broker.http(), &format!("blocked-{number}"), "amqp://");
     }
 }
 
 /// Federates each of so many new queues with 100 upstreams at which nobody listens.
 fn federate(broker: &BrokerProcess, queues: usize) {
-    let (http, channel) = (api(broker), open(broker));
+    let (http, channel) = (broker.http(), broker.channel());
     let declare = |number| queue_declare_nowait(&QueueSpec::durable(&format!("fed-{number}")));
     channel.send_at_once((1..queues).map(declare));
     let last = QueueSpec::durable("fed-0");
@@ -123,10 +123,10 @@ fn federate(broker: &BrokerProcess, queues: usize) {
     let upstream = json!({"value": {"uri": uri, "reconnect-delay": 600}});
     for number in 0..100 {
         let path = format!("/api/parameters/federation-upstream/%2F/up-{number}");
-        http.ok("PUT", &path, Some(&upstream));
+        http.put(&path, &upstream);
     }
     let policy = json!({"pattern": "^fed-", "definition": {"federation-upstream-set": "all"}});
-    http.ok("PUT", "/api/policies/%2F/federate", Some(&policy));
+    http.put("/api/policies/%2F/federate", &policy);
 }
 
 /// Adds shovels whose `cacertfile` has this size.
@@ -136,7 +136,7 @@ fn add_tls_shovels(broker: &BrokerProcess, count: usize, bytes: u64) -> tempfile
     let (address, path) = (broker.address(), file.path().display());
     let uri = format!("amqps://{address}?cacertfile={path}");
     for number in 0..count {
-        add_shovel(&api(broker), &format!("tls-{bytes}-{number}"), &uri);
+        add_shovel(&broker.http(), &format!("tls-{bytes}-{number}"), &uri);
     }
     file
 }
@@ -144,7 +144,7 @@ fn add_tls_shovels(broker: &BrokerProcess, count: usize, bytes: u64) -> tempfile
 #[test]
 fn clients_that_do_not_read_stop_no_others_and_are_disconnected() {
     let broker = start();
-    let (http, channel, other) = (api(&broker), open(&broker), add_other_vhost(&broker));
+    let (http, channel, other) = (broker.http(), broker.channel(), add_other_vhost(&broker));
     fill(&channel, "large", 2, LARGE);
     fill(&channel, "small", 1, 1_000);
     fill(&other, "large", 1, LARGE);
@@ -152,9 +152,9 @@ fn clients_that_do_not_read_stop_no_others_and_are_disconnected() {
     let first_deliveries = || held(&http, &["first-deliveries", "/"]) / LARGE;
     expect_soon("messages in the outbox", &1, first_deliveries);
 
-    let waiting = start_reading(open(&broker), 1, &ConsumerSpec::of("large"));
+    let waiting = start_reading(broker.channel(), 1, &ConsumerSpec::of("large"));
     assert_eq!(channel.ready("large"), 1, "it is not loaded");
-    let small = start_reading(open(&broker), 1, &ConsumerSpec::of("small"));
+    let small = start_reading(broker.channel(), 1, &ConsumerSpec::of("small"));
     expect_message(&small, 1_000);
     expect_message(&start_reading(other, 1, &ConsumerSpec::of("large")), LARGE);
     expect_problem(&http, "large deliveries wait in vhost '/'");
@@ -168,7 +168,7 @@ fn clients_that_do_not_read_stop_no_others_and_are_disconnected() {
 #[test]
 fn readers_of_large_stream_messages_all_get_their_turns() {
     let broker = start();
-    let (address, channel) = (broker.address(), open(&broker));
+    let (address, channel) = (broker.address(), broker.channel());
     channel.declare(&stream("log"));
     publish(&channel, "log", 3, LARGE);
     let read_all = || {
@@ -186,13 +186,13 @@ fn readers_of_large_stream_messages_all_get_their_turns() {
     });
     let peak = peak_bytes(&broker).unwrap_or(0);
     assert!(peak < WATERMARK * 3 / 2, "{} MiB", peak / MIB);
-    expect_soon("bytes in flight", &0, || held(&api(&broker), &[]));
+    expect_soon("bytes in flight", &0, || held(&broker.http(), &[]));
 }
 
 #[test]
 fn blocked_shovels_leave_the_rest_in_their_source() {
     let broker = start();
-    let (http, channel) = (api(&broker), open(&broker));
+    let (http, channel) = (broker.http(), broker.channel());
     fill(&channel, "source", 400, 100_000);
     add_blocked_shovels(&broker, 30);
     channel.expect_consumers("source", 30);
@@ -202,7 +202,7 @@ fn blocked_shovels_leave_the_rest_in_their_source() {
     assert!(channel.ready("source") > 100);
     for number in 0..30 {
         let path = format!("/api/parameters/shovel/%2F/blocked-{number}");
-        http.ok("DELETE", &path, None);
+        http.delete(&path);
     }
     expect_after(STALL_TIME, "bytes in flight", &0, || held(&http, &[]));
 }
@@ -210,12 +210,12 @@ fn blocked_shovels_leave_the_rest_in_their_source() {
 #[test]
 fn a_policy_plans_only_the_links_that_fit() {
     let broker = start();
-    let http = api(&broker);
+    let http = broker.http();
     federate(&broker, 30);
     expect_problem(&http, "some federation links are not started in vhost '/'");
     let planned = held(&http, &["planned-links", "/"]);
     assert!((15 * MIB..=17 * MIB).contains(&planned), "{planned}");
-    http.ok("DELETE", "/api/policies/%2F/federate", None);
+    http.delete("/api/policies/%2F/federate");
     expect_soon("bytes in flight", &0, || held(&http, &[]));
 }
 
@@ -223,17 +223,14 @@ fn a_policy_plans_only_the_links_that_fit() {
 fn a_link_refuses_a_large_tls_file() {
     let broker = start();
     let _file = add_tls_shovels(&broker, 1, 60 << 20);
-    expect_soon("the link names the limit", &true, || {
-        let problems = api(&broker).ok("GET", "/api/problems", None);
-        problems.to_string().contains("limit of 2 MiB")
-    });
+    broker.http().expect_problem("limit of 2 MiB");
 }
 
 #[test]
 #[ignore = "takes about a minute"]
 fn all_loads_at_once_stay_within_the_documented_peak() {
     let mut broker = start();
-    let channel = open(&broker);
+    let channel = broker.channel();
     channel.declare(&stream("large-log"));
     publish(&channel, "large-log", 4, 15_000_000);
     channel.declare(&stream("small-log"));
@@ -257,11 +254,11 @@ fn all_loads_at_once_stay_within_the_documented_peak() {
     let bystander = open_in(broker.address(), "other");
     let consumer = open_in(broker.address(), "other");
     let consumer = start_reading(consumer, 1, &ConsumerSpec::of("bystander"));
-    let small = start_reading(open(&broker), 1, &ConsumerSpec::of("small"));
+    let small = start_reading(broker.channel(), 1, &ConsumerSpec::of("small"));
     expect_message(&small, 1_000);
-    let http = api(&broker);
+    let http = broker.http();
     let connections = || {
-        let all = http.ok("GET", "/api/connections?columns=name", None);
+        let all = http.get("/api/connections?columns=name");
         all.as_array().map_or(0, Vec::len)
     };
     let before = connections();

@@ -15,14 +15,6 @@ mod signals;
 use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, Channel, Connection, QueueSpec};
 
-fn open(broker: &BrokerProcess) -> Channel {
-    Connection::open(broker.address()).channel(1)
-}
-
-fn api(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("It is served."))
-}
-
 /// A queue that holds its publishers above so many messages.
 fn declare(channel: &Channel, name: &str, capacity: i32, resume: i32) {
     let spec = QueueSpec::quorum(name)

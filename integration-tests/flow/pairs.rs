@@ -18,7 +18,6 @@ use integration_tests::{
 use serde_json::{Value, json};
 
 use crate::accounting::{DEFAULT_QUEUE, balance};
-use crate::{api, open};
 
 const STORED: u64 = 4;
 const BLOCKED: u64 = 2;
@@ -136,7 +135,7 @@ impl Fixture {
     fn new(pair: Pair) -> Self {
         let settings = SettingsFile::new("{}");
         let broker = settings.start_broker(&[]);
-        let (http, worker, publisher) = (api(&broker), open(&broker), open(&broker));
+        let (http, worker, publisher) = (broker.http(), broker.channel(), broker.channel());
         worker.declare(&pair.queue());
         let tag = worker.consume(&ConsumerSpec::of("q"));
         let fixture = Self {
@@ -151,7 +150,7 @@ impl Fixture {
         if pair.2 == Removal::MessageTtl {
             message.properties = message.properties.expires("3000");
         }
-        let first = open(&fixture.broker);
+        let first = fixture.broker.channel();
         for _ in 0..STORED {
             assert!(first.publish_confirmed(&message));
             fixture.worker.expect_delivery();
@@ -171,13 +170,13 @@ impl Fixture {
 
     fn set_operator_policy(&self, definition: Value) {
         let policy = json!({"pattern": "^q$", "definition": definition, "apply-to": "queues"});
-        self.http.ok("PUT", OPERATOR_POLICY, Some(&policy));
+        self.http.put(OPERATOR_POLICY, &policy);
     }
 
     fn reload(&self, settings: &str, field: &str, wanted: Value) {
         self.settings.write(settings);
         expect_soon(field, &Some(wanted), || {
-            let nodes = self.http.ok("GET", "/api/nodes", None);
+            let nodes = self.http.get("/api/nodes");
             nodes[0].pointer(field).cloned()
         });
     }
@@ -195,11 +194,8 @@ impl Fixture {
                 self.reload(limit, "/usage/store/reached", json!(true));
             }
             Block::MaxDisk => {
-                self.http.ok("PUT", MAX_DISK, Some(&json!({"value": 1000})));
-                expect_soon("the limit is reached", &true, || {
-                    let problems = self.http.ok("GET", "/api/problems", None);
-                    problems.to_string().contains("vhost-disk-limit")
-                });
+                self.http.put(MAX_DISK, &json!({"value": 1000}));
+                self.http.expect_problem("vhost-disk-limit");
             }
             Block::Pause => drop(self.http.ok("PUT", "/api/queues/%2F/q/pause", None)),
             Block::MemoryAlarm => {
@@ -324,7 +320,7 @@ impl Fixture {
         self.end_block();
         let nacked = self.finish_publisher();
         self.worker.connection().close();
-        let reader = open(&self.broker);
+        let reader = self.broker.channel();
         let taken = std::cell::Cell::new(0);
         expect_soon(
             "messages that entered and are present",
@@ -353,13 +349,12 @@ impl Fixture {
         self.worker.connection().close();
         self.http.add_policy("q", &json!({"expires": 100}));
         expect_soon("the status of the queue", &404, || {
-            self.http.send("GET", "/api/queues/%2F/q", None).status
+            self.http.status("/api/queues/%2F/q")
         });
         self.end_block();
         self.finish_publisher();
-        let metrics = Http::new(self.broker.metrics().expect("They are served."));
         expect_soon("deleted or unroutable", &(STORED + BLOCKED), || {
-            let text = metrics.send("GET", "/metrics", None).text;
+            let text = self.broker.scrape();
             let names = [
                 r#"sluicemq_messages_removed_total{reason="queue_deleted"} "#,
                 r#"rabbitmq_global_messages_unroutable_dropped_total{protocol="amqp091"} "#,
@@ -385,14 +380,14 @@ impl Fixture {
         assert!(ack.is_err(), "a blocked message was confirmed: {ack:?}");
         assert!(self.broker.wait_for_end().success());
         self.broker.restart();
-        self.http = api(&self.broker);
+        self.http = self.broker.http();
         self.end_block();
         let kept = match self.pair.1 {
             Block::MemoryAndTempLimit => 0,
             Block::Pause => STORED + BLOCKED,
             _ => STORED,
         };
-        let reader = open(&self.broker);
+        let reader = self.broker.channel();
         reader.expect_ready("q", kept);
         assert_eq!(reader.take_all("q").len() as u64, kept);
         assert_eq!(balance(&self.http, "q").entered, kept);

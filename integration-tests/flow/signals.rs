@@ -17,7 +17,7 @@ fn log_has(broker: &BrokerProcess, words: &str) {
 #[test]
 fn the_log_speaks_in_qpids_words() {
     let broker = BrokerProcess::start_with(&["log.level=info"]);
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     let spec = QueueSpec::durable("MyQueue")
         .argument("x-qpid-capacity", 1_000)
         .argument("x-qpid-flow-resume-capacity", 800);
@@ -53,10 +53,10 @@ fn aware(awareness: bool) -> Login {
 #[test]
 fn channel_flow_goes_to_clients_that_say_they_obey_it_and_to_no_other() {
     let broker = BrokerProcess::start();
-    let control = Connection::open(broker.address()).channel(1);
+    let control = broker.channel();
     declare(&control, "q", 1, 0);
     let obedient = Connection::open_as(broker.address(), &aware(true)).channel(1);
-    let other = Connection::open(broker.address()).channel(1);
+    let other = broker.channel();
     // Whoever publishes to the overfull queue is held at the first message.
     control.put("q", "x");
     control.put("q", "x");
@@ -82,7 +82,7 @@ fn channel_flow_goes_to_clients_that_say_they_obey_it_and_to_no_other() {
 #[test]
 fn no_answer_to_channel_flow_and_a_wrong_one_change_nothing() {
     let broker = BrokerProcess::start();
-    let control = Connection::open(broker.address()).channel(1);
+    let control = broker.channel();
     declare(&control, "q", 1, 0);
     control.put("q", "x");
     control.put("q", "x");
@@ -116,7 +116,7 @@ fn a_client_that_did_not_announce_it_is_never_told_that_it_is_blocked() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=0"]);
     let login = Login::without_capabilities();
     let deaf = Connection::open_as(broker.address(), &login).channel(1);
-    let other = Connection::open(broker.address()).channel(1);
+    let other = broker.channel();
     deaf.declare(&QueueSpec::durable("q"));
     for channel in [&deaf, &other] {
         channel.put("q", "x");
@@ -129,8 +129,8 @@ fn a_client_that_did_not_announce_it_is_never_told_that_it_is_blocked() {
 #[test]
 fn an_alarm_is_told_once_and_stops_those_who_only_publish() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=0"]);
-    let publisher = Connection::open(broker.address()).channel(1);
-    let both = Connection::open(broker.address()).channel(1);
+    let publisher = broker.channel();
+    let both = broker.channel();
     // Nobody is told before it publishes.
     publisher.declare(&QueueSpec::durable("q"));
     both.declare(&QueueSpec::durable("mine"));
@@ -151,7 +151,7 @@ fn an_alarm_is_told_once_and_stops_those_who_only_publish() {
 #[test]
 fn a_held_client_is_not_given_up_for_its_silence() {
     let broker = BrokerProcess::start_with(&["flow.park_memory=1KiB"]);
-    let control = Connection::open(broker.address()).channel(1);
+    let control = broker.channel();
     declare(&control, "q", 1, 0);
     let login = Login {
         heartbeat_s: 1,
@@ -175,7 +175,7 @@ fn a_held_client_is_not_given_up_for_its_silence() {
 #[test]
 fn what_waits_too_long_is_nacked_or_costs_the_channel_and_nothing_else() {
     let broker = BrokerProcess::start_with(&["flow.hold_timeout=300ms"]);
-    let connection = Connection::open(broker.address());
+    let connection = broker.connect();
     let (plain, confirming, consumer) = (
         connection.channel(1),
         connection.channel(2),
@@ -215,7 +215,7 @@ fn what_waits_too_long_is_nacked_or_costs_the_channel_and_nothing_else() {
 #[test]
 fn a_commit_is_answered_when_the_queue_has_room() {
     let broker = BrokerProcess::start();
-    let connection = Connection::open(broker.address());
+    let connection = broker.connect();
     let (channel, other) = (connection.channel(1), connection.channel(2));
     declare(&channel, "q", 1, 0);
     channel.call(&Method::new("tx.select", Vec::new()));
@@ -235,7 +235,7 @@ fn a_commit_is_answered_when_the_queue_has_room() {
 #[test]
 fn a_direct_reply_of_a_held_channel_is_not_held() {
     let broker = BrokerProcess::start_with(&["log.level=info"]);
-    let requester = Connection::open(broker.address()).channel(1);
+    let requester = broker.channel();
     declare(&requester, "full", 1, 0);
     requester.declare(&QueueSpec::durable("requests"));
     requester.consume(&ConsumerSpec::of("amq.rabbitmq.reply-to").no_ack());
@@ -245,7 +245,7 @@ fn a_direct_reply_of_a_held_channel_is_not_held() {
     };
     let request = Publication::to_queue("requests", "question").with(wants_reply);
     requester.publish(&request);
-    let responder = Connection::open(broker.address()).channel(1);
+    let responder = broker.channel();
     let reply_to = responder.get_soon("requests").properties.reply_to;
     let reply_to = reply_to.expect("The request names its reply address.");
     for _ in 0..3 {
@@ -260,7 +260,7 @@ fn a_direct_reply_of_a_held_channel_is_not_held() {
 fn limits_of_memory_and_disk_change_while_the_broker_runs() {
     let settings = SettingsFile::new("");
     let broker = settings.start_broker(&["log.level=info"]);
-    let publisher = Connection::open(broker.address()).channel(1);
+    let publisher = broker.channel();
     publisher.declare(&QueueSpec::durable("q"));
     for (text, reason) in [
         ("memory: {high_watermark: 0}", "low on memory"),

@@ -13,6 +13,9 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 use tempfile::TempDir;
 
 use crate::broker_log::BrokerLog;
+use crate::channel::Channel;
+use crate::connection::Connection;
+use crate::http::Http;
 
 /// How long a broker may take to say that it is ready, recovery of a large journal included.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -282,6 +285,46 @@ impl BrokerProcess {
     /// Where the metrics are served.
     pub fn metrics(&self) -> Option<SocketAddr> {
         self.running().ready.metrics
+    }
+
+    /// Returns its AMQP URI, without credentials.
+    pub fn uri(&self) -> String {
+        format!("amqp://{}", self.address())
+    }
+
+    /// Opens a connection as guest.
+    #[track_caller]
+    pub fn connect(&self) -> Connection {
+        Connection::open(self.address())
+    }
+
+    /// Opens channel 1 of a new connection as guest.
+    #[track_caller]
+    pub fn channel(&self) -> Channel {
+        self.connect().channel(1)
+    }
+
+    /// Returns a client of the HTTP API, as guest.
+    #[track_caller]
+    pub fn http(&self) -> Http {
+        Http::new(self.management().expect("The HTTP API is on."))
+    }
+
+    /// Returns the text of `/metrics`.
+    #[track_caller]
+    pub fn scrape(&self) -> String {
+        let metrics = Http::new(self.metrics().expect("The metrics listener is on."));
+        metrics.send("GET", "/metrics", None).text
+    }
+
+    /// Returns the sum of the integer samples whose line starts with `prefix`.
+    #[track_caller]
+    pub fn metric(&self, prefix: &str) -> u64 {
+        let text = self.scrape();
+        let samples = text.lines().filter(|line| line.starts_with(prefix));
+        samples
+            .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
+            .sum()
     }
 
     /// Starts another broker on the same data directory and waits until it has given up.

@@ -37,7 +37,7 @@ impl Vhost<'_> {
     /// What a GET must find.
     #[track_caller]
     pub fn get(&self, list: &str, rest: &str) -> Json {
-        self.http.ok("GET", &self.path(list, rest), None)
+        self.http.get(&self.path(list, rest))
     }
 
     /// The answer to a PUT.
@@ -73,7 +73,7 @@ impl Vhost<'_> {
     #[track_caller]
     fn any_policy(&self, list: &str, name: &str, pattern: &str, priority: i32, keys: &Json) {
         let policy = json!({"pattern": pattern, "priority": priority, "definition": keys});
-        self.http.ok("PUT", &self.path(list, name), Some(&policy));
+        self.http.put(&self.path(list, name), &policy);
     }
 
     /// Waits until these fields of a thing are as wanted; statistics come seconds late.
@@ -126,11 +126,10 @@ impl Vhost<'_> {
     pub fn user_with(&self, tags: &str, [configure, write, read]: [&str; 3]) -> String {
         let user = self.ctx.user("user");
         let body = json!({"password": PASSWORD, "tags": tags});
-        self.http
-            .ok("PUT", &format!("/api/users/{user}"), Some(&body));
+        self.http.put(&format!("/api/users/{user}"), &body);
         let rights = json!({"configure": configure, "write": write, "read": read});
         let path = self.path("permissions", &user);
-        self.http.ok("PUT", &path, Some(&rights));
+        self.http.put(&path, &rights);
         user
     }
 }

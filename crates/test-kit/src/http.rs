@@ -12,7 +12,7 @@ use base64::prelude::BASE64_STANDARD;
 use flate2::read::GzDecoder;
 use serde_json::Value as Json;
 
-use crate::wait::TIMEOUT;
+use crate::wait::{TIMEOUT, poll_for};
 
 /// The HTTP API at one address, as guest.
 #[derive(Clone, Copy, Debug)]
@@ -207,23 +207,64 @@ impl Http {
         answer.body
     }
 
+    /// Sends a GET that must succeed, and returns the body.
+    #[track_caller]
+    pub fn get(&self, path: &str) -> Json {
+        self.ok("GET", path, None)
+    }
+
+    /// Sends a PUT that must succeed.
+    #[track_caller]
+    pub fn put(&self, path: &str, body: &Json) -> Json {
+        self.ok("PUT", path, Some(body))
+    }
+
+    /// Sends a POST that must succeed.
+    #[track_caller]
+    pub fn post(&self, path: &str, body: &Json) -> Json {
+        self.ok("POST", path, Some(body))
+    }
+
+    /// Sends a DELETE that must succeed.
+    #[track_caller]
+    pub fn delete(&self, path: &str) -> Json {
+        self.ok("DELETE", path, None)
+    }
+
+    /// Returns the status code of a GET.
+    #[track_caller]
+    pub fn status(&self, path: &str) -> u16 {
+        self.send("GET", path, None).status
+    }
+
+    /// Returns the current problems of one kind.
+    #[track_caller]
+    pub fn problems(&self, kind: &str) -> Vec<Json> {
+        let list = self.get("/api/problems");
+        let items = list["items"].as_array().into_iter().flatten();
+        items.filter(|item| item["kind"] == kind).cloned().collect()
+    }
+
+    /// Waits until the list of problems contains this text.
+    #[track_caller]
+    pub fn expect_problem(&self, text: &str) {
+        let list = || self.get("/api/problems").to_string();
+        poll_for(TIMEOUT, text, list, |list| list.contains(text));
+    }
+
     /// Makes a user with these permissions in `/`.
     #[track_caller]
     pub fn add_user(&self, name: &str, password: &str, configure: &str, write: &str, read: &str) {
         let user = serde_json::json!({"password": password, "tags": ""});
-        self.ok("PUT", &format!("/api/users/{name}"), Some(&user));
+        self.put(&format!("/api/users/{name}"), &user);
         let rights = serde_json::json!({"configure": configure, "write": write, "read": read});
-        self.ok(
-            "PUT",
-            &format!("/api/permissions/%2F/{name}"),
-            Some(&rights),
-        );
+        self.put(&format!("/api/permissions/%2F/{name}"), &rights);
     }
 
     /// Takes a user away.
     #[track_caller]
     pub fn remove_user(&self, name: &str) {
-        self.ok("DELETE", &format!("/api/users/{name}"), None);
+        self.delete(&format!("/api/users/{name}"));
     }
 
     /// Makes a policy in `/` for queues of this very name.
@@ -233,14 +274,45 @@ impl Http {
         let policy = serde_json::json!({
             "pattern": pattern, "definition": definition, "priority": 0, "apply-to": "queues",
         });
-        self.ok("PUT", &format!("/api/policies/%2F/{queue}"), Some(&policy));
+        self.put(&format!("/api/policies/%2F/{queue}"), &policy);
+    }
+
+    /// Defines a shovel in `/`. See [`shovel_parameter`] for `changes`.
+    #[track_caller]
+    pub fn add_shovel(&self, name: &str, changes: &Json) {
+        let path = format!("/api/parameters/shovel/%2F/{name}");
+        self.put(&path, &shovel_parameter(changes));
+    }
+
+    /// Returns the status of the first shovel, or null.
+    #[track_caller]
+    pub fn shovel_status(&self) -> Json {
+        self.get("/api/shovels")[0].take()
+    }
+
+    /// Defines a federation upstream in `/`.
+    #[track_caller]
+    pub fn add_upstream(&self, name: &str, value: &Json) {
+        let path = format!("/api/parameters/federation-upstream/%2F/{name}");
+        self.put(&path, &serde_json::json!({"value": value}));
     }
 
     /// Takes a policy away.
     #[track_caller]
     pub fn remove_policy(&self, queue: &str) {
-        self.ok("DELETE", &format!("/api/policies/%2F/{queue}"), None);
+        self.delete(&format!("/api/policies/%2F/{queue}"));
     }
+}
+
+/// Returns the parameter of a local shovel from `in` to `out`, with changes. `null` removes a key.
+pub fn shovel_parameter(changes: &Json) -> Json {
+    let mut value = serde_json::json!({
+        "src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
+    });
+    let keys = value.as_object_mut().expect("An object.");
+    keys.extend(changes.as_object().cloned().expect("An object."));
+    keys.retain(|_, value| !value.is_null());
+    serde_json::json!({"value": value})
 }
 
 /// Returns the value of an `Authorization` header.

@@ -23,7 +23,7 @@ pub(super) struct Fixture {
 pub(super) fn with_broker(test: impl AsyncFnOnce(Fixture) -> Result<(), BoxError>) {
     own_broker(|| {
         let broker = BrokerProcess::start();
-        let channel = Connection::open(broker.address()).channel(1);
+        let channel = broker.channel();
         let runtime = tokio::runtime::Runtime::new().expect("a runtime needs only threads");
         let test = test(Fixture { broker, channel });
         let result = runtime.block_on(async { tokio::time::timeout(3 * TIMEOUT, test).await });
@@ -59,21 +59,16 @@ impl Fixture {
     }
 
     pub(super) fn http(&self) -> Http {
-        Http::new(
-            self.broker
-                .management()
-                .expect("the management listener is on"),
-        )
+        self.broker.http()
     }
 
     pub(super) fn queue(&self, queue: &str) -> Json {
-        self.http()
-            .ok("GET", &format!("/api/queues/%2F/{queue}"), None)
+        self.http().get(&format!("/api/queues/%2F/{queue}"))
     }
 
     /// Returns the sorted rows of an API list, each as the values of two fields.
     pub(super) fn list(&self, path: &str, first: &str, second: &str) -> Vec<String> {
-        let list = self.http().ok("GET", path, None);
+        let list = self.http().get(path);
         let rows = list
             .as_array()
             .into_iter()

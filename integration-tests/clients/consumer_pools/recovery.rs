@@ -31,7 +31,7 @@ fn after_a_broker_restart_only_the_running_messages_are_handled_twice() {
             listener.state()
         });
         fixture.broker.restart();
-        fixture.channel = Connection::open(fixture.broker.address()).channel(1);
+        fixture.channel = fixture.broker.channel();
         relay.set_target(Some(fixture.broker.address()));
         expect_soon("the state", &ListenerState::Consuming, || listener.state());
         gate.set_open(true);

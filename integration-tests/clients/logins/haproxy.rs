@@ -82,7 +82,7 @@ fn clients_behind_haproxy_have_their_own_addresses() {
     let broker = start_broker(directory);
     let management = broker.management().expect("The HTTP API is on.");
     let direct = Http::new(management);
-    let overview = direct.ok("GET", "/api/overview", None);
+    let overview = direct.get("/api/overview");
     let amqps = items(&overview["listeners"]).find(|listener| listener["protocol"] == "amqp/ssl");
     let amqps = format!("127.0.0.1:{}", amqps.expect("AMQPS is on.")["port"]);
     let amqps = amqps.parse().expect("It is an address.");
@@ -97,15 +97,15 @@ fn clients_behind_haproxy_have_their_own_addresses() {
         let own = client.local_addr().expect("It is connected.");
         let name = format!("{own} -> {}", proxy.address);
         expect_soon(&format!("{options}: {name}"), &Some(is_encrypted), || {
-            let listed = direct.ok("GET", "/api/connections", None);
+            let listed = direct.get("/api/connections");
             let found = items(&listed).find(|connection| connection["name"] == name);
             found.and_then(|connection| connection["ssl"].as_bool())
         });
     }
 
     let proxy = Proxy::start(directory, management, "send-proxy-v2");
-    Http::new(proxy.address).ok("PUT", "/api/queues/%2F/q", Some(&json!({"durable": true})));
-    let newest = &direct.ok("GET", "/api/audit", None)[0];
+    Http::new(proxy.address).put("/api/queues/%2F/q", &json!({"durable": true}));
+    let newest = &direct.get("/api/audit")[0];
     assert_eq!(newest["event"], "queue.created");
     let address = newest["address"].as_str().unwrap_or_default();
     assert!(address.starts_with("127.0.0.1:"), "{newest}");

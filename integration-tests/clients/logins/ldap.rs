@@ -112,16 +112,12 @@ fn accepts(broker: &BrokerProcess, user: &str, password: &str) -> bool {
     Connection::try_open_as(broker.address(), &Login::of(user, password), TIMEOUT).is_some()
 }
 
-fn http(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The management listener is on."))
-}
-
 /// Returns the cause of the problem with the back end, or an empty text if there is none.
 fn problem(broker: &BrokerProcess) -> String {
-    let problems = http(broker).ok("GET", "/api/problems", None);
-    let mut items = problems["items"].as_array().into_iter().flatten();
-    let found = items.find(|item| item["kind"] == "auth-backend-failing");
-    found.map_or_else(String::new, |item| item["cause"].to_string())
+    let problems = broker.http().problems("auth-backend-failing");
+    problems
+        .first()
+        .map_or_else(String::new, |item| item["cause"].to_string())
 }
 
 #[test]
@@ -144,7 +140,7 @@ fn the_directory_checks_passwords_and_the_broker_stores_permissions() {
         let broker = start("authority.pem");
         for user in ["ann", "Doe, Jo (*)"] {
             let path = user.replace(' ', "%20");
-            http(&broker).add_user(&path, "stored", ".*", ".*", ".*");
+            broker.http().add_user(&path, "stored", ".*", ".*", ".*");
         }
         assert!(accepts(&broker, "ann", "ann-secret"));
         assert!(accepts(&broker, "Doe, Jo (*)", "jo-secret"));
@@ -211,11 +207,11 @@ fn groups_give_tags_and_permissions_over_starttls() {
             assert!(!accepts(&broker, name, "ann-secret"), "{name}");
         }
 
-        let whoami = http(&broker).request("GET", "/api/whoami");
+        let whoami = broker.http().request("GET", "/api/whoami");
         let whoami = whoami.as_user("ann", "ann-secret").send();
         assert_eq!(whoami.body["tags"], json!(["management"]));
         let test = json!({"username": "ann"});
-        let report = http(&broker).ok("POST", "/api/auth/test", Some(&test));
+        let report = broker.http().post("/api/auth/test", &test);
         let details = report["steps"][1]["details"].to_string();
         assert!(details.contains("\"member of cn=shop,"), "{report}");
         assert!(details.contains("does not exist"), "{report}");

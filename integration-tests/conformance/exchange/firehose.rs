@@ -42,10 +42,10 @@ fn traced(test: &str, body: impl Fn(&Traced)) {
         };
         let vhost = ctx.name("traced");
         let path = format!("/api/vhosts/{vhost}");
-        http.ok("PUT", &path, Some(&json!({"tracing": true})));
+        http.put(&path, &json!({"tracing": true}));
         let rights = json!({"configure": ".*", "write": ".*", "read": ".*"});
         let rights_path = format!("/api/permissions/{vhost}/guest");
-        http.ok("PUT", &rights_path, Some(&rights));
+        http.put(&rights_path, &rights);
         let login = Login {
             vhost: vhost.clone(),
             ..Login::default()
@@ -56,7 +56,7 @@ fn traced(test: &str, body: impl Fn(&Traced)) {
         tap.consume(&ConsumerSpec::of("copies").no_ack());
         let client = ctx.connect_as(&login);
         body(&Traced { vhost, client, tap });
-        http.ok("DELETE", &path, None);
+        http.delete(&path);
     });
 }
 
@@ -249,7 +249,7 @@ fn nothing_is_told_once_tracing_is_off() {
         };
         let vhost = ctx.name("traced");
         let path = format!("/api/vhosts/{vhost}");
-        http.ok("PUT", &path, Some(&json!({"tracing": true})));
+        http.put(&path, &json!({"tracing": true}));
         let login = Login {
             vhost: vhost.clone(),
             ..Login::default()
@@ -259,10 +259,10 @@ fn nothing_is_told_once_tracing_is_off() {
         channel.bind("copies", TRACE, "publish.#");
         channel.publish(&Publication::new("amq.fanout", "", "on"));
         channel.expect_ready("copies", 1);
-        http.ok("PUT", &path, Some(&json!({"tracing": false})));
+        http.put(&path, &json!({"tracing": false}));
         assert!(channel.publish_confirmed(&Publication::new("amq.fanout", "", "off")));
         assert_eq!(channel.take_all("copies"), ["on"]);
-        http.ok("DELETE", &path, None);
+        http.delete(&path);
     });
 }
 

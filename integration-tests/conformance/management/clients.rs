@@ -65,9 +65,7 @@ fn an_operator_closes_a_connection_with_a_reason() {
         let close = connection.expect_close(0);
         let text = "CONNECTION_FORCED - maintenance".to_owned();
         assert_eq!((close.code, close.text), (320, text));
-        expect_soon("status", &404, || {
-            vhost.http.send("GET", &path(&shown), None).status
-        });
+        expect_soon("status", &404, || vhost.http.status(&path(&shown)));
     });
 }
 
@@ -79,9 +77,9 @@ fn all_connections_of_a_user_are_closed_at_once() {
         let both = [vhost.ctx.connect_as(&login), vhost.ctx.connect_as(&login)];
         let path = format!("/api/connections/username/{user}");
         expect_soon("connections", &Some(2), || {
-            vhost.http.ok("GET", &path, None).as_array().map(Vec::len)
+            vhost.http.get(&path).as_array().map(Vec::len)
         });
-        vhost.http.ok("DELETE", &path, None);
+        vhost.http.delete(&path);
         for connection in both {
             assert_eq!(connection.expect_close(0).code, 320);
         }
@@ -179,9 +177,7 @@ fn a_connection_that_is_gone_is_404() {
         connection.close();
         // RabbitMQ keeps it until the client has ended the socket as well.
         connection.drop_socket();
-        expect_soon("status", &404, || {
-            vhost.http.send("GET", &path(&shown), None).status
-        });
+        expect_soon("status", &404, || vhost.http.status(&path(&shown)));
     });
 }
 

@@ -181,9 +181,7 @@ fn a_user_cannot_come_in_with_an_empty_password() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("management");
         let nobody = json!({"password_hash": "", "tags": "management"});
-        vhost
-            .http
-            .ok("PUT", &format!("/api/users/{user}"), Some(&nobody));
+        vhost.http.put(&format!("/api/users/{user}"), &nobody);
         for password in ["", PASSWORD] {
             let request = vhost
                 .http
@@ -216,7 +214,7 @@ fn only_administrators_hash_passwords_and_read_the_settings() {
         for path in ["/api/auth/hash_password/secret", "/api/config/effective"] {
             let request = vhost.http.request("GET", path).as_user(&user, PASSWORD);
             expect_unauthorised(&request.send(), "Not administrator user");
-            assert_eq!(vhost.http.send("GET", path, None).status, 200);
+            assert_eq!(vhost.http.status(path), 200);
         }
     });
 }

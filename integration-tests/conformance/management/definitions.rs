@@ -118,7 +118,7 @@ fn an_import_changes_no_queue_that_is_there() {
 fn an_export_of_all_has_every_list() {
     conformance_in_vhost(|vhost| {
         fill(vhost);
-        let export = vhost.http.ok("GET", "/api/definitions", None);
+        let export = vhost.http.get("/api/definitions");
         for list in [
             "users",
             "vhosts",
@@ -145,9 +145,7 @@ fn an_export_of_all_has_every_list() {
 fn an_import_of_all_makes_users_vhosts_and_permissions() {
     conformance_in_vhost(|vhost| {
         let (user, place) = (vhost.ctx.user("user"), vhost.ctx.vhost_name("vhost"));
-        let hash = vhost
-            .http
-            .ok("GET", &format!("/api/users/{}", vhost.user("")), None);
+        let hash = vhost.http.get(&format!("/api/users/{}", vhost.user("")));
         let definitions = json!({
             "users": [{"name": user, "password_hash": hash["password_hash"],
                 "hashing_algorithm": hash["hashing_algorithm"], "tags": "management"}],
@@ -157,13 +155,11 @@ fn an_import_of_all_makes_users_vhosts_and_permissions() {
             "queues": [{"name": "q", "vhost": place, "durable": true, "auto_delete": false,
                 "arguments": {}}],
         });
-        vhost
-            .http
-            .ok("POST", "/api/definitions", Some(&definitions));
+        vhost.http.post("/api/definitions", &definitions);
         let request = vhost.http.request("GET", &format!("/api/queues/{place}"));
         let answer = request.as_user(&user, PASSWORD).send();
         assert_eq!(all(&answer.body, "name"), ["q"]);
-        let shown = vhost.http.ok("GET", &format!("/api/vhosts/{place}"), None);
+        let shown = vhost.http.get(&format!("/api/vhosts/{place}"));
         assert_eq!(shown["description"], "imported");
     });
 }
@@ -174,9 +170,7 @@ fn an_imported_user_may_bring_a_plain_password() {
         let user = vhost.ctx.user("user");
         let definitions =
             json!({"users": [{"name": user, "password": PASSWORD, "tags": ["management"]}]});
-        vhost
-            .http
-            .ok("POST", "/api/definitions", Some(&definitions));
+        vhost.http.post("/api/definitions", &definitions);
         let request = vhost
             .http
             .request("GET", "/api/whoami")
@@ -192,11 +186,9 @@ fn who_imports_a_new_vhost_may_use_it() {
     conformance_in_vhost(|vhost| {
         let place = vhost.ctx.vhost_name("vhost");
         let definitions = json!({"vhosts": [{"name": place}]});
-        vhost
-            .http
-            .ok("POST", "/api/definitions", Some(&definitions));
+        vhost.http.post("/api/definitions", &definitions);
         let path = format!("/api/permissions/{place}/guest");
-        assert_eq!(vhost.http.ok("GET", &path, None)["configure"], ".*");
+        assert_eq!(vhost.http.get(&path)["configure"], ".*");
     });
 }
 

@@ -13,7 +13,7 @@ fn limit(vhost: &Vhost<'_>, name: &str, value: i32) {
 
 fn limit_user(vhost: &Vhost<'_>, user: &str, name: &str, value: i32) {
     let path = format!("/api/user-limits/{user}/{name}");
-    vhost.http.ok("PUT", &path, Some(&json!({"value": value})));
+    vhost.http.put(&path, &json!({"value": value}));
 }
 
 /// What a connection that is one too many is told.
@@ -188,8 +188,8 @@ fn a_user_may_be_made_with_its_limits() {
         let path = format!("/api/users/{}", vhost.ctx.user("user"));
         let limits = json!({"max-connections": 5});
         let body = json!({"password": "secret", "tags": "", "limits": limits});
-        vhost.http.ok("PUT", &path, Some(&body));
-        assert_eq!(vhost.http.ok("GET", &path, None)["limits"], limits);
+        vhost.http.put(&path, &body);
+        assert_eq!(vhost.http.get(&path)["limits"], limits);
     });
 }
 
@@ -200,13 +200,11 @@ fn a_users_limits_are_shown_and_cleared() {
         limit_user(vhost, &user, "max-channels", 4);
         let path = format!("/api/user-limits/{user}");
         let wanted = json!([{"user": user, "value": {"max-channels": 4}}]);
-        assert_eq!(vhost.http.ok("GET", &path, None), wanted);
-        let shown = vhost.http.ok("GET", &format!("/api/users/{user}"), None);
+        assert_eq!(vhost.http.get(&path), wanted);
+        let shown = vhost.http.get(&format!("/api/users/{user}"));
         assert_eq!(shown["limits"], json!({"max-channels": 4}));
-        vhost
-            .http
-            .ok("DELETE", &format!("{path}/max-channels"), None);
-        assert_eq!(vhost.http.ok("GET", &path, None), json!([]));
+        vhost.http.delete(&format!("{path}/max-channels"));
+        assert_eq!(vhost.http.get(&path), json!([]));
         expect_missing(
             &vhost
                 .http

@@ -156,7 +156,7 @@ fn columns_leave_only_what_is_asked_for() {
 #[test]
 fn columns_reach_into_lists() {
     conformance_in_vhost(|vhost| {
-        let ask = |query: &str| vhost.http.ok("GET", query, None);
+        let ask = |query: &str| vhost.http.get(query);
         let whole = ask("/api/overview")["listeners"].clone();
         let wanted: Vec<_> = whole.as_array().into_iter().flatten().collect();
         let wanted: Vec<_> = wanted
@@ -179,9 +179,7 @@ fn every_list_of_things_can_be_asked_for_by_page() {
             &vhost.path("queues", ""),
             &vhost.path("exchanges", ""),
         ] {
-            let came = vhost
-                .http
-                .ok("GET", &format!("{path}?page=1&page_size=5"), None);
+            let came = vhost.http.get(&format!("{path}?page=1&page_size=5"));
             assert!(
                 came["items"].is_array() && came["page_count"].is_u64(),
                 "{path}: {came}"
@@ -205,7 +203,7 @@ fn connections_and_channels_of_one_vhost_are_not_cut_into_pages() {
     conformance_in_vhost(|vhost| {
         for list in ["connections", "channels"] {
             let path = format!("{}?page=1", vhost.path("vhosts", list));
-            assert_eq!(vhost.http.ok("GET", &path, None), json!([]), "{list}");
+            assert_eq!(vhost.http.get(&path), json!([]), "{list}");
         }
     });
 }

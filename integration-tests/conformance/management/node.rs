@@ -15,7 +15,7 @@ macro_rules! with_http {
 }
 
 fn get(http: Http, path: &str) -> Json {
-    http.ok("GET", path, None)
+    http.get(path)
 }
 
 #[track_caller]

@@ -66,8 +66,8 @@ fn the_default_vhost_is_a_slash_with_an_escape() {
         let Some(http) = ctx.http("the_default_vhost_is_a_slash_with_an_escape") else {
             return;
         };
-        assert_eq!(http.ok("GET", "/api/vhosts/%2F", None)["name"], "/");
-        assert!(http.ok("GET", "/api/queues/%2f", None).is_array());
+        assert_eq!(http.get("/api/vhosts/%2F")["name"], "/");
+        assert!(http.get("/api/queues/%2f").is_array());
     });
 }
 

@@ -14,9 +14,7 @@ fn permissions_are_made_shown_and_taken_away() {
         let wanted = json!({"user": user, "vhost": vhost.name, "configure": "^a", "write": "",
             "read": ".*"});
         assert_eq!(vhost.get("permissions", &user), wanted);
-        let of_user = vhost
-            .http
-            .ok("GET", &format!("/api/users/{user}/permissions"), None);
+        let of_user = vhost.http.get(&format!("/api/users/{user}/permissions"));
         assert_eq!(of_user, json!([wanted]));
         assert_eq!(vhost.delete("permissions", &user).status, 204);
         expect_missing(&vhost.request("GET", "permissions", &user).send());

@@ -341,7 +341,7 @@ fn without_statistics_a_queue_tells_what_it_is_only() {
                 Some(query) => format!("{}?{query}", vhost.path("queues", "")),
                 None => vhost.path("queues", rest),
             };
-            let came = vhost.http.ok("GET", &path, None);
+            let came = vhost.http.get(&path);
             let queue = came.get(0).unwrap_or(&came);
             assert_eq!(queue["name"], "q");
             for absent in ["messages", "consumers", "memory", "message_stats"] {
@@ -361,7 +361,7 @@ fn with_totals_alone_a_list_counts_messages() {
             vhost.path("queues", "")
         );
         expect_soon("totals", &json!([2, 2, 0]), || {
-            let queue = &vhost.http.ok("GET", &path, None)[0];
+            let queue = &vhost.http.get(&path)[0];
             json!([
                 queue["messages"],
                 queue["messages_ready"],

@@ -14,15 +14,11 @@ fn with_vhost(test: &str, body: impl Fn(&TestContext, Http, &str)) {
         let Some(http) = ctx.http(test) else { return };
         let vhost = ctx.name("vhost");
         let path = format!("/api/vhosts/{vhost}");
-        http.ok("PUT", &path, Some(&json!({})));
+        http.put(&path, &json!({}));
         let rights = json!({"configure": ".*", "write": ".*", "read": ".*"});
-        http.ok(
-            "PUT",
-            &format!("/api/permissions/{vhost}/guest"),
-            Some(&rights),
-        );
+        http.put(&format!("/api/permissions/{vhost}/guest"), &rights);
         body(ctx, http, &vhost);
-        http.ok("DELETE", &path, None);
+        http.delete(&path);
     });
 }
 
@@ -31,7 +27,7 @@ fn put(http: Http, path: &str, body: &Json) -> u16 {
 }
 
 fn get(http: Http, path: &str) -> Json {
-    http.ok("GET", path, None)
+    http.get(path)
 }
 
 fn delete(http: Http, path: &str) -> u16 {
@@ -180,8 +176,8 @@ fn the_default_vhost_is_a_slash_in_percent_and_never_nothing() {
         let Some(http) = ctx.http("the_default_vhost") else {
             return;
         };
-        assert_eq!(http.send("GET", "/api/queues/%2F", None).status, 200);
-        assert_eq!(http.send("GET", "/api/queues//nope", None).status, 404);
+        assert_eq!(http.status("/api/queues/%2F"), 200);
+        assert_eq!(http.status("/api/queues//nope"), 404);
     });
 }
 
@@ -208,10 +204,10 @@ fn who_is_nobody_or_has_no_tag_is_told_so_with_401() {
         for (tags, overview, users) in [("", 401, 401), ("management", 200, 401)] {
             let user = ctx.name("user");
             let path = format!("/api/users/{user}");
-            http.ok("PUT", &path, Some(&json!({"password": "pw", "tags": tags})));
+            http.put(&path, &json!({"password": "pw", "tags": tags}));
             let rights = json!({"configure": ".*", "write": ".*", "read": ".*"});
             let permissions = format!("/api/permissions/{vhost}/{user}");
-            http.ok("PUT", &permissions, Some(&rights));
+            http.put(&permissions, &rights);
             let login = Some((user.as_str(), "pw"));
             assert_eq!(asked(login, "/api/overview").status, overview, "{tags}");
             assert_eq!(asked(login, "/api/users").status, users, "{tags}");
@@ -279,7 +275,7 @@ fn a_binding_is_found_and_deleted_by_the_key_that_its_location_ends_in() {
                 assert_eq!(known_by, "~");
             }
             let one = format!("{bindings}/{known_by}");
-            assert_eq!(http.send("GET", &one, None).status, 200);
+            assert_eq!(http.status(&one), 200);
             assert_eq!(delete(http, &one), 204);
             assert_eq!(get(http, &bindings), json!([]));
         }
@@ -412,7 +408,7 @@ fn permissions_are_whole_and_regular_expressions() {
     with_vhost("permissions_are_whole", |ctx, http, vhost| {
         let user = ctx.name("user");
         let made = json!({"password": "pw", "tags": ""});
-        http.ok("PUT", &format!("/api/users/{user}"), Some(&made));
+        http.put(&format!("/api/users/{user}"), &made);
         let path = format!("/api/permissions/{vhost}/{user}");
         let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
         assert_eq!(put(http, &path, &all), 201);
@@ -461,28 +457,24 @@ fn what_a_vhost_exports_makes_the_same_things_in_another_and_once_only() {
     with_vhost("what_a_vhost_exports", |_, http, from| {
         let queue =
             json!({"durable": true, "arguments": {"x-max-length": 5, "x-message-ttl": 60_000}});
-        http.ok("PUT", &format!("/api/queues/{from}/q"), Some(&queue));
+        http.put(&format!("/api/queues/{from}/q"), &queue);
         let quorum = json!({
             "durable": true, "arguments": {"x-queue-type": "quorum", "x-delivery-limit": 3},
         });
-        http.ok("PUT", &format!("/api/queues/{from}/qq"), Some(&quorum));
+        http.put(&format!("/api/queues/{from}/qq"), &quorum);
         let exchange = json!({
             "type": "topic", "durable": true, "arguments": {"alternate-exchange": "ae"},
         });
-        http.ok("PUT", &format!("/api/exchanges/{from}/e"), Some(&exchange));
+        http.put(&format!("/api/exchanges/{from}/e"), &exchange);
         let binding = json!({"routing_key": "a.#", "arguments": {"k": 1}});
-        http.ok(
-            "POST",
-            &format!("/api/bindings/{from}/e/e/q/q"),
-            Some(&binding),
-        );
-        http.ok("PUT", &format!("/api/policies/{from}/p"), Some(&policy()));
+        http.post(&format!("/api/bindings/{from}/e/e/q/q"), &binding);
+        http.put(&format!("/api/policies/{from}/p"), &policy());
         let exported = get(http, &format!("/api/definitions/{from}"));
         let to = format!("{from}-b");
-        http.ok("PUT", &format!("/api/vhosts/{to}"), Some(&json!({})));
+        http.put(&format!("/api/vhosts/{to}"), &json!({}));
         for _ in 0..2 {
             let path = format!("/api/definitions/{to}");
-            http.ok("POST", &path, Some(&exported));
+            http.post(&path, &exported);
         }
         let again = get(http, &format!("/api/definitions/{to}"));
         for (section, count) in [
@@ -504,6 +496,6 @@ fn what_a_vhost_exports_makes_the_same_things_in_another_and_once_only() {
                 "{section}"
             );
         }
-        http.ok("DELETE", &format!("/api/vhosts/{to}"), None);
+        http.delete(&format!("/api/vhosts/{to}"));
     });
 }

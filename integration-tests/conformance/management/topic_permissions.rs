@@ -115,7 +115,7 @@ fn a_record_is_shown_for_its_user_and_its_vhost() {
         assert_eq!(vhost.get("topic-permissions", &user), wanted);
         assert_eq!(vhost.get("vhosts", "topic-permissions"), wanted);
         let path = format!("/api/users/{user}/topic-permissions");
-        assert_eq!(vhost.http.ok("GET", &path, None), wanted);
+        assert_eq!(vhost.http.get(&path), wanted);
     });
 }
 

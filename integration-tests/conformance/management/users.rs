@@ -29,7 +29,7 @@ fn tags_may_be_a_list_or_a_text_with_commas() {
         ] {
             let body = json!({"password": PASSWORD, "tags": tags});
             assert_eq!(put(vhost.http, &user, &body), status);
-            let shown = vhost.http.ok("GET", &path(&user), None);
+            let shown = vhost.http.get(&path(&user));
             assert_eq!(shown["tags"], json!(["management", "policymaker"]));
         }
     });
@@ -52,7 +52,7 @@ fn a_user_without_tags_in_its_request_is_refused() {
 fn a_password_is_shown_as_its_hash_and_may_be_given_as_one() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("management");
-        let shown = vhost.http.ok("GET", &path(&user), None);
+        let shown = vhost.http.get(&path(&user));
         assert_eq!(shown["hashing_algorithm"], "rabbit_password_hashing_sha256");
         assert_eq!(shown.get("password"), None);
         let copy = new_user(vhost.ctx);
@@ -115,7 +115,7 @@ fn deleting_a_user_closes_its_connections() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         let connection = vhost.ctx.connect_as(&vhost.login_of(&user));
-        vhost.http.ok("DELETE", &path(&user), None);
+        vhost.http.delete(&path(&user));
         let close = connection.expect_close(0);
         let text = format!("CONNECTION_FORCED - user '{user}' is deleted");
         assert_eq!((close.code, close.text), (320, text));
@@ -138,7 +138,7 @@ fn users_without_permissions_are_listed_apart() {
             &json!({"password": PASSWORD, "tags": ""}),
         );
         let is_listed = || {
-            let users = vhost.http.ok("GET", "/api/users/without-permissions", None);
+            let users = vhost.http.get("/api/users/without-permissions");
             let mut users = users.as_array().into_iter().flatten();
             users.any(|listed| listed["name"] == user.as_str())
         };
@@ -154,7 +154,7 @@ fn many_users_are_deleted_at_once_and_unknown_ones_passed_over() {
     conformance_in_vhost(|vhost| {
         let (one, two) = (vhost.user(""), vhost.user(""));
         let body = json!({"users": [one, "nobody.at.all", two]});
-        vhost.http.ok("POST", "/api/users/bulk-delete", Some(&body));
+        vhost.http.post("/api/users/bulk-delete", &body);
         for user in [one, two] {
             expect_missing(&vhost.http.send("GET", &path(&user), None));
         }
@@ -176,7 +176,7 @@ fn a_protected_user_is_changed_by_definitions_only() {
             .http
             .send("POST", "/api/users/bulk-delete", Some(&all));
         assert_eq!(passed_over.status, 204);
-        let mut shown = vhost.http.ok("GET", &path, None);
+        let mut shown = vhost.http.get(&path);
         assert_eq!(shown["tags"], json!(["protected"]));
 
         shown["tags"] = json!([]);

@@ -526,7 +526,7 @@ fn a_dead_letter_that_nobody_takes_stays_with_its_queue_when_asked_to() {
         channel.discard(&got);
         let path = format!("/api/queues/%2F/{source}");
         integration_tests::expect_soon("messages, and those ready", &(1.into(), 0.into()), || {
-            let shown = http.ok("GET", &path, None);
+            let shown = http.get(&path);
             (shown["messages"].clone(), shown["messages_ready"].clone())
         });
         assert_eq!(channel.get(&source), None);

@@ -239,7 +239,7 @@ fn a_queue_that_is_never_used_expires() {
             channel.declare(&describe(&queue).argument("x-expires", 100));
             // A declaration would be a use, so the API has to say when it is gone.
             let path = format!("/api/queues/%2F/{queue}");
-            expect_soon("status", &404, || http.send("GET", &path, None).status);
+            expect_soon("status", &404, || http.status(&path));
         }
     });
 }
