@@ -62,10 +62,10 @@ async fn each_tag_opens_what_it_is_for() {
     let management = server.add_user("m", "management").await;
     let monitoring = server.add_user("o", "monitoring").await;
     let policymaker = server.add_user("p", "policymaker").await;
-    management.get("/api/queues/%2F").await.expect_status(200);
+    management.expect_get(200, "/api/queues/%2F").await;
     let nodes = management.get("/api/nodes").await;
     nodes.expect_refusal(401, "not_authorised", "Not monitor user");
-    monitoring.get("/api/nodes").await.expect_status(200);
+    monitoring.expect_get(200, "/api/nodes").await;
     let users = monitoring.get("/api/users").await;
     users.expect_refusal(401, "not_authorised", "Not administrator user");
     let policy = json!({"pattern": "x", "definition": {"max-length": 1}});
@@ -75,30 +75,21 @@ async fn each_tag_opens_what_it_is_for() {
         "not_authorised",
         "User not authorised to access object",
     );
-    policymaker
-        .put("/api/policies/%2F/p", policy)
-        .await
-        .expect_status(201);
+    policymaker.create("/api/policies/%2F/p", policy).await;
 }
 
 #[tokio::test]
 async fn a_vhost_that_is_not_the_users_is_hidden_and_writing_needs_permissions() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/vhosts/secret", json!({}))
-        .await
-        .expect_status(201);
+    admin.create("/api/vhosts/secret", json!({})).await;
     let client = server.add_user("m", "management").await;
     let hidden = client.get("/api/queues/secret").await;
     hidden.expect_refusal(404, "not_found", "Not Found");
-    let listed = client.get("/api/vhosts").await.expect_status(200).json();
+    let listed = client.get_json("/api/vhosts").await;
     assert_eq!(listed.as_array().map(Vec::len), Some(1));
-    admin
-        .delete("/api/permissions/secret/guest")
-        .await
-        .expect_status(204);
-    admin.get("/api/queues/secret").await.expect_status(200);
+    admin.remove("/api/permissions/secret/guest").await;
+    admin.expect_get(200, "/api/queues/secret").await;
     let refused = admin
         .put("/api/queues/secret/q", json!({"durable": true}))
         .await;
@@ -158,8 +149,8 @@ async fn broken_bodies_are_refused_and_change_nothing() {
     let huge = "a".repeat((24 << 20) + 1);
     let refused = admin.send("PUT", "/api/queues/%2F/q", &huge).await;
     refused.expect_refusal(400, "bad_request", "Exceeded HTTP request body size limit");
-    admin.get("/api/queues/%2F/q").await.expect_status(404);
-    admin.get("/api/queues/%FF/q").await.expect_status(404);
+    admin.expect_get(404, "/api/queues/%2F/q").await;
+    admin.expect_get(404, "/api/queues/%FF/q").await;
 }
 
 #[tokio::test]

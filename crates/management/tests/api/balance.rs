@@ -3,31 +3,23 @@
 
 use serde_json::{Value, json};
 
-use crate::problems::{declare, expect_problems};
+use crate::problems::expect_problems;
 use crate::support::{Http, TestServer};
 
 const DEFAULT_QUEUE: &str = broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 
-async fn publish(admin: &Http, queue: &str) {
-    let message = json!({
-        "properties": {}, "routing_key": queue, "payload": "x", "payload_encoding": "string",
-    });
-    let published = admin.post("/api/exchanges/%2F/amq.default/publish", message);
-    published.await.expect_status(200);
-}
-
 async fn take(admin: &Http, queue: &str, ackmode: &str) {
     let request = json!({"count": 1, "ackmode": ackmode, "encoding": "auto"});
     let path = format!("/api/queues/%2F/{queue}/get");
-    let taken = admin.post(&path, request).await.expect_status(200).json();
+    let taken = admin.post_json(&path, request).await;
     assert_eq!(taken[0]["payload"], "x");
 }
 
 /// Rejects one message in a new queue `work`, whose dead-letter exchange does not exist.
 async fn reject_without_target(admin: &Http, kind: &str) {
     let arguments = json!({"x-queue-type": kind, "x-dead-letter-exchange": "nowhere"});
-    declare(admin, "work", arguments).await;
-    publish(admin, "work").await;
+    admin.declare("work", arguments).await;
+    admin.publish("work", "x").await;
     take(admin, "work", "reject_requeue_false").await;
 }
 
@@ -41,12 +33,12 @@ async fn the_balance_is_in_the_queue_its_diagnosis_and_the_metrics() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let arguments = json!({"x-max-length": 2, "x-overflow": "drop-head"});
-    declare(&admin, "q", arguments).await;
+    admin.declare("q", arguments).await;
     let unused = admin.get("/api/queues/%2F/q").await.json();
     let nothing = json!({"entered": 0, "present": 0, "removed": {}});
     assert_eq!(unused["message_balance"], nothing);
     for _ in 0..3 {
-        publish(&admin, "q").await;
+        admin.publish("q", "x").await;
     }
     take(&admin, "q", "reject_requeue_false").await;
 
@@ -77,7 +69,7 @@ async fn the_balance_is_in_the_queue_its_diagnosis_and_the_metrics() {
             assert!(metrics.lines().any(|line| line == sample), "{sample}");
         }
     }
-    admin.delete("/api/queues/%2F/q").await.expect_status(204);
+    admin.remove("/api/queues/%2F/q").await;
     let metrics = scraper.get("/metrics").await.text;
     for sample in [
         r#"sluicemq_messages_removed_total{reason="maxlen"} 1"#,
@@ -112,13 +104,11 @@ async fn an_unrequested_drop_is_a_problem_that_outlasts_its_queue() {
     let alarms = admin.get("/api/health/checks/alarms").await;
     alarms.expect_status(200);
 
-    let deleted = admin.delete("/api/queues/%2F/work").await;
-    deleted.expect_status(204);
+    admin.remove("/api/queues/%2F/work").await;
     let user = server.add_user("ann", "management").await;
     expect_problems(&user, "", dropped).await;
     expect_problems(&user, "?queue=other", json!([])).await;
-    let revoked = admin.delete("/api/permissions/%2F/ann").await;
-    revoked.expect_status(204);
+    admin.remove("/api/permissions/%2F/ann").await;
     expect_problems(&user, "", json!([])).await;
 }
 
@@ -155,17 +145,18 @@ async fn the_default_dead_letter_queue_is_exported_only_for_a_binding_and_stays_
         assert_eq!(queues[0]["name"], "work");
     }
 
-    let limited = admin.put("/api/vhost-limits/%2F/max-queues", json!({"value": 1}));
-    limited.await.expect_status(204);
+    admin
+        .update("/api/vhost-limits/%2F/max-queues", json!({"value": 1}))
+        .await;
     let binding = format!("/api/bindings/%2F/e/amq.fanout/q/{DEFAULT_QUEUE}");
-    admin.post(&binding, json!({})).await.expect_status(201);
+    admin.expect_post(201, &binding, json!({})).await;
     let exported = admin.get("/api/definitions/%2F").await.json();
     for queue in ["work", DEFAULT_QUEUE] {
-        let deleted = admin.delete(&format!("/api/queues/%2F/{queue}")).await;
-        deleted.expect_status(204);
+        admin.remove(&format!("/api/queues/%2F/{queue}")).await;
     }
-    let imported = admin.post("/api/definitions/%2F", exported).await;
-    imported.expect_status(204);
+    admin
+        .expect_post(204, "/api/definitions/%2F", exported)
+        .await;
     let queue = admin.get(&format!("/api/queues/%2F/{DEFAULT_QUEUE}")).await;
     assert_eq!(queue.json()["delivery_limit"], "unlimited");
     let bindings = admin.get(&binding).await.json();

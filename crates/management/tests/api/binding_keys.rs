@@ -13,17 +13,16 @@ const LEGACY_KEY: &str = "~atA5DQ";
 async fn rabbitmqs_key_is_listed_and_the_key_of_earlier_releases_stays_valid() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    let queue = admin.put("/api/queues/%2F/q", json!({"durable": true}));
-    queue.await.expect_status(201);
+    admin.declare_plain("q").await;
     for key in [RABBITMQ_KEY, LEGACY_KEY] {
         let binding = json!({"arguments": {"x-match": "all", "k": "v"}});
-        admin.post(BINDINGS, binding).await.expect_status(201);
+        admin.expect_post(201, BINDINGS, binding).await;
         let listed = admin.get(BINDINGS).await.json();
         assert_eq!(listed[0]["properties_key"], RABBITMQ_KEY);
         let path = format!("{BINDINGS}/{key}");
-        assert_eq!(admin.get(&path).await.expect_status(200).json(), listed[0]);
-        admin.delete(&path).await.expect_status(204);
-        admin.get(&path).await.expect_status(404);
+        assert_eq!(admin.get_json(&path).await, listed[0]);
+        admin.remove(&path).await;
+        admin.expect_get(404, &path).await;
     }
     let implicit = admin.get("/api/bindings/%2F/e/amq.default/q/q/q").await;
     assert_eq!(implicit.expect_status(200).json()["routing_key"], "q");

@@ -26,17 +26,12 @@ async fn a_connection_is_listed_by_its_ends_and_closed_with_a_reason() {
         (&connection["peer_port"], &connection["timeout"]),
         (&json!(40_001), &json!(60))
     );
-    let one = admin
-        .get(&format!("/api/connections/{NAME}"))
-        .await
-        .expect_status(200)
-        .json();
+    let one = admin.get_json(&format!("/api/connections/{NAME}")).await;
     assert_eq!(one["vhost"], "/");
     let with_reason = server.admin().with_header("x-reason: too old");
     with_reason
-        .delete(&format!("/api/connections/{NAME}"))
-        .await
-        .expect_status(204);
+        .remove(&format!("/api/connections/{NAME}"))
+        .await;
     let expected = Signal::CloseConnection {
         refusal: Refusal::ClosedByOperator {
             reason: "too old".into(),
@@ -45,13 +40,11 @@ async fn a_connection_is_listed_by_its_ends_and_closed_with_a_reason() {
     assert_eq!(session.next_signal().await, expected);
     session.close().await;
     admin
-        .get(&format!("/api/connections/{NAME}"))
-        .await
-        .expect_status(404);
+        .expect_get(404, &format!("/api/connections/{NAME}"))
+        .await;
     admin
-        .delete(&format!("/api/connections/{NAME}"))
-        .await
-        .expect_status(404);
+        .expect_delete(404, &format!("/api/connections/{NAME}"))
+        .await;
 }
 
 #[tokio::test]
@@ -69,20 +62,14 @@ async fn all_connections_of_a_user_are_closed_at_once() {
         .map(|name| json!({"name": name, "vhost": "/", "user": "guest", "node": "rabbit@test"}))
         .collect();
     assert_eq!(listed, json!(expected));
-    admin
-        .delete("/api/connections/username/guest")
-        .await
-        .expect_status(204);
+    admin.remove("/api/connections/username/guest").await;
     for session in [&one, &other] {
         assert!(matches!(
             session.next_signal().await,
             Signal::CloseConnection { .. }
         ));
     }
-    admin
-        .delete("/api/connections/username/nobody")
-        .await
-        .expect_status(204);
+    admin.remove("/api/connections/username/nobody").await;
 }
 
 #[tokio::test]
@@ -92,23 +79,18 @@ async fn a_user_sees_only_his_own_connections() {
     let other = server.add_user("m", "management").await;
     assert_eq!(other.get("/api/connections").await.json(), json!([]));
     other
-        .get(&format!("/api/connections/{NAME}"))
-        .await
-        .expect_status(401);
+        .expect_get(401, &format!("/api/connections/{NAME}"))
+        .await;
     other
-        .delete("/api/connections/username/guest")
-        .await
-        .expect_status(401);
+        .expect_delete(401, "/api/connections/username/guest")
+        .await;
 }
 
 #[tokio::test]
 async fn channels_and_consumers_show_how_they_stand() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     let session = server.connect(40_001);
     let mut channel = session.open_channel(3).expect("a channel");
     channel.confirm_select().expect("confirm mode");
@@ -127,9 +109,8 @@ async fn channels_and_consumers_show_how_they_stand() {
         "properties": {}, "routing_key": "q", "payload": "x", "payload_encoding": "string",
     });
     admin
-        .post("/api/exchanges/%2F//publish", publish)
-        .await
-        .expect_status(200);
+        .expect_post(200, "/api/exchanges/%2F//publish", publish)
+        .await;
 
     let listed = admin.list("/api/channels").await;
     let shown = &listed[0];
@@ -150,11 +131,7 @@ async fn channels_and_consumers_show_how_they_stand() {
     assert_eq!(consumers[0]["arguments"], json!({"x-priority": 4}));
     assert_eq!(consumers[0]["queue"], json!({"name": "q", "vhost": "/"}));
     assert_eq!(consumers[0]["channel_details"]["number"], 3);
-    let unacked = admin
-        .get("/api/queues/%2F/q/unacked")
-        .await
-        .expect_status(200)
-        .json();
+    let unacked = admin.get_json("/api/queues/%2F/q/unacked").await;
     assert_eq!(
         (&unacked[0]["state"], &unacked[0]["consumer_tag"]),
         (&json!("unacked"), &json!("c"))

@@ -35,9 +35,10 @@ async fn small_responses_and_those_with_credentials_are_not_compressed() {
     let admin = server.admin().with_header(GZIP);
     let long = "a".repeat(2_000);
     let user = json!({"password": long, "tags": "management"});
-    admin.put("/api/users/ann", user).await.expect_status(201);
-    let parameter = admin.put("/api/global-parameters/p", json!({"value": long}));
-    parameter.await.expect_status(201);
+    admin.create("/api/users/ann", user).await;
+    admin
+        .create("/api/global-parameters/p", json!({"value": long}))
+        .await;
     let form = format!("username=ann&password={long}");
     for (method, path, body, is_large) in [
         ("GET", "/api/whoami", "", false),

@@ -11,12 +11,11 @@ async fn publish(http: &Http, exchange: &str, properties: Value) {
         "payload": "0123456789", "payload_encoding": "string",
     });
     let path = format!("/api/exchanges/%2F/{exchange}/publish");
-    http.post(&path, message).await.expect_status(200);
+    http.expect_post(200, &path, message).await;
 }
 
 async fn queue_with_three_messages(http: &Http) {
-    let declared = http.put("/api/queues/%2F/q", json!({"durable": true}));
-    declared.await.expect_status(201);
+    http.declare_plain("q").await;
     for _ in 0..3 {
         publish(http, "amq.default", json!({})).await;
     }
@@ -42,7 +41,7 @@ async fn a_delayed_exchange_counts_the_messages_that_it_holds() {
             "type": "x-delayed-message", "durable": durable,
             "arguments": {"x-delayed-type": "direct"},
         });
-        admin.put(&path, exchange).await.expect_status(201);
+        admin.create(&path, exchange).await;
         assert_eq!(admin.get(&path).await.json()["messages_delayed"], 0);
         for _ in 0..2 {
             publish(&admin, name, json!({"headers": {"x-delay": 600_000}})).await;
@@ -57,8 +56,7 @@ async fn a_delayed_exchange_counts_the_messages_that_it_holds() {
     direct.expect_status(400);
     let writer = server.add_user("writer", "management").await;
     let no_read = json!({"configure": ".*", "write": ".*", "read": "^$"});
-    let set = admin.put("/api/permissions/%2F/writer", no_read).await;
-    set.expect_status(204);
+    admin.update("/api/permissions/%2F/writer", no_read).await;
     let refused = writer.get("/api/exchanges/%2F/durable/delayed").await;
     refused.expect_status(401);
     for exchange in admin
@@ -89,7 +87,7 @@ async fn the_memory_tree_leads_to_the_vhost_and_the_queue() {
     let admin = server.admin();
     queue_with_three_messages(&admin).await;
     let path = format!("/api/nodes/{NODE}/memory/tree");
-    let shown = admin.get(&path).await.expect_status(200).json();
+    let shown = admin.get_json(&path).await;
     let mut part = &shown["tree"];
     for name in ["messages", "producers", "queues", "/"] {
         part = &part["children"][0];
@@ -100,8 +98,8 @@ async fn the_memory_tree_leads_to_the_vhost_and_the_queue() {
     let user = server.add_user("plain", "management").await;
     let disk = format!("/api/nodes/{NODE}/disk");
     for path in [path.as_str(), disk.as_str(), "/api/cluster/groups"] {
-        admin.get(path).await.expect_status(200);
-        user.get(path).await.expect_status(401);
+        admin.expect_get(200, path).await;
+        user.expect_get(401, path).await;
     }
     let unknown = admin.get("/api/nodes/nobody/memory/tree").await;
     unknown.expect_status(404);

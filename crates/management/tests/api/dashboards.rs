@@ -14,11 +14,7 @@ async fn fill(server: &TestServer, kind: &str, count: usize) {
     let queue = json!({"durable": true, "arguments": {"x-queue-type": kind}});
     assert!(admin.put("/api/queues/%2F/q", queue).await.status < 300);
     for _ in 0..count {
-        let message = json!({
-            "properties": {}, "routing_key": "q", "payload": "x", "payload_encoding": "string",
-        });
-        let path = "/api/exchanges/%2F/amq.default/publish";
-        admin.post(path, message).await.expect_status(200);
+        admin.publish("q", "x").await;
     }
 }
 

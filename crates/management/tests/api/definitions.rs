@@ -13,39 +13,25 @@ async fn a_vhosts_definitions_make_the_same_in_another() {
     let admin = server.admin();
     for vhost in ["a", "b"] {
         admin
-            .put(&format!("/api/vhosts/{vhost}"), json!({}))
-            .await
-            .expect_status(201);
+            .create(&format!("/api/vhosts/{vhost}"), json!({}))
+            .await;
     }
     let quorum = json!({"durable": true, "arguments": {"x-queue-type": "quorum"}});
+    admin.create("/api/queues/a/q", quorum).await;
     admin
-        .put("/api/queues/a/q", quorum)
-        .await
-        .expect_status(201);
-    admin
-        .put("/api/exchanges/a/x", json!({"type": "topic"}))
-        .await
-        .expect_status(201);
+        .create("/api/exchanges/a/x", json!({"type": "topic"}))
+        .await;
     let binding = json!({"routing_key": "k", "arguments": {"n": 1}});
     admin
-        .post("/api/bindings/a/e/x/q/q", binding)
-        .await
-        .expect_status(201);
+        .expect_post(201, "/api/bindings/a/e/x/q/q", binding)
+        .await;
     let policy = json!({"pattern": "^q", "definition": {"max-length": 3}});
-    admin
-        .put("/api/policies/a/p", policy)
-        .await
-        .expect_status(201);
-    let exported = admin
-        .get("/api/definitions/a")
-        .await
-        .expect_status(200)
-        .json();
+    admin.create("/api/policies/a/p", policy).await;
+    let exported = admin.get_json("/api/definitions/a").await;
     for _ in 0..2 {
         admin
-            .post("/api/definitions/b", exported.clone())
-            .await
-            .expect_status(204);
+            .expect_post(204, "/api/definitions/b", exported.clone())
+            .await;
     }
     let again = admin.get("/api/definitions/b").await.json();
     for section in ["queues", "exchanges", "bindings", "policies"] {
@@ -80,8 +66,7 @@ async fn a_stream_is_imported_and_exported_with_its_binding() {
             "destination_type": "queue", "routing_key": "k",
         }],
     });
-    let imported = admin.post("/api/definitions", body).await;
-    imported.expect_status(204);
+    admin.expect_post(204, "/api/definitions", body).await;
     let exported = admin.get("/api/definitions").await.json();
     let mut queues = exported["queues"].as_array().expect("a list").iter();
     let stream = queues.find(|queue| queue["name"] == "s").expect("s");
@@ -100,10 +85,7 @@ async fn a_complete_import_has_a_report_only_on_request() {
     let report = first.expect_status(200).json();
     assert_eq!(report["created"][0]["name"], "q");
     assert_eq!(report["skipped"][0]["name"], "u");
-    admin
-        .post("/api/definitions/%2F", body)
-        .await
-        .expect_status(204);
+    admin.expect_post(204, "/api/definitions/%2F", body).await;
 }
 
 #[tokio::test]
@@ -121,10 +103,7 @@ async fn mirroring_keys_are_dropped_by_an_import_and_refused_in_a_single_policy(
     );
     let stored = admin.get("/api/policies/%2F/p").await.json();
     assert_eq!(stored["definition"], json!({"max-length": 3}));
-    admin
-        .put("/api/policies/%2F/p", policy)
-        .await
-        .expect_status(400);
+    admin.expect_put(400, "/api/policies/%2F/p", policy).await;
 }
 
 /// Users as RabbitMQ exports them: password `test12`, salt 908dc60a, each algorithm. Made by Python's
@@ -161,10 +140,7 @@ async fn users_of_every_hashing_algorithm_log_in_and_leave_as_they_came() {
         })
         .collect();
     let body = json!({"users": users});
-    admin
-        .post("/api/definitions", body)
-        .await
-        .expect_status(204);
+    admin.expect_post(204, "/api/definitions", body).await;
     for (name, ..) in THEIRS {
         let whoami = server.user(name, "test12").get("/api/whoami").await;
         whoami.expect_status(200);
@@ -173,7 +149,7 @@ async fn users_of_every_hashing_algorithm_log_in_and_leave_as_they_came() {
     }
     // Hashed here, with our default.
     let body = json!({"password": "test12", "tags": ""});
-    admin.put("/api/users/ours", body).await.expect_status(201);
+    admin.create("/api/users/ours", body).await;
     let exported = admin.get("/api/definitions").await.json();
     let exported = exported["users"].as_array().expect("users").clone();
     let named = |name: &str| {
@@ -206,15 +182,15 @@ async fn an_import_records_its_user_and_is_not_stopped_by_that_users_queue_limit
         })
     };
     for (path, name) in [("/api/definitions", "a"), ("/api/definitions/%2F", "b")] {
-        ann.post(path, definitions(name)).await.expect_status(204);
+        ann.expect_post(204, path, definitions(name)).await;
         let exchange = ann.get(&format!("/api/exchanges/%2F/{name}")).await;
         assert_eq!(exchange.json()["user_who_performed_action"], "ann");
     }
-    let limit = ann.put("/api/user-limits/ann/max-queues", json!({"value": 2}));
-    limit.await.expect_status(204);
-    let imported = ann.post("/api/definitions", definitions("c"));
-    imported.await.expect_status(204);
-    ann.get("/api/queues/%2F/c").await.expect_status(200);
+    ann.update("/api/user-limits/ann/max-queues", json!({"value": 2}))
+        .await;
+    ann.expect_post(204, "/api/definitions", definitions("c"))
+        .await;
+    ann.expect_get(200, "/api/queues/%2F/c").await;
     let own = ann.get("/api/users/ann/queues").await.json();
     let own = own.as_array().expect("a list").iter();
     let names: Vec<_> = own.map(|queue| queue["name"].clone()).collect();
@@ -225,8 +201,9 @@ async fn an_import_records_its_user_and_is_not_stopped_by_that_users_queue_limit
 async fn a_refused_import_changes_nothing() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    let limit = admin.put("/api/vhost-limits/%2F/max-queues", json!({"value": 2}));
-    limit.await.expect_status(204);
+    admin
+        .update("/api/vhost-limits/%2F/max-queues", json!({"value": 2}))
+        .await;
     let before = admin.get("/api/definitions").await.json();
     let queue = |name: &str| json!({"vhost": "/", "name": name, "durable": true});
     let other_a = json!({"vhost": "/", "name": "a", "arguments": {"x-max-length": 1}});
@@ -242,7 +219,7 @@ async fn a_refused_import_changes_nothing() {
         let mut body = json!({"exchanges": [{"vhost": "/", "name": "x", "type": "direct"}]});
         body[section] = elements;
         for path in ["/api/definitions", "/api/definitions/%2F"] {
-            admin.post(path, body.clone()).await.expect_status(400);
+            admin.expect_post(400, path, body.clone()).await;
             assert_eq!(admin.get("/api/definitions").await.json(), before, "{body}");
         }
     }

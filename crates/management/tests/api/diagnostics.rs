@@ -6,12 +6,6 @@ use serde_json::{Value, json};
 
 use crate::support::{Http, TestServer};
 
-async fn declare(admin: &Http, queue: &str, arguments: Value) {
-    let body = json!({"durable": true, "arguments": arguments});
-    let path = format!("/api/queues/%2F/{queue}");
-    admin.put(&path, body).await.expect_status(201);
-}
-
 fn consume(queue: &str, tag: &str) -> Consume {
     Consume {
         queue: QueueName::new(queue),
@@ -46,17 +40,16 @@ async fn payloads(admin: &Http, queue: &str) -> Vec<String> {
 
 /// Queue `work` whose dead letters go to `dead`, and three messages that were rejected.
 async fn with_dead_letters(admin: &Http) {
-    declare(admin, "dead", json!({})).await;
+    admin.declare("dead", json!({})).await;
     let arguments = json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"});
-    declare(admin, "work", arguments).await;
+    admin.declare("work", arguments).await;
     for (payload, attempt) in [("a", 1), ("b", 2), ("c", 3)] {
         publish(admin, "work", payload, json!({"try": attempt})).await;
     }
     let discard = json!({"count": 3, "ackmode": "reject_requeue_false", "encoding": "auto"});
     admin
-        .post("/api/queues/%2F/work/get", discard)
-        .await
-        .expect_status(200);
+        .expect_post(200, "/api/queues/%2F/work/get", discard)
+        .await;
     // The rejects are answered before the dead letters have landed.
     for _ in 0..2_000 {
         if payloads(admin, "dead").await.len() == 3 {
@@ -170,7 +163,7 @@ async fn a_filter_leaves_the_others_in_their_order() {
     let server = TestServer::start().await;
     let admin = server.admin();
     with_dead_letters(&admin).await;
-    declare(&admin, "other", json!({})).await;
+    admin.declare("other", json!({})).await;
     let before = payloads(&admin, "dead").await;
     let body = json!({"to": {"queue": "other"}, "filter": {"headers": {"try": 2}}});
     let report = admin.post("/api/queues/%2F/dead/move", body).await.json();
@@ -193,12 +186,11 @@ async fn a_filter_leaves_the_others_in_their_order() {
 async fn what_no_queue_takes_stays_where_it_is() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({})).await;
+    admin.declare("q", json!({})).await;
     publish(&admin, "q", "a", json!({})).await;
     admin
-        .put("/api/exchanges/%2F/void", json!({"type": "fanout"}))
-        .await
-        .expect_status(201);
+        .create("/api/exchanges/%2F/void", json!({"type": "fanout"}))
+        .await;
     let body = json!({"to": {"exchange": "void"}});
     let report = admin.post("/api/queues/%2F/q/move", body).await.json();
     assert_eq!(
@@ -212,8 +204,8 @@ async fn what_no_queue_takes_stays_where_it_is() {
 async fn a_walk_in_parts_goes_on_behind_the_last_entry() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({})).await;
-    declare(&admin, "other", json!({})).await;
+    admin.declare("q", json!({})).await;
+    admin.declare("other", json!({})).await;
     for payload in ["a", "b", "c"] {
         publish(&admin, "q", payload, json!({})).await;
     }
@@ -239,7 +231,7 @@ async fn a_walk_in_parts_goes_on_behind_the_last_entry() {
 async fn a_move_without_a_usable_target_is_refused_and_changes_nothing() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({})).await;
+    admin.declare("q", json!({})).await;
     publish(&admin, "q", "a", json!({})).await;
     let refuse = async |body: Value, status| {
         admin
@@ -260,12 +252,11 @@ async fn a_move_without_a_usable_target_is_refused_and_changes_nothing() {
 async fn a_route_is_told_with_the_bindings_on_its_way() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({})).await;
+    admin.declare("q", json!({})).await;
     let bind = json!({"routing_key": "a.#"});
     admin
-        .post("/api/bindings/%2F/e/amq.topic/q/q", bind)
-        .await
-        .expect_status(201);
+        .expect_post(201, "/api/bindings/%2F/e/amq.topic/q/q", bind)
+        .await;
     let ask = async |key: &str| {
         let body = json!({"routing_key": key});
         admin
@@ -286,12 +277,9 @@ async fn a_route_is_told_with_the_bindings_on_its_way() {
 async fn settings_name_who_set_them() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({"x-max-length": 9})).await;
+    admin.declare("q", json!({"x-max-length": 9})).await;
     let policy = json!({"pattern": "q", "definition": {"message-ttl": 5000}});
-    admin
-        .put("/api/policies/%2F/p", policy)
-        .await
-        .expect_status(201);
+    admin.create("/api/policies/%2F/p", policy).await;
     let shown = admin.get("/api/queues/%2F/q/settings").await.json();
     let rows = shown["settings"].as_array().expect("rows");
     let origin = |key: &str| {
@@ -312,7 +300,7 @@ async fn settings_name_who_set_them() {
 async fn a_queue_that_waits_for_consumers_says_so() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({})).await;
+    admin.declare("q", json!({})).await;
     assert_eq!(
         admin.get("/api/queues/%2F/q/why").await.json()["verdict"],
         "unused"
@@ -346,14 +334,13 @@ async fn a_queue_that_waits_for_consumers_says_so() {
 async fn the_limit_of_a_user_is_named_when_it_keeps_consumers_waiting() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({})).await;
+    admin.declare("q", json!({})).await;
     for key in ["a", "b"] {
         publish(&admin, "q", key, json!({})).await;
     }
     admin
-        .put("/api/user-limits/guest/max-unacked", json!({"value": 1}))
-        .await
-        .expect_status(204);
+        .update("/api/user-limits/guest/max-unacked", json!({"value": 1}))
+        .await;
     let limits = admin.get("/api/user-limits/guest").await.json();
     assert_eq!(limits[0]["value"], json!({"max-unacked": 1}));
     let session = server.connect(40_001);
@@ -382,13 +369,12 @@ async fn a_queue_whose_dead_letters_cannot_go_says_why() {
         "x-dead-letter-strategy": "at-least-once",
         "x-overflow": "reject-publish",
     });
-    declare(&admin, "q", arguments).await;
+    admin.declare("q", arguments).await;
     publish(&admin, "q", "a", json!({})).await;
     let reject = json!({"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"});
     admin
-        .post("/api/queues/%2F/q/get", reject)
-        .await
-        .expect_status(200);
+        .expect_post(200, "/api/queues/%2F/q/get", reject)
+        .await;
     let told = async {
         loop {
             let why = admin.get("/api/queues/%2F/q/why").await.json();
@@ -416,7 +402,7 @@ async fn a_queue_whose_dead_letters_cannot_go_says_why() {
 async fn a_publisher_is_found_by_a_part_of_its_name() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({})).await;
+    admin.declare("q", json!({})).await;
     let session = server.connect(40_002);
     let mut channel = session.open_channel(1).expect("a channel");
     let nothing = amqp::PropertiesBuilder::new().build();
@@ -438,10 +424,7 @@ async fn a_publisher_is_found_by_a_part_of_its_name() {
             .is_some_and(|name| name.ends_with("(1)")),
         "{why}"
     );
-    admin
-        .get("/api/publishers/nobody/why")
-        .await
-        .expect_status(404);
+    admin.expect_get(404, "/api/publishers/nobody/why").await;
     channel.close().await;
     session.close().await;
 }
@@ -451,7 +434,7 @@ async fn a_held_publisher_and_the_queue_that_holds_it_name_each_other() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let arguments = json!({"x-capacity-messages": 1, "x-flow-resume-messages": 0});
-    declare(&admin, "full", arguments).await;
+    admin.declare("full", arguments).await;
     let session = server.connect(40_003);
     let mut channel = session.open_channel(1).expect("a channel");
     channel.confirm_select().expect("confirms");
@@ -531,10 +514,7 @@ async fn a_refused_publish_is_explained_by_its_queue_and_told_as_an_incident() {
         "durable": true,
         "arguments": {"x-max-length": 1, "x-overflow": "reject-publish"},
     });
-    admin
-        .put("/api/queues/%2F/full", body)
-        .await
-        .expect_status(201);
+    admin.create("/api/queues/%2F/full", body).await;
     let message = json!({
         "properties": {}, "routing_key": "full", "payload_encoding": "string", "payload": "x",
     });

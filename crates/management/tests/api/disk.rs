@@ -13,16 +13,15 @@ async fn the_disk_report_tells_the_room_that_a_queue_takes() {
     for queue in ["full", "empty"] {
         let body = json!({"durable": true});
         let path = format!("/api/queues/%2F/{queue}");
-        admin.put(&path, body).await.expect_status(201);
+        admin.create(&path, body).await;
     }
     let message = json!({
         "properties": {"delivery_mode": 2}, "routing_key": "full", "payload_encoding": "string",
         "payload": "x".repeat(BODY_BYTES as usize),
     });
     admin
-        .post("/api/exchanges/%2F/amq.default/publish", message)
-        .await
-        .expect_status(200);
+        .expect_post(200, "/api/exchanges/%2F/amq.default/publish", message)
+        .await;
     let of_queue = admin.get("/api/queues/%2F/full/disk").await.json();
     assert_eq!(
         (&of_queue["vhost"], &of_queue["queue"]),
@@ -41,14 +40,11 @@ async fn the_disk_report_tells_the_room_that_a_queue_takes() {
     }
     assert!(disk["journal_bytes"].as_u64() > Some(BODY_BYTES), "{disk}");
 
-    admin
-        .get("/api/queues/%2F/nosuch/disk")
-        .await
-        .expect_status(404);
+    admin.expect_get(404, "/api/queues/%2F/nosuch/disk").await;
     let watcher = server.add_user("watcher", "monitoring").await;
-    watcher.get("/api/disk").await.expect_status(200);
+    watcher.expect_get(200, "/api/disk").await;
     let app = server.add_user("app", "management").await;
-    app.get("/api/disk").await.expect_status(401);
+    app.expect_get(401, "/api/disk").await;
 }
 
 #[tokio::test]
@@ -58,14 +54,14 @@ async fn a_delayed_exchange_is_marked_in_the_disk_report() {
     let exchange = json!({
         "type": "x-delayed-message", "durable": true, "arguments": {"x-delayed-type": "direct"},
     });
-    let declared = admin.put("/api/exchanges/%2F/later", exchange).await;
-    declared.expect_status(201);
+    admin.create("/api/exchanges/%2F/later", exchange).await;
     let message = json!({
         "properties": {"delivery_mode": 2, "headers": {"x-delay": 600_000}},
         "routing_key": "q", "payload_encoding": "string", "payload": "x",
     });
-    let published = admin.post("/api/exchanges/%2F/later/publish", message);
-    published.await.expect_status(200);
+    admin
+        .expect_post(200, "/api/exchanges/%2F/later/publish", message)
+        .await;
     let disk = admin.get("/api/disk").await.json();
     assert_eq!(disk["queues"][0]["queue"], "later", "{disk}");
     assert_eq!(disk["queues"][0]["delayed_exchange"], true);
@@ -79,18 +75,8 @@ async fn a_queue_has_a_worst_case_from_its_timeout_and_delivery_limit() {
         "x-queue-type": "quorum", "x-consumer-timeout": 600_000, "x-delivery-limit": 5,
     });
     let queue = json!({"durable": true, "arguments": arguments});
-    admin
-        .put("/api/queues/%2F/q", queue)
-        .await
-        .expect_status(201);
-    let message = json!({
-        "properties": {}, "routing_key": "q", "payload_encoding": "string",
-        "payload": "x".repeat(BODY_BYTES as usize),
-    });
-    admin
-        .post("/api/exchanges/%2F/amq.default/publish", message)
-        .await
-        .expect_status(200);
+    admin.create("/api/queues/%2F/q", queue).await;
+    admin.publish("q", &"x".repeat(BODY_BYTES as usize)).await;
     let disk = admin.get("/api/queues/%2F/q/disk").await.json();
     let figure = |key: &str| disk["forecast"][key].as_u64().expect("a number");
     assert_eq!(figure("worst_case_s"), 6 * 600);

@@ -46,11 +46,8 @@ async fn what_happens_is_told_as_it_happens() {
     let admin = server.admin();
     let events = follow(&server, "", 2, async || {
         let body = json!({"durable": true});
-        admin
-            .put("/api/queues/%2F/q", body)
-            .await
-            .expect_status(201);
-        admin.delete("/api/queues/%2F/q").await.expect_status(204);
+        admin.create("/api/queues/%2F/q", body).await;
+        admin.remove("/api/queues/%2F/q").await;
     })
     .await;
     assert_eq!(
@@ -68,12 +65,9 @@ async fn a_prefix_chooses_events() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let events = follow(&server, "?type=user", 1, async || {
-        admin
-            .put("/api/queues/%2F/q", json!({"durable": true}))
-            .await
-            .expect_status(201);
+        admin.declare_plain("q").await;
         let body = json!({"password": "pw", "tags": ""});
-        admin.put("/api/users/bob", body).await.expect_status(201);
+        admin.create("/api/users/bob", body).await;
     })
     .await;
     assert_eq!(events[0]["event"], "user.created");
@@ -82,7 +76,7 @@ async fn a_prefix_chooses_events() {
 #[tokio::test]
 async fn events_need_a_login() {
     let server = TestServer::start().await;
-    server.nobody().get("/api/events").await.expect_status(401);
+    server.nobody().expect_get(401, "/api/events").await;
 }
 
 #[tokio::test]
@@ -99,7 +93,7 @@ async fn a_stream_ends_when_its_user_is_deleted() {
     let mut lines = BufReader::new(stream).lines();
     let status = lines.next_line().await.expect("a line");
     assert_eq!(status.as_deref(), Some("HTTP/1.1 200 OK"));
-    other.delete("/api/users/guest").await.expect_status(204);
+    other.remove("/api/users/guest").await;
     let end = async { while lines.next_line().await.expect("a line").is_some() {} };
     let patience = std::time::Duration::from_secs(30);
     tokio::time::timeout(patience, end)

@@ -22,7 +22,7 @@ async fn a_change_that_a_browser_marks_as_cross_site_is_refused() {
         http.put("/api/vhosts/v", json!({}))
             .await
             .expect_status(status);
-        http.get("/api/whoami").await.expect_status(200);
+        http.expect_get(200, "/api/whoami").await;
     }
 }
 

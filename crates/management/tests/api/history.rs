@@ -42,16 +42,17 @@ async fn declare_and_publish(admin: &Http, messages: usize) {
         ("queues/%2F/q", json!({"durable": true})),
     ];
     for (path, body) in declarations {
-        let declared = admin.put(&format!("/api/{path}"), body).await;
-        declared.expect_status(201);
+        admin.create(&format!("/api/{path}"), body).await;
     }
-    let bound = admin.post("/api/bindings/%2F/e/x/q/q", json!({})).await;
-    bound.expect_status(201);
+    admin
+        .expect_post(201, "/api/bindings/%2F/e/x/q/q", json!({}))
+        .await;
     for _ in 0..messages {
         let body = json!({"properties": {}, "routing_key": "", "payload": "four",
                           "payload_encoding": "string"});
-        let published = admin.post("/api/exchanges/%2F/x/publish", body).await;
-        published.expect_status(200);
+        admin
+            .expect_post(200, "/api/exchanges/%2F/x/publish", body)
+            .await;
     }
 }
 
@@ -67,8 +68,7 @@ async fn every_object_has_a_history_which_ends_when_it_is_deleted() {
     let _session = server.connect(40_000);
     declare_and_publish(&admin, 3).await;
     let capacity = json!({"pattern": "^q$", "definition": {"capacity-messages": 2}});
-    let set = admin.put("/api/policies/%2F/small", capacity).await;
-    set.expect_status(201);
+    admin.create("/api/policies/%2F/small", capacity).await;
 
     let queue = wait_for(&admin, "queues/%2F/q", |queue| {
         samples(&queue["blocked_ms_details"])[0] > 0
@@ -118,8 +118,7 @@ async fn every_object_has_a_history_which_ends_when_it_is_deleted() {
     assert!(depth.iter().all(|depth| *depth == 0), "{overview}");
 
     for path in ["queues/%2F/q", "exchanges/%2F/x", "policies/%2F/small"] {
-        let deleted = admin.delete(&format!("/api/{path}")).await;
-        deleted.expect_status(204);
+        admin.remove(&format!("/api/{path}")).await;
     }
     declare_and_publish(&admin, 1).await;
     let queue = with_history(&admin, "queues/%2F/q").await;
@@ -163,8 +162,9 @@ async fn invalid_and_oversized_ranges_are_refused() {
     let queues =
         (0..280).map(|number| json!({"vhost": "/", "name": format!("q{number}"), "durable": true}));
     let definitions = json!({"queues": queues.collect::<Vec<_>>()});
-    let imported = admin.post("/api/definitions", definitions).await;
-    imported.expect_status(204);
+    admin
+        .expect_post(204, "/api/definitions", definitions)
+        .await;
     for (query, status) in [
         ("", 400),
         ("&page=1&sort=messages", 200),

@@ -7,10 +7,7 @@ use crate::support::{Http, NODE, TestServer};
 async fn declare(client: &Http, names: &[&str]) {
     for name in names {
         let path = format!("/api/queues/%2F/{name}");
-        client
-            .put(&path, json!({"durable": true}))
-            .await
-            .expect_status(201);
+        client.create(&path, json!({"durable": true})).await;
     }
 }
 
@@ -32,7 +29,7 @@ async fn a_scaler_finds_its_queues_by_expression_on_a_page() {
     let admin = server.admin();
     declare(&admin, &["jobs.a", "jobs.b", "other"]).await;
     let path = "/api/queues/%2F?page=1&use_regex=true&pagination=false&name=%5Ejobs&page_size=100";
-    let page = admin.get(path).await.expect_status(200).json();
+    let page = admin.get_json(path).await;
     assert_eq!(names(&page), ["jobs.a", "jobs.b"]);
     assert_eq!(
         (&page["total_count"], &page["filtered_count"]),
@@ -71,12 +68,12 @@ async fn lists_come_by_name_and_are_sorted_and_cut_as_asked() {
 async fn the_overview_and_the_nodes_have_what_tools_decode() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    let overview = admin.get("/api/overview").await.expect_status(200).json();
+    let overview = admin.get_json("/api/overview").await;
     assert_eq!(overview["rabbitmq_version"], "4.3.6");
     assert_eq!(overview["object_totals"]["exchanges"], 7);
     assert_eq!(overview["queue_totals"], json!({}));
     assert_eq!(overview["listeners"][0]["protocol"], "amqp");
-    let nodes = admin.get("/api/nodes").await.expect_status(200).json();
+    let nodes = admin.get_json("/api/nodes").await;
     let node = &nodes[0];
     assert!(
         node["os_pid"]
@@ -98,13 +95,9 @@ async fn the_overview_and_the_nodes_have_what_tools_decode() {
             node[key]
         );
     }
-    admin.get("/api/nodes/rabbit@test").await.expect_status(200);
-    admin.get("/api/nodes/nope").await.expect_status(404);
-    let memory = admin
-        .get("/api/nodes/rabbit@test/memory")
-        .await
-        .expect_status(200)
-        .json();
+    admin.expect_get(200, "/api/nodes/rabbit@test").await;
+    admin.expect_get(404, "/api/nodes/nope").await;
+    let memory = admin.get_json("/api/nodes/rabbit@test/memory").await;
     assert!(
         memory["memory"]["total"]["rss"]
             .as_u64()
@@ -139,9 +132,8 @@ async fn health_checks_tell_what_is_missing() {
         json!({"status": "ok", "reason": "single node cluster"})
     );
     admin
-        .get("/api/health/checks/port-listener/5672")
-        .await
-        .expect_status(200);
+        .expect_get(200, "/api/health/checks/port-listener/5672")
+        .await;
     let missing = admin
         .get("/api/health/checks/port-listener/1")
         .await
@@ -166,17 +158,12 @@ async fn health_checks_tell_what_is_missing() {
 async fn feature_flags_are_on_and_unknown_ones_are_not_enabled() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    let flags = admin
-        .get("/api/feature-flags")
-        .await
-        .expect_status(200)
-        .json();
+    let flags = admin.get_json("/api/feature-flags").await;
     let all = flags.as_array().expect("a list");
     assert!(all.iter().all(|flag| flag["state"] == "enabled") && !all.is_empty());
     admin
-        .put("/api/feature-flags/quorum_queue/enable", json!({}))
-        .await
-        .expect_status(204);
+        .update("/api/feature-flags/quorum_queue/enable", json!({}))
+        .await;
     let unknown = admin
         .put("/api/feature-flags/bogus/enable", json!({}))
         .await;
@@ -189,7 +176,7 @@ async fn alarms_fail_their_checks_and_limits_at_run_time_raise_and_end_them() {
     let admin = server.admin();
     let path = format!("/api/nodes/{NODE}/alarm-limits");
     let limits = json!({"memory_share": 0.0, "disk_free_bytes": u64::MAX >> 1});
-    admin.put(&path, limits).await.expect_status(204);
+    admin.update(&path, limits).await;
     for (check, reason) in [
         ("alarms", "There are alarms in effect in the cluster"),
         ("local-alarms", "There are alarms in effect on the node"),
@@ -203,12 +190,12 @@ async fn alarms_fail_their_checks_and_limits_at_run_time_raise_and_end_them() {
         assert_eq!(failed["alarms"], json!(alarms));
     }
     let limits = json!({"memory_bytes": u64::MAX >> 1, "disk_free_memory_share": 0});
-    admin.put(&path, limits).await.expect_status(204);
+    admin.update(&path, limits).await;
     let well = admin.get("/api/health/checks/alarms").await;
     assert_eq!(well.expect_status(200).json(), json!({"status": "ok"}));
 
     let raised = json!({"disk_alarm": true});
-    admin.put(&path, raised).await.expect_status(204);
+    admin.update(&path, raised).await;
     let failed = admin.get("/api/health/checks/alarms").await;
     let failed = failed.expect_status(503).json();
     assert_eq!(
@@ -216,7 +203,7 @@ async fn alarms_fail_their_checks_and_limits_at_run_time_raise_and_end_them() {
         json!([{"node": NODE, "resource": "disk"}])
     );
     let ended = json!({"disk_alarm": false});
-    admin.put(&path, ended).await.expect_status(204);
+    admin.update(&path, ended).await;
     let well = admin.get("/api/health/checks/alarms").await;
     well.expect_status(200);
 
@@ -225,10 +212,10 @@ async fn alarms_fail_their_checks_and_limits_at_run_time_raise_and_end_them() {
         json!({"memory_share": -0.5}),
         json!({"memory": 5}),
     ] {
-        admin.put(&path, wrong).await.expect_status(400);
+        admin.expect_put(400, &path, wrong).await;
     }
     let app = server.add_user("app", "monitoring").await;
-    app.put(&path, json!({})).await.expect_status(401);
+    app.expect_put(401, &path, json!({})).await;
 }
 
 #[tokio::test]
@@ -236,7 +223,7 @@ async fn certificates_that_nobody_serves_do_not_run_out_and_units_are_checked() 
     let server = TestServer::start().await;
     let admin = server.admin();
     let check = |rest: &str| format!("/api/health/checks/certificate-expiration/{rest}");
-    admin.get(&check("10/years")).await.expect_status(200);
-    admin.get(&check("1/fortnights")).await.expect_status(400);
-    admin.get(&check("soon/days")).await.expect_status(400);
+    admin.expect_get(200, &check("10/years")).await;
+    admin.expect_get(400, &check("1/fortnights")).await;
+    admin.expect_get(400, &check("soon/days")).await;
 }

@@ -39,10 +39,7 @@ fn payloads(messages: &[Value]) -> Vec<&str> {
 async fn what_is_published_is_got_in_order_and_stays_when_it_is_put_back() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     assert!(publish(&admin, "q", "1").await && publish(&admin, "q", "2").await);
     assert!(!publish(&admin, "nowhere", "3").await);
     let first = get(&admin, 5, "ack_requeue_true").await;
@@ -65,17 +62,13 @@ async fn what_is_published_is_got_in_order_and_stays_when_it_is_put_back() {
 async fn octets_that_are_no_text_travel_as_base64() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     let body = json!({
         "properties": {}, "routing_key": "q", "payload": "/wA=", "payload_encoding": "base64",
     });
     admin
-        .post("/api/exchanges/%2F//publish", body)
-        .await
-        .expect_status(200);
+        .expect_post(200, "/api/exchanges/%2F//publish", body)
+        .await;
     let got = get(&admin, 1, "ack_requeue_false").await;
     assert_eq!(
         (&got[0]["payload"], &got[0]["payload_encoding"]),
@@ -105,10 +98,7 @@ async fn what_is_missing_from_a_publish_or_a_get_is_told() {
     refused.expect_refusal(400, "bad_request", reason);
     let refused = admin.post("/api/queues/%2F/none/get", json!({})).await;
     refused.expect_refusal(404, "not_found", "queue_not_found");
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     let body = json!({"count": 1, "ackmode": "zz", "encoding": "auto"});
     let refused = admin
         .post("/api/queues/%2F/q/get", body)
@@ -123,46 +113,28 @@ async fn what_is_missing_from_a_publish_or_a_get_is_told() {
 async fn a_queue_is_purged_and_deleted_only_if_it_is_empty_when_that_is_asked() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     assert!(publish(&admin, "q", "1").await);
     admin
-        .delete("/api/queues/%2F/q?if-empty=true")
-        .await
-        .expect_status(400);
-    admin
-        .delete("/api/queues/%2F/q/contents")
-        .await
-        .expect_status(204);
+        .expect_delete(400, "/api/queues/%2F/q?if-empty=true")
+        .await;
+    admin.remove("/api/queues/%2F/q/contents").await;
     assert_eq!(admin.get("/api/queues/%2F/q").await.json()["messages"], 0);
-    admin
-        .delete("/api/queues/%2F/q?if-empty=true")
-        .await
-        .expect_status(204);
-    admin
-        .delete("/api/queues/%2F/q/contents")
-        .await
-        .expect_status(404);
+    admin.remove("/api/queues/%2F/q?if-empty=true").await;
+    admin.expect_delete(404, "/api/queues/%2F/q/contents").await;
 }
 
 #[tokio::test]
 async fn a_peek_touches_nothing() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     for payload in ["1", "2", "3"] {
         assert!(publish(&admin, "q", payload).await);
     }
     let seen = admin
-        .get("/api/queues/%2F/q/peek?offset=1&count=1")
-        .await
-        .expect_status(200)
-        .json();
+        .get_json("/api/queues/%2F/q/peek?offset=1&count=1")
+        .await;
     assert_eq!(seen.as_array().map(Vec::len), Some(1));
     assert_eq!(seen[0]["message"]["payload"], "2");
     assert_eq!(
@@ -181,10 +153,7 @@ async fn a_peek_touches_nothing() {
 async fn counters_of_a_queue_show_with_the_first_event() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     assert!(publish(&admin, "q", "1").await);
     get(&admin, 1, "ack_requeue_false").await;
     get(&admin, 1, "ack_requeue_false").await;

@@ -68,10 +68,7 @@ async fn every_endpoint_is_well_formed_with_odd_names_around() {
     let admin = server.admin();
     for name in ["plain", "with%20%22quotes%22", "back%5Cslash"] {
         let path = format!("/api/queues/%2F/{name}");
-        admin
-            .put(&path, json!({"durable": true}))
-            .await
-            .expect_status(201);
+        admin.create(&path, json!({"durable": true})).await;
     }
     let _session = server.connect(40_001);
     let scraper = server.scraper();
@@ -102,30 +99,23 @@ async fn every_endpoint_is_well_formed_with_odd_names_around() {
         .send("HEAD", "/metrics", "")
         .await
         .expect_status(204);
-    scraper.get("/").await.expect_status(404);
+    scraper.expect_get(404, "/").await;
 }
 
 #[tokio::test]
 async fn counters_add_up_over_queues_that_are_gone() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     let publish = json!({
         "properties": {}, "routing_key": "q", "payload": "hello", "payload_encoding": "string",
     });
     admin
-        .post("/api/exchanges/%2F//publish", publish)
-        .await
-        .expect_status(200);
+        .expect_post(200, "/api/exchanges/%2F//publish", publish)
+        .await;
     let get = json!({"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"});
-    admin
-        .post("/api/queues/%2F/q/get", get)
-        .await
-        .expect_status(200);
-    admin.delete("/api/queues/%2F/q").await.expect_status(204);
+    admin.expect_post(200, "/api/queues/%2F/q/get", get).await;
+    admin.remove("/api/queues/%2F/q").await;
     let text = server
         .scraper()
         .get("/metrics")
@@ -148,15 +138,9 @@ async fn counters_add_up_over_queues_that_are_gone() {
 async fn families_are_narrowed_by_vhost_and_queue() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/vhosts/v", json!({}))
-        .await
-        .expect_status(201);
+    admin.create("/api/vhosts/v", json!({})).await;
     for path in ["/api/queues/%2F/a", "/api/queues/v/a", "/api/queues/v/b"] {
-        admin
-            .put(path, json!({"durable": true}))
-            .await
-            .expect_status(201);
+        admin.create(path, json!({"durable": true})).await;
     }
     let path = "/metrics/detailed?family=queue_consumer_count&vhost=v&queue=%5Ea";
     let text = server.scraper().get(path).await.expect_status(200).text;
@@ -174,8 +158,8 @@ async fn families_are_narrowed_by_vhost_and_queue() {
 async fn probes_need_no_login() {
     let server = TestServer::start().await;
     for listener in [server.scraper(), server.nobody()] {
-        listener.get("/healthz/live").await.expect_status(200);
-        listener.get("/healthz/ready").await.expect_status(200);
+        listener.expect_get(200, "/healthz/live").await;
+        listener.expect_get(200, "/healthz/ready").await;
     }
 }
 
@@ -184,18 +168,14 @@ async fn memory_disk_and_syncs_are_shown_beside_the_logs_of_quorum_queues() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let quorum = json!({"durable": true, "arguments": {"x-queue-type": "quorum"}});
-    admin
-        .put("/api/queues/%2F/q", quorum)
-        .await
-        .expect_status(201);
+    admin.create("/api/queues/%2F/q", quorum).await;
     let publish = json!({
         "properties": {"delivery_mode": 2}, "routing_key": "q",
         "payload": "hello", "payload_encoding": "string",
     });
     admin
-        .post("/api/exchanges/%2F/amq.default/publish", publish)
-        .await
-        .expect_status(200);
+        .expect_post(200, "/api/exchanges/%2F/amq.default/publish", publish)
+        .await;
     let scraper = server.scraper();
     let number = |text: &str, identity: &str| {
         let found = text.lines().find_map(|line| line.strip_prefix(identity));
@@ -238,7 +218,7 @@ async fn each_exchange_tells_what_no_queue_took_and_each_queue_how_old_its_first
         let message = json!({"properties": {"timestamp": 1_700_000_000}, "routing_key": key,
             "payload": "x", "payload_encoding": "string"});
         let path = format!("/api/exchanges/%2F/{exchange}/publish");
-        admin.post(&path, message).await.expect_status(200);
+        admin.expect_post(200, &path, message).await;
     }
     let text = server.scraper().get("/metrics/per-object").await.text;
     let samples = check(&text);

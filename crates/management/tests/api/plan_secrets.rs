@@ -16,8 +16,13 @@ async fn an_import_plan_lists_a_changed_password_without_showing_it() {
             "global_parameters": [{"name": "g", "value": {"api_key": password}}],
         })
     };
-    let stored = admin.post("/api/definitions?report=true", definitions("s3cret-old"));
-    stored.await.expect_status(200);
+    admin
+        .expect_post(
+            200,
+            "/api/definitions?report=true",
+            definitions("s3cret-old"),
+        )
+        .await;
     let plan = admin.post("/api/import-plan", definitions("s3cret-new"));
     let plan = plan.await.expect_status(200).json();
     assert!(!plan.to_string().contains("s3cret"), "{plan}");

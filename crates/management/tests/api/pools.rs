@@ -10,14 +10,9 @@ use crate::support::TestServer;
 async fn with_messages(count: usize) -> TestServer {
     let server = TestServer::start().await;
     let admin = server.admin();
-    let declared = admin.put("/api/queues/%2F/q", json!({"durable": true}));
-    declared.await.expect_status(201);
+    admin.declare_plain("q").await;
     for _ in 0..count {
-        let message = json!({
-            "properties": {}, "routing_key": "q", "payload": "x", "payload_encoding": "string",
-        });
-        let published = admin.post("/api/exchanges/%2F/amq.default/publish", message);
-        published.await.expect_status(200);
+        admin.publish("q", "x").await;
     }
     server
 }
@@ -99,7 +94,7 @@ async fn a_consumer_shows_its_load_and_its_queue_the_time_at_prefetch() {
         metric(&server, "/metrics/per-object", &series).await,
         seconds
     );
-    admin.delete("/api/queues/%2F/q").await.expect_status(204);
+    admin.remove("/api/queues/%2F/q").await;
     assert_eq!(metric(&server, "/metrics", name).await, seconds);
 }
 
@@ -113,7 +108,7 @@ async fn a_client_that_polls_in_a_loop_is_reported_once_unless_the_queue_is_paus
         ("/api/queues/%2F/q/pause", json!([])),
         ("/api/queues/%2F/q/resume", reported),
     ] {
-        admin.put(path, json!({})).await.expect_status(204);
+        admin.update(path, json!({})).await;
         for _ in 0..3_000 {
             let got = channel.get(QueueName::new("q"), false).await;
             assert!(got.expect("a queue").is_none());

@@ -4,12 +4,6 @@ use serde_json::{Value, json};
 
 use crate::support::{Http, TestServer};
 
-async fn declare(admin: &Http, queue: &str) {
-    let path = format!("/api/queues/%2F/{queue}");
-    let declared = admin.put(&path, json!({"durable": true})).await;
-    declared.expect_status(201);
-}
-
 fn policy(pattern: &str, priority: i64, max_length: i64) -> Value {
     json!({"pattern": pattern, "apply-to": "queues", "priority": priority,
            "definition": {"max-length": max_length}})
@@ -19,9 +13,10 @@ fn policy(pattern: &str, priority: i64, max_length: i64) -> Value {
 async fn an_import_plan_changes_nothing_and_predicts_the_report() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "old").await;
-    let set = admin.put("/api/policies/%2F/p", policy("^q", 0, 5)).await;
-    set.expect_status(201);
+    admin.declare_plain("old").await;
+    admin
+        .create("/api/policies/%2F/p", policy("^q", 0, 5))
+        .await;
     let mut definitions = json!({
         "vhosts": [{"name": "new"}],
         "policies": [{"vhost": "/", "name": "p", "pattern": "^q", "apply-to": "queues",
@@ -63,8 +58,9 @@ async fn an_import_plan_changes_nothing_and_predicts_the_report() {
     let broken = admin.send("POST", "/api/import-plan", "{").await;
     broken.expect_status(400);
     let policymaker = server.add_user("maker", "policymaker").await;
-    let refused = policymaker.post("/api/import-plan", definitions).await;
-    refused.expect_status(401);
+    policymaker
+        .expect_post(401, "/api/import-plan", definitions)
+        .await;
 }
 
 #[tokio::test]
@@ -72,12 +68,11 @@ async fn a_policy_plan_names_the_queues_that_change_and_those_that_keep_another_
     let server = TestServer::start().await;
     let admin = server.admin();
     for queue in ["orders.b", "orders.a", "orders.vip", "audit"] {
-        declare(&admin, queue).await;
+        admin.declare_plain(queue).await;
     }
-    let set = admin
-        .put("/api/policies/%2F/vip", policy("vip", 9, 1))
+    admin
+        .create("/api/policies/%2F/vip", policy("vip", 9, 1))
         .await;
-    set.expect_status(201);
     let maker = server.add_user("maker", "policymaker").await;
     let path = "/api/policies/%2F/orders/plan?limit=1";
     let plan = maker.post(path, policy("^orders", 0, 7)).await;
@@ -145,8 +140,9 @@ async fn hints_describe_values_that_the_broker_accepts() {
         for value in values.into_iter().filter(|value| !value.is_null()) {
             let name = hint["name"].as_str().expect("a name");
             let body = json!({"pattern": "", "definition": {name: value}});
-            let plan = admin.post("/api/policies/%2F/p/plan", body).await;
-            plan.expect_status(200);
+            admin
+                .expect_post(200, "/api/policies/%2F/p/plan", body)
+                .await;
         }
     }
 }

@@ -5,14 +5,9 @@ use std::time::{Duration, Instant};
 use broker::{Channel, Consume, Publish};
 use broker_core::{ConsumerTag, QueueName};
 use serde_json::{Value, json};
+use test_kit::wait::until;
 
 use crate::support::{Http, NODE, TestServer};
-
-pub(crate) async fn declare(admin: &Http, queue: &str, arguments: Value) {
-    let body = json!({"durable": true, "arguments": arguments});
-    let path = format!("/api/queues/%2F/{queue}");
-    admin.put(&path, body).await.expect_status(201);
-}
 
 fn publish(channel: &mut Channel, queue: &str, count: usize) {
     let properties = amqp::PropertiesBuilder::new().build();
@@ -53,7 +48,7 @@ async fn a_queue_that_blocks_a_publisher_is_listed_until_it_has_capacity() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let arguments = json!({"x-capacity-messages": 2, "x-flow-resume-messages": 1});
-    declare(&admin, "a%20b", arguments).await;
+    admin.declare("a%20b", arguments).await;
     let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     channel.confirm_select().expect("confirms");
@@ -83,8 +78,7 @@ async fn a_queue_that_blocks_a_publisher_is_listed_until_it_has_capacity() {
         assert!(metrics.contains(sample), "{sample} is missing");
     }
 
-    let purged = admin.delete("/api/queues/%2F/a%20b/contents").await;
-    purged.expect_status(204);
+    admin.remove("/api/queues/%2F/a%20b/contents").await;
     expect_problems(&admin, "", json!([])).await;
     let queues = admin.get("/api/queues").await.json();
     assert!(queues[0].get("problems").is_none(), "{queues}");
@@ -104,16 +98,13 @@ async fn problems_are_ordered_limited_and_filtered_by_what_the_user_may_see() {
         "x-dead-letter-strategy": "at-least-once",
         "x-overflow": "reject-publish",
     });
-    declare(&admin, "work", arguments).await;
-    declare(&admin, "backlog", json!({})).await;
-    let message = json!({
-        "properties": {}, "routing_key": "work", "payload": "x", "payload_encoding": "string",
-    });
-    let published = admin.post("/api/exchanges/%2F/amq.default/publish", message);
-    published.await.expect_status(200);
+    admin.declare("work", arguments).await;
+    admin.declare("backlog", json!({})).await;
+    admin.publish("work", "x").await;
     let reject = json!({"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"});
-    let rejected = admin.post("/api/queues/%2F/work/get", reject).await;
-    rejected.expect_status(200);
+    admin
+        .expect_post(200, "/api/queues/%2F/work/get", reject)
+        .await;
     let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     publish(&mut channel, "backlog", 1_000);
@@ -138,28 +129,22 @@ async fn problems_are_ordered_limited_and_filtered_by_what_the_user_may_see() {
 
     let user = server.add_user("ann", "management").await;
     expect_problems(&user, "", json!([alarm, held, growing])).await;
-    let revoked = admin.delete("/api/permissions/%2F/ann").await;
-    revoked.expect_status(204);
+    admin.remove("/api/permissions/%2F/ann").await;
     let own = expect_problems(&user, "", json!([alarm])).await;
     assert_eq!(own["total"], 1);
     assert_eq!(own["items"][0]["cause"], "disk alarm");
-    user.get("/api/problems?vhost=%2F").await.expect_status(404);
-    server
-        .nobody()
-        .get("/api/problems")
-        .await
-        .expect_status(401);
+    user.expect_get(404, "/api/problems?vhost=%2F").await;
+    server.nobody().expect_get(401, "/api/problems").await;
 }
 
 #[tokio::test]
 async fn disk_limits_are_listed_with_the_queue_that_they_block() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({"x-queue-type": "quorum"})).await;
+    admin.declare("q", json!({"x-queue-type": "quorum"})).await;
     server.broker.set_disk_limits(Some(1), None);
     let max_disk = "/api/vhost-limits/%2F/max-disk";
-    let limited = admin.put(max_disk, json!({"value": 1})).await;
-    limited.expect_status(204);
+    admin.update(max_disk, json!({"value": 1})).await;
     let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     publish(&mut channel, "q", 1);
@@ -175,14 +160,13 @@ async fn disk_limits_are_listed_with_the_queue_that_they_block() {
 
     let user = server.add_user("ann", "management").await;
     expect_problems(&user, "", json!([store, vhost, blocked])).await;
-    let revoked = admin.delete("/api/permissions/%2F/ann").await;
-    revoked.expect_status(204);
+    admin.remove("/api/permissions/%2F/ann").await;
     let own = expect_problems(&user, "", json!([store])).await;
     let without_figures = "its persistent messages have reached the limit";
     assert_eq!(own["items"][0]["cause"], without_figures);
 
     server.broker.set_disk_limits(None, None);
-    admin.delete(max_disk).await.expect_status(204);
+    admin.remove(max_disk).await;
     expect_problems(&admin, "", json!([])).await;
     channel.close().await;
     session.close().await;
@@ -190,23 +174,18 @@ async fn disk_limits_are_listed_with_the_queue_that_they_block() {
 
 /// Waits until the only client's channel holds a delivery.
 async fn expect_delivery(server: &TestServer) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while server.broker.connections()[0].channels()[0].unacked() == 0 {
-        assert!(Instant::now() < deadline, "nothing is delivered");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let unacked = || server.broker.connections()[0].channels()[0].unacked();
+    until("a message is delivered", || unacked() > 0).await;
 }
 
 #[tokio::test]
 async fn a_poison_loop_is_listed_until_its_message_is_gone() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({"x-poison-loop-returns": 1})).await;
-    let message = json!({
-        "properties": {}, "routing_key": "q", "payload": "x", "payload_encoding": "string",
-    });
-    let published = admin.post("/api/exchanges/%2F/amq.default/publish", message);
-    published.await.expect_status(200);
+    admin
+        .declare("q", json!({"x-poison-loop-returns": 1}))
+        .await;
+    admin.publish("q", "x").await;
     let session = server.connect(40_001);
     let mut channel = session.open_channel(1).expect("a channel");
     let consume = Consume {

@@ -2,14 +2,13 @@
 
 use serde_json::json;
 
-use crate::problems::declare;
 use crate::support::TestServer;
 
 #[tokio::test]
 async fn a_user_is_told_which_checks_need_another_tag() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    declare(&admin, "q", json!({"x-message-ttl": 1_000})).await;
+    admin.declare("q", json!({"x-message-ttl": 1_000})).await;
     let all = admin.get("/api/diagnosis").await.expect_status(200).text;
     assert!(all.contains("only one node"), "{all}");
     assert!(all.contains("the length of queue 'q'"), "{all}");

@@ -147,12 +147,13 @@ async fn server_with(tags: &str) -> TestServer {
                 }},
             ],
         });
-        let imported = admin.post("/api/definitions", definitions).await;
-        imported.expect_status(204);
+        admin
+            .expect_post(204, "/api/definitions", definitions)
+            .await;
         let message = json!({"properties": {}, "routing_key": "", "payload": text,
                              "payload_encoding": "string"});
         let path = format!("/api/exchanges/{vhost}/{vhost}/publish");
-        admin.post(&path, message).await.expect_status(200);
+        admin.expect_post(200, &path, message).await;
     }
     let definitions = json!({
         "users": [{"name": USER, "password": "pw", "tags": tags}, {"name": "other"}],
@@ -162,8 +163,9 @@ async fn server_with(tags: &str) -> TestServer {
             {"name": POSITION, "value": {"uri": SECRET}},
         ],
     });
-    let imported = admin.post("/api/definitions", definitions).await;
-    imported.expect_status(204);
+    admin
+        .expect_post(204, "/api/definitions", definitions)
+        .await;
     server
 }
 
@@ -365,18 +367,18 @@ async fn an_export_can_be_imported_after_the_author_of_a_link_was_deleted() {
     let path = "/api/parameters/shovel/own/s";
     // A URI without a path means the vhost `/`.
     let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
-    let granted = admin.put("/api/permissions/%2F/tenant", all).await;
-    granted.expect_status(201);
+    admin.create("/api/permissions/%2F/tenant", all).await;
     let defined = server.user(USER, "pw").put(path, shovel).await;
     defined.expect_status(201);
-    admin.delete("/api/users/tenant").await.expect_status(204);
+    admin.remove("/api/users/tenant").await;
     let exported = admin.get("/api/definitions").await.json();
     assert!(
         exported
             .to_string()
             .contains(r#""sluicemq_author":{"user":"tenant"}"#)
     );
-    let imported = admin.post("/api/definitions", exported.clone()).await;
-    imported.expect_status(204);
+    admin
+        .expect_post(204, "/api/definitions", exported.clone())
+        .await;
     assert_eq!(admin.get("/api/definitions").await.json(), exported);
 }

@@ -11,14 +11,9 @@ const STREAM: &str = "/api/queues/%2F/s";
 /// Declares the stream `s`, and publishes the bodies 0 to 4.
 async fn fill(admin: &Http) {
     let body = json!({"durable": true, "arguments": {"x-queue-type": "stream"}});
-    admin.put(STREAM, body).await.expect_status(201);
+    admin.create(STREAM, body).await;
     for number in 0..5 {
-        let message = json!({
-            "properties": {}, "routing_key": "s", "payload_encoding": "string",
-            "payload": number.to_string(),
-        });
-        let path = "/api/exchanges/%2F/amq.default/publish";
-        admin.post(path, message).await.expect_status(200);
+        admin.publish("s", &number.to_string()).await;
     }
 }
 
@@ -66,10 +61,12 @@ async fn a_stream_shows_its_offsets_and_refuses_what_would_remove_messages() {
     let refused = admin.delete(&format!("{STREAM}/contents")).await;
     let reason = "queue.purge not supported by stream queues queue 's' in vhost '/'";
     refused.expect_refusal(400, "bad_request", reason);
-    let refused = admin.put(&format!("{STREAM}/pause"), json!({})).await;
-    refused.expect_status(400);
-    let refused = admin.post(&format!("{STREAM}/redrive"), json!({})).await;
-    refused.expect_status(400);
+    admin
+        .expect_put(400, &format!("{STREAM}/pause"), json!({}))
+        .await;
+    admin
+        .expect_post(400, &format!("{STREAM}/redrive"), json!({}))
+        .await;
 
     let shown = admin.get(STREAM).await.json();
     let fields = ["type", "state", "messages", "first_offset", "next_offset"];
@@ -114,13 +111,13 @@ async fn a_new_max_age_of_zero_is_refused_in_a_policy_and_in_an_import() {
     let admin = server.admin();
     let policy =
         json!({"vhost": "/", "name": "p", "pattern": "s", "definition": {"max-age": "0s"}});
-    let refused = admin.put("/api/policies/%2F/p", policy.clone()).await;
-    refused.expect_status(400);
-    let refused = admin
-        .post("/api/definitions", json!({"policies": [policy]}))
+    admin
+        .expect_put(400, "/api/policies/%2F/p", policy.clone())
         .await;
-    refused.expect_status(400);
-    admin.get("/api/policies/%2F/p").await.expect_status(404);
+    admin
+        .expect_post(400, "/api/definitions", json!({"policies": [policy]}))
+        .await;
+    admin.expect_get(404, "/api/policies/%2F/p").await;
 }
 
 #[tokio::test]
@@ -132,10 +129,10 @@ async fn a_stream_is_deleted_only_if_the_conditions_hold() {
         format!("{STREAM}?if-empty=true"),
         format!("{STREAM}?if-unused=true"),
     );
-    admin.delete(&if_empty).await.expect_status(400);
+    admin.expect_delete(400, &if_empty).await;
     assert_eq!(peek(&admin, "count=9").await.len(), 5);
-    admin.delete(&if_unused).await.expect_status(204);
+    admin.remove(&if_unused).await;
     let body = json!({"durable": true, "arguments": {"x-queue-type": "stream"}});
-    admin.put(STREAM, body).await.expect_status(201);
-    admin.delete(&if_empty).await.expect_status(204);
+    admin.create(STREAM, body).await;
+    admin.remove(&if_empty).await;
 }

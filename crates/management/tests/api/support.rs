@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use broker::{Broker, Session, SessionOptions};
 use management::ManagementOptions;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_kit::http::{Answer, basic_credentials, encode_request, read_answer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -77,16 +77,12 @@ impl TestServer {
     /// Creates a user with a tag and full rights in `/`.
     pub(crate) async fn add_user(&self, name: &str, tag: &str) -> Http {
         let admin = self.admin();
-        let body = serde_json::json!({"password": "pw", "tags": tag});
+        let body = json!({"password": "pw", "tags": tag});
+        admin.create(&format!("/api/users/{name}"), body).await;
+        let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
         admin
-            .put(&format!("/api/users/{name}"), body)
-            .await
-            .expect_status(201);
-        let all = serde_json::json!({"configure": ".*", "write": ".*", "read": ".*"});
-        admin
-            .put(&format!("/api/permissions/%2F/{name}"), all)
-            .await
-            .expect_status(201);
+            .create(&format!("/api/permissions/%2F/{name}"), all)
+            .await;
         self.user(name, "pw")
     }
 
@@ -122,7 +118,7 @@ impl Http {
     /// A list, as soon as there is anything in it: clients show up a moment after they came.
     pub(crate) async fn list(&self, path: &str) -> Value {
         for _ in 0..1_000 {
-            let listed = self.get(path).await.expect_status(200).json();
+            let listed = self.get_json(path).await;
             if listed.get(0).is_some() {
                 return listed;
             }
@@ -141,6 +137,75 @@ impl Http {
 
     pub(crate) async fn delete(&self, path: &str) -> Answer {
         self.send("DELETE", path, "").await
+    }
+
+    /// Sends a GET that must return 200, and returns the JSON body.
+    pub(crate) async fn get_json(&self, path: &str) -> Value {
+        self.expect(200, "GET", path, "").await.json()
+    }
+
+    /// Sends a POST that must return 200, and returns the JSON body.
+    pub(crate) async fn post_json(&self, path: &str, body: Value) -> Value {
+        self.expect_post(200, path, body).await.json()
+    }
+
+    /// Sends a PUT that must return 201.
+    pub(crate) async fn create(&self, path: &str, body: Value) {
+        self.expect_put(201, path, body).await;
+    }
+
+    /// Sends a PUT that must return 204.
+    pub(crate) async fn update(&self, path: &str, body: Value) {
+        self.expect_put(204, path, body).await;
+    }
+
+    /// Sends a DELETE that must return 204.
+    pub(crate) async fn remove(&self, path: &str) {
+        self.expect_delete(204, path).await;
+    }
+
+    /// Declares a new durable queue in `/` with arguments.
+    pub(crate) async fn declare(&self, queue: &str, arguments: Value) {
+        let body = json!({"durable": true, "arguments": arguments});
+        self.create(&format!("/api/queues/%2F/{queue}"), body).await;
+    }
+
+    /// Declares a new durable queue in `/` without arguments.
+    pub(crate) async fn declare_plain(&self, queue: &str) {
+        let body = json!({"durable": true});
+        self.create(&format!("/api/queues/%2F/{queue}"), body).await;
+    }
+
+    /// Publishes a message without properties to a queue in `/`.
+    pub(crate) async fn publish(&self, queue: &str, payload: &str) {
+        let message = json!({
+            "properties": {}, "routing_key": queue, "payload": payload, "payload_encoding": "string",
+        });
+        let path = "/api/exchanges/%2F/amq.default/publish";
+        self.expect_post(200, path, message).await;
+    }
+
+    pub(crate) async fn expect_get(&self, status: u16, path: &str) {
+        self.expect(status, "GET", path, "").await;
+    }
+
+    pub(crate) async fn expect_put(&self, status: u16, path: &str, body: Value) {
+        self.expect(status, "PUT", path, &body.to_string()).await;
+    }
+
+    pub(crate) async fn expect_post(&self, status: u16, path: &str, body: Value) -> Answer {
+        self.expect(status, "POST", path, &body.to_string()).await
+    }
+
+    pub(crate) async fn expect_delete(&self, status: u16, path: &str) {
+        self.expect(status, "DELETE", path, "").await;
+    }
+
+    /// The failure names the request, because an async function cannot report its caller's line.
+    async fn expect(&self, status: u16, method: &str, path: &str, body: &str) -> Answer {
+        let answer = self.send(method, path, body).await;
+        assert_eq!(answer.status, status, "{method} {path} {body}: {answer:?}");
+        answer
     }
 
     /// Sends raw text, and returns all that arrives until the connection ends.

@@ -9,19 +9,9 @@ async fn a_queue_shows_what_it_is_from_the_first_moment() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let body = json!({"durable": true, "arguments": {"x-max-length": 5}});
-    admin
-        .put("/api/queues/%2F/q", body.clone())
-        .await
-        .expect_status(201);
-    admin
-        .put("/api/queues/%2F/q", body)
-        .await
-        .expect_status(204);
-    let queue = admin
-        .get("/api/queues/%2F/q")
-        .await
-        .expect_status(200)
-        .json();
+    admin.create("/api/queues/%2F/q", body.clone()).await;
+    admin.update("/api/queues/%2F/q", body).await;
+    let queue = admin.get_json("/api/queues/%2F/q").await;
     let expected = json!({"x-max-length": 5, "x-queue-type": "classic"});
     assert_eq!(queue["arguments"], expected);
     for (key, value) in [
@@ -56,26 +46,18 @@ async fn a_quorum_queue_shows_its_group_and_wants_to_be_durable() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let arguments = json!({"x-queue-type": "quorum"});
-    let refused = admin
-        .put("/api/queues/%2F/q", json!({"arguments": arguments}))
-        .await;
-    refused.expect_status(400);
-    let body = json!({"durable": true, "arguments": arguments});
     admin
-        .put("/api/queues/%2F/q", body)
-        .await
-        .expect_status(201);
+        .expect_put(400, "/api/queues/%2F/q", json!({"arguments": arguments}))
+        .await;
+    let body = json!({"durable": true, "arguments": arguments});
+    admin.create("/api/queues/%2F/q", body).await;
     let queue = admin.get("/api/queues/%2F/q").await.json();
     assert_eq!(queue["members"], json!(["rabbit@test"]));
     assert_eq!(
         (&queue["leader"], &queue["delivery_limit"]),
         (&json!("rabbit@test"), &json!(20))
     );
-    let status = admin
-        .get("/api/queues/quorum/%2F/q/status")
-        .await
-        .expect_status(200)
-        .json();
+    let status = admin.get_json("/api/queues/quorum/%2F/q/status").await;
     assert_eq!(status[0]["Raft State"], "leader");
 }
 
@@ -84,16 +66,9 @@ async fn an_exchange_is_named_by_its_public_name_in_paths() {
     let server = TestServer::start().await;
     let admin = server.admin();
     for path in ["/api/exchanges/%2F/amq.default", "/api/exchanges/%2F//"] {
-        assert_eq!(
-            admin.get(path).await.expect_status(200).json()["name"],
-            "",
-            "{path}"
-        );
+        assert_eq!(admin.get_json(path).await["name"], "", "{path}");
     }
-    admin
-        .put("/api/exchanges/%2F/x", json!({}))
-        .await
-        .expect_status(201);
+    admin.create("/api/exchanges/%2F/x", json!({})).await;
     let exchange = admin.get("/api/exchanges/%2F/x").await.json();
     assert_eq!(
         (&exchange["type"], &exchange["durable"]),
@@ -105,24 +80,15 @@ async fn an_exchange_is_named_by_its_public_name_in_paths() {
         .put("/api/exchanges/%2F/y", json!({"type": "bogus"}))
         .await;
     unknown.expect_refusal(400, "bad_request", "unknown exchange type 'bogus'");
-    admin
-        .delete("/api/exchanges/%2F/x?if-unused=true")
-        .await
-        .expect_status(204);
-    admin
-        .delete("/api/exchanges/%2F/x")
-        .await
-        .expect_status(404);
+    admin.remove("/api/exchanges/%2F/x?if-unused=true").await;
+    admin.expect_delete(404, "/api/exchanges/%2F/x").await;
 }
 
 #[tokio::test]
 async fn a_binding_is_found_and_removed_by_the_key_of_its_location() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     let path = "/api/bindings/%2F/e/amq.topic/q/q";
     for (body, key) in [
         (json!({"routing_key": "a.b/c d"}), "a.b%252fc%2bd"),
@@ -139,23 +105,13 @@ async fn a_binding_is_found_and_removed_by_the_key_of_its_location() {
         assert_eq!(listed.as_array().map(Vec::len), Some(1), "{listed}");
         let properties_key = listed[0]["properties_key"].as_str().expect("text");
         let encoded = properties_key.replace('%', "%25").replace('+', "%2B");
-        let one = admin
-            .get(&format!("{path}/{encoded}"))
-            .await
-            .expect_status(200)
-            .json();
+        let one = admin.get_json(&format!("{path}/{encoded}")).await;
         assert_eq!(
             one["arguments"],
             *body.get("arguments").unwrap_or(&json!({}))
         );
-        admin
-            .delete(&format!("{path}/{encoded}"))
-            .await
-            .expect_status(204);
-        admin
-            .delete(&format!("{path}/{encoded}"))
-            .await
-            .expect_status(404);
+        admin.remove(&format!("{path}/{encoded}")).await;
+        admin.expect_delete(404, &format!("{path}/{encoded}")).await;
     }
     let missing = admin
         .post("/api/bindings/%2F/e/amq.topic/q/none", json!({}))
@@ -167,10 +123,7 @@ async fn a_binding_is_found_and_removed_by_the_key_of_its_location() {
 async fn every_queue_has_its_implicit_binding() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     let expected = json!([{
         "source": "", "vhost": "/", "destination": "q", "destination_type": "queue",
         "routing_key": "q", "arguments": {}, "properties_key": "q",
@@ -189,20 +142,11 @@ async fn every_queue_has_its_implicit_binding() {
 async fn policies_merge_with_operator_policies_on_queues() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     let user = json!({"pattern": "^q", "definition": {"max-length": 9}, "apply-to": "queues"});
     let operator = json!({"pattern": "^q", "definition": {"max-length": 2}, "priority": 3});
-    admin
-        .put("/api/policies/%2F/u", user)
-        .await
-        .expect_status(201);
-    admin
-        .put("/api/operator-policies/%2F/o", operator)
-        .await
-        .expect_status(201);
+    admin.create("/api/policies/%2F/u", user).await;
+    admin.create("/api/operator-policies/%2F/o", operator).await;
     let queue = admin.get("/api/queues/%2F/q").await.json();
     assert_eq!(
         (&queue["policy"], &queue["operator_policy"]),
@@ -223,8 +167,8 @@ async fn policies_merge_with_operator_policies_on_queues() {
         .put("/api/policies/%2F/x", json!({"pattern": "x"}))
         .await;
     missing.expect_refusal(400, "bad_request", "[{key_missing,definition}]");
-    admin.delete("/api/policies/%2F/u").await.expect_status(204);
-    admin.delete("/api/policies/%2F/u").await.expect_status(404);
+    admin.remove("/api/policies/%2F/u").await;
+    admin.expect_delete(404, "/api/policies/%2F/u").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -241,5 +185,5 @@ async fn a_user_has_the_queues_that_it_declared() {
     assert_eq!(of_guest[0]["name"], "q");
     let of_ann = admin.get("/api/users/ann/queues").await.json();
     assert_eq!(of_ann, serde_json::json!([]));
-    admin.get("/api/users/bob/queues").await.expect_status(404);
+    admin.expect_get(404, "/api/users/bob/queues").await;
 }

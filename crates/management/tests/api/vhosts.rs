@@ -9,15 +9,8 @@ async fn a_vhost_lives_from_put_to_delete() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let body = json!({"description": "d", "tags": "a,b", "default_queue_type": "quorum"});
-    admin
-        .put("/api/vhosts/a%2Fb", body)
-        .await
-        .expect_status(201);
-    let vhost = admin
-        .get("/api/vhosts/a%2Fb")
-        .await
-        .expect_status(200)
-        .json();
+    admin.create("/api/vhosts/a%2Fb", body).await;
+    let vhost = admin.get_json("/api/vhosts/a%2Fb").await;
     assert_eq!(
         (&vhost["name"], &vhost["tags"]),
         (&json!("a/b"), &json!(["a", "b"]))
@@ -30,7 +23,7 @@ async fn a_vhost_lives_from_put_to_delete() {
         .send("PUT", "/api/vhosts/a%2Fb", "")
         .await
         .expect_status(204);
-    admin.delete("/api/vhosts/a%2Fb").await.expect_status(204);
+    admin.remove("/api/vhosts/a%2Fb").await;
     let missing = admin.delete("/api/vhosts/a%2Fb").await;
     missing.expect_refusal(404, "Object Not Found", "Not Found");
 }
@@ -39,10 +32,7 @@ async fn a_vhost_lives_from_put_to_delete() {
 async fn a_protected_vhost_is_not_deleted() {
     let server = TestServer::start().await;
     let admin = server.admin();
-    admin
-        .put("/api/vhosts/v", json!({}))
-        .await
-        .expect_status(201);
+    admin.create("/api/vhosts/v", json!({})).await;
     admin
         .send("POST", "/api/vhosts/v/deletion/protection", "")
         .await
@@ -50,16 +40,10 @@ async fn a_protected_vhost_is_not_deleted() {
     let refused = admin.delete("/api/vhosts/v").await;
     let reason = "Refusing to delete virtual host 'v' because it is protected from deletion";
     refused.expect_refusal(412, "precondition_failed", reason);
-    admin
-        .put("/api/vhosts/v", json!({}))
-        .await
-        .expect_status(204);
-    admin.delete("/api/vhosts/v").await.expect_status(412);
-    admin
-        .delete("/api/vhosts/v/deletion/protection")
-        .await
-        .expect_status(204);
-    admin.delete("/api/vhosts/v").await.expect_status(204);
+    admin.update("/api/vhosts/v", json!({})).await;
+    admin.expect_delete(412, "/api/vhosts/v").await;
+    admin.remove("/api/vhosts/v/deletion/protection").await;
+    admin.remove("/api/vhosts/v").await;
 }
 
 #[tokio::test]
@@ -67,23 +51,22 @@ async fn users_are_made_with_a_password_or_its_hash() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let body = json!({"password": "one", "tags": "management,policymaker"});
-    admin.put("/api/users/u", body).await.expect_status(201);
-    let user = admin.get("/api/users/u").await.expect_status(200).json();
+    admin.create("/api/users/u", body).await;
+    let user = admin.get_json("/api/users/u").await;
     assert_eq!(user["tags"], json!(["management", "policymaker"]));
     let body = json!({"password_hash": user["password_hash"], "tags": ["monitoring"]});
-    admin.put("/api/users/u", body).await.expect_status(204);
-    server
-        .user("u", "one")
-        .get("/api/whoami")
-        .await
-        .expect_status(200);
+    admin.update("/api/users/u", body).await;
+    server.user("u", "one").expect_get(200, "/api/whoami").await;
     let no_tags = admin.put("/api/users/u", json!({"password": "two"})).await;
     no_tags.expect_refusal(400, "bad_request", "tags_not_present");
     admin
-        .post("/api/users/bulk-delete", json!({"users": ["u", "none"]}))
-        .await
-        .expect_status(204);
-    admin.get("/api/users/u").await.expect_status(404);
+        .expect_post(
+            204,
+            "/api/users/bulk-delete",
+            json!({"users": ["u", "none"]}),
+        )
+        .await;
+    admin.expect_get(404, "/api/users/u").await;
 }
 
 #[tokio::test]
@@ -103,14 +86,9 @@ async fn permissions_want_three_patterns_and_two_ends() {
     );
     let broken = json!({"configure": "(", "write": "", "read": ""});
     admin
-        .put("/api/permissions/%2F/guest", broken)
-        .await
-        .expect_status(400);
-    let kept = admin
-        .get("/api/permissions/%2F/guest")
-        .await
-        .expect_status(200)
-        .json();
+        .expect_put(400, "/api/permissions/%2F/guest", broken)
+        .await;
+    let kept = admin.get_json("/api/permissions/%2F/guest").await;
     assert_eq!(kept["configure"], ".*");
 }
 
@@ -120,18 +98,10 @@ async fn topic_permissions_are_set_per_exchange_and_cleared_together() {
     let admin = server.admin();
     let body = json!({"exchange": "amq.topic", "write": "a", "read": "b"});
     admin
-        .put("/api/topic-permissions/%2F/guest", body.clone())
-        .await
-        .expect_status(201);
-    admin
-        .put("/api/topic-permissions/%2F/guest", body)
-        .await
-        .expect_status(204);
-    let listed = admin
-        .get("/api/topic-permissions/%2F/guest")
-        .await
-        .expect_status(200)
-        .json();
+        .create("/api/topic-permissions/%2F/guest", body.clone())
+        .await;
+    admin.update("/api/topic-permissions/%2F/guest", body).await;
+    let listed = admin.get_json("/api/topic-permissions/%2F/guest").await;
     assert_eq!(listed[0]["exchange"], "amq.topic");
     let unknown = json!({"exchange": "none", "write": "a", "read": "b"});
     let refused = admin.put("/api/topic-permissions/%2F/guest", unknown).await;
@@ -139,14 +109,10 @@ async fn topic_permissions_are_set_per_exchange_and_cleared_together() {
         refused.expect_status(400).json()["reason"],
         json!(["no_such_exchange", "none"])
     );
+    admin.remove("/api/topic-permissions/%2F/guest").await;
     admin
-        .delete("/api/topic-permissions/%2F/guest")
-        .await
-        .expect_status(204);
-    admin
-        .delete("/api/topic-permissions/%2F/guest")
-        .await
-        .expect_status(404);
+        .expect_delete(404, "/api/topic-permissions/%2F/guest")
+        .await;
 }
 
 #[tokio::test]
@@ -154,9 +120,8 @@ async fn limits_are_parameters_as_well() {
     let server = TestServer::start().await;
     let admin = server.admin();
     admin
-        .put("/api/vhost-limits/%2F/max-queues", json!({"value": 5}))
-        .await
-        .expect_status(204);
+        .update("/api/vhost-limits/%2F/max-queues", json!({"value": 5}))
+        .await;
     let limits = admin.get("/api/vhost-limits/%2F").await.json();
     assert_eq!(limits, json!([{"vhost": "/", "value": {"max-queues": 5}}]));
     let parameter = admin
@@ -170,14 +135,12 @@ async fn limits_are_parameters_as_well() {
     let reason = "Validation failed\n\nmax-queues should be a number, actually was <<\"x\">>\n";
     refused.expect_refusal(400, "bad_request", reason);
     admin
-        .delete("/api/parameters/vhost-limits/%2F/limits")
-        .await
-        .expect_status(204);
+        .remove("/api/parameters/vhost-limits/%2F/limits")
+        .await;
     assert_eq!(admin.get("/api/vhost-limits/%2F").await.json(), json!([]));
     admin
-        .put("/api/user-limits/guest/max-channels", json!({"value": 9}))
-        .await
-        .expect_status(204);
+        .update("/api/user-limits/guest/max-channels", json!({"value": 9}))
+        .await;
     let limits = admin.get("/api/user-limits").await.json();
     assert_eq!(
         limits,
@@ -194,25 +157,17 @@ async fn the_cluster_is_named_by_a_global_parameter() {
         json!({"name": "rabbit@test"})
     );
     admin
-        .put("/api/cluster-name", json!({"name": "ours"}))
-        .await
-        .expect_status(204);
+        .update("/api/cluster-name", json!({"name": "ours"}))
+        .await;
     assert_eq!(
         admin.get("/api/overview").await.json()["cluster_name"],
         "ours"
     );
     admin
-        .put("/api/global-parameters/g", json!({"value": [1]}))
-        .await
-        .expect_status(201);
+        .create("/api/global-parameters/g", json!({"value": [1]}))
+        .await;
     let shown = admin.get("/api/global-parameters/g").await.json();
     assert_eq!(shown, json!({"name": "g", "value": [1]}));
-    admin
-        .delete("/api/global-parameters/g")
-        .await
-        .expect_status(204);
-    admin
-        .delete("/api/global-parameters/g")
-        .await
-        .expect_status(404);
+    admin.remove("/api/global-parameters/g").await;
+    admin.expect_delete(404, "/api/global-parameters/g").await;
 }
