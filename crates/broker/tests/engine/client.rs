@@ -10,8 +10,9 @@ use broker::{
     BindQueue, Broker, BrokerOptions, Channel, Consume, DeclareQueue, Outbox, Outgoing, Publish,
     Session, SessionOptions,
 };
-use broker_core::metadata::initial_changes;
+use broker_core::metadata::{QueueId, QueueRecord, initial_changes};
 use broker_core::{ConsumerTag, QueueName, UserName, VhostName};
+use tempfile::TempDir;
 use tokio::sync::Notify;
 
 /// Something that left on a channel.
@@ -111,6 +112,38 @@ pub(crate) async fn open_with(options: BrokerOptions) -> Broker {
         }
     }
     broker
+}
+
+/// Opens a broker in a new directory, which must be kept while the broker runs.
+pub(crate) async fn start() -> (TempDir, Broker) {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = open(dir.path()).await;
+    (dir, broker)
+}
+
+/// As [`start`], with a connected client.
+pub(crate) async fn start_with_client() -> (TempDir, Broker, Client) {
+    let (dir, broker) = start().await;
+    let client = Client::connect(&broker);
+    (dir, broker, client)
+}
+
+/// Closes the client and shuts the broker down, so that its directory can be opened again.
+pub(crate) async fn stop(broker: Broker, client: Client) {
+    client.session.close().await;
+    broker.shutdown().await.unwrap();
+    drop((client, broker));
+}
+
+/// Returns the metadata of a queue in `/`.
+pub(crate) fn record(broker: &Broker, queue: &str) -> Arc<QueueRecord> {
+    let metadata = broker.metadata();
+    let vhost = metadata.vhost(&VhostName::new("/")).unwrap();
+    vhost.queue(queue).unwrap().clone()
+}
+
+pub(crate) fn id_of(broker: &Broker, queue: &str) -> QueueId {
+    record(broker, queue).id
 }
 
 pub(crate) struct Client {

@@ -7,7 +7,7 @@ use broker::{Broker, BrokerOptions, StorageOptions};
 use broker_core::metadata::{MetadataChange, QueueDeclaration, QueueId};
 use test_kit::wait::until;
 
-use crate::client::{Client, Left, open, quorum};
+use crate::client::{Client, Left, id_of, open, quorum, start, start_with_client, stop};
 
 /// Small files, so that a few thousand messages pass through all of storage.
 pub(crate) fn small_files(dir: &Path) -> BrokerOptions {
@@ -25,13 +25,6 @@ pub(crate) fn small_files(dir: &Path) -> BrokerOptions {
 async fn reopen(dir: &Path) -> Broker {
     open(dir).await.shutdown().await.unwrap();
     Broker::open(small_files(dir)).await.unwrap()
-}
-
-pub(crate) fn id_of(broker: &Broker, queue: &str) -> QueueId {
-    let metadata = broker.metadata();
-    let mut queues = metadata.queues();
-    let found = queues.find(|record| record.name.as_str() == queue);
-    found.expect("the queue is declared").id
 }
 
 /// Waits until the queue has let go of the messages: their bytes count on disk before they are written.
@@ -145,9 +138,7 @@ async fn a_deep_queue_is_served_from_journal_files_that_became_its_segments() {
     for number in 0..1_000 {
         assert_eq!(client.get("deep").await.unwrap().0, body(number));
     }
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let broker = Broker::open(options()).await.unwrap();
     let mut client = Client::connect(&broker);
@@ -157,9 +148,7 @@ async fn a_deep_queue_is_served_from_journal_files_that_became_its_segments() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paged_messages_come_back_in_order_and_the_durable_ones_after_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     client.channel.confirm_select().unwrap();
     client.declare("durable", true, &quorum()).await;
     client.declare("transient", false, &[]).await;
@@ -188,9 +177,7 @@ async fn paged_messages_come_back_in_order_and_the_durable_ones_after_a_restart(
         broker.disk_report_of(transient).unwrap().paged_bytes == 0
     })
     .await;
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     // The front is in the journal alone, what comes behind it in segments too.
     let broker = open(dir.path()).await;
@@ -218,9 +205,7 @@ pub(crate) fn damage(dir: &Path, body: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_that_cannot_be_read_is_set_aside_and_takes_nobodys_prefetch() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     client.channel.confirm_select().unwrap();
     client.declare("q", false, &[]).await;
     publish(&mut client, "q", 0..2_000, &mut 0).await;
@@ -260,9 +245,7 @@ async fn a_message_that_cannot_be_read_is_set_aside_and_takes_nobodys_prefetch()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_that_are_paged_out_do_not_count_as_in_memory() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.channel.confirm_select().unwrap();
     client.declare("q", false, &[]).await;
     publish(&mut client, "q", 0..500, &mut 0).await;
@@ -293,9 +276,7 @@ async fn a_start_looks_into_segments_when_they_are_needed() {
         client.declare(queue, true, &quorum()).await;
         publish(&mut client, queue, 0..2_000, &mut sent).await;
     }
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
     for _ in 0..3 {
         // Stopped again before or while the queues are taken in.
         let broker = Broker::open(small_files(dir.path())).await.unwrap();
@@ -354,8 +335,7 @@ async fn a_message_for_ten_queues_of_a_kind_is_written_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_fewer_groups_than_its_queues_need_does_not_start_and_says_so() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (dir, broker) = start().await;
     let declaration = QueueDeclaration {
         vhost: "/".into(),
         queue: "q".into(),
@@ -392,9 +372,7 @@ async fn a_node_with_fewer_groups_than_its_queues_need_does_not_start_and_says_s
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn publishers_are_held_while_the_disk_is_short_of_room_and_consumers_are_not() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &quorum()).await;
     client.channel.confirm_select().unwrap();
     let mut sent = 0;
@@ -404,9 +382,7 @@ async fn publishers_are_held_while_the_disk_is_short_of_room_and_consumers_are_n
     })
     .await;
     assert!(!broker.is_disk_low());
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let mut options = BrokerOptions::new(dir.path());
     options.flow.disk_free_limit_bytes = u64::MAX;
@@ -442,9 +418,7 @@ async fn a_check_of_the_data_finds_the_live_messages_and_saves_what_can_be_read(
     for number in 0..500 {
         assert_eq!(client.get("a/b").await.unwrap().0, body(number));
     }
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let folder = tempfile::tempdir().unwrap();
     let report = broker::check_data(dir.path(), Some(folder.path())).unwrap();

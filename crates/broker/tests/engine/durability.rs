@@ -4,16 +4,14 @@ use broker::{Broker, BrokerOptions, OpenError, StorageError, StorageOptions};
 use broker_core::QueueName;
 use test_kit::wait::until;
 
-use crate::client::{Client, Left, open, open_with, quorum};
+use crate::client::{Client, Left, open, open_with, quorum, start_with_client, stop};
 use crate::flow::policy;
 use crate::quorum::counts;
 use crate::streams::copy_files;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn persistent_messages_survive_a_restart_and_transient_ones_do_not() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     client.declare("classic", true, &[]).await;
     client.declare("quorum", true, &quorum()).await;
     client.declare("transient", false, &[]).await;
@@ -24,9 +22,7 @@ async fn persistent_messages_survive_a_restart_and_transient_ones_do_not() {
     }
     client.channel.end_turn();
     client.confirmed(6).await;
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let broker = open(dir.path()).await;
     let mut client = Client::connect(&broker);
@@ -42,9 +38,7 @@ async fn persistent_messages_survive_a_restart_and_transient_ones_do_not() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acked_messages_stay_gone_and_returned_ones_keep_their_counts() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &quorum()).await;
     client.channel.confirm_select().unwrap();
     for body in ["a", "b", "c"] {
@@ -62,9 +56,7 @@ async fn acked_messages_stay_gone_and_returned_ones_keep_their_counts() {
     client.channel.ack(1, false).unwrap();
     client.channel.reject(2, true).unwrap();
     client.channel.end_turn();
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let broker = open(dir.path()).await;
     let mut client = Client::connect(&broker);
@@ -236,9 +228,7 @@ async fn two_hundred_thousand_requeues_do_not_grow_the_disk() {
     }
     highest = highest.max(disk_bytes(dir.path()));
     assert!(highest <= most, "{highest} bytes, {most} are expected");
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let broker = Broker::open(small_files(dir.path())).await.unwrap();
     let mut client = Client::connect(&broker);

@@ -19,14 +19,10 @@ use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
 use test_kit::wait::until;
 
-use crate::client::{Client, Left, open_with, quorum};
+use crate::client::{Client, Left, id_of, open_with, quorum, start, start_with_client};
 
 /// The three ways into a queue.
 const KINDS: [&str; 3] = ["transient", "durable", "quorum"];
-
-fn options(dir: &Path) -> BrokerOptions {
-    BrokerOptions::new(dir)
-}
 
 /// A queue that is overfull above so many messages, and underfull at so many.
 async fn declare(client: &mut Client, queue: &str, kind: &str, capacity: i64, resume: i64) {
@@ -38,12 +34,6 @@ async fn declare(client: &mut Client, queue: &str, kind: &str, capacity: i64, re
         arguments.extend(quorum());
     }
     client.declare(queue, kind != "transient", &arguments).await;
-}
-
-fn id_of(broker: &Broker, queue: &str) -> QueueId {
-    let metadata = broker.metadata();
-    let vhost = metadata.vhost(&"/".into()).unwrap();
-    vhost.queue(queue).unwrap().id
 }
 
 fn flow_of(broker: &Broker, queue: &str) -> QueueFlowView {
@@ -73,9 +63,7 @@ fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_message_that_tips_a_queue_comes_in_and_later_ones_wait_unconfirmed_in_order() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut publisher = Client::connect(&broker);
+        let (_dir, broker, mut publisher) = start_with_client().await;
         declare(&mut publisher, "q", kind, 3, 1).await;
         publisher.channel.confirm_select().unwrap();
         publish(&mut publisher, "q", 0, 10);
@@ -104,9 +92,7 @@ async fn the_message_that_tips_a_queue_comes_in_and_later_ones_wait_unconfirmed_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_of_a_held_channel_for_other_queues_pass() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "full", kind, 1, 0).await;
         client.declare("free", kind != "transient", &[]).await;
         client.bind("full", "amq.fanout", "").await;
@@ -128,9 +114,7 @@ async fn messages_of_a_held_channel_for_other_queues_pass() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_connection_that_publishes_to_an_overfull_queue_is_held_at_its_first_publish() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut first = Client::connect(&broker);
+    let (_dir, broker, mut first) = start_with_client().await;
     declare(&mut first, "q", "durable", 1, 0).await;
     publish(&mut first, "q", 0, 2);
     until("the queue is overfull", || {
@@ -145,9 +129,7 @@ async fn a_new_connection_that_publishes_to_an_overfull_queue_is_held_at_its_fir
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_held_channel_says_what_holds_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "orders", "durable", 1, 0).await;
     client.channel.confirm_select().unwrap();
     publish(&mut client, "orders", 0, 5);
@@ -163,9 +145,7 @@ async fn a_held_channel_says_what_holds_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flow_to_disk_and_queues_without_a_capacity_hold_nobody() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = [
         ("x-capacity-messages", Value::I64(1)),
         ("x-overflow", Value::from("flow-to-disk")),
@@ -180,8 +160,7 @@ async fn flow_to_disk_and_queues_without_a_capacity_hold_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flow_control_off_for_a_vhost_holds_nobody_in_it() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
+        let (_dir, broker) = start().await;
         let off = MetadataChange::SetVhostDefaults {
             vhost: "/".into(),
             definition: PolicyValue::Map(vec![(
@@ -202,9 +181,7 @@ async fn flow_control_off_for_a_vhost_holds_nobody_in_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_letters_into_an_overfull_queue_are_not_lost_and_counted() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "full", "durable", 1, 0).await;
     let arguments = [
         ("x-dead-letter-exchange", Value::from("")),
@@ -225,7 +202,7 @@ async fn dead_letters_into_an_overfull_queue_are_not_lost_and_counted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_turns_of_a_queue_and_what_waited_too_long_are_told_as_events() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path());
+    let mut options = BrokerOptions::new(dir.path());
     options.flow.hold_timeout_ms = 0;
     let broker = open_with(options).await;
     let mut client = Client::connect(&broker);

@@ -2,8 +2,8 @@
 
 use tokio::runtime::Runtime;
 
-use crate::client::{Client, open};
-use crate::disk::{id_of, page_out};
+use crate::client::{Client, id_of, open};
+use crate::disk::page_out;
 
 /// Each with a queue of its own.
 const CLIENTS: usize = 200;

@@ -2,7 +2,7 @@
 
 use broker_core::{ExchangeName, QueueName};
 
-use crate::client::{Client, Left, open, quorum};
+use crate::client::{Client, Left, open, quorum, start_with_client};
 
 fn deliver(tag: u64, body: &str) -> Left {
     Left::Deliver {
@@ -14,9 +14,7 @@ fn deliver(tag: u64, body: &str) -> Left {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transient_queue_delivers_within_the_turn() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     client.declare("q", false, &[]).await;
     client.consume("q", "c", true).await;
     client.publish("", "q", "a");
@@ -27,9 +25,7 @@ async fn a_transient_queue_delivers_within_the_turn() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quorum_queue_confirms_and_delivers_in_order() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     client.declare("q", true, &quorum()).await;
     client.channel.confirm_select().unwrap();
     for body in ["a", "b", "c"] {
@@ -42,9 +38,7 @@ async fn a_quorum_queue_confirms_and_delivers_in_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_publish_is_seen_by_the_next_get_of_its_connection() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     client.declare("q", true, &[]).await;
     for round in 0..50 {
         client.publish("", "q", &round.to_string());
@@ -54,9 +48,7 @@ async fn a_publish_is_seen_by_the_next_get_of_its_connection() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn persistent_and_transient_messages_of_a_durable_queue_keep_their_order() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     client.declare("q", true, &[]).await;
     for number in 0..100 {
         match number % 2 {
@@ -70,9 +62,7 @@ async fn persistent_and_transient_messages_of_a_durable_queue_keep_their_order()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unroutable_mandatory_message_returns_before_its_confirm() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     client.channel.confirm_select().unwrap();
     client.publish("amq.direct", "nowhere", "lost");
     client.channel.end_turn();
@@ -92,9 +82,7 @@ async fn an_unroutable_mandatory_message_returns_before_its_confirm() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fanout_reaches_durable_and_transient_queues_and_confirms_once() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     client.declare("transient", false, &[]).await;
     client.declare("durable", true, &[]).await;
     client.declare("quorum", true, &quorum()).await;
@@ -112,9 +100,7 @@ async fn a_fanout_reaches_durable_and_transient_queues_and_confirms_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_closed_channel_held_is_delivered_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut first = Client::connect(&broker);
+    let (_dir, broker, mut first) = start_with_client().await;
     first.declare("q", true, &[]).await;
     first.publish("", "q", "a");
     first.consume("q", "c", false).await;
@@ -126,9 +112,7 @@ async fn what_a_closed_channel_held_is_delivered_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejected_messages_come_back_redelivered() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     client.declare("q", false, &[]).await;
     client.consume("q", "c", false).await;
     client.publish("", "q", "a");
@@ -148,9 +132,7 @@ async fn rejected_messages_come_back_redelivered() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumers_are_told_when_their_queue_is_deleted() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", false, &[]).await;
     client.consume("q", "c", true).await;
     let mut other = Client::connect(&broker);
@@ -169,9 +151,7 @@ async fn consumers_are_told_when_their_queue_is_deleted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollback_drops_publishes_and_a_commit_sends_them() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &[]).await;
     client.channel.tx_select().unwrap();
     client.publish("", "q", "dropped");
@@ -185,9 +165,7 @@ async fn a_rollback_drops_publishes_and_a_commit_sends_them() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn publishing_to_a_missing_exchange_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     let refused = client.channel.publish(broker::Publish {
         exchange: "nope",
         routing_key: b"",
@@ -209,9 +187,7 @@ async fn publishing_to_a_missing_exchange_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_remembered_message_shows_no_blind_copies_either() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     client
         .channel
         .declare_exchange(broker::DeclareExchange {

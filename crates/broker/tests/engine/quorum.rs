@@ -15,13 +15,7 @@ use broker_core::{QueueName, VhostName};
 use std::sync::Arc;
 use test_kit::wait::until;
 
-use crate::client::{Client, Left, open};
-
-fn record(broker: &Broker, queue: &str) -> Arc<QueueRecord> {
-    let metadata = broker.metadata();
-    let vhost = metadata.vhost(&VhostName::new("/")).unwrap();
-    vhost.queue(queue).unwrap().clone()
-}
+use crate::client::{Client, Left, open, record, start_with_client, stop};
 
 pub(crate) fn counts(broker: &Broker, queue: &str) -> QueueCounts {
     broker.queue_counts(record(broker, queue).id).unwrap()
@@ -90,9 +84,7 @@ fn headers(pairs: &[(&str, Value)]) -> Vec<u8> {
 }
 
 async fn restart(broker: Broker, client: Client, dir: &std::path::Path) -> (Broker, Client) {
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
     let broker = open(dir).await;
     let client = Client::connect(&broker);
     (broker, client)
@@ -101,9 +93,7 @@ async fn restart(broker: Broker, client: Client, dir: &std::path::Path) -> (Brok
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_return_that_is_held_back_stays_so_over_a_restart() {
     for kind in ["quorum", "classic"] {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open(dir.path()).await;
-        let mut client = Client::connect(&broker);
+        let (dir, broker, mut client) = start_with_client().await;
         let long = [
             ("x-queue-type", Value::from(kind)),
             ("x-delayed-retry-type", "all".into()),
@@ -127,9 +117,7 @@ async fn a_return_that_is_held_back_stays_so_over_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delay_that_ends_after_a_restart_gives_the_message_back_with_its_count() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-delayed-retry-type", "all".into()),
         ("x-delayed-retry-min", Value::I32(300)),
@@ -147,9 +135,7 @@ async fn a_delay_that_ends_after_a_restart_gives_the_message_back_with_its_count
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_letters_without_a_target_are_held_told_of_and_survive_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-dead-letter-exchange", "later".into()),
         ("x-dead-letter-strategy", "at-least-once".into()),
@@ -206,9 +192,7 @@ async fn dead_letters_without_a_target_are_held_told_of_and_survive_a_restart() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delayed_exchange_holds_confirmed_messages_over_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     let by_key: Table = [("x-delayed-type", Value::from("direct"))]
         .into_iter()
         .collect();
@@ -256,9 +240,7 @@ async fn a_delayed_exchange_holds_confirmed_messages_over_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reason_of_the_application_is_shown_in_the_dead_letter() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-dead-letter-exchange", "".into()),
         ("x-dead-letter-routing-key", "dead".into()),
@@ -292,9 +274,7 @@ async fn a_reason_of_the_application_is_shown_in_the_dead_letter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_word_on_a_delivery_that_is_not_out_comes_back_and_a_bad_one_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     client.channel.confirm_select().unwrap();
     let unknown = headers(&[("delivery-tag", Value::I32(7))]);
     client.publish_with("sluicemq.deadline", "", "", &unknown);
@@ -332,9 +312,7 @@ async fn set_policy(broker: &Broker, definition: &[(&str, PolicyValue)]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_ack_settles_nothing_after_the_delivery_was_taken_back() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-consumer-timeout", Value::I32(3_600_000)),
         ("x-consumer-timeout-action", "return".into()),
@@ -382,9 +360,7 @@ async fn a_late_ack_settles_nothing_after_the_delivery_was_taken_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_deadline_of_one_delivery_can_be_pushed_back() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-consumer-timeout", Value::I32(400)),
         ("x-consumer-timeout-action", "return".into()),
@@ -422,9 +398,7 @@ async fn the_deadline_of_one_delivery_can_be_pushed_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_poison_loop_is_one_event_with_queue_consumer_and_client() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &quorum_with(&[])).await;
     client.publish("", "q", "a");
     client.consume("q", "worker", false).await;
@@ -459,9 +433,7 @@ async fn a_poison_loop_is_one_event_with_queue_consumer_and_client() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_setting_of_a_queue_tells_where_it_comes_from() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[("x-max-length", Value::I32(9))]);
     client.declare("q", true, &arguments).await;
     let definition = [
@@ -500,9 +472,7 @@ async fn every_setting_of_a_queue_tells_where_it_comes_from() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deaths_are_counted_by_reason_and_by_what_became_of_the_message() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[("x-delivery-limit", Value::I32(0))]);
     client.declare("q", true, &arguments).await;
     client.publish("", "q", "kept");

@@ -9,8 +9,8 @@ use broker::{Broker, Consume};
 use broker_core::{ConsumerTag, QueueName};
 use test_kit::wait::until;
 
-use crate::client::{Client, Left, open, open_with};
-use crate::disk::{damage, id_of, small_files};
+use crate::client::{Client, Left, id_of, open, open_with, start};
+use crate::disk::{damage, small_files};
 
 fn body(offset: u64) -> String {
     format!("{offset:0>500}")
@@ -178,8 +178,7 @@ async fn retention_frees_the_disk_and_reports_the_consumer_that_it_overtakes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_consumers_of_a_channel_have_their_own_credit_and_named_offset() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (dir, broker) = start().await;
     declare(&broker, &[]).await;
     publish(&broker, 0..5).await;
     let mut client = Client::connect(&broker);
@@ -212,8 +211,7 @@ async fn two_consumers_of_a_channel_have_their_own_credit_and_named_offset() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_named_offset_that_starts_at_next_skips_nothing_although_nothing_was_acknowledged() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (_dir, broker) = start().await;
     declare(&broker, &[]).await;
     publish(&broker, 0..3).await;
     let named = [("x-stream-offset-name", Value::from("worker"))];
@@ -231,8 +229,7 @@ async fn a_named_offset_that_starts_at_next_skips_nothing_although_nothing_was_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replay_passes_through_many_stored_blocks_into_the_tail_in_order() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (_dir, broker) = start().await;
     let small_blocks = [("x-stream-max-segment-size-bytes", Value::I64(5_000))];
     declare(&broker, &small_blocks).await;
     publish(&broker, 0..100).await;
@@ -250,8 +247,7 @@ async fn a_replay_passes_through_many_stored_blocks_into_the_tail_in_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreadable_block_is_one_incident_however_often_it_is_read() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (dir, broker) = start().await;
     declare(&broker, &[]).await;
     publish(&broker, 0..10).await;
     let id = id_of(&broker, "s");

@@ -8,7 +8,7 @@ use broker_core::metadata::MetadataChange;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, QueueName, Refusal, UserName, VhostName};
 
-use crate::client::{Client, Left, open};
+use crate::client::{Client, Left, open, start, start_with_client};
 
 async fn limit_user(broker: &Broker, name: &str, limit: i64) {
     let change = MetadataChange::SetUserLimit {
@@ -51,9 +51,7 @@ fn publish<'a>(body: &'a [u8]) -> Publish<'a> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumers_of_a_user_are_counted_over_all_connections_and_come_back_when_they_end() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut one = Client::connect(&broker);
+    let (_dir, broker, mut one) = start_with_client().await;
     let mut other = Client::connect(&broker);
     one.declare("q", false, &[]).await;
     limit_user(&broker, "max-consumers", 2).await;
@@ -70,8 +68,7 @@ async fn consumers_of_a_user_are_counted_over_all_connections_and_come_back_when
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn channels_of_a_vhost_are_counted_over_all_connections() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (_dir, broker) = start().await;
     let one = Client::connect(&broker);
     let other = Client::connect(&broker);
     limit_vhost(&broker, "max-channels", 3).await;
@@ -87,9 +84,7 @@ async fn channels_of_a_vhost_are_counted_over_all_connections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_smaller_of_two_message_sizes_counts_and_a_change_counts_at_once() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", false, &[]).await;
     client.channel.publish(publish(b"four")).unwrap();
     limit_user(&broker, "max-message-size", 100).await;
@@ -106,9 +101,7 @@ async fn the_smaller_of_two_message_sizes_counts_and_a_change_counts_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_above_the_size_limit_is_refused_in_the_middle_of_a_row() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &[]).await;
     limit_user(&broker, "max-message-size", 3).await;
     let first = publish(b"a");
@@ -123,8 +116,7 @@ async fn a_message_above_the_size_limit_is_refused_in_the_middle_of_a_row() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_that_come_too_fast_wait_and_then_are_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (_dir, broker) = start().await;
     let delay = || broker.connection_delay(&UserName::new("guest"), &VhostName::new("/"));
     for _ in 0..100 {
         assert!(delay().unwrap().is_zero(), "nobody limits them");
@@ -151,9 +143,7 @@ async fn connections_that_come_too_fast_wait_and_then_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_publishes_more_than_its_rate_waits_and_is_told_whose_limit_it_is() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", false, &[]).await;
     limit_user(&broker, "max-publish-rate", 100).await;
     for _ in 0..100 {
@@ -214,8 +204,7 @@ async fn two_consumers(broker: &Broker, limit: i64) -> [Client; 2] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumers_are_given_no_more_than_their_user_may_have_in_hand() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (_dir, broker) = start().await;
     let [mut one, other] = two_consumers(&broker, 3).await;
     assert_eq!(delivered(&one), [1, 2, 3]);
     assert_eq!(delivered(&other).len(), 0);
@@ -237,8 +226,7 @@ async fn consumers_are_given_no_more_than_their_user_may_have_in_hand() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_channel_or_a_connection_had_in_hand_is_free_when_it_ends() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (_dir, broker) = start().await;
     let [one, mut other] = two_consumers(&broker, 3).await;
     assert_eq!((delivered(&one).len(), delivered(&other).len()), (3, 0));
     let Client {
@@ -263,8 +251,7 @@ async fn what_a_channel_or_a_connection_had_in_hand_is_free_when_it_ends() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_limit_of_what_is_in_hand_counts_at_once_and_ends_at_once() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (_dir, broker) = start().await;
     let [mut one, other] = two_consumers(&broker, 2).await;
     assert_eq!((delivered(&one).len(), delivered(&other).len()), (2, 0));
     limit_user(&broker, "max-unacked", 4).await;
@@ -282,9 +269,7 @@ async fn a_limit_of_what_is_in_hand_counts_at_once_and_ends_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_is_not_fetched_beyond_the_limit_and_the_refusal_names_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", false, &[]).await;
     for body in ["1", "2", "3"] {
         client.publish_transient("", "q", body);
@@ -315,8 +300,7 @@ async fn a_message_is_not_fetched_beyond_the_limit_and_the_refusal_names_it() {
 async fn many_queues_that_hand_out_at_once_stay_within_the_limit() {
     const LIMIT: u64 = 7;
     const MESSAGES: usize = 400;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (_dir, broker) = start().await;
     limit_user(&broker, "max-unacked", LIMIT as i64).await;
     let in_hand = Arc::new(AtomicU64::new(0));
     let mut running = Vec::new();

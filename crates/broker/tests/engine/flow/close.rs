@@ -4,12 +4,13 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 
 use amqp::Value;
+use broker::BrokerOptions;
 use broker_core::Refusal;
 use test_kit::wait::until;
 
 use super::ends::impatient;
-use super::{KINDS, bodies, declare, flow_of, id_of, numbers, options, publish};
-use crate::client::{Client, open_with};
+use super::{KINDS, bodies, declare, flow_of, numbers, publish};
+use crate::client::{Client, id_of, open_with, start_with_client};
 
 /// Closes the client's channel. The returned future ends when `close-ok` or an error is due.
 async fn close(client: &mut Client) -> impl Future<Output = Result<(), Refusal>> + use<> {
@@ -28,9 +29,7 @@ async fn close(client: &mut Client) -> impl Future<Output = Result<(), Refusal>>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_close_waits_until_the_parked_messages_are_stored() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, _broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind, 1, 0).await;
         publish(&mut client, "q", 0, 5);
         // Confirms do not cover the earlier publishes.
@@ -50,9 +49,7 @@ async fn a_close_waits_until_the_parked_messages_are_stored() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_waiting_closes_stay_within_the_capacity() {
     const CLIENTS: usize = 1_000;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut consumer = Client::connect(&broker);
+    let (_dir, broker, mut consumer) = start_with_client().await;
     declare(&mut consumer, "q", "transient", 1, 0).await;
     let mut closes = Vec::new();
     for number in 0..CLIENTS {
@@ -86,7 +83,7 @@ async fn a_close_fails_at_the_hold_timeout() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_close_reports_a_message_that_was_dropped_while_the_channel_stayed_open() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path());
+    let mut options = BrokerOptions::new(dir.path());
     options.flow.bounds.memory_bytes = 1;
     options.flow.bounds.spill_bytes = 1;
     let broker = open_with(options).await;
@@ -107,9 +104,7 @@ async fn a_close_reports_a_message_that_was_dropped_while_the_channel_stayed_ope
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_close_does_not_wait_for_publishes_with_confirms() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "q", "durable", 1, 0).await;
     client.channel.confirm_select().unwrap();
     publish(&mut client, "q", 0, 3);
@@ -119,9 +114,7 @@ async fn a_close_does_not_wait_for_publishes_with_confirms() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_that_a_length_limit_rejects_does_not_fail_the_close() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     let arguments = [
         ("x-max-length", Value::I64(1)),
         ("x-overflow", Value::from("reject-publish")),

@@ -7,8 +7,8 @@ use broker_core::Refusal;
 use test_kit::wait::until;
 
 use super::ends::impatient;
-use super::{KINDS, declare, flow_of, id_of, numbers, options, publish};
-use crate::client::{Client, Left, open_with};
+use super::{KINDS, declare, flow_of, numbers, publish};
+use crate::client::{Client, Left, id_of, open_with, start};
 
 /// Waits until the client's commit no longer waits for a queue, and continues it.
 async fn resume(client: &mut Client) -> Result<(), Refusal> {
@@ -92,8 +92,7 @@ async fn a_commit_beyond_the_whole_capacity_times_out_if_nobody_reads_the_queue(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_beyond_the_whole_capacity_is_admitted_when_a_client_polls() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
+    let (_dir, broker) = start().await;
     let mut other = fill(&broker, "small", "quorum", 0).await;
     let mut client = transactional(&broker);
     publish(&mut client, "small", 0, 3);
@@ -105,8 +104,7 @@ async fn a_commit_beyond_the_whole_capacity_is_admitted_when_a_client_polls() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_wait_for_each_full_queue_and_keep_their_order() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
+    let (_dir, broker) = start().await;
     fill(&broker, "a", "durable", 2).await;
     let mut other = fill(&broker, "b", "quorum", 2).await;
     other.declare("free", true, &[]).await;
@@ -137,8 +135,7 @@ async fn commits_wait_for_each_full_queue_and_keep_their_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_commit_ends_with_its_channel_and_outlives_its_queue() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
+    let (_dir, broker) = start().await;
     let mut other = fill(&broker, "full", "durable", 2).await;
     other.declare("free", true, &[]).await;
     let [mut closing, mut staying] = [transactional(&broker), transactional(&broker)];
@@ -160,8 +157,7 @@ async fn a_waiting_commit_ends_with_its_channel_and_outlives_its_queue() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_does_not_wait_for_the_capacity_that_its_own_acks_free() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
+    let (_dir, broker) = start().await;
     let mut other = fill(&broker, "q", "durable", 2).await;
     let mut client = transactional(&broker);
     let got = client.channel.get("q".into(), false).await;

@@ -1,17 +1,16 @@
 //! What the disk limits count, and whom they hold.
 
 use amqp::Value;
+use broker::BrokerOptions;
 use broker_core::flow::DiskLimit;
 use test_kit::wait::until;
 
-use super::{declare, flow_of, id_of, options};
-use crate::client::{Client, open_with, quorum};
+use super::{declare, flow_of};
+use crate::client::{Client, id_of, open_with, quorum, start_with_client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn usage_follows_the_live_messages_in_the_journal_and_in_segments() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &[]).await;
     client.channel.confirm_select().unwrap();
     for _ in 0..10 {
@@ -44,9 +43,7 @@ async fn usage_follows_the_live_messages_in_the_journal_and_in_segments() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn small_queues_are_held_too_once_they_have_added_a_tenth_of_the_limit() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("big", true, &quorum()).await;
     let to_disk = [("x-overflow", Value::from("flow-to-disk"))];
     client.declare("small", true, &to_disk).await;
@@ -81,7 +78,7 @@ async fn small_queues_are_held_too_once_they_have_added_a_tenth_of_the_limit() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_publisher_that_is_held_at_the_temporary_limit_is_blocked_and_not_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path());
+    let mut options = BrokerOptions::new(dir.path());
     options.flow.temp_limit_bytes = Some(1);
     options.flow.bounds.memory_bytes = 100;
     let broker = open_with(options).await;

@@ -4,18 +4,18 @@ use broker::{BrokerOptions, Signal};
 use broker_core::Refusal;
 use test_kit::wait::until;
 
-use super::{declare, flow_of, id_of, numbers, options, publish};
-use crate::client::{Client, Left, open_with};
+use super::{declare, flow_of, numbers, publish};
+use crate::client::{Client, Left, id_of, open_with};
 
 pub(super) fn impatient(dir: &std::path::Path) -> BrokerOptions {
-    let mut options = options(dir);
+    let mut options = BrokerOptions::new(dir);
     options.flow.hold_timeout_ms = 100;
     options.flow.bounds.grace_ms = 0;
     options
 }
 
 fn cramped(dir: &std::path::Path) -> BrokerOptions {
-    let mut options = options(dir);
+    let mut options = BrokerOptions::new(dir);
     options.flow.bounds.memory_bytes = 100;
     options.flow.bounds.spill_bytes = 200;
     options.flow.bounds.grace_ms = 0;

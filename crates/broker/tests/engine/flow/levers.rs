@@ -5,11 +5,11 @@ use broker_core::flow::{ClientOverride, FlowPolicy, SignalMode, UserOverride};
 use broker_core::{UserName, VhostName};
 use test_kit::wait::until;
 
-use super::{declare, flow_of, options, publish};
-use crate::client::{Client, open_with};
+use super::{declare, flow_of, publish};
+use crate::client::{Client, open_with, start, start_with_client};
 
 fn small_park(dir: &std::path::Path) -> BrokerOptions {
-    let mut options = options(dir);
+    let mut options = BrokerOptions::new(dir);
     options.flow.bounds.memory_bytes = 200;
     options
 }
@@ -20,8 +20,7 @@ fn blocked(reason: &str) -> Signal {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_obedient_client_is_asked_to_pause_and_to_go_on() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
+    let (_dir, broker) = start().await;
     let mut client = Client::connect_as(&broker, "RabbitMQ", "Java");
     declare(&mut client, "q", "durable", 1, 0).await;
     publish(&mut client, "q", 0, 2);
@@ -92,9 +91,7 @@ async fn lapin_that_consumes_is_never_told_that_it_is_blocked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_alarm_stops_publishers_and_its_end_lets_everything_in() {
     for kind in super::KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut publisher = Client::connect(&broker);
+        let (_dir, broker, mut publisher) = start_with_client().await;
         let mut consumer = Client::connect(&broker);
         publisher.declare("q", kind != "transient", &[]).await;
         consumer.consume("q", "c", true).await;
@@ -131,9 +128,7 @@ async fn an_alarm_stops_publishers_and_its_end_lets_everything_in() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_alarm_stops_a_publisher_whose_messages_have_no_route() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut publisher = Client::connect(&broker);
+    let (_dir, broker, mut publisher) = start_with_client().await;
     broker.set_memory_limit(Some(0));
     publish(&mut publisher, "nowhere", 0, 1);
     assert_eq!(
@@ -179,7 +174,7 @@ impl Held {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_operators_words_decide_about_connections_that_come_after_them() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path());
+    let mut options = BrokerOptions::new(dir.path());
     options.flow_policy = knowing_ours();
     let broker = open_with(options).await;
     let mut filler = Client::connect(&broker);
@@ -214,7 +209,7 @@ async fn the_operators_words_decide_about_connections_that_come_after_them() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_connection_that_was_asked_to_pause_is_told_to_go_on_whatever_was_said_since() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path());
+    let mut options = BrokerOptions::new(dir.path());
     options.flow_policy = knowing_ours();
     let broker = open_with(options).await;
     let mut client = Client::connect_as(&broker, "ours", "any");

@@ -1,12 +1,13 @@
 //! The memory tree adds up, and a full part of it holds the publishers of the guilty queues.
 
 use amqp::Value;
+use broker::BrokerOptions;
 use broker_core::metadata::MetadataChange;
 use broker_core::policy_value::PolicyValue;
 use test_kit::wait::until;
 
-use super::{KINDS, flow_of, options, publish};
-use crate::client::{Client, Left, open_with, quorum};
+use super::{KINDS, flow_of, publish};
+use crate::client::{Client, Left, open_with, quorum, start_with_client};
 
 async fn declare(client: &mut Client, queue: &str, kind: &str) {
     let arguments = match kind {
@@ -19,9 +20,7 @@ async fn declare(client: &mut Client, queue: &str, kind: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shared_body_counts_once_above_the_queues_and_in_full_in_each() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         client.channel.confirm_select().unwrap();
         for queue in ["a", "b", "c"] {
             declare(&mut client, queue, kind).await;
@@ -53,9 +52,7 @@ async fn a_shared_body_counts_once_above_the_queues_and_in_full_in_each() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shared_body_that_goes_elsewhere_last_takes_nothing_off_other_messages() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         let mut other = Client::connect(&broker);
         client.channel.confirm_select().unwrap();
         for queue in ["a", "b", "c"] {
@@ -99,9 +96,7 @@ async fn a_shared_body_that_goes_elsewhere_last_takes_nothing_off_other_messages
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_handed_out_moves_to_the_consumers_and_back() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind).await;
         client.channel.confirm_select().unwrap();
         publish(&mut client, "q", 0, 10);
@@ -137,9 +132,7 @@ async fn what_is_handed_out_moves_to_the_consumers_and_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_way_out_of_a_queue_gives_its_memory_back() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         let mut arguments = vec![
             ("x-max-length", Value::I64(5)),
             ("x-dead-letter-exchange", Value::from("")),
@@ -203,7 +196,7 @@ async fn every_way_out_of_a_queue_gives_its_memory_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_part_of_the_memory_holds_the_publishers_of_the_guilty_queue() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path());
+    let mut options = BrokerOptions::new(dir.path());
     // 1 % of 4 GiB: the process itself takes less.
     options.flow.memory_limit_bytes = Some(4 << 30);
     options.flow.producer_percent = 1;
@@ -256,7 +249,7 @@ fn padded(number: u64) -> String {
 async fn what_a_queue_keeps_beyond_its_share_leaves_memory_before_anybody_is_held() {
     for kind in KINDS {
         let dir = tempfile::tempdir().unwrap();
-        let mut options = options(dir.path());
+        let mut options = BrokerOptions::new(dir.path());
         options.flow.memory_limit_bytes = Some(4 << 30);
         options.flow.producer_percent = 1;
         let broker = open_with(options).await;
@@ -314,9 +307,7 @@ async fn fill(client: &mut Client, kind: &str, overflow: &str, high_water: i64) 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_whose_own_memory_is_full_holds_its_publishers_until_it_has_room() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         // At 100 % nothing is paged.
         fill(&mut client, kind, "drop-head", 100).await;
         client.confirmed(9).await;
@@ -345,9 +336,7 @@ async fn a_queue_whose_own_memory_is_full_holds_its_publishers_until_it_has_room
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn from_the_high_water_mark_of_a_queue_on_messages_are_paged_and_nobody_is_held_for_long() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         fill(&mut client, kind, "drop-head", 70).await;
         client.confirmed(20).await;
         until("the queue is down to its mark", || {
@@ -368,9 +357,7 @@ async fn from_the_high_water_mark_of_a_queue_on_messages_are_paged_and_nobody_is
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_that_is_larger_than_the_memory_limit_comes_in_alone() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, _broker, mut client) = start_with_client().await;
         let mut arguments = vec![("x-memory-limit", Value::I64(10_000))];
         if kind == "quorum" {
             arguments.extend(quorum());
@@ -399,7 +386,7 @@ fn vhost_limit(bytes: i64) -> MetadataChange {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vhost_with_its_memory_full_holds_the_publishers_of_the_guilty_queue() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path());
+    let mut options = BrokerOptions::new(dir.path());
     options.flow.memory_limit_bytes = Some(4 << 30);
     options.flow.page_out_percent = 0;
     let broker = open_with(options).await;
@@ -437,9 +424,7 @@ async fn a_vhost_with_its_memory_full_holds_the_publishers_of_the_guilty_queue()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_memory_limit_lets_the_channels_of_an_idle_queue_go() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &[]).await;
     let policy = |limit| {
         let definition = [("memory-limit", limit), ("memory-high-water", 100)];
@@ -463,9 +448,7 @@ async fn another_memory_limit_lets_the_channels_of_an_idle_queue_go() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_flow_control_off_everything_is_taken_and_usage_above_the_limit_is_shown() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         fill(&mut client, kind, "flow-to-disk", 100).await;
         client.confirmed(20).await;
         let flow = flow_of(&broker, "q");
@@ -480,7 +463,7 @@ async fn with_flow_control_off_everything_is_taken_and_usage_above_the_limit_is_
 async fn a_consumer_with_more_than_its_share_of_memory_gets_no_more_until_it_acks() {
     for kind in KINDS {
         let dir = tempfile::tempdir().unwrap();
-        let mut options = options(dir.path());
+        let mut options = BrokerOptions::new(dir.path());
         // The consumers' part is 4 MiB, its mark 70 % of that.
         options.flow.memory_limit_bytes = Some(400 << 20);
         options.flow.producer_percent = 99;

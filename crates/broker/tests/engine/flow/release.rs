@@ -7,15 +7,13 @@ use broker_core::metadata::{MetadataChange, QueueDeleteReason};
 use broker_core::policy::PolicyScope;
 use test_kit::wait::until;
 
-use super::{KINDS, bodies, declare, flow_of, id_of, numbers, options, publish};
-use crate::client::{Client, open_with};
+use super::{KINDS, bodies, declare, flow_of, numbers, publish};
+use crate::client::{Client, id_of, open_with, start_with_client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purge_lets_the_waiting_messages_in() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind, 5, 2).await;
         client.channel.confirm_select().unwrap();
         publish(&mut client, "q", 0, 8);
@@ -33,9 +31,7 @@ async fn a_purge_lets_the_waiting_messages_in() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_the_queue_lets_its_channels_go() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind, 1, 0).await;
         client.channel.confirm_select().unwrap();
         publish(&mut client, "q", 0, 5);
@@ -53,9 +49,7 @@ async fn deleting_the_queue_lets_its_channels_go() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_the_vhost_lets_its_channels_go() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "q", "durable", 1, 0).await;
     publish(&mut client, "q", 0, 5);
     assert_eq!(broker.held_channels().len(), 1);
@@ -74,9 +68,7 @@ async fn deleting_the_vhost_lets_its_channels_go() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_policy_that_raises_the_capacity_or_takes_it_away_lets_its_channels_go() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &[]).await;
     let policy = |capacity| super::policy("limits", "capacity-messages", capacity);
     broker.apply(&policy(2)).await.unwrap();
@@ -99,9 +91,7 @@ async fn a_policy_that_raises_the_capacity_or_takes_it_away_lets_its_channels_go
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_waits_vanishes_with_its_channel() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "q", "durable", 1, 0).await;
     client.channel.confirm_select().unwrap();
     publish(&mut client, "q", 0, 5);
@@ -117,9 +107,7 @@ async fn what_waits_vanishes_with_its_channel() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_publisher_without_confirms_leaves_behind_comes_in_without_it() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind, 1, 0).await;
         publish(&mut client, "q", 0, 5);
         let next = client.session.open_channel(2).unwrap();
@@ -140,9 +128,7 @@ async fn what_a_publisher_without_confirms_leaves_behind_comes_in_without_it() {
 async fn a_thousand_held_channels_are_let_in_round_robin_and_without_overshoot() {
     const CHANNELS: usize = 1_000;
     const CAPACITY: u64 = 100;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "q", "transient", CAPACITY as i64, 50).await;
     publish(&mut client, "q", 0, CAPACITY as usize + 1);
     let mut publishers: Vec<Client> = (0..CHANNELS).map(|_| Client::connect(&broker)).collect();
@@ -187,9 +173,7 @@ async fn a_thousand_held_channels_are_let_in_round_robin_and_without_overshoot()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_order_of_a_channel_is_kept_while_others_come_in_between() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut consumer = Client::connect(&broker);
+        let (_dir, broker, mut consumer) = start_with_client().await;
         declare(&mut consumer, "q", kind, 4, 2).await;
         let mut publishers: Vec<Client> = (0..3).map(|_| Client::connect(&broker)).collect();
         consumer.consume("q", "c", true).await;
@@ -218,9 +202,7 @@ async fn the_order_of_a_channel_is_kept_while_others_come_in_between() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_time_that_a_message_waits_counts_towards_the_queues_time_to_live() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = [
         ("x-capacity-messages", Value::I64(1)),
         ("x-message-ttl", Value::I64(50)),

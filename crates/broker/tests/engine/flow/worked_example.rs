@@ -3,11 +3,12 @@
 //! on one connection. What a message takes beside its body is left out in the design's numbers of memory.
 
 use amqp::Value;
+use broker::BrokerOptions;
 use broker_core::ConsumerTag;
 use test_kit::wait::until;
 
-use super::{KINDS, flow_of, id_of, options};
-use crate::client::{Client, Left, open_with, quorum};
+use super::{KINDS, flow_of};
+use crate::client::{Client, Left, id_of, open_with, quorum};
 
 const MESSAGE: u64 = 102_400;
 const MIB: u64 = 1 << 20;
@@ -26,7 +27,7 @@ fn deliveries(left: &[Left]) -> Vec<u64> {
 async fn the_worked_example_holds_number_by_number() {
     for kind in KINDS {
         let dir = tempfile::tempdir().unwrap();
-        let mut options = options(dir.path());
+        let mut options = BrokerOptions::new(dir.path());
         options.flow.memory_limit_bytes = Some(1_024 * MIB);
         let broker = open_with(options).await;
         let memory = broker.memory();
