@@ -105,18 +105,18 @@ impl Scenario {
             cluster.logs()
         );
         let end = Instant::now() + COMES_RIGHT_WITHIN;
-        let mut lost = confirmed_is_not_lost::judge(&history.events());
+        let mut lost = confirmed_is_not_lost(&history.events());
         while !lost.is_empty() && Instant::now() < end {
             sleep(Duration::from_millis(200));
-            lost = confirmed_is_not_lost::judge(&history.events());
+            lost = confirmed_is_not_lost(&history.events());
         }
         let events = history.events();
         let mut wrong = lost;
         wrong.extend(soak.judge());
-        wrong.extend(settled_stays_settled::judge(&history));
-        wrong.extend(order_is_kept::judge(&events));
+        wrong.extend(settled_stays_settled(&history));
+        wrong.extend(order_is_kept(&events));
         for (node, alone) in &alone {
-            wrong.extend(minority_confirms_nothing::judge(&events, *node, alone));
+            wrong.extend(minority_confirms_nothing(&events, *node, alone));
         }
         assert!(
             wrong.is_empty(),

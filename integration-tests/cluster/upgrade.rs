@@ -274,9 +274,9 @@ impl Cluster {
         );
         let none = Vec::<String>::new();
         expect_after(RECOVERY, "lost messages", &none, || {
-            confirmed_is_not_lost::judge(&self.history.events())
+            confirmed_is_not_lost(&self.history.events())
         });
-        assert_eq!(order_is_kept::judge(&self.history.events()), none);
+        assert_eq!(order_is_kept(&self.history.events()), none);
         clients.end();
         let channel = self.node(2).channel();
         for (queue, texts) in [("backlog", &self.backlog), ("classic", &self.classic)] {
