@@ -17,6 +17,11 @@ use lapin::{
     BasicProperties, Channel, Confirmation, Connection, ConnectionProperties, ExchangeKind,
 };
 
+use crate::lapin_calls::{
+    self, bind, connect, consume_with_prefetch, declare_exchange, declare_queue, open, publish,
+    table,
+};
+
 /// The two types that keep messages.
 const BOTH: [&str; 2] = ["classic", "quorum"];
 
@@ -34,11 +39,7 @@ fn with_client<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Client) 
     runtime.block_on(async {
         let ctx = TestContext::shared();
         let whole = async {
-            let connection = connect(&ctx, "guest:guest").await?;
-            let channel = connection.create_channel().await?;
-            channel
-                .confirm_select(ConfirmSelectOptions::default())
-                .await?;
+            let (connection, channel) = open(ctx.address()).await?;
             test(Client {
                 ctx,
                 connection,
@@ -53,30 +54,14 @@ fn with_client<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Client) 
     });
 }
 
-async fn connect(ctx: &TestContext, credentials: &str) -> lapin::Result<Connection> {
-    let uri = format!("amqp://{credentials}@{}/%2f", ctx.address());
-    Connection::connect(&uri, ConnectionProperties::default()).await
-}
-
 fn arguments(kind: &str) -> FieldTable {
-    let mut arguments = FieldTable::default();
-    arguments.insert(
-        "x-queue-type".into(),
-        AMQPValue::LongString(LongString::from(kind)),
-    );
-    arguments
+    table(&[("x-queue-type", lapin_calls::text(kind))])
 }
 
 impl Client {
     async fn queue(&self, kind: &str) -> lapin::Result<ShortString> {
         let name = ShortString::from(self.ctx.name("lapin"));
-        let options = QueueDeclareOptions {
-            durable: true,
-            ..QueueDeclareOptions::default()
-        };
-        self.channel
-            .queue_declare(name.clone(), options, arguments(kind))
-            .await?;
+        declare_queue(&self.channel, name.as_str(), arguments(kind)).await?;
         Ok(name)
     }
 
@@ -117,13 +102,7 @@ impl Client {
 
     async fn exchange(&self, kind: ExchangeKind) -> lapin::Result<ShortString> {
         let name = ShortString::from(self.ctx.name("lapin"));
-        let options = ExchangeDeclareOptions {
-            durable: true,
-            ..ExchangeDeclareOptions::default()
-        };
-        self.channel
-            .exchange_declare(name.clone(), kind, options, FieldTable::default())
-            .await?;
+        declare_exchange(&self.channel, name.as_str(), kind, table(&[])).await?;
         Ok(name)
     }
 
@@ -133,11 +112,7 @@ impl Client {
         exchange: &ShortString,
         key: &str,
     ) -> lapin::Result<()> {
-        let (queue, exchange) = (queue.clone(), exchange.clone());
-        let options = QueueBindOptions::default();
-        self.channel
-            .queue_bind(queue, exchange, key.into(), options, FieldTable::default())
-            .await
+        bind(&self.channel, queue.as_str(), exchange.as_str(), key).await
     }
 }
 
@@ -157,7 +132,7 @@ fn a_connection_opens_and_closes() {
 #[test]
 fn a_wrong_password_is_refused() {
     with_client(|client| async move {
-        let refused = connect(&client.ctx, "guest:wrong").await;
+        let refused = connect(client.ctx.address(), "wrong").await;
         assert!(refused.is_err(), "expected a refusal");
         Ok(())
     });
@@ -280,16 +255,9 @@ fn a_thousand_publishes_in_flight_are_confirmed() {
             let mut confirms = Vec::new();
             for n in 0..1000u32 {
                 let properties = BasicProperties::default().with_delivery_mode(2);
-                let options = BasicPublishOptions::default();
                 let body = n.to_string();
-                let publish = client.channel.basic_publish(
-                    "".into(),
-                    queue.clone(),
-                    options,
-                    body.as_bytes(),
-                    properties,
-                );
-                confirms.push(publish.await?);
+                confirms
+                    .push(publish(&client.channel, "", queue.as_str(), &body, properties).await?);
             }
             for confirm in confirms {
                 let confirmed = confirm.await?;
@@ -310,18 +278,7 @@ fn consumers_get_ack_and_give_back() {
         for kind in BOTH {
             let queue = client.queue(kind).await?;
             client.fill(&queue, &["a"]).await?;
-            client
-                .channel
-                .basic_qos(1, BasicQosOptions::default())
-                .await?;
-            let options = BasicConsumeOptions::default();
-            let consuming = client.channel.basic_consume(
-                queue.clone(),
-                "".into(),
-                options,
-                FieldTable::default(),
-            );
-            let mut consumer = consuming.await?;
+            let mut consumer = consume_with_prefetch(&client.channel, queue.as_str(), 1).await?;
             let mut flags = Vec::new();
             for step in 0..4 {
                 let delivery = consumer.next().await.expect("The consumer must go on.")?;
@@ -368,18 +325,7 @@ fn prefetch_holds_deliveries_back() {
         for kind in BOTH {
             let queue = client.queue(kind).await?;
             client.fill(&queue, &["a", "b", "c"]).await?;
-            client
-                .channel
-                .basic_qos(2, BasicQosOptions::default())
-                .await?;
-            let options = BasicConsumeOptions::default();
-            let consuming = client.channel.basic_consume(
-                queue.clone(),
-                "".into(),
-                options,
-                FieldTable::default(),
-            );
-            let mut consumer = consuming.await?;
+            let mut consumer = consume_with_prefetch(&client.channel, queue.as_str(), 2).await?;
             let first = consumer.next().await.expect("The consumer must go on.")?;
             consumer.next().await.expect("The consumer must go on.")?;
             let quiet = tokio::time::timeout(Duration::from_millis(300), consumer.next()).await;

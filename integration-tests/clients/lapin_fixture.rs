@@ -16,6 +16,8 @@ use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
 use serde_json::Value as Json;
 
+use crate::lapin_calls::{bind, declare_exchange, declare_queue, open, publish, table, text};
+
 /// Nobody waits until the end of a delivery is written; by then it is, many times over.
 const WRITTEN_AFTER: Duration = Duration::from_millis(200);
 
@@ -34,7 +36,7 @@ pub(crate) fn with_broker<F: Future<Output = lapin::Result<()>>>(test: impl FnOn
         runtime.block_on(async {
             let broker = BrokerProcess::start();
             let whole = async {
-                let (connection, channel) = connect(&broker).await?;
+                let (connection, channel) = open(broker.address()).await?;
                 test(Fixture {
                     broker,
                     connection,
@@ -48,27 +50,6 @@ pub(crate) fn with_broker<F: Future<Output = lapin::Result<()>>>(test: impl FnOn
                 .expect("The broker must do as asked.");
         });
     });
-}
-
-async fn connect(broker: &BrokerProcess) -> lapin::Result<(Connection, Channel)> {
-    let uri = format!("amqp://guest:guest@{}/%2f", broker.address());
-    let connection = Connection::connect(&uri, ConnectionProperties::default()).await?;
-    let channel = connection.create_channel().await?;
-    let options = ConfirmSelectOptions::default();
-    channel.confirm_select(options).await?;
-    Ok((connection, channel))
-}
-
-pub(crate) fn text(value: &str) -> AMQPValue {
-    AMQPValue::LongString(LongString::from(value))
-}
-
-pub(crate) fn table(pairs: &[(&str, AMQPValue)]) -> FieldTable {
-    let mut table = FieldTable::default();
-    for (name, value) in pairs {
-        table.insert(ShortString::from(*name), value.clone());
-    }
-    table
 }
 
 /// A header as text, whatever its type.
@@ -88,7 +69,7 @@ impl Fixture {
         tokio::time::sleep(WRITTEN_AFTER).await;
         self.broker.kill9();
         self.broker.restart();
-        (self.connection, self.channel) = connect(&self.broker).await?;
+        (self.connection, self.channel) = open(self.broker.address()).await?;
         Ok(())
     }
 
@@ -98,18 +79,11 @@ impl Fixture {
         queue: &str,
         arguments: &[(&str, AMQPValue)],
     ) -> lapin::Result<()> {
-        let options = QueueDeclareOptions {
-            durable: true,
-            ..QueueDeclareOptions::default()
-        };
         let mut arguments = table(arguments);
         if !arguments.contains_key("x-queue-type") {
             arguments.insert("x-queue-type".into(), text("quorum"));
         }
-        self.channel
-            .queue_declare(queue.into(), options, arguments)
-            .await?;
-        Ok(())
+        declare_queue(&self.channel, queue, arguments).await
     }
 
     pub(crate) async fn exchange(
@@ -122,26 +96,11 @@ impl Fixture {
             "fanout" => ExchangeKind::Fanout,
             other => ExchangeKind::Custom(other.into()),
         };
-        let options = ExchangeDeclareOptions {
-            durable: true,
-            ..ExchangeDeclareOptions::default()
-        };
-        self.channel
-            .exchange_declare(name.into(), kind, options, arguments)
-            .await
+        declare_exchange(&self.channel, name, kind, arguments).await
     }
 
     pub(crate) async fn bind(&self, queue: &str, exchange: &str) -> lapin::Result<()> {
-        let (options, arguments) = (QueueBindOptions::default(), FieldTable::default());
-        self.channel
-            .queue_bind(
-                queue.into(),
-                exchange.into(),
-                "k".into(),
-                options,
-                arguments,
-            )
-            .await
+        bind(&self.channel, queue, exchange, "k").await
     }
 
     /// Publishes and waits for the confirm; answers whether it was an ack.
@@ -152,17 +111,7 @@ impl Fixture {
         body: &str,
         properties: BasicProperties,
     ) -> lapin::Result<bool> {
-        let options = BasicPublishOptions::default();
-        let confirm = self
-            .channel
-            .basic_publish(
-                exchange.into(),
-                key.into(),
-                options,
-                body.as_bytes(),
-                properties,
-            )
-            .await?;
+        let confirm = publish(&self.channel, exchange, key, body, properties).await?;
         Ok(confirm.await?.is_ack())
     }
 

@@ -12,47 +12,27 @@ use lapin::options::{
 use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
 
+use crate::lapin_calls::{self, connect, consume_with_prefetch, declare_queue, table, text};
 use crate::{alarms, flow_scenarios};
 
 const MESSAGES: usize = 300;
 const CAPACITY: i32 = 20;
 const PREFETCH: u16 = 10;
 
-async fn connect(address: SocketAddr) -> lapin::Result<Connection> {
-    let uri = format!("amqp://guest:guest@{address}/%2f");
-    Connection::connect(&uri, ConnectionProperties::default()).await
-}
-
 async fn declare(channel: &Channel, queue: &ShortString) -> lapin::Result<()> {
-    let mut arguments = FieldTable::default();
-    let kind = AMQPValue::LongString(LongString::from("quorum"));
-    arguments.insert("x-queue-type".into(), kind);
-    arguments.insert("x-capacity-messages".into(), AMQPValue::LongInt(CAPACITY));
-    arguments.insert(
-        "x-flow-resume-messages".into(),
-        AMQPValue::LongInt(CAPACITY / 2),
-    );
-    let options = QueueDeclareOptions {
-        durable: true,
-        ..QueueDeclareOptions::default()
-    };
-    channel
-        .queue_declare(queue.clone(), options, arguments)
-        .await?;
-    Ok(())
+    let arguments = table(&[
+        ("x-queue-type", text("quorum")),
+        ("x-capacity-messages", AMQPValue::LongInt(CAPACITY)),
+        ("x-flow-resume-messages", AMQPValue::LongInt(CAPACITY / 2)),
+    ]);
+    declare_queue(channel, queue.as_str(), arguments).await
 }
 
 async fn publish(channel: &Channel, queue: &ShortString) -> lapin::Result<()> {
     let mut confirms = Vec::new();
     for number in 0..MESSAGES {
-        let body = number.to_string();
-        let publishing = channel.basic_publish(
-            "".into(),
-            queue.clone(),
-            BasicPublishOptions::default(),
-            body.as_bytes(),
-            BasicProperties::default(),
-        );
+        let (body, properties) = (number.to_string(), BasicProperties::default());
+        let publishing = lapin_calls::publish(channel, "", queue.as_str(), &body, properties);
         confirms.push(publishing.await?);
     }
     for confirm in confirms {
@@ -62,14 +42,7 @@ async fn publish(channel: &Channel, queue: &ShortString) -> lapin::Result<()> {
 }
 
 async fn consume(channel: &Channel, queue: &ShortString) -> lapin::Result<Vec<usize>> {
-    channel
-        .basic_qos(PREFETCH, BasicQosOptions::default())
-        .await?;
-    let options = BasicConsumeOptions::default();
-    let tag = ShortString::from("");
-    let mut deliveries = channel
-        .basic_consume(queue.clone(), tag, options, FieldTable::default())
-        .await?;
+    let mut deliveries = consume_with_prefetch(channel, queue.as_str(), PREFETCH).await?;
     let mut numbers = Vec::new();
     while numbers.len() < MESSAGES {
         let Some(delivery) = deliveries.next().await else {
@@ -90,7 +63,7 @@ async fn run_scenario(
     shared: bool,
 ) -> lapin::Result<()> {
     let queue = ShortString::from(queue);
-    let connection = connect(address).await?;
+    let connection = connect(address, "guest").await?;
     let publisher = connection.create_channel().await?;
     declare(&publisher, &queue).await?;
     if confirm {
@@ -100,7 +73,7 @@ async fn run_scenario(
     }
     let other = match shared {
         true => None,
-        false => Some(connect(address).await?),
+        false => Some(connect(address, "guest").await?),
     };
     let consumer = other
         .as_ref()

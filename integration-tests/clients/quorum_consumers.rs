@@ -12,19 +12,8 @@ use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Consumer};
 use test_kit::wait::until;
 
-use crate::lapin_fixture::{Fixture, back, body, header, table, text, with_broker};
-
-async fn consume(
-    channel: &Channel,
-    queue: &str,
-    tag: &str,
-    arguments: FieldTable,
-) -> lapin::Result<Consumer> {
-    let options = BasicConsumeOptions::default();
-    channel
-        .basic_consume(queue.into(), tag.into(), options, arguments)
-        .await
-}
+use crate::lapin_calls::{consume, table, text};
+use crate::lapin_fixture::{Fixture, back, body, header, with_broker};
 
 async fn next(consumer: &mut Consumer) -> lapin::Result<Delivery> {
     consumer.next().await.expect("the consumer must go on")

@@ -6,7 +6,8 @@ use lapin::types::{AMQPValue, FieldTable};
 use serde_json::{Value as Json, json};
 use test_kit::wait::until;
 
-use crate::lapin_fixture::{Fixture, back, body, header, now_ms, text, with_broker};
+use crate::lapin_calls::text;
+use crate::lapin_fixture::{Fixture, back, body, header, now_ms, with_broker};
 
 /// The value of a setting and where it comes from.
 fn setting(fixture: &Fixture, queue: &str, key: &str) -> (Json, String) {

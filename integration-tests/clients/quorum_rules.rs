@@ -7,7 +7,8 @@ use lapin::BasicProperties;
 use lapin::options::{BasicConsumeOptions, BasicRejectOptions};
 use lapin::types::{AMQPValue, FieldTable};
 
-use crate::lapin_fixture::{Fixture, back, body, header, now_ms, table, text, with_broker};
+use crate::lapin_calls::{table, text};
+use crate::lapin_fixture::{Fixture, back, body, header, now_ms, with_broker};
 
 #[test]
 fn returns_are_counted_over_a_crash_and_the_limit_dead_letters() {
