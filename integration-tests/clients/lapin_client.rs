@@ -273,7 +273,7 @@ fn a_thousand_publishes_in_flight_are_confirmed() {
 }
 
 #[test]
-fn consumers_get_ack_and_give_back() {
+fn consumers_nack_reject_recover_and_ack() {
     with_client(|client| async move {
         for kind in BOTH {
             let queue = client.queue(kind).await?;

@@ -29,7 +29,7 @@ fn operator_policy(fixture: &Fixture, queue: &str, definition: &Json) {
 }
 
 #[test]
-fn policies_reach_queues_that_live_and_every_value_tells_its_origin() {
+fn policies_reach_queues_that_live_and_every_value_reports_its_origin() {
     with_broker(|mut fixture| async move {
         let limit = ("x-delivery-limit", AMQPValue::LongInt(7));
         fixture.declare("q", &[limit]).await?;

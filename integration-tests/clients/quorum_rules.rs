@@ -131,7 +131,7 @@ fn a_delayed_retry_goes_on_after_a_crash() {
 }
 
 #[test]
-fn a_poison_loop_is_told_with_queue_and_consumer() {
+fn a_poison_loop_is_reported_with_queue_and_consumer() {
     with_broker(|mut fixture| async move {
         fixture
             .declare("q", &[("x-delivery-limit", AMQPValue::LongInt(-1))])

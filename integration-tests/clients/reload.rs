@@ -187,7 +187,7 @@ fn work(address: SocketAddr, queue: String, is_over: Arc<AtomicBool>) -> JoinHan
 }
 
 #[test]
-fn files_change_under_load_and_no_client_notices_but_by_what_they_say() {
+fn reloads_under_load_apply_without_disturbing_clients() {
     own_broker(|| {
         let fixture = Fixture::start();
         let address = fixture.broker.address();

@@ -13,7 +13,7 @@ fn folders(within: &Path) -> usize {
 }
 
 #[test]
-fn its_nodes_end_with_it_and_their_temporary_folder_goes() {
+fn its_nodes_end_with_it_and_their_temporary_directory_goes() {
     let temporary = tempfile::tempdir().unwrap();
     let mut command = Command::new(programs::built("sluicectl"));
     command.args(["dev", "cluster", "3"]);

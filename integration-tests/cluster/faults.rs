@@ -59,7 +59,7 @@ fn a_node_comes_back_with_an_empty_disk() {
 }
 
 #[test]
-fn nodes_stand_still_in_turn() {
+fn nodes_are_paused_in_turn() {
     run_scenario(2, |scenario, node| {
         scenario.fault(|cluster| {
             cluster.node(node).pause();
@@ -81,7 +81,7 @@ fn each_node_is_cut_off_from_the_others() {
 }
 
 #[test]
-fn a_node_hears_nobody_and_is_heard() {
+fn a_node_can_send_but_not_receive() {
     run_scenario(1, |scenario, node| {
         scenario.fault_alone(node, |cluster| {
             others(node)
@@ -234,7 +234,7 @@ fn a_deletion_whose_answer_is_lost_does_not_take_the_next_queue_of_that_name() {
 }
 
 #[test]
-fn an_ack_that_is_lost_with_a_link_is_said_again_to_the_same_leader() {
+fn an_ack_that_is_lost_with_a_link_is_resent_to_the_same_leader() {
     let Some(cluster) = TestCluster::in_own_network(Machines::default()) else {
         return;
     };

@@ -204,7 +204,7 @@ fn a_disk_limit_blocks_the_publishers_of_other_nodes_until_the_queue_is_drained(
 
 /// What a queue holds and who consumes is known where it is led, and told everywhere.
 #[test]
-fn every_node_tells_the_same_of_a_queue() {
+fn every_node_reports_the_same_of_a_queue() {
     let cluster = TestCluster::start();
     let channel = cluster.channel(1);
     for spec in [QueueSpec::durable("classic"), QueueSpec::quorum("quorum")] {

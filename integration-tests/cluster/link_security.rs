@@ -45,7 +45,7 @@ impl Certificates {
 }
 
 #[test]
-fn nodes_talk_through_tls_and_nobody_else_gets_a_word_in() {
+fn nodes_use_tls_and_refuse_other_peers() {
     let certificates = Certificates::make();
     let settings = certificates.settings();
     let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
@@ -69,7 +69,7 @@ fn nodes_talk_through_tls_and_nobody_else_gets_a_word_in() {
 }
 
 #[test]
-fn a_node_with_another_secret_is_not_let_in() {
+fn a_node_with_another_secret_is_refused() {
     let cluster = TestCluster::of_nodes(1, &[]);
     let mut stream = TcpStream::connect(cluster.address(1)).expect("It listens.");
     // "SLMQ" · version min u16 · max u16 · node u64 · nonce 32

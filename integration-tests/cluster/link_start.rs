@@ -29,7 +29,7 @@ fn expect_links(api: &Http, shovels: [&str; 2], federation: &str) {
 }
 
 #[test]
-fn a_restore_pauses_the_links_to_other_brokers_unless_it_is_told_to_resume_them() {
+fn a_restore_pauses_remote_links_unless_resume_links_is_given() {
     let (mut broker, far) = (BrokerProcess::start(), BrokerProcess::start());
     let (api, uri) = (broker.http(), far.uri());
     define_shovel(&api, "local", "amqp://", "amqp://");

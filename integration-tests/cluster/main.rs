@@ -236,7 +236,7 @@ fn what_was_confirmed_outlives_the_leader_and_consumers_go_on() {
 }
 
 #[test]
-fn a_minority_confirms_nothing_says_why_and_goes_on_with_the_majority() {
+fn a_minority_confirms_nothing_reports_why_and_goes_on_with_the_majority() {
     let mut cluster = TestCluster::start();
     declare_all(&cluster.channel(1));
     cluster.channel(1).declare(&QueueSpec::durable("on one"));

@@ -138,7 +138,7 @@ fn a_node_that_is_gone_is_forgotten_and_another_takes_its_place() {
 }
 
 #[test]
-fn a_forgotten_node_comes_back_when_an_operator_lets_it_in() {
+fn a_forgotten_node_rejoins_when_an_operator_admits_it() {
     let mut cluster = TestCluster::start();
     declare_all(&cluster.channel(1));
     cluster.lose_disk(3);
@@ -163,7 +163,7 @@ fn a_forgotten_node_comes_back_when_an_operator_lets_it_in() {
 }
 
 #[test]
-fn the_last_of_three_goes_on_alone_when_it_is_told_to_and_others_join_it_anew() {
+fn the_last_node_can_be_forced_to_form_a_new_cluster_that_others_join() {
     let mut cluster = TestCluster::start();
     declare_all(&cluster.channel(1));
     let publisher = cluster.channel(1);

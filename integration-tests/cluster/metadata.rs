@@ -14,7 +14,7 @@ fn subscribe(channel: &Channel, queue: &str, exchange: &str) {
 
 /// Each node in turn, so that one of them leads the metadata.
 #[test]
-fn a_node_that_stood_still_serves_by_what_was_declared_and_bound_meanwhile() {
+fn a_resumed_node_uses_the_metadata_that_changed_during_its_pause() {
     let cluster = TestCluster::start();
     for still in 1..=NODES {
         let [old, new, first, second] =
@@ -46,7 +46,7 @@ fn a_node_that_stood_still_serves_by_what_was_declared_and_bound_meanwhile() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_confirms_nothing_that_bindings_route_and_says_why() {
+fn a_node_that_is_cut_off_confirms_nothing_that_bindings_route_and_reports_why() {
     let mut cluster = TestCluster::start();
     let channel = cluster.channel(2);
     subscribe(&channel, "own", "amq.fanout");

@@ -67,7 +67,7 @@ fn every_node_lists_the_connections_of_all_and_closes_them() {
 }
 
 #[test]
-fn every_node_tells_of_the_machines_of_all() {
+fn every_node_reports_the_machines_of_all() {
     let mut cluster = TestCluster::start();
     let memory = |node: u64| -> Vec<bool> {
         let nodes = list(&cluster.http(node), "/api/nodes");
@@ -104,7 +104,7 @@ fn every_node_tells_of_the_machines_of_all() {
 }
 
 #[test]
-fn every_node_tells_whose_consumers_a_queue_has_and_which_of_them_is_stuck() {
+fn every_node_reports_whose_consumers_a_queue_has_and_which_of_them_is_stuck() {
     let cluster = TestCluster::start();
     let channels: Vec<_> = (1..=NODES).map(|node| cluster.channel(node)).collect();
     let queue = QueueSpec::quorum("jobs").argument("x-single-active-consumer", true);

@@ -40,7 +40,7 @@ fn consumers_of_every_node_go_on_when_their_leader_has_faltered() {
 }
 
 #[test]
-fn a_leader_that_was_replaced_unawares_hands_out_nothing_that_is_acknowledged_meanwhile() {
+fn a_deposed_leader_delivers_nothing_that_was_acked_meanwhile() {
     let cluster = TestCluster::start();
     cluster.channel(1).declare(&QueueSpec::quorum("q"));
     let leader = cluster.leader("q", 1);

@@ -103,7 +103,7 @@ fn a_cluster_may_be_larger_than_its_groups() {
 }
 
 #[test]
-fn health_checks_tell_what_a_cluster_cannot_lose_and_what_it_lacks() {
+fn health_checks_report_what_a_cluster_cannot_lose_and_what_it_lacks() {
     const WHOLE: &str = "reached-target-cluster-size";
     const CRITICAL: &str = "node-is-quorum-critical";
     const LED: &str = "quorum-queues-without-elected-leaders/all-vhosts";

@@ -66,7 +66,7 @@ fn expect_handover(cluster: &TestCluster, slow: u64, cause: &str) {
 }
 
 #[test]
-fn a_leader_with_a_slow_disk_hands_over_and_is_a_problem_until_it_recovers() {
+fn a_leader_with_a_slow_disk_transfers_leadership_and_is_a_problem_until_it_recovers() {
     let machines = match Machines::with_slow_disks() {
         Ok(machines) => machines,
         Err(why) => return say(&format!("SKIPPED: {why}")),
@@ -84,7 +84,7 @@ fn a_leader_with_a_slow_disk_hands_over_and_is_a_problem_until_it_recovers() {
 }
 
 #[test]
-fn a_leader_with_slow_links_hands_over_and_is_a_problem() {
+fn a_leader_with_slow_links_transfers_leadership_and_is_a_problem() {
     let (cluster, proxies) = TestCluster::behind_proxies();
     let slow = declare(&cluster);
     proxies[slow as usize - 1].set_delay_ms(250);

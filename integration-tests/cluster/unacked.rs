@@ -55,7 +55,7 @@ fn a_delay_that_has_passed_does_not_give_it_to_another() {
 }
 
 #[test]
-fn what_a_leader_without_a_majority_handed_out_is_redelivered_and_the_rest_of_the_backlog_is_not() {
+fn only_the_deliveries_of_a_minority_leader_are_flagged_redelivered() {
     const MESSAGES: usize = 1_000;
     let mut cluster = TestCluster::start();
     cluster.channel(1).declare(&QueueSpec::quorum("q"));

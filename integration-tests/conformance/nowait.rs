@@ -66,7 +66,7 @@ fn everything_takes_effect_without_an_answer() {
 
 // amqp: an error is told even without waiting.
 #[test]
-fn errors_are_told_without_waiting() {
+fn errors_are_reported_without_waiting() {
     conformance(|ctx| {
         let missing = ctx.name("missing");
         let bogus = ExchangeSpec::durable(&missing, "bogus");

@@ -206,13 +206,13 @@ fn survives(settings: &[&str]) {
 
 // amqp 1.8.1: persistent messages; rabbitmq: what a confirm promises
 #[test]
-fn what_was_confirmed_survives_kill_9() {
+fn confirmed_messages_survive_kill_9() {
     survives(&[]);
 }
 
 // The same with files that fill up within a cycle, so that sealing and recycling are interrupted.
 #[test]
-fn what_was_confirmed_survives_kill_9_while_files_are_recycled() {
+fn confirmed_messages_survive_kill_9_while_files_are_recycled() {
     survives(&[
         "storage.journal_file_size=1MiB",
         "storage.journal_cap=4MiB",

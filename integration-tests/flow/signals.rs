@@ -15,7 +15,7 @@ fn log_has(broker: &BrokerProcess, words: &str) {
 }
 
 #[test]
-fn the_log_speaks_in_qpids_words() {
+fn the_log_uses_qpids_messages() {
     let broker = BrokerProcess::start_with(&["log.level=info"]);
     let channel = broker.channel();
     let spec = QueueSpec::durable("MyQueue")
@@ -112,7 +112,7 @@ fn no_answer_to_channel_flow_and_a_wrong_one_change_nothing() {
 }
 
 #[test]
-fn a_client_that_did_not_announce_it_is_never_told_that_it_is_blocked() {
+fn connection_blocked_needs_the_clients_capability() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=0"]);
     let login = Login::without_capabilities();
     let deaf = Connection::open_as(broker.address(), &login).channel(1);
@@ -127,7 +127,7 @@ fn a_client_that_did_not_announce_it_is_never_told_that_it_is_blocked() {
 }
 
 #[test]
-fn an_alarm_is_told_once_and_stops_those_who_only_publish() {
+fn an_alarm_is_reported_once_and_stops_those_who_only_publish() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=0"]);
     let publisher = broker.channel();
     let both = broker.channel();
@@ -149,7 +149,7 @@ fn an_alarm_is_told_once_and_stops_those_who_only_publish() {
 }
 
 #[test]
-fn a_held_client_is_not_given_up_for_its_silence() {
+fn a_blocked_client_is_not_closed_for_missed_heartbeats() {
     let broker = BrokerProcess::start_with(&["flow.park_memory=1KiB"]);
     let control = broker.channel();
     declare(&control, "q", 1, 0);
@@ -173,7 +173,7 @@ fn a_held_client_is_not_given_up_for_its_silence() {
 }
 
 #[test]
-fn what_waits_too_long_is_nacked_or_costs_the_channel_and_nothing_else() {
+fn the_hold_timeout_nacks_or_closes_only_the_channel() {
     let broker = BrokerProcess::start_with(&["flow.hold_timeout=300ms"]);
     let connection = broker.connect();
     let (plain, confirming, consumer) = (
@@ -213,7 +213,7 @@ fn what_waits_too_long_is_nacked_or_costs_the_channel_and_nothing_else() {
 }
 
 #[test]
-fn a_commit_is_answered_when_the_queue_has_room() {
+fn a_commit_is_answered_when_the_queue_has_capacity() {
     let broker = BrokerProcess::start();
     let connection = broker.connect();
     let (channel, other) = (connection.channel(1), connection.channel(2));

@@ -118,7 +118,7 @@ fn half_a_frame_is_withstood() {
 }
 
 #[test]
-fn a_wrong_end_octet_is_withstood() {
+fn a_wrong_end_byte_is_withstood() {
     withstands(attacks::wrong_end_octet);
 }
 
@@ -163,7 +163,7 @@ fn tables_that_lie_about_their_length_are_withstood() {
 }
 
 #[test]
-fn a_good_session_with_changed_octets_is_withstood() {
+fn a_good_session_with_changed_bytes_is_withstood() {
     withstands(attacks::changed_octets);
 }
 

@@ -105,7 +105,7 @@ fn a_drain_requeues_what_is_unfinished_at_its_timeout() {
 }
 
 #[test]
-fn a_failed_start_says_why() {
+fn a_failed_start_reports_why() {
     with_broker(async |fixture| {
         fixture.fill("q", 1);
         let listeners = fixture.start("").await?;

@@ -171,7 +171,7 @@ fn multiple_reaches_over_queues() {
 
 // rabbitmq: a channel that is closed for a bad tag gives its messages back.
 #[test]
-fn a_bad_tag_gives_unacked_messages_back() {
+fn a_bad_tag_requeues_unacked_messages() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a"]);

@@ -32,7 +32,7 @@ fn get_from_a_missing_queue_closes_the_channel_with_404() {
 
 // amqp 1.8.3.10: message-count is what is left behind the message.
 #[test]
-fn get_tells_how_many_messages_are_ready_behind() {
+fn get_reports_how_many_messages_are_ready_behind() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["one", "two", "three"]);

@@ -76,7 +76,7 @@ fn each_publish_keeps_its_own_body_and_properties_however_long_the_row_is() {
 }
 
 #[test]
-fn publishes_before_a_faulty_one_count_once_and_those_behind_it_not_at_all() {
+fn publishes_before_an_invalid_one_count_once_and_those_behind_it_not_at_all() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &[]);
         let mut row = ["a", "b", "c", "d"].map(|text| Publication::to_queue(&queue, text));

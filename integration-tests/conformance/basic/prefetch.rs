@@ -24,7 +24,7 @@ fn a_consumer_holds_no_more_than_its_prefetch() {
 
 // rabbitmq: each settlement gives room, not only acks.
 #[test]
-fn every_settlement_makes_room() {
+fn every_settlement_returns_prefetch_credit() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a", "b", "c"]);

@@ -225,7 +225,7 @@ fn faulty() -> [(Properties, &'static str); 4] {
 
 // rabbitmq: which of several faults is told
 #[test]
-fn a_fault_of_the_exchange_is_told_before_those_of_the_properties() {
+fn an_error_of_the_exchange_is_reported_before_those_of_the_properties() {
     conformance(|ctx| {
         let missing = ctx.name("missing");
         for (properties, _) in faulty() {
@@ -238,7 +238,7 @@ fn a_fault_of_the_exchange_is_told_before_those_of_the_properties() {
 
 // rabbitmq: which of several faults is told
 #[test]
-fn faults_of_the_properties_are_told_in_their_order() {
+fn errors_of_the_properties_are_reported_in_their_order() {
     conformance(|ctx| {
         for (properties, text) in faulty() {
             let text = format!("PRECONDITION_FAILED - {text}");

@@ -59,7 +59,7 @@ fn a_consumer_gets_recovered_messages_again() {
 
 // amqp 1.8.3.16: a consumer at its limit has room again after a recover.
 #[test]
-fn recover_makes_room_for_a_consumer_at_its_limit() {
+fn recover_returns_prefetch_credit_to_a_consumer_at_its_limit() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a"]);

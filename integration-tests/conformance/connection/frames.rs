@@ -14,7 +14,7 @@ fn close_after(ctx: &TestContext, octets: &[u8]) -> Close {
 
 // amqp 4.2.3: the end octet is 206.
 #[test]
-fn a_wrong_end_octet_closes_with_501() {
+fn a_wrong_end_byte_closes_with_501() {
     conformance(|ctx| {
         let close = close_after(ctx, &frame_with(HEARTBEAT, 0, 0, &[], 0));
         let text = "FRAME_ERROR - type 8, all octets = <<>>: {invalid_frame_end_marker,0}";
@@ -144,7 +144,7 @@ fn truncated_arguments_close_with_501() {
 
 // rabbitmq: arguments that go on too long
 #[test]
-fn octets_behind_the_arguments_close_with_501() {
+fn bytes_behind_the_arguments_close_with_501() {
     conformance(|ctx| {
         let mut payload = Method::new("tx.select", vec![]).encode();
         payload.push(0);
@@ -179,7 +179,7 @@ fn a_name_that_is_not_utf_8_closes_with_501() {
 
 // amqp 4.2.3: octets come in any pieces.
 #[test]
-fn frames_that_come_octet_by_octet_are_understood() {
+fn frames_that_come_byte_by_byte_are_understood() {
     conformance(|ctx| {
         let connection = ctx.connect();
         let channel = connection.channel(1);

@@ -51,7 +51,7 @@ fn the_header_of_0_9_is_taken_for_0_9_1() {
 
 // amqp 2.2.4: octets may come in any pieces.
 #[test]
-fn a_header_that_comes_octet_by_octet_is_understood() {
+fn a_header_that_comes_byte_by_byte_is_understood() {
     conformance(|ctx| {
         let connection = Connection::dial(ctx.address());
         PROTOCOL_HEADER
@@ -108,7 +108,7 @@ fn start_announces_the_capabilities_that_clients_rely_on() {
 
 // rabbitmq: clients choose behaviour by the version.
 #[test]
-fn start_tells_product_and_version() {
+fn start_reports_product_and_version() {
     conformance(|ctx| {
         let properties = ctx.connect().server_properties();
         let text = |key| {

@@ -142,7 +142,7 @@ fn opening(ctx: &TestContext) -> Connection {
 
 // rabbitmq: who is known is told what was wrong.
 #[test]
-fn what_comes_in_place_of_connection_open_is_told_with_a_close() {
+fn what_comes_in_place_of_connection_open_is_reported_with_a_close() {
     conformance(|ctx| {
         let connection = opening(ctx);
         connection.send(0, &Method::new("connection.close-ok", vec![]));

@@ -208,7 +208,7 @@ fn a_message_passes_between_connections_of_different_frame_sizes() {
 
 // rabbitmq: a publisher may cut its body wherever it likes.
 #[test]
-fn a_body_may_come_in_frames_of_one_octet() {
+fn a_body_may_come_in_frames_of_one_byte() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let queue = ctx.queue("crumbs");

@@ -197,7 +197,7 @@ fn an_alternate_exchange_that_is_no_text_closes_the_channel_with_406() {
 
 // amqp 1.6.2.1: names of 255 octets are the longest.
 #[test]
-fn a_name_of_255_octets_is_taken() {
+fn a_name_of_255_bytes_is_taken() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let stem = "n".repeat(255 - ctx.name("").len());

@@ -66,7 +66,7 @@ fn texts(texts: &[&str]) -> Value {
 
 // rabbitmq: firehose, publish
 #[test]
-fn a_publish_is_told_with_its_properties_keys_and_queues() {
+fn a_publish_is_traced_with_its_properties_keys_and_queues() {
     traced("a_publish_is_told", |fixture| {
         let channel = fixture.client.channel(7);
         channel.declare(&QueueSpec::durable("orders"));
@@ -109,7 +109,7 @@ fn a_publish_is_told_with_its_properties_keys_and_queues() {
 
 // rabbitmq: firehose, deliver
 #[test]
-fn what_is_delivered_or_taken_is_told_with_its_queue() {
+fn what_is_delivered_or_taken_is_traced_with_its_queue() {
     traced("what_is_delivered_is_told", |fixture| {
         let channel = fixture.client.channel(1);
         channel.declare(&QueueSpec::durable("orders"));
@@ -131,8 +131,8 @@ fn what_is_delivered_or_taken_is_told_with_its_queue() {
 
 // rabbitmq: quorum queues deliver on another way.
 #[test]
-fn deliveries_of_quorum_queues_are_told() {
-    traced("deliveries_of_quorum_queues_are_told", |fixture| {
+fn deliveries_of_quorum_queues_are_traced() {
+    traced("deliveries_of_quorum_queues_are_traced", |fixture| {
         let channel = fixture.client.channel(1);
         channel.declare(&QueueSpec::quorum("orders"));
         channel.consume(&ConsumerSpec::of("orders").no_ack());
@@ -144,8 +144,8 @@ fn deliveries_of_quorum_queues_are_told() {
 
 // rabbitmq: what has no route is published all the same.
 #[test]
-fn a_publish_without_a_route_is_told() {
-    traced("a_publish_without_a_route_is_told", |fixture| {
+fn a_publish_without_a_route_is_traced() {
+    traced("a_publish_without_a_route_is_traced", |fixture| {
         let channel = fixture.client.channel(1);
         channel.publish(&Publication::new("amq.fanout", "nowhere", "body"));
         let (key, told, _) = fixture.copy();
@@ -156,7 +156,7 @@ fn a_publish_without_a_route_is_told() {
 
 // rabbitmq: sender-selected distribution
 #[test]
-fn copied_keys_are_told_and_blind_ones_are_not_among_the_headers() {
+fn copied_keys_are_traced_and_blind_ones_are_not_among_the_headers() {
     traced("copied_keys_are_told", |fixture| {
         let channel = fixture.client.channel(1);
         let properties = Properties::default()
@@ -175,7 +175,7 @@ fn copied_keys_are_told_and_blind_ones_are_not_among_the_headers() {
 
 // rabbitmq: told when it comes
 #[test]
-fn a_publish_of_a_transaction_is_told_before_the_commit() {
+fn a_publish_of_a_transaction_is_traced_before_the_commit() {
     traced("a_publish_of_a_transaction_is_told", |fixture| {
         let channel = fixture.client.channel(1);
         channel.call(&Method::new("tx.select", vec![]));
@@ -186,8 +186,8 @@ fn a_publish_of_a_transaction_is_told_before_the_commit() {
 
 // rabbitmq: direct replies pass no queue and are told.
 #[test]
-fn direct_replies_are_told() {
-    traced("direct_replies_are_told", |fixture| {
+fn direct_replies_are_traced() {
+    traced("direct_replies_are_traced", |fixture| {
         let channel = fixture.client.channel(1);
         let reply_to = "amq.rabbitmq.reply-to";
         channel.consume(&ConsumerSpec::of(reply_to).no_ack());
@@ -224,7 +224,7 @@ fn clients_cannot_publish_copies() {
 
 // Copies go on to other exchanges and are no messages to be told themselves.
 #[test]
-fn copies_pass_on_to_other_exchanges_and_are_not_told_again() {
+fn copies_pass_on_to_other_exchanges_and_are_not_traced_again() {
     traced("copies_pass_on", |fixture| {
         let channel = fixture.client.channel(1);
         channel.declare_exchange(&ExchangeSpec::durable("further", "fanout"));
@@ -242,9 +242,9 @@ fn copies_pass_on_to_other_exchanges_and_are_not_told_again() {
 
 // Tracing ends, also for channels that are open.
 #[test]
-fn nothing_is_told_once_tracing_is_off() {
+fn nothing_is_traced_once_tracing_is_off() {
     conformance(|ctx| {
-        let Some(http) = ctx.http("nothing_is_told_once_tracing_is_off") else {
+        let Some(http) = ctx.http("nothing_is_traced_once_tracing_is_off") else {
             return;
         };
         let vhost = ctx.name("traced");

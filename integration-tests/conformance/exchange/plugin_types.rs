@@ -227,7 +227,7 @@ fn a_random_exchange_sends_to_one_queue_a_message() {
 
 // rabbitmq: x-recent-history
 #[test]
-fn a_recent_history_exchange_tells_a_new_queue_what_went_before() {
+fn a_recent_history_exchange_replays_to_a_new_queue() {
     conformance(|ctx| {
         let keeps = |spec: ExchangeSpec| spec.argument("x-recent-history-length", 2);
         let Some((channel, exchange)) = plugin(ctx, "x-recent-history", keeps) else {

@@ -34,7 +34,7 @@ fn path(shown: &Json) -> String {
 }
 
 #[test]
-fn a_connection_tells_what_was_agreed() {
+fn a_connection_reports_what_was_agreed() {
     conformance_in_vhost(|vhost| {
         let (connection, shown) = named(vhost);
         let wanted = json!({"protocol": "AMQP 0-9-1", "type": "network", "vhost": vhost.name,
@@ -102,7 +102,7 @@ fn a_user_sees_and_closes_only_its_own_connections() {
 }
 
 #[test]
-fn a_channel_tells_its_modes_and_what_is_unacked() {
+fn a_channel_reports_its_modes_and_what_is_unacked() {
     conformance_in_vhost(|vhost| {
         let (connection, _) = named(vhost);
         let channel = connection.channel(7);
@@ -127,7 +127,7 @@ fn a_channel_tells_its_modes_and_what_is_unacked() {
 }
 
 #[test]
-fn a_consumer_tells_its_queue_and_its_channel() {
+fn a_consumer_reports_its_queue_and_its_channel() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.connect().channel(2);
         channel.declare(&QueueSpec::durable("q"));
@@ -182,7 +182,7 @@ fn a_connection_that_is_gone_is_404() {
 }
 
 #[test]
-fn the_connections_of_another_user_are_nobodys_business() {
+fn the_connections_of_another_user_are_hidden() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("management");
         let ask = |whose: &str| {

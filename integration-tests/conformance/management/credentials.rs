@@ -37,7 +37,7 @@ fn wrong_credentials_are_401() {
 }
 
 #[test]
-fn a_user_without_a_tag_is_told_so_wherever_it_asks() {
+fn a_user_without_a_tag_is_refused_on_every_route() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         for path in [
@@ -145,7 +145,7 @@ fn acting_over_http_needs_the_rights_that_amqp_asks_for() {
 }
 
 #[test]
-fn a_publish_without_the_right_to_write_is_refused_in_amqps_words() {
+fn a_publish_without_the_right_to_write_is_refused_with_amqps_text() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user_with("management", ["", "^mine", ""]);
         let message = json!({"properties": {}, "routing_key": "q", "payload": "",
@@ -163,7 +163,7 @@ fn a_publish_without_the_right_to_write_is_refused_in_amqps_words() {
 }
 
 #[test]
-fn whoami_tells_name_and_tags() {
+fn whoami_reports_name_and_tags() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("management,policymaker");
         let request = vhost
@@ -193,7 +193,7 @@ fn a_user_cannot_come_in_with_an_empty_password() {
 }
 
 #[test]
-fn a_get_without_the_right_to_read_is_refused_in_amqps_words() {
+fn a_get_without_the_right_to_read_is_refused_with_amqps_text() {
     conformance_in_vhost(|vhost| {
         vhost.put("queues", "q", &json!({"durable": true}));
         let user = vhost.user_with("management", [".*", ".*", "^mine"]);
@@ -220,7 +220,7 @@ fn only_administrators_hash_passwords_and_read_the_settings() {
 }
 
 #[test]
-fn the_version_is_told_without_a_login() {
+fn the_version_is_reported_without_a_login() {
     conformance_in_vhost(|vhost| {
         let request = vhost.http.request("GET", "/api/version").as_nobody();
         assert_eq!(request.send().status, 200);

@@ -39,7 +39,7 @@ fn a_put_says_all_that_a_declare_can_say() {
 }
 
 #[test]
-fn another_type_is_refused_in_amqps_words() {
+fn another_type_is_refused_with_amqps_text() {
     conformance_in_vhost(|vhost| {
         vhost.put("exchanges", "e", &json!({}));
         let reason = format!(

@@ -77,7 +77,7 @@ fn exclusive_queues_count_towards_the_limit() {
 }
 
 #[test]
-fn a_deleted_queue_makes_room() {
+fn a_deleted_queue_no_longer_counts_toward_the_limit() {
     conformance_in_vhost(|vhost| {
         limit(vhost, "max-queues", 1);
         let channel = vhost.channel();

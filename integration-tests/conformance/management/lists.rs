@@ -30,7 +30,7 @@ fn names(vhost: &Vhost<'_>, query: &str) -> Vec<Json> {
 }
 
 #[test]
-fn a_page_tells_how_much_there_is() {
+fn a_page_reports_how_much_there_is() {
     conformance_in_vhost(with_queues(|vhost| {
         let came = ask(
             vhost,
@@ -189,7 +189,7 @@ fn every_list_of_things_can_be_asked_for_by_page() {
 }
 
 #[test]
-fn a_page_behind_the_last_one_that_was_found_tells_how_many_there_are() {
+fn a_page_behind_the_last_one_that_was_found_reports_how_many_there_are() {
     conformance_in_vhost(with_queues(|vhost| {
         let reason = "Page out of range, page: 2 page size: 100, len: 5";
         let refused = ask(vhost, "page=2&name=page-");

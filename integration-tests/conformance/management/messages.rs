@@ -31,7 +31,7 @@ fn get(vhost: &Vhost<'_>, count: i32, mode: &str) -> Json {
 }
 
 #[test]
-fn a_publish_tells_whether_a_queue_took_it() {
+fn a_publish_reports_whether_a_queue_took_it() {
     conformance_in_vhost(with_queue(|vhost| {
         for (key, routed) in [("q", true), ("none", false)] {
             let answer = publish(vhost, key, "body", &json!({}));
@@ -126,7 +126,7 @@ fn nothing_is_sent_when_amqp_would_refuse_it() {
 }
 
 #[test]
-fn what_amqp_refuses_is_told_with_its_code() {
+fn what_amqp_refuses_is_reported_with_its_code() {
     conformance_in_vhost(with_queue(|vhost| {
         let answer = publish(vhost, "q", "", &json!({"expiration": "soon"}));
         let reason = "406 PRECONDITION_FAILED - invalid expiration 'soon': no_integer";
@@ -277,7 +277,7 @@ fn a_payload_that_is_no_text_comes_as_base64_and_may_be_cut() {
 }
 
 #[test]
-fn headers_of_odd_types_are_told() {
+fn headers_of_odd_types_are_reported() {
     conformance_in_vhost(with_queue(|vhost| {
         let properties = Properties {
             delivery_mode: Some(TRANSIENT),

@@ -247,11 +247,11 @@ fn every_endpoint_carries_what_dashboards_join_on() {
 }
 
 #[test]
-fn every_family_of_queues_tells_their_types() {
+fn every_family_of_queues_reports_their_types() {
     conformance_in_vhost(|vhost| {
         let Some(metrics) = vhost
             .ctx
-            .metrics("every_family_of_queues_tells_their_types")
+            .metrics("every_family_of_queues_reports_their_types")
         else {
             return;
         };
@@ -372,11 +372,11 @@ fn the_root_of_the_metrics_listener_is_nothing() {
 
 // rabbitmq: what passed through a channel is told for each queue and exchange apart.
 #[test]
-fn what_passed_is_told_by_exchange_and_by_queue() {
+fn what_passed_is_reported_by_exchange_and_by_queue() {
     conformance_in_vhost(|vhost| {
         let Some(metrics) = vhost
             .ctx
-            .metrics("what_passed_is_told_by_exchange_and_by_queue")
+            .metrics("what_passed_is_reported_by_exchange_and_by_queue")
         else {
             return;
         };

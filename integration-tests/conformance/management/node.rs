@@ -155,9 +155,9 @@ fn a_version_is_a_text() {
 }
 
 #[test]
-fn a_healthy_broker_says_so() {
+fn a_healthy_broker_reports_it() {
     conformance(|ctx| {
-        let http = with_http!(ctx, "a_healthy_broker_says_so");
+        let http = with_http!(ctx, "a_healthy_broker_reports_it");
         for check in [
             "alarms",
             "local-alarms",

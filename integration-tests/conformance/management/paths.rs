@@ -42,9 +42,9 @@ fn what_is_missing_is_404_with_an_error_and_a_reason() {
 }
 
 #[test]
-fn a_put_into_a_missing_vhost_says_so() {
+fn a_put_into_a_missing_vhost_reports_it() {
     conformance(|ctx| {
-        let Some(http) = ctx.http("a_put_into_a_missing_vhost_says_so") else {
+        let Some(http) = ctx.http("a_put_into_a_missing_vhost_reports_it") else {
             return;
         };
         let policy = json!({"pattern": "", "definition": {"max-length": 5}});
@@ -162,7 +162,7 @@ fn null_is_no_truth_value_and_no_argument() {
 }
 
 #[test]
-fn a_body_that_was_encoded_twice_is_told_so() {
+fn a_body_that_was_encoded_twice_is_reported() {
     conformance_in_vhost(|vhost| {
         let reason = "invalid payload: the request body JSON-decoded to a string. \
                       Is the input doubly-JSON-encoded?";

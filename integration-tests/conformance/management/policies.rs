@@ -51,7 +51,7 @@ fn numbers_out_of_their_range_are_refused() {
 }
 
 #[test]
-fn values_out_of_their_list_are_refused_in_rabbitmqs_words() {
+fn values_out_of_their_list_are_refused_with_rabbitmqs_text() {
     conformance_in_vhost(|vhost| {
         for (definition, text) in [
             (

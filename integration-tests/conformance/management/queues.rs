@@ -28,7 +28,7 @@ fn declare(vhost: &Vhost<'_>, name: &str, kind: &str) {
 }
 
 #[test]
-fn a_new_queue_tells_what_it_is_at_once() {
+fn a_new_queue_reports_what_it_is_at_once() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         for kind in ["classic", "quorum"] {
@@ -44,7 +44,7 @@ fn a_new_queue_tells_what_it_is_at_once() {
 }
 
 #[test]
-fn a_classic_queue_tells_persistent_messages_and_the_time_of_its_first() {
+fn a_classic_queue_reports_persistent_messages_and_the_time_of_its_first() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "kept", "classic");
         let channel = vhost.channel();
@@ -81,7 +81,7 @@ fn a_queue_counts_ready_and_unacked_messages_and_consumers_as_integers() {
 }
 
 #[test]
-fn a_classic_queue_counts_the_octets_of_its_bodies() {
+fn a_classic_queue_counts_the_bytes_of_its_bodies() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         let channel = vhost.channel();
@@ -104,7 +104,7 @@ fn without_a_policy_the_effective_definition_is_an_empty_object() {
 }
 
 #[test]
-fn a_queue_tells_of_each_consumer() {
+fn a_queue_reports_each_consumer() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         let channel = vhost.connect().channel(3);
@@ -184,7 +184,7 @@ fn a_put_creates_and_a_repeated_put_changes_nothing() {
 }
 
 #[test]
-fn a_put_that_differs_from_the_queue_is_refused_in_amqps_words() {
+fn a_put_that_differs_from_the_queue_is_refused_with_amqps_text() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         let answer = vhost.put("queues", "q", &json!({"durable": false}));
@@ -232,7 +232,7 @@ fn a_reserved_name_is_refused() {
 }
 
 #[test]
-fn a_name_of_more_than_255_octets_is_refused() {
+fn a_name_of_more_than_255_bytes_is_refused() {
     conformance_in_vhost(|vhost| {
         let answer = vhost.put("queues", &"q".repeat(256), &json!({"durable": true}));
         assert_eq!(
@@ -318,7 +318,7 @@ fn an_exclusive_queue_is_locked_over_http_too() {
 }
 
 #[test]
-fn arguments_of_odd_types_are_told() {
+fn arguments_of_odd_types_are_reported() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         let spec = QueueSpec::durable("q")
@@ -333,7 +333,7 @@ fn arguments_of_odd_types_are_told() {
 }
 
 #[test]
-fn without_statistics_a_queue_tells_what_it_is_only() {
+fn without_statistics_a_queue_reports_what_it_is_only() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         for rest in ["q?disable_stats=true", "?disable_stats=true"] {
@@ -388,7 +388,7 @@ fn deleting_over_http_reaches_the_dead_letter_exchange_with_nothing() {
 }
 
 #[test]
-fn a_classic_queue_has_no_members_to_tell_of() {
+fn a_classic_queue_has_no_members_to_report() {
     conformance_in_vhost(|vhost| {
         vhost.put("queues", "q", &json!({"durable": true}));
         let path = format!("/api/queues/quorum/{}/q/status", vhost.name);

@@ -146,7 +146,7 @@ fn a_queue_shows_what_never_changes_at_once_and_its_counts_soon() {
 
 // rabbitmq: HTTP API, errors
 #[test]
-fn what_is_missing_is_told_with_404_and_the_same_words_everywhere() {
+fn what_is_missing_is_reported_with_404_and_the_same_words_everywhere() {
     with_vhost("what_is_missing", |_, http, vhost| {
         for path in [
             format!("/api/queues/{vhost}/nope"),
@@ -183,7 +183,7 @@ fn the_default_vhost_is_a_slash_in_percent_and_never_nothing() {
 
 // rabbitmq: HTTP API, authentication and tags
 #[test]
-fn who_is_nobody_or_has_no_tag_is_told_so_with_401() {
+fn an_unknown_or_untagged_user_gets_401() {
     with_vhost("who_is_nobody", |ctx, http, vhost| {
         let asked = |login: Option<(&str, &str)>, path: &str| {
             let request = http.request("GET", path);

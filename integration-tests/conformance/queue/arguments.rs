@@ -230,7 +230,7 @@ fn a_quorum_queue_takes_its_arguments() {
 
 // rabbitmq: the dead-letter exchange is looked at before all other arguments.
 #[test]
-fn a_dead_letter_exchange_that_is_no_text_is_told_first() {
+fn a_dead_letter_exchange_that_is_no_text_is_reported_first() {
     conformance(|ctx| {
         let name = ctx.queue("odd");
         let spec = QueueSpec::durable(&name)

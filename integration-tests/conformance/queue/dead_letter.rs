@@ -120,7 +120,7 @@ fn a_rejected_message_is_dead_lettered() {
 
 // rabbitmq: the first and the last death have headers of their own.
 #[test]
-fn first_and_last_death_are_told() {
+fn first_and_last_death_are_reported() {
     conformance(|ctx| {
         for kind in BOTH {
             let fixture = fixture(ctx, kind, |spec| spec);

@@ -19,7 +19,7 @@ fn close(code: u16, text: impl Into<String>) -> Close {
 
 // amqp 1.7.2.2: declare-ok tells name, ready messages and consumers.
 #[test]
-fn declare_ok_tells_name_messages_and_consumers() {
+fn declare_ok_reports_name_messages_and_consumers() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let name = ctx.queue("told");

@@ -165,7 +165,7 @@ fn declaring_again_with_the_same_arguments_is_fine() {
 
 // rabbitmq: bytes are compared whatever their type; a void is told as no argument.
 #[test]
-fn a_void_is_told_as_no_argument_and_bytes_count_as_text() {
+fn a_void_is_reported_as_no_argument_and_bytes_count_as_text() {
     conformance(|ctx| {
         for kind in super::BOTH {
             let (channel, queue) = super::queue_of(ctx, kind, |spec| {
@@ -200,7 +200,7 @@ fn a_void_where_there_is_no_argument_differs_from_none() {
 
 // rabbitmq: text
 #[test]
-fn arrays_and_tables_are_told_with_the_types_of_their_values() {
+fn arrays_and_tables_are_reported_with_the_types_of_their_values() {
     conformance(|ctx| {
         let wanted = [
             (Value::Array(vec![Value::I32(1)]), "[{signedint,1}]"),
@@ -223,7 +223,7 @@ fn arrays_and_tables_are_told_with_the_types_of_their_values() {
 // rabbitmq: of several differences, that of the type is told before those of quorum queues' own
 // arguments.
 #[test]
-fn another_type_is_told_before_the_arguments_of_that_type() {
+fn another_type_is_reported_before_the_arguments_of_that_type() {
     conformance(|ctx| {
         for (argument, value) in [("x-delivery-limit", 5), ("x-message-ttl", 60_000)] {
             differ(

@@ -25,7 +25,7 @@ fn the_oldest_messages_go_when_there_are_too_many() {
 
 // rabbitmq: x-max-length-bytes counts bodies.
 #[test]
-fn the_oldest_messages_go_when_there_are_too_many_octets() {
+fn the_oldest_messages_go_when_there_are_too_many_bytes() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-length-bytes", 10)

@@ -278,7 +278,7 @@ fn a_late_ack_after_get_closes_the_channel_with_406() {
 
 // rabbitmq: of several properties that it cannot have, auto-delete is told.
 #[test]
-fn auto_delete_is_told_before_exclusive() {
+fn auto_delete_is_reported_before_exclusive() {
     conformance(|ctx| {
         let queue = ctx.queue("never");
         let spec = QueueSpec::quorum(&queue).exclusive().auto_delete();

@@ -146,7 +146,7 @@ fn a_transaction_on_a_confirming_channel_closes_it_with_406() {
 
 // rabbitmq: the exchange is looked at when the publish comes.
 #[test]
-fn a_missing_exchange_is_told_before_the_commit() {
+fn a_missing_exchange_is_reported_before_the_commit() {
     conformance(|ctx| {
         let (channel, _, _) = fixture(ctx, &[]);
         channel.publish(&Publication::new(&ctx.name("missing"), "k", "a"));

@@ -143,7 +143,7 @@ fn bindings_are_made_and_removed_by_what_they_say() {
 }
 
 #[test]
-fn a_missing_queue_is_told_with_the_next_step() {
+fn a_missing_queue_is_reported_with_the_next_step() {
     let server = TestServer::start();
     insta::assert_snapshot!(server.run("purge none").fails_with(65), @r"
     error: failed to purge queue 'none' in vhost '/'
@@ -152,7 +152,7 @@ fn a_missing_queue_is_told_with_the_next_step() {
 }
 
 #[test]
-fn a_broker_that_is_not_there_is_told_apart_from_a_wrong_password() {
+fn an_unreachable_broker_is_distinguished_from_a_wrong_password() {
     let server = TestServer::start();
     let refused = server
         .run("status --user guest --password wrong")
@@ -260,7 +260,7 @@ fn completions_are_written_for_four_shells() {
 }
 
 #[test]
-fn a_wrong_word_is_a_fault_of_usage() {
+fn a_wrong_argument_is_a_usage_error() {
     let server = TestServer::start();
     let told = server.run("lsit queues").fails_with(64);
     assert!(told.contains("list"), "{told}");

@@ -19,7 +19,7 @@ const FILE: &str = "vhosts:
 ";
 
 #[test]
-fn a_faulty_file_is_told_with_line_and_nearest_key_and_needs_no_broker() {
+fn an_invalid_file_is_reported_with_line_and_nearest_key_and_needs_no_broker() {
     let server = TestServer::start();
     let file = server.dir().join("p.yaml");
     fs::write(&file, FILE.replace("max-length: 7", "max-lenght: 7")).expect("written");
@@ -73,7 +73,7 @@ fn a_file_is_planned_applied_and_found_in_force() {
 }
 
 #[test]
-fn what_the_file_does_not_hold_goes_only_when_pruned_and_only_where_the_file_speaks() {
+fn prune_deletes_unlisted_policies_only_within_the_files_scope() {
     let server = TestServer::start();
     fs::write(server.dir().join("p.yaml"), FILE).expect("written");
     server.run("declare vhost other").ok();

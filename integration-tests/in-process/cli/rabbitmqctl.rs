@@ -78,7 +78,7 @@ fn a_protected_user_is_still_the_operators() {
 }
 
 #[test]
-fn nodes_are_told_to_scripts_as_json() {
+fn nodes_are_printed_as_json() {
     let server = TestServer::start();
     let told = |line: &str| -> serde_json::Value {
         serde_json::from_str(&server.run(line).ok()).expect("JSON")
@@ -276,7 +276,7 @@ fn limits_of_alarms_are_set_as_from_memory_until_the_next_start() {
 }
 
 #[test]
-fn clients_are_told_why_the_operator_closes_their_connection() {
+fn clients_get_the_reason_when_an_operator_closes_their_connection() {
     let server = TestServer::start();
     let told = |closing: &[&str]| {
         let mut session = server.connect(40_001);

@@ -54,7 +54,7 @@ async fn publish(client: &mut Client, queue: &str, numbers: std::ops::Range<u64>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_stuck_message_holds_little_and_the_report_names_it_and_who_holds_it() {
+async fn an_unacked_message_pins_little_disk_and_the_report_names_its_channel() {
     let dir = tempfile::tempdir().unwrap();
     let broker = reopen(dir.path()).await;
     let mut client = Client::connect(&broker);
@@ -204,7 +204,7 @@ pub(crate) fn damage(dir: &Path, body: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_cannot_be_read_is_set_aside_and_takes_nobodys_prefetch() {
+async fn an_unreadable_message_is_set_aside_and_uses_no_prefetch() {
     let (dir, broker, mut client) = start_with_client().await;
     client.channel.confirm_select().unwrap();
     client.declare("q", false, &[]).await;
@@ -334,7 +334,7 @@ async fn a_message_for_ten_queues_of_a_kind_is_written_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_fewer_groups_than_its_queues_need_does_not_start_and_says_so() {
+async fn too_few_quorum_groups_fail_the_start() {
     let (dir, broker) = start().await;
     let declaration = QueueDeclaration {
         vhost: "/".into(),
@@ -371,7 +371,7 @@ async fn a_node_with_fewer_groups_than_its_queues_need_does_not_start_and_says_s
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn publishers_are_held_while_the_disk_is_short_of_room_and_consumers_are_not() {
+async fn the_disk_alarm_blocks_publishers_but_not_consumers() {
     let (dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &quorum()).await;
     client.channel.confirm_select().unwrap();
@@ -405,7 +405,7 @@ async fn publishers_are_held_while_the_disk_is_short_of_room_and_consumers_are_n
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_check_of_the_data_finds_the_live_messages_and_saves_what_can_be_read() {
+async fn check_data_counts_and_saves_the_readable_messages() {
     let dir = tempfile::tempdir().unwrap();
     let broker = reopen(dir.path()).await;
     let in_use = broker::check_data(dir.path(), None).unwrap_err();

@@ -151,7 +151,7 @@ async fn nothing_is_deleted_for_want_of_the_checkpoints_that_know_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_that_is_filled_and_emptied_again_and_again_hands_out_what_was_published() {
+async fn a_queue_delivers_correctly_after_many_fills_and_drains() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).await.shutdown().await);
     // One segment holds a round: whatever is read ahead of it covers all of it.

@@ -61,7 +61,7 @@ fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_message_that_tips_a_queue_comes_in_and_later_ones_wait_unconfirmed_in_order() {
+async fn publishes_to_an_overfull_queue_are_parked_unconfirmed_in_order() {
     for kind in KINDS {
         let (_dir, broker, mut publisher) = start_with_client().await;
         declare(&mut publisher, "q", kind, 3, 1).await;
@@ -128,7 +128,7 @@ async fn a_new_connection_that_publishes_to_an_overfull_queue_is_held_at_its_fir
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_held_channel_says_what_holds_it() {
+async fn a_blocked_channel_reports_the_cause() {
     let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "orders", "durable", 1, 0).await;
     client.channel.confirm_select().unwrap();
@@ -144,7 +144,7 @@ async fn a_held_channel_says_what_holds_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flow_to_disk_and_queues_without_a_capacity_hold_nobody() {
+async fn flow_to_disk_and_queues_without_a_capacity_block_no_publisher() {
     let (_dir, broker, mut client) = start_with_client().await;
     let arguments = [
         ("x-capacity-messages", Value::I64(1)),
@@ -158,7 +158,7 @@ async fn flow_to_disk_and_queues_without_a_capacity_hold_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flow_control_off_for_a_vhost_holds_nobody_in_it() {
+async fn a_vhost_without_flow_control_blocks_no_publisher() {
     for kind in KINDS {
         let (_dir, broker) = start().await;
         let off = MetadataChange::SetVhostDefaults {
@@ -200,7 +200,7 @@ async fn dead_letters_into_an_overfull_queue_are_not_lost_and_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_turns_of_a_queue_and_what_waited_too_long_are_told_as_events() {
+async fn overfull_underfull_and_hold_timeouts_are_events() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = BrokerOptions::new(dir.path());
     options.flow.hold_timeout_ms = 0;

@@ -27,7 +27,7 @@ async fn consume_the_burst(client: &mut Client, queue: &str) {
 }
 
 #[test]
-fn neither_a_queue_nor_a_channel_at_rest_keeps_room_for_a_burst() {
+fn idle_queues_and_channels_free_their_burst_buffers() {
     let (runtime, dir) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let broker = runtime.block_on(open(dir.path()));
     let mut clients = Vec::from_iter((0..=CLIENTS).map(|number| {

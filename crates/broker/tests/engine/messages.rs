@@ -99,7 +99,7 @@ async fn a_fanout_reaches_durable_and_transient_queues_and_confirms_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_closed_channel_held_is_delivered_again() {
+async fn unacked_messages_of_a_closed_channel_are_redelivered() {
     let (_dir, broker, mut first) = start_with_client().await;
     first.declare("q", true, &[]).await;
     first.publish("", "q", "a");
@@ -131,7 +131,7 @@ async fn rejected_messages_come_back_redelivered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn consumers_are_told_when_their_queue_is_deleted() {
+async fn deleting_a_queue_cancels_its_consumers() {
     let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", false, &[]).await;
     client.consume("q", "c", true).await;

@@ -134,7 +134,7 @@ async fn a_delay_that_ends_after_a_restart_gives_the_message_back_with_its_count
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_letters_without_a_target_are_held_told_of_and_survive_a_restart() {
+async fn dead_letters_without_a_target_are_held_reported_and_survive_a_restart() {
     let (dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-dead-letter-exchange", "later".into()),
@@ -432,7 +432,7 @@ async fn a_poison_loop_is_one_event_with_queue_consumer_and_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_setting_of_a_queue_tells_where_it_comes_from() {
+async fn every_setting_of_a_queue_reports_its_origin() {
     let (_dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[("x-max-length", Value::I32(9))]);
     client.declare("q", true, &arguments).await;

@@ -142,7 +142,7 @@ async fn connections_that_come_too_fast_wait_and_then_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_publishes_more_than_its_rate_waits_and_is_told_whose_limit_it_is() {
+async fn a_publisher_over_its_rate_limit_is_blocked_and_the_limit_is_named() {
     let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", false, &[]).await;
     limit_user(&broker, "max-publish-rate", 100).await;
@@ -203,7 +203,7 @@ async fn two_consumers(broker: &Broker, limit: i64) -> [Client; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn consumers_are_given_no_more_than_their_user_may_have_in_hand() {
+async fn deliveries_stop_at_the_users_unacked_limit() {
     let (_dir, broker) = start().await;
     let [mut one, other] = two_consumers(&broker, 3).await;
     assert_eq!(delivered(&one), [1, 2, 3]);
@@ -225,7 +225,7 @@ async fn consumers_are_given_no_more_than_their_user_may_have_in_hand() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_channel_or_a_connection_had_in_hand_is_free_when_it_ends() {
+async fn closing_a_channel_or_connection_frees_its_unacked_quota() {
     let (_dir, broker) = start().await;
     let [one, mut other] = two_consumers(&broker, 3).await;
     assert_eq!((delivered(&one).len(), delivered(&other).len()), (3, 0));
@@ -250,7 +250,7 @@ async fn what_a_channel_or_a_connection_had_in_hand_is_free_when_it_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_limit_of_what_is_in_hand_counts_at_once_and_ends_at_once() {
+async fn setting_or_clearing_an_unacked_limit_applies_at_once() {
     let (_dir, broker) = start().await;
     let [mut one, other] = two_consumers(&broker, 2).await;
     assert_eq!((delivered(&one).len(), delivered(&other).len()), (2, 0));
@@ -297,7 +297,7 @@ async fn a_message_is_not_fetched_beyond_the_limit_and_the_refusal_names_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn many_queues_that_hand_out_at_once_stay_within_the_limit() {
+async fn many_queues_that_deliver_at_once_stay_within_the_limit() {
     const LIMIT: u64 = 7;
     const MESSAGES: usize = 400;
     let (_dir, broker) = start().await;

@@ -57,7 +57,7 @@ async fn a_user_without_a_tag_may_not_use_the_api() {
 }
 
 #[tokio::test]
-async fn each_tag_opens_what_it_is_for() {
+async fn each_user_tag_grants_its_routes() {
     let server = TestServer::start().await;
     let management = server.add_user("m", "management").await;
     let monitoring = server.add_user("o", "monitoring").await;

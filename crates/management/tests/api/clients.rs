@@ -87,7 +87,7 @@ async fn a_user_sees_only_his_own_connections() {
 }
 
 #[tokio::test]
-async fn channels_and_consumers_show_how_they_stand() {
+async fn channels_and_consumers_show_their_state() {
     let server = TestServer::start().await;
     let admin = server.admin();
     admin.declare_plain("q").await;

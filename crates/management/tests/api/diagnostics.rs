@@ -85,7 +85,7 @@ async fn dead_letters_go_back_to_the_queue_they_died_in() {
 }
 
 #[tokio::test]
-async fn a_dry_run_tells_what_would_move_and_moves_nothing() {
+async fn a_dry_run_reports_what_would_move_and_moves_nothing() {
     let server = TestServer::start().await;
     let admin = server.admin();
     with_dead_letters(&admin).await;
@@ -249,7 +249,7 @@ async fn a_move_without_a_usable_target_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_route_is_told_with_the_bindings_on_its_way() {
+async fn a_route_is_reported_with_the_bindings_on_its_way() {
     let server = TestServer::start().await;
     let admin = server.admin();
     admin.declare("q", json!({})).await;
@@ -297,7 +297,7 @@ async fn settings_name_who_set_them() {
 }
 
 #[tokio::test]
-async fn a_queue_that_waits_for_consumers_says_so() {
+async fn a_queue_that_waits_for_consumers_reports_it() {
     let server = TestServer::start().await;
     let admin = server.admin();
     admin.declare("q", json!({})).await;
@@ -360,7 +360,7 @@ async fn the_limit_of_a_user_is_named_when_it_keeps_consumers_waiting() {
 }
 
 #[tokio::test]
-async fn a_queue_whose_dead_letters_cannot_go_says_why() {
+async fn a_queue_whose_dead_letters_cannot_go_reports_why() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let arguments = json!({
@@ -507,7 +507,7 @@ async fn a_held_publisher_and_the_queue_that_holds_it_name_each_other() {
 }
 
 #[tokio::test]
-async fn a_refused_publish_is_explained_by_its_queue_and_told_as_an_incident() {
+async fn a_refused_publish_is_explained_by_its_queue_and_reported_as_an_incident() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let body = json!({

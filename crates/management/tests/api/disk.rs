@@ -7,7 +7,7 @@ use crate::support::TestServer;
 const BODY_BYTES: u64 = 5_000;
 
 #[tokio::test]
-async fn the_disk_report_tells_the_room_that_a_queue_takes() {
+async fn the_disk_report_shows_the_usage_of_a_queue() {
     let server = TestServer::start().await;
     let admin = server.admin();
     for queue in ["full", "empty"] {

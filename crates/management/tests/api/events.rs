@@ -41,7 +41,7 @@ async fn follow(
 }
 
 #[tokio::test]
-async fn what_happens_is_told_as_it_happens() {
+async fn events_are_streamed_as_they_happen() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let events = follow(&server, "", 2, async || {

@@ -107,7 +107,7 @@ async fn the_overview_and_the_nodes_have_what_tools_decode() {
 }
 
 #[tokio::test]
-async fn health_checks_tell_what_is_missing() {
+async fn health_checks_report_what_is_missing() {
     let server = TestServer::start().await;
     let admin = server.admin();
     for check in [

@@ -59,7 +59,7 @@ async fn what_is_published_is_got_in_order_and_stays_when_it_is_put_back() {
 }
 
 #[tokio::test]
-async fn octets_that_are_no_text_travel_as_base64() {
+async fn binary_payloads_use_base64() {
     let server = TestServer::start().await;
     let admin = server.admin();
     admin.declare_plain("q").await;
@@ -81,7 +81,7 @@ async fn octets_that_are_no_text_travel_as_base64() {
 }
 
 #[tokio::test]
-async fn what_is_missing_from_a_publish_or_a_get_is_told() {
+async fn missing_fields_of_a_publish_or_get_are_reported() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let refused = admin

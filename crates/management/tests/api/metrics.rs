@@ -209,7 +209,7 @@ async fn memory_disk_and_syncs_are_shown_beside_the_logs_of_quorum_queues() {
 }
 
 #[tokio::test]
-async fn each_exchange_tells_what_no_queue_took_and_each_queue_how_old_its_first_message_is() {
+async fn exchanges_count_unroutable_messages_and_queues_report_their_head_age() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let queue = json!({"durable": true});

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::support::TestServer;
 
 #[tokio::test]
-async fn a_user_is_told_which_checks_need_another_tag() {
+async fn checks_that_need_another_user_tag_are_named() {
     let server = TestServer::start().await;
     let admin = server.admin();
     admin.declare("q", json!({"x-message-ttl": 1_000})).await;

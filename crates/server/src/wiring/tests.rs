@@ -114,7 +114,7 @@ const COVERED_BY: &[(&str, &str, &str)] = &[
     (
         "listeners.amqp",
         PROGRAM,
-        "a_taken_port_ends_the_start_and_leaves_the_folder_usable",
+        "a_taken_port_ends_the_start_and_leaves_the_directory_usable",
     ),
     (
         "listeners.management",
@@ -209,7 +209,7 @@ const COVERED_BY: &[(&str, &str, &str)] = &[
     (
         "log.level",
         PROGRAM,
-        "hup_reloads_the_log_level_and_survives_a_faulty_file",
+        "hup_reloads_the_log_level_and_survives_an_invalid_file",
     ),
     (
         "log.format",
@@ -234,13 +234,9 @@ const COVERED_BY: &[(&str, &str, &str)] = &[
     (
         "cluster.secret",
         LINKS,
-        "a_node_with_another_secret_is_not_let_in",
+        "a_node_with_another_secret_is_refused",
     ),
-    (
-        "cluster.tls",
-        LINKS,
-        "nodes_talk_through_tls_and_nobody_else_gets_a_word_in",
-    ),
+    ("cluster.tls", LINKS, "nodes_use_tls_and_refuse_other_peers"),
     (
         "cluster.group_size",
         MEMBERS,

@@ -67,7 +67,7 @@ fn the_switch_removes_the_timeout_of_classic_queues_without_a_restart() {
 }
 
 #[test]
-fn a_rabbitmq_conf_without_the_switch_is_told_what_differs() {
+fn a_rabbitmq_conf_without_the_compatibility_switch_reports_the_differences() {
     let dir = temp_dir();
     let mut program = Program::start(with_conf(dir.path(), "heartbeat = 30"));
     let line = program.line_with("quorum.delivery_limit_counts");

@@ -19,7 +19,7 @@ use rustix::process::Signal;
 use support::{Program, TIMEOUT, command, refused, temp_dir};
 
 #[test]
-fn the_broker_starts_with_nothing_but_a_folder_and_stops_with_zero_on_term() {
+fn the_broker_starts_with_nothing_but_a_directory_and_stops_with_zero_on_term() {
     let dir = temp_dir();
     let mut program = Program::start(command(&dir.path().join("new/data"), &[]));
     let address = program.ready();
@@ -71,7 +71,7 @@ fn a_first_user_from_a_missing_file_ends_the_start() {
 }
 
 #[test]
-fn int_stops_like_term_and_the_folder_can_be_used_again() {
+fn int_stops_like_term_and_the_directory_can_be_used_again() {
     let dir = temp_dir();
     for _ in 0..2 {
         let mut program = Program::start(command(dir.path(), &[]));
@@ -93,7 +93,7 @@ fn the_ready_line_says_off_for_listeners_that_are_off() {
 }
 
 #[test]
-fn a_taken_port_ends_the_start_and_leaves_the_folder_usable() {
+fn a_taken_port_ends_the_start_and_leaves_the_directory_usable() {
     let dir = temp_dir();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = taken.local_addr().expect("bound");
@@ -111,7 +111,7 @@ fn a_taken_port_ends_the_start_and_leaves_the_folder_usable() {
 
 /// A probe that found nobody would have the node ended before the others are there.
 #[test]
-fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready() {
+fn a_node_that_waits_for_its_cluster_is_live_but_not_ready() {
     let dir = temp_dir();
     let free = || {
         let found = TcpListener::bind("127.0.0.1:0").and_then(|taken| taken.local_addr());
@@ -150,7 +150,7 @@ fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready
 }
 
 #[test]
-fn a_folder_in_use_is_told_with_what_to_do() {
+fn a_directory_in_use_is_reported_with_what_to_do() {
     let dir = temp_dir();
     let mut first = Program::start(command(dir.path(), &[]));
     first.ready();
@@ -166,7 +166,7 @@ fn a_folder_in_use_is_told_with_what_to_do() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_made_is_told_with_what_to_do() {
+fn a_directory_that_cannot_be_made_is_reported_with_what_to_do() {
     let dir = temp_dir();
     let file = dir.path().join("file");
     std::fs::write(&file, "").expect("written");
@@ -178,7 +178,7 @@ fn a_folder_that_cannot_be_made_is_told_with_what_to_do() {
 }
 
 #[test]
-fn faulty_settings_end_the_start_with_every_fault() {
+fn invalid_settings_fail_the_start_with_every_error() {
     let dir = temp_dir();
     let config = dir.path().join("broker.yaml");
     std::fs::write(&config, "limits:\n  hartbeat: 3s\n").expect("written");
@@ -200,7 +200,7 @@ fn faulty_settings_end_the_start_with_every_fault() {
 }
 
 #[test]
-fn a_wrong_command_line_is_told_with_its_own_exit_code() {
+fn a_wrong_command_line_is_reported_with_its_own_exit_code() {
     let dir = temp_dir();
     let (code, told) = refused(command(dir.path(), &["--bogus"]));
     assert_eq!(code, Some(64), "{told}");
@@ -208,7 +208,7 @@ fn a_wrong_command_line_is_told_with_its_own_exit_code() {
 }
 
 #[test]
-fn hup_reloads_the_log_level_and_survives_a_faulty_file() {
+fn hup_reloads_the_log_level_and_survives_an_invalid_file() {
     let dir = temp_dir();
     let config = dir.path().join("broker.yaml");
     std::fs::write(&config, "log: {level: info}").expect("written");

@@ -119,7 +119,7 @@ fn a_queue_that_asks_for_more_than_the_vhost_default_keeps_its_messages_after_a_
 }
 
 #[test]
-fn a_broken_policy_file_leaves_the_old_state_and_is_told_in_log_metrics_and_api() {
+fn a_broken_policy_file_leaves_the_old_state_and_is_reported_in_log_metrics_and_api() {
     let dir = temp_dir();
     let file = dir.path().join("policies.yaml");
     fs::write(&file, policies("limit", 5)).expect("written");
@@ -202,7 +202,7 @@ fn policies_wait_for_their_virtual_host() {
 }
 
 #[test]
-fn a_mounted_folder_whose_link_is_turned_is_read_again() {
+fn a_mounted_directory_whose_link_is_turned_is_read_again() {
     let dir = temp_dir();
     let mounted = dir.path().join("mounted");
     let version = |number: u32| -> PathBuf {
@@ -231,7 +231,7 @@ fn a_mounted_folder_whose_link_is_turned_is_read_again() {
 }
 
 #[test]
-fn each_value_of_a_queue_is_told_with_its_origin_and_a_plan_changes_nothing() {
+fn each_value_of_a_queue_is_reported_with_its_origin_and_a_plan_changes_nothing() {
     let dir = temp_dir();
     let file = dir.path().join("policies.yaml");
     fs::write(&file, policies("limit", 5)).expect("written");
@@ -350,7 +350,7 @@ fn a_file_of_definitions_is_imported_again_when_that_is_asked_for() {
 }
 
 #[test]
-fn a_faulty_file_of_definitions_ends_the_start_with_its_place() {
+fn an_invalid_file_of_definitions_ends_the_start_with_its_place() {
     let dir = temp_dir();
     let file = dir.path().join("definitions.json");
     fs::write(&file, "{\"queues\": [\n{\"name\": 7}]}").expect("written");

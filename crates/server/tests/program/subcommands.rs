@@ -17,7 +17,7 @@ fn output(command: &mut std::process::Command) -> (Option<i32>, String, String) 
 }
 
 #[test]
-fn check_config_tells_what_differs_and_starts_nothing() {
+fn check_config_reports_what_differs_and_starts_nothing() {
     let dir = temp_dir();
     let data = dir.path().join("data");
     let options = ["--set", "limits.heartbeat=30s", "check-config"];
@@ -32,7 +32,7 @@ fn check_config_tells_what_differs_and_starts_nothing() {
 }
 
 #[test]
-fn check_config_tells_the_faults_of_policy_files() {
+fn check_config_reports_errors_in_policy_files() {
     let dir = temp_dir();
     let config = dir.path().join("broker.yaml");
     std::fs::write(&config, "").expect("written");
@@ -47,7 +47,7 @@ fn check_config_tells_the_faults_of_policy_files() {
 }
 
 #[test]
-fn explain_tells_meaning_default_value_and_variable() {
+fn explain_reports_meaning_default_value_and_variable() {
     let dir = temp_dir();
     let options = [
         "explain",
@@ -71,7 +71,7 @@ fn explain_tells_meaning_default_value_and_variable() {
 }
 
 #[test]
-fn explain_tells_what_is_said_under_names_and_in_lists() {
+fn explain_covers_keys_in_maps_and_lists() {
     let dir = temp_dir();
     let config = dir.path().join("broker.yaml");
     let text = "flow:\n  clients: [{product: x, obeys_flow: true}]\n  users:\n    batch:\n      \
@@ -166,7 +166,7 @@ fn a_user_that_the_environment_names_is_made_even_where_others_are() {
 }
 
 #[test]
-fn the_service_manager_is_told_ready_reloading_and_stopping() {
+fn the_service_manager_is_notified_of_ready_reloading_and_stopping() {
     let dir = temp_dir();
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");

@@ -294,7 +294,7 @@ fn set(options: &mut Vec<String>, assignment: &str) {
 }
 
 #[test]
-fn the_listeners_are_logged_in_rabbitmqs_words() {
+fn the_listeners_are_logged_with_rabbitmqs_text() {
     let authority = Authority::new("test authority");
     let dir = temp_dir();
     let files = authority.server("server", "broker.test");
@@ -408,7 +408,7 @@ fn a_private_key_of_another_certificate_leaves_the_old_one_in_use() {
 }
 
 #[test]
-fn files_that_do_not_go_together_end_the_start_with_the_files_name() {
+fn mismatched_tls_files_fail_the_start_with_the_file_name() {
     let authority = Authority::new("test authority");
     let dir = temp_dir();
     let [certificate, _] = authority.server("server", "broker.test");

@@ -23,7 +23,7 @@ fn cramped(dir: &std::path::Path) -> BrokerOptions {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_too_long_is_nacked_and_so_is_what_follows_until_there_is_room() {
+async fn the_hold_timeout_nacks_publishes_until_the_queue_has_capacity() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open_with(impatient(dir.path())).await;
     let mut client = Client::connect(&broker);
@@ -91,7 +91,7 @@ async fn an_obedient_client_is_woken_before_it_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_finds_no_room_to_wait_is_nacked() {
+async fn a_publish_that_cannot_be_parked_is_nacked() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open_with(cramped(dir.path())).await;
     let mut client = Client::connect(&broker);
@@ -113,7 +113,7 @@ async fn what_finds_no_room_to_wait_is_nacked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_waited_on_disk_come_in_whole() {
+async fn messages_parked_on_disk_are_enqueued_intact() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = cramped(dir.path());
     options.flow.bounds.spill_bytes = 1 << 20;
@@ -133,7 +133,7 @@ async fn messages_that_waited_on_disk_come_in_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_waits_for_the_end_of_an_alarm_waits_as_long_as_it_lasts() {
+async fn an_alarm_blocks_for_as_long_as_it_lasts() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open_with(impatient(dir.path())).await;
     let mut clock = Client::connect(&broker);

@@ -19,7 +19,7 @@ fn blocked(reason: &str) -> Signal {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_obedient_client_is_asked_to_pause_and_to_go_on() {
+async fn channel_flow_pauses_and_resumes_a_client_that_supports_it() {
     let (_dir, broker) = start().await;
     let mut client = Client::connect_as(&broker, "RabbitMQ", "Java");
     declare(&mut client, "q", "durable", 1, 0).await;
@@ -75,7 +75,7 @@ async fn a_connection_that_consumes_is_always_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lapin_that_consumes_is_never_told_that_it_is_blocked() {
+async fn a_consuming_lapin_client_never_gets_connection_blocked() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open_with(small_park(dir.path())).await;
     let mut client = Client::connect_as(&broker, "lapin", "rust");
@@ -172,7 +172,7 @@ impl Held {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_operators_words_decide_about_connections_that_come_after_them() {
+async fn flow_overrides_apply_to_later_connections() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = BrokerOptions::new(dir.path());
     options.flow_policy = knowing_ours();
@@ -207,7 +207,7 @@ async fn the_operators_words_decide_about_connections_that_come_after_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_connection_that_was_asked_to_pause_is_told_to_go_on_whatever_was_said_since() {
+async fn a_paused_connection_is_resumed_despite_later_flow_overrides() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = BrokerOptions::new(dir.path());
     options.flow_policy = knowing_ours();

@@ -94,7 +94,7 @@ async fn a_shared_body_that_goes_elsewhere_last_takes_nothing_off_other_messages
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_handed_out_moves_to_the_consumers_and_back() {
+async fn delivered_memory_is_charged_to_consumers_until_a_requeue() {
     for kind in KINDS {
         let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind).await;
@@ -130,7 +130,7 @@ async fn what_is_handed_out_moves_to_the_consumers_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_way_out_of_a_queue_gives_its_memory_back() {
+async fn every_kind_of_removal_frees_memory() {
     for kind in KINDS {
         let (_dir, broker, mut client) = start_with_client().await;
         let mut arguments = vec![
@@ -246,7 +246,7 @@ fn padded(number: u64) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_queue_keeps_beyond_its_share_leaves_memory_before_anybody_is_held() {
+async fn a_queue_over_its_memory_share_is_paged_before_publishers_are_blocked() {
     for kind in KINDS {
         let dir = tempfile::tempdir().unwrap();
         let mut options = BrokerOptions::new(dir.path());
@@ -305,7 +305,7 @@ async fn fill(client: &mut Client, kind: &str, overflow: &str, high_water: i64) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_whose_own_memory_is_full_holds_its_publishers_until_it_has_room() {
+async fn a_queue_at_its_memory_limit_blocks_its_publishers() {
     for kind in KINDS {
         let (_dir, broker, mut client) = start_with_client().await;
         // At 100 % nothing is paged.
@@ -334,7 +334,7 @@ async fn a_queue_whose_own_memory_is_full_holds_its_publishers_until_it_has_room
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn from_the_high_water_mark_of_a_queue_on_messages_are_paged_and_nobody_is_held_for_long() {
+async fn a_queue_pages_above_its_high_water_mark_and_blocks_only_briefly() {
     for kind in KINDS {
         let (_dir, broker, mut client) = start_with_client().await;
         fill(&mut client, kind, "drop-head", 70).await;
@@ -355,7 +355,7 @@ async fn from_the_high_water_mark_of_a_queue_on_messages_are_paged_and_nobody_is
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_is_larger_than_the_memory_limit_comes_in_alone() {
+async fn a_message_larger_than_the_memory_limit_is_admitted_alone() {
     for kind in KINDS {
         let (_dir, _broker, mut client) = start_with_client().await;
         let mut arguments = vec![("x-memory-limit", Value::I64(10_000))];
@@ -423,7 +423,7 @@ async fn a_vhost_with_its_memory_full_holds_the_publishers_of_the_guilty_queue()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_memory_limit_lets_the_channels_of_an_idle_queue_go() {
+async fn a_new_memory_limit_unblocks_the_channels_of_an_idle_queue() {
     let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &[]).await;
     let policy = |limit| {

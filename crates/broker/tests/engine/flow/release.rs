@@ -29,7 +29,7 @@ async fn a_purge_lets_the_waiting_messages_in() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleting_the_queue_lets_its_channels_go() {
+async fn deleting_the_queue_unblocks_its_channels() {
     for kind in KINDS {
         let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind, 1, 0).await;
@@ -48,7 +48,7 @@ async fn deleting_the_queue_lets_its_channels_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleting_the_vhost_lets_its_channels_go() {
+async fn deleting_the_vhost_unblocks_its_channels() {
     let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "q", "durable", 1, 0).await;
     publish(&mut client, "q", 0, 5);
@@ -67,7 +67,7 @@ async fn deleting_the_vhost_lets_its_channels_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_policy_that_raises_the_capacity_or_takes_it_away_lets_its_channels_go() {
+async fn raising_or_removing_the_capacity_by_policy_unblocks_channels() {
     let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &[]).await;
     let policy = |capacity| super::policy("limits", "capacity-messages", capacity);
@@ -90,7 +90,7 @@ async fn a_policy_that_raises_the_capacity_or_takes_it_away_lets_its_channels_go
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_vanishes_with_its_channel() {
+async fn parked_messages_are_dropped_with_their_channel() {
     let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "q", "durable", 1, 0).await;
     client.channel.confirm_select().unwrap();
@@ -105,7 +105,7 @@ async fn what_waits_vanishes_with_its_channel() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_publisher_without_confirms_leaves_behind_comes_in_without_it() {
+async fn parked_messages_without_confirms_outlive_their_publisher() {
     for kind in KINDS {
         let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind, 1, 0).await;
@@ -125,7 +125,7 @@ async fn what_a_publisher_without_confirms_leaves_behind_comes_in_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_held_channels_are_let_in_round_robin_and_without_overshoot() {
+async fn a_thousand_blocked_channels_are_released_round_robin_without_overshoot() {
     const CHANNELS: usize = 1_000;
     const CAPACITY: u64 = 100;
     let (_dir, broker, mut client) = start_with_client().await;
