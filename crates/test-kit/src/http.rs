@@ -66,6 +66,13 @@ impl Answer {
         serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
+    /// Checks the status and `error` of a refusal, which may have any reason.
+    #[track_caller]
+    pub fn expect_error(&self, status: u16, error: &str) {
+        let (found_status, found_error, _) = self.refusal();
+        assert_eq!((found_status, found_error), (status, error), "{self:?}");
+    }
+
     /// Checks the status, `error` and `reason` of a refusal.
     #[track_caller]
     pub fn expect_refusal(&self, status: u16, error: &str, reason: &str) {

@@ -202,15 +202,9 @@ fn exchanges_are_bound_to_exchanges() {
 fn a_key_that_no_type_takes_is_refused() {
     conformance_in_vhost(|vhost| {
         let answer = bind(vhost, "topic", &json!({"routing_key": "#.#.#"}));
-        assert_eq!(
-            (answer.refusal().0, answer.refusal().1),
-            (400, "bad_request")
-        );
+        answer.expect_error(400, "bad_request");
         let body = json!({"routing_key": "", "arguments": {"x-match": "bogus"}});
         let answer = bind(vhost, "headers", &body);
-        assert_eq!(
-            (answer.refusal().0, answer.refusal().1),
-            (400, "bad_request")
-        );
+        answer.expect_error(400, "bad_request");
     });
 }

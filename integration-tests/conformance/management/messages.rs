@@ -116,10 +116,7 @@ fn nothing_is_sent_when_amqp_would_refuse_it() {
             json!({"user_id": "somebody"}),
         ] {
             let answer = publish(vhost, "q", "", &properties);
-            assert_eq!(
-                (answer.refusal().0, answer.refusal().1),
-                (400, "bad_request")
-            );
+            answer.expect_error(400, "bad_request");
         }
         assert_eq!(vhost.channel().ready("q"), 0);
     }));
@@ -151,16 +148,10 @@ fn publishing_to_and_getting_from_what_is_missing_is_404() {
         let body = json!({"properties": {}, "routing_key": "q", "payload": "",
             "payload_encoding": "string"});
         let answer = vhost.post("exchanges", "none/publish", &body);
-        assert_eq!(
-            answer.refusal(),
-            (404, "not_found", &json!("exchange_not_found"))
-        );
+        answer.expect_refusal(404, "not_found", "exchange_not_found");
         let body = json!({"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"});
         let answer = vhost.post("queues", "none/get", &body);
-        assert_eq!(
-            answer.refusal(),
-            (404, "not_found", &json!("queue_not_found"))
-        );
+        answer.expect_refusal(404, "not_found", "queue_not_found");
     });
 }
 

@@ -198,10 +198,7 @@ fn a_port_that_nobody_serves_fails_its_check() {
         assert_eq!((missing.status, &missing.body["missing"]), (503, &json!(1)));
         assert_eq!(missing.body["reason"], "No active listener");
         let answer = http.send("GET", "/api/health/checks/port-listener/x", None);
-        assert_eq!(
-            answer.refusal(),
-            (400, "bad_request", &json!("Invalid port"))
-        );
+        answer.expect_refusal(400, "bad_request", "Invalid port");
     });
 }
 

@@ -37,10 +37,7 @@ fn a_pattern_that_is_none_is_refused() {
         let before = vhost.get("permissions", &user);
         let rights = json!({"configure": "(", "write": "", "read": ""});
         let answer = vhost.put("permissions", &user, &rights);
-        assert_eq!(
-            (answer.refusal().0, answer.refusal().1),
-            (400, "bad_request")
-        );
+        answer.expect_error(400, "bad_request");
         assert_eq!(vhost.get("permissions", &user), before);
     });
 }

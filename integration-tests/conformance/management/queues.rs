@@ -235,10 +235,7 @@ fn a_reserved_name_is_refused() {
 fn a_name_of_more_than_255_bytes_is_refused() {
     conformance_in_vhost(|vhost| {
         let answer = vhost.put("queues", &"q".repeat(256), &json!({"durable": true}));
-        assert_eq!(
-            (answer.refusal().0, answer.refusal().1),
-            (400, "bad_request")
-        );
+        answer.expect_error(400, "bad_request");
         assert_eq!(
             vhost.put("queues", &"q".repeat(255), &json!({})).status,
             201
@@ -255,10 +252,7 @@ fn an_argument_that_amqp_refuses_is_refused() {
             "q",
             &json!({"durable": true, "arguments": arguments}),
         );
-        assert_eq!(
-            (answer.refusal().0, answer.refusal().1),
-            (400, "bad_request")
-        );
+        answer.expect_error(400, "bad_request");
         expect_missing(&vhost.request("GET", "queues", "q").send());
     });
 }
@@ -307,10 +301,7 @@ fn an_exclusive_queue_is_locked_over_http_too() {
             vhost.put("queues", "q", &json!({})),
             vhost.post("bindings", "e/amq.direct/q/q", &json!({"routing_key": "k"})),
         ] {
-            assert_eq!(
-                (answer.refusal().0, answer.refusal().1),
-                (400, "bad_request")
-            );
+            answer.expect_error(400, "bad_request");
         }
         assert!(owner.publish_confirmed(&Publication::to_queue("q", "still there")));
         assert_eq!(owner.take_all("q"), ["still there"]);

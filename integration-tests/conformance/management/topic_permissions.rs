@@ -125,10 +125,7 @@ fn a_broken_pattern_is_refused() {
         let user = vhost.user("");
         let rights = json!({"exchange": "amq.topic", "write": "(", "read": ""});
         let answer = vhost.put("topic-permissions", &user, &rights);
-        assert_eq!(
-            (answer.refusal().0, answer.refusal().1),
-            (400, "bad_request")
-        );
+        answer.expect_error(400, "bad_request");
         expect_missing(&vhost.request("GET", "topic-permissions", &user).send());
     });
 }

@@ -47,10 +47,7 @@ fn a_new_vhost_has_the_seven_standard_exchanges() {
 fn an_unknown_default_queue_type_is_refused() {
     conformance_in_vhost(|vhost| {
         let answer = vhost.put("vhosts", "", &json!({"default_queue_type": "bogus"}));
-        assert_eq!(
-            (answer.refusal().0, answer.refusal().1),
-            (400, "bad_request")
-        );
+        answer.expect_error(400, "bad_request");
         let answer = vhost.put("vhosts", "", &json!({"default_queue_type": ""}));
         expect_bad(&answer, "default_queue_type must not be an empty string");
     });
