@@ -2,8 +2,8 @@
 
 use integration_tests::http::Http;
 use integration_tests::{
-    BrokerProcess, Channel, Connection, ConsumerSpec, Delivery, ExchangeSpec, Properties,
-    Publication, QueueSpec, SettingsFile, expect_soon, own_broker,
+    BrokerProcess, Channel, ConsumerSpec, Delivery, ExchangeSpec, Properties, Publication,
+    QueueSpec, SettingsFile, expect_soon, own_broker,
 };
 use serde_json::{Value, json};
 

@@ -8,12 +8,9 @@ use integration_tests::connection::TIMEOUT;
 use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, own_broker};
 use lapin::message::Delivery;
-use lapin::options::{
-    BasicGetOptions, BasicNackOptions, BasicPublishOptions, ConfirmSelectOptions,
-    ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions,
-};
-use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
-use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
+use lapin::options::{BasicGetOptions, BasicNackOptions};
+use lapin::types::{AMQPValue, FieldTable, ShortString};
+use lapin::{BasicProperties, Channel, Connection, ExchangeKind};
 use serde_json::Value as Json;
 
 use crate::lapin_calls::{bind, declare_exchange, declare_queue, open, publish, table, text};

@@ -5,12 +5,9 @@ use std::net::SocketAddr;
 
 use futures::StreamExt;
 use integration_tests::TestContext;
-use lapin::options::{
-    BasicAckOptions, BasicConsumeOptions, BasicPublishOptions, BasicQosOptions,
-    ConfirmSelectOptions, QueueDeclareOptions, QueueDeleteOptions,
-};
-use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
-use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
+use lapin::options::{BasicAckOptions, ConfirmSelectOptions, QueueDeleteOptions};
+use lapin::types::{AMQPValue, ShortString};
+use lapin::{BasicProperties, Channel};
 
 use crate::lapin_calls::{self, connect, consume_with_prefetch, declare_queue, table, text};
 use crate::{alarms, flow_scenarios};

@@ -1,6 +1,5 @@
 //! What the link of a policymaker may reach through a URI with a host.
 
-use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, expect_soon, own_broker};
 use serde_json::json;
 

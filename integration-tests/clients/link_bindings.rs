@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use integration_tests::http::Http;
 use integration_tests::request::exchange_delete;
 use integration_tests::{
-    BrokerProcess, Connection, ExchangeSpec, QueueSpec, expect_after, expect_soon, own_broker,
+    BrokerProcess, ExchangeSpec, QueueSpec, expect_after, expect_soon, own_broker,
 };
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use integration_tests::{BrokerProcess, Connection, expect_soon, own_broker, programs};
+use integration_tests::{BrokerProcess, expect_soon, own_broker, programs};
 
 /// Runs `sluicectl` with words that are separated by single spaces, and returns its output.
 #[track_caller]

@@ -1,7 +1,6 @@
 //! Links that consume from the same broker share connections, and fail independently.
 
-use integration_tests::http::Http;
-use integration_tests::{BrokerProcess, Connection, QueueSpec, expect_soon, own_broker};
+use integration_tests::{BrokerProcess, QueueSpec, expect_soon, own_broker};
 use serde_json::json;
 
 /// Defines a shovel between two queues with its own name.

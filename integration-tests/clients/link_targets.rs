@@ -2,8 +2,7 @@
 
 use integration_tests::http::Http;
 use integration_tests::{
-    BrokerProcess, Channel, Connection, ExchangeSpec, Publication, QueueSpec, expect_soon,
-    own_broker,
+    BrokerProcess, Channel, ExchangeSpec, Publication, QueueSpec, expect_soon, own_broker,
 };
 use serde_json::{Value, json};
 

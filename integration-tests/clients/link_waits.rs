@@ -1,11 +1,9 @@
 //! Links that wait for their destination keep the messages of a source with a small delivery limit.
 
-use integration_tests::http::Http;
 use integration_tests::{
-    BrokerProcess, Channel, Connection, ConsumerSpec, ExchangeSpec, QueueSpec, expect_soon,
-    own_broker,
+    BrokerProcess, Channel, ConsumerSpec, ExchangeSpec, QueueSpec, expect_soon, own_broker,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 pub(crate) fn uri(broker: &BrokerProcess) -> String {
     format!("amqp://guest:guest@{}", broker.address())

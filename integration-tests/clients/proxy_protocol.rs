@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use integration_tests::connection::{PROTOCOL_HEADER, TIMEOUT, open};
-use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, Connection, Login, expect_soon, own_broker};
 use serde_json::json;
 

@@ -1,8 +1,7 @@
 //! A shovel from a stream continues at its position.
 
-use integration_tests::http::Http;
 use integration_tests::stream::stream;
-use integration_tests::{BrokerProcess, Channel, Connection, QueueSpec, expect_soon, own_broker};
+use integration_tests::{BrokerProcess, QueueSpec, expect_soon, own_broker};
 use serde_json::json;
 
 use crate::link_waits::define_shovel;

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use integration_tests::http::shovel_parameter;
 use integration_tests::ports::free_addresses;
 use integration_tests::{
-    BrokerProcess, Channel, Connection, ConsumerSpec, ExchangeSpec, QueueSpec, SettingsFile,
-    expect_soon, own_broker,
+    BrokerProcess, ConsumerSpec, ExchangeSpec, QueueSpec, SettingsFile, expect_soon, own_broker,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use serde_json::{Value, json};

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use integration_tests::expect_soon;
-use integration_tests::http::Http;
 use serde_json::json;
 
 use crate::local_cluster::{NODES, TestCluster, name_of};

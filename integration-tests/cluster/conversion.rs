@@ -1,6 +1,6 @@
 //! A standalone node becomes the first node of a cluster, with its messages.
 
-use integration_tests::{BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec};
+use integration_tests::{BrokerProcess, Channel, Properties, Publication, QueueSpec};
 
 use crate::local_cluster::{SMALL, TestCluster};
 use crate::readiness::expect_readiness;

@@ -1,8 +1,6 @@
 //! What clients of one node are promised holds where the other end is a client of another.
 
-use integration_tests::{
-    Connection, ConsumerSpec, Properties, Publication, QueueSpec, Value, expect_soon,
-};
+use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, Value, expect_soon};
 use serde_json::json;
 
 use crate::local_cluster::{NODES, TestCluster, name_of};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use integration_tests::{BrokerProcess, Connection, ConsumerSpec, Delivery, QueueSpec, Value};
+use integration_tests::{BrokerProcess, ConsumerSpec, Delivery, QueueSpec, Value};
 
 use crate::local_cluster::{TestCluster, others};
 use crate::vhost_defaults::start_with_current_rules;

@@ -1,6 +1,6 @@
 //! The link of a federated queue runs where the queue's leader is, and moves with it.
 
-use integration_tests::{BrokerProcess, Connection, ConsumerSpec, QueueSpec, expect_soon};
+use integration_tests::{BrokerProcess, ConsumerSpec, QueueSpec, expect_soon};
 use serde_json::json;
 
 use crate::local_cluster::{TestCluster, name_of, others};

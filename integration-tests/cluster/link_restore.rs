@@ -1,6 +1,6 @@
 //! A node that a backup left out runs no link to another broker after the restore.
 
-use integration_tests::{BrokerProcess, Connection, QueueSpec, expect_soon};
+use integration_tests::{BrokerProcess, QueueSpec, expect_soon};
 use serde_json::json;
 
 use crate::backup::Archive;

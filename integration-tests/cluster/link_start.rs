@@ -1,7 +1,7 @@
 //! Links do not start in a restored copy, and stay away from a node that is not ready.
 
 use integration_tests::http::Http;
-use integration_tests::{BrokerProcess, Connection, QueueSpec, expect_soon};
+use integration_tests::{BrokerProcess, QueueSpec, expect_soon};
 use serde_json::{Value, json};
 
 use crate::backup::Archive;

@@ -1,7 +1,7 @@
 //! A federated exchange serves its other queues while the node of one of them is down.
 
 use integration_tests::{
-    BrokerProcess, Connection, ExchangeSpec, Properties, Publication, QueueSpec, expect_soon,
+    BrokerProcess, ExchangeSpec, Properties, Publication, QueueSpec, expect_soon,
 };
 use serde_json::json;
 

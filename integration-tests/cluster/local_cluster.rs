@@ -7,7 +7,7 @@ use std::thread;
 
 use integration_tests::http::Http;
 use integration_tests::ports::free_addresses;
-use integration_tests::{BrokerProcess, Channel, Connection, expect_soon, poll_for};
+use integration_tests::{BrokerProcess, Channel, expect_soon, poll_for};
 use serde_json::{Value, json};
 
 use crate::delay_proxy::DelayProxy;

@@ -1,6 +1,6 @@
 //! A shovel runs on one node, and on another when that node dies.
 
-use integration_tests::{BrokerProcess, Connection, ConsumerSpec, QueueSpec, expect_soon};
+use integration_tests::{BrokerProcess, ConsumerSpec, QueueSpec, expect_soon};
 use serde_json::json;
 
 use crate::local_cluster::{TestCluster, name_of, others};

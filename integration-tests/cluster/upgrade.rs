@@ -13,8 +13,7 @@ use integration_tests::ports::free_addresses;
 use integration_tests::programs::built;
 use integration_tests::stream::{reader, start_reading, stream};
 use integration_tests::{
-    BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec, expect_after,
-    expect_soon,
+    BrokerProcess, Channel, Properties, Publication, QueueSpec, expect_after, expect_soon,
 };
 use serde_json::json;
 use tempfile::TempDir;

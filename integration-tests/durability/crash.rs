@@ -6,7 +6,7 @@ use std::sync::Barrier;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use integration_tests::{BrokerProcess, Connection, QueueSpec, say};
+use integration_tests::{BrokerProcess, QueueSpec, say};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 

@@ -1,6 +1,5 @@
 //! A new virtual host inherits nothing from a deleted one of the same name.
 
-use integration_tests::http::Http;
 use integration_tests::{
     BrokerProcess, Channel, Connection, ExchangeSpec, Login, Properties, Publication, QueueSpec,
     expect_soon,

@@ -1,8 +1,7 @@
 //! A delivery that is unacknowledged at a crash counts towards the delivery limit.
 
-use integration_tests::http::Http;
 use integration_tests::{
-    BrokerProcess, Channel, Connection, ConsumerSpec, Delivery, QueueSpec, Value, expect_soon,
+    BrokerProcess, Channel, ConsumerSpec, Delivery, QueueSpec, Value, expect_soon,
 };
 
 fn text_and_count(delivery: &Delivery) -> (String, i64) {

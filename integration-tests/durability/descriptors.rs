@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use integration_tests::broker_process::is_clean_exit;
 use integration_tests::connection::TIMEOUT;
-use integration_tests::{BrokerProcess, Channel, Connection, Publication, QueueSpec, expect_soon};
+use integration_tests::{BrokerProcess, Channel, Publication, QueueSpec, expect_soon};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 /// Small journal files, so that the storage keeps opening new ones.

@@ -6,9 +6,7 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use integration_tests::{
-    BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec, say,
-};
+use integration_tests::{BrokerProcess, Channel, Properties, Publication, QueueSpec, say};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 

@@ -8,7 +8,6 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use integration_tests::connection::{TIMEOUT, encode_publish};
-use integration_tests::http::Http;
 use integration_tests::ports::free_addresses;
 use integration_tests::request::confirm_select;
 use integration_tests::{

@@ -1,7 +1,6 @@
 //! A queue stays paused, or resumed, when the broker restarts.
 
-use integration_tests::http::Http;
-use integration_tests::{BrokerProcess, Connection, QueueSpec};
+use integration_tests::{BrokerProcess, QueueSpec};
 
 const QUEUES: [&str; 2] = ["classic", "quorum"];
 

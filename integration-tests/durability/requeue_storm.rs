@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use integration_tests::request::{basic_consume, basic_nack};
 use integration_tests::wire::frame::{METHOD, frame};
-use integration_tests::{BrokerProcess, Connection, ConsumerSpec, QueueSpec, say};
+use integration_tests::{BrokerProcess, ConsumerSpec, QueueSpec, say};
 
 use crate::flood::{DISK_BYTES_MAX, Scanner, number, publish};
 use crate::from_environment;

@@ -1,10 +1,8 @@
 //! A message that one target refuses is retried for that target only.
 
-use integration_tests::http::Http;
 use integration_tests::request::{exchange_bind, exchange_unbind};
 use integration_tests::{
-    BrokerProcess, Channel, Connection, ExchangeSpec, Properties, Publication, QueueSpec,
-    expect_soon,
+    BrokerProcess, Channel, ExchangeSpec, Properties, Publication, QueueSpec, expect_soon,
 };
 use serde_json::json;
 

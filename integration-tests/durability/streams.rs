@@ -1,8 +1,7 @@
 //! A confirmed message of a stream keeps its offset through kills and clean stops.
 
-use integration_tests::http::Http;
 use integration_tests::stream::{offset_of, reader, start_reading, stream};
-use integration_tests::{BrokerProcess, Connection, Publication, expect_soon};
+use integration_tests::{BrokerProcess, Publication, expect_soon};
 use serde_json::json;
 
 /// How many messages of each round are confirmed, and how many more are on their way at its end.

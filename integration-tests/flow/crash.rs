@@ -1,6 +1,6 @@
 //! kill -9 while messages wait for their queue.
 
-use integration_tests::{BrokerProcess, Connection};
+use integration_tests::BrokerProcess;
 
 use crate::declare;
 

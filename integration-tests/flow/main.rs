@@ -12,8 +12,7 @@ mod in_flight;
 mod pairs;
 mod signals;
 
-use integration_tests::http::Http;
-use integration_tests::{BrokerProcess, Channel, Connection, QueueSpec};
+use integration_tests::{Channel, QueueSpec};
 
 /// A queue that holds its publishers above so many messages.
 fn declare(channel: &Channel, name: &str, capacity: i32, resume: i32) {

@@ -294,7 +294,7 @@ impl Http {
     /// Returns the status of the first shovel, or null.
     #[track_caller]
     pub fn shovel_status(&self) -> Json {
-        self.get("/api/shovels")[0].take()
+        self.get("/api/shovels")[0].clone()
     }
 
     /// Defines a federation upstream in `/`.

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use integration_tests::connection::TIMEOUT;
 use integration_tests::http::Http;
-use integration_tests::{BrokerProcess, Channel, Connection, QueueSpec, own_broker};
+use integration_tests::{BrokerProcess, Channel, QueueSpec, own_broker};
 use serde_json::Value as Json;
 use sluicemq_listener::{
     BoxError, BrokerUrl, Config, Context, HandlerResult, Listeners, Message, Outcome,

@@ -1,6 +1,6 @@
 //! Listeners and publishers come back by themselves.
 
-use integration_tests::{Connection, expect_soon};
+use integration_tests::expect_soon;
 use sluicemq_listener::{ListenerOptions, ListenerState, Publication};
 
 use super::fixture::{Gate, numbers, url, with_broker};

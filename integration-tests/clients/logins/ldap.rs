@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 use integration_tests::connection::TIMEOUT;
-use integration_tests::http::Http;
 use integration_tests::ports::free_addresses;
 use integration_tests::{
     BrokerProcess, Connection, Login, QueueSpec, SettingsFile, expect_soon, own_broker, request,

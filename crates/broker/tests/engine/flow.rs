@@ -9,12 +9,10 @@ mod memory;
 mod release;
 mod worked_example;
 
-use std::path::Path;
-
 use amqp::Value;
 use broker::observe::{IncidentKind, QueueFlowView};
 use broker::{Broker, BrokerOptions};
-use broker_core::metadata::{MetadataChange, QueueId};
+use broker_core::metadata::MetadataChange;
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
 use test_kit::wait::until;

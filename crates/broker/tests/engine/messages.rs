@@ -2,7 +2,7 @@
 
 use broker_core::{ExchangeName, QueueName};
 
-use crate::client::{Client, Left, open, quorum, start_with_client};
+use crate::client::{Client, Left, quorum, start_with_client};
 
 fn deliver(tag: u64, body: &str) -> Left {
     Left::Deliver {

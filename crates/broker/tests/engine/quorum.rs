@@ -6,13 +6,12 @@ use std::time::Duration;
 use amqp::{Properties, PropertiesBuilder, Table, Value};
 use broker::observe::{DeadLetterFailure, IncidentKind};
 use broker::{Broker, DeclareExchange, Publish};
-use broker_core::metadata::{MetadataChange, QueueRecord};
+use broker_core::metadata::MetadataChange;
 use broker_core::policy::{ApplyTo, PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
 use broker_core::queue::QueueCounts;
 use broker_core::settings::SettingOrigin;
 use broker_core::{QueueName, VhostName};
-use std::sync::Arc;
 use test_kit::wait::until;
 
 use crate::client::{Client, Left, open, record, start_with_client, stop};

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Http, TestServer};
+use crate::support::TestServer;
 
 fn policy(pattern: &str, priority: i64, max_length: i64) -> Value {
     json!({"pattern": pattern, "apply-to": "queues", "priority": priority,

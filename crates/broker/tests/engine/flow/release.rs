@@ -8,7 +8,7 @@ use broker_core::policy::PolicyScope;
 use test_kit::wait::until;
 
 use super::{KINDS, bodies, declare, flow_of, numbers, publish};
-use crate::client::{Client, id_of, open_with, start_with_client};
+use crate::client::{Client, id_of, start_with_client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purge_lets_the_waiting_messages_in() {
