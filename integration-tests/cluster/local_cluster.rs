@@ -259,13 +259,7 @@ impl TestCluster {
     }
 
     pub(crate) fn restart(&mut self, numbers: &[u64]) {
-        thread::scope(|scope| {
-            for (number, node) in (1..).zip(&mut self.nodes) {
-                if numbers.contains(&number) {
-                    scope.spawn(move || node.restart());
-                }
-            }
-        });
+        self.restart_all_with(numbers, &[]);
     }
 
     /// Starts a node that cannot get ready without the others, and those only after something else was done.
@@ -388,14 +382,8 @@ impl TestCluster {
 
     /// Ends one node in order and starts it again.
     pub(crate) fn stop_and_start(&mut self, number: u64) {
-        let node = &mut self.nodes[number as usize - 1];
-        let status = node.terminate();
-        assert!(
-            integration_tests::broker_process::is_clean_exit(status),
-            "{status}: {}",
-            node.stderr_tail()
-        );
-        node.restart();
+        self.terminate_nodes(&[number]);
+        self.restart_with(number, &[]);
     }
 
     /// Which node leads the queue, as this node sees it, once somebody does.
