@@ -156,9 +156,12 @@ fn what_went_wrong_in_a_queue_is_listed_with_who_did_it() {
                 (&json!(4), &json!("q"))
             );
             let late = find("delivery-timed-out").expect("a late delivery");
-            let told = ["consumer_tag", "timeout_ms", "delivery_tag", "action"];
-            let told = told.map(|field| late[field].clone());
-            assert_eq!(told, [json!("slow"), json!(1500), json!(1), json!("close")]);
+            let shown = ["consumer_tag", "timeout_ms", "delivery_tag", "action"];
+            let shown = shown.map(|field| late[field].clone());
+            assert_eq!(
+                shown,
+                [json!("slow"), json!(1500), json!(1), json!("close")]
+            );
             let held = find("dead-letters-held").expect("a held dead letter");
             assert!(
                 held["text"].to_string().contains("does not exist"),

@@ -142,8 +142,8 @@ fn a_poison_loop_is_reported_with_queue_and_consumer() {
         }
         fixture.fill("q", &["b"]).await?;
         let log = fixture.broker.stderr_tail();
-        let told = log.lines().filter(|line| line.contains("too often"));
-        assert_eq!(told.count(), 1, "{log}");
+        let shown = log.lines().filter(|line| line.contains("too often"));
+        assert_eq!(shown.count(), 1, "{log}");
         fixture.crash().await?;
         let delivery = fixture.get_soon("q").await?;
         assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("15"));

@@ -28,14 +28,14 @@ const POLICY_FILE: &str = "policies.yaml";
 
 /// What the files say in a turn; no two turns that follow each other say the same.
 #[derive(Clone, Copy)]
-struct Said {
+struct Values {
     max_length: u64,
     delivery_limit: u64,
 }
 
-impl Said {
-    fn in_turn(turn: u64) -> Said {
-        Said {
+impl Values {
+    fn in_turn(turn: u64) -> Values {
+        Values {
             max_length: 3 + turn % 5,
             delivery_limit: 20 + turn,
         }
@@ -64,9 +64,9 @@ struct Fixture {
 impl Fixture {
     #[track_caller]
     fn start() -> Fixture {
-        let said = Said::in_turn(0);
-        let files = SettingsFile::new(&said.settings());
-        files.write_beside(POLICY_FILE, &said.policies());
+        let values = Values::in_turn(0);
+        let files = SettingsFile::new(&values.settings());
+        files.write_beside(POLICY_FILE, &values.policies());
         let broker = files.start_broker(&[]);
         Fixture {
             files,
@@ -79,8 +79,8 @@ impl Fixture {
     #[track_caller]
     fn effective(&self, queue: &str, key: &str) -> Value {
         let path = format!("/api/queues/%2F/{queue}/settings");
-        let told = self.http.get(&path);
-        let mut settings = told["settings"].as_array().into_iter().flatten();
+        let shown = self.http.get(&path);
+        let mut settings = shown["settings"].as_array().into_iter().flatten();
         let found = settings
             .find(|setting| setting["key"] == key)
             .map(|setting| setting["value"].clone());
@@ -89,11 +89,11 @@ impl Fixture {
 
     /// All queues go by what is said.
     #[track_caller]
-    fn expect(&self, said: Said) {
+    fn expect(&self, values: Values) {
         for queue in queues().chain([IDLE.to_owned()]) {
             for (key, wanted) in [
-                ("max-length", said.max_length),
-                ("delivery-limit", said.delivery_limit),
+                ("max-length", values.max_length),
+                ("delivery-limit", values.delivery_limit),
             ] {
                 expect_soon(&format!("{key} of {queue}"), &Value::from(wanted), || {
                     self.effective(&queue, key)
@@ -111,10 +111,10 @@ impl Fixture {
 
     /// Writes a file with a fault; the broker says so and goes by what it had.
     #[track_caller]
-    fn break_one(&self, turn: u64, events: &mut impl Iterator<Item = String>, said: Said) {
+    fn break_one(&self, turn: u64, events: &mut impl Iterator<Item = String>, values: Values) {
         let (event, metric) = match turn % 2 {
             0 => {
-                let broken = said.policies().replace("max-length", "max-lenght");
+                let broken = values.policies().replace("max-length", "max-lenght");
                 self.files.write_beside(POLICY_FILE, &broken);
                 ("policies.refused", "sluicemq_policy_files")
             }
@@ -133,7 +133,7 @@ impl Fixture {
         });
         let failures = self.metric(&format!("{metric}_load_failures_total"));
         assert!(failures.parse::<u64>().is_ok_and(|failures| failures > 0));
-        self.expect(said);
+        self.expect(values);
     }
 }
 
@@ -206,15 +206,15 @@ fn reloads_under_load_apply_without_disturbing_clients() {
         let mut events = events(management);
         let mut slowest = Duration::ZERO;
         for turn in 1..=TURNS {
-            let said = Said::in_turn(turn);
+            let values = Values::in_turn(turn);
             let written = Instant::now();
-            fixture.files.write_beside(POLICY_FILE, &said.policies());
-            fixture.files.write(&said.settings());
-            fixture.expect(said);
+            fixture.files.write_beside(POLICY_FILE, &values.policies());
+            fixture.files.write(&values.settings());
+            fixture.expect(values);
             slowest = slowest.max(written.elapsed());
             idle.put_all(IDLE, (0..10).map(|number| number.to_string()));
-            idle.expect_ready(IDLE, said.max_length);
-            fixture.break_one(turn, &mut events, said);
+            idle.expect_ready(IDLE, values.max_length);
+            fixture.break_one(turn, &mut events, values);
         }
         is_over.store(true, Ordering::Release);
         for worker in workers {

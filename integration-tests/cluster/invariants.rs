@@ -79,7 +79,7 @@ pub(crate) fn order_is_kept(events: &[Event]) -> Vec<String> {
         .collect();
     strays.extend(without_outcome(events));
     let mut last: HashMap<(u32, u32), Id> = HashMap::new();
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for event in events {
         if event.what != (What::Delivered { redelivered: false }) || strays.contains(&event.id) {
             continue;
@@ -88,10 +88,10 @@ pub(crate) fn order_is_kept(events: &[Event]) -> Vec<String> {
         if let Some(before) = last.insert(line, event.id)
             && before.number >= event.id.number
         {
-            wrong.push(format!("{:?} came behind {before:?}", event.id));
+            violations.push(format!("{:?} came behind {before:?}", event.id));
         }
     }
-    wrong
+    violations
 }
 
 /// Publishes whose connection ended first. What a node had not read of it may come behind the publisher's next one.
@@ -114,7 +114,7 @@ const COMMITTED_AFTER: Duration = Duration::from_millis(1000);
 /// that was sent while the cluster was whole, and stayed so for a while, is.
 pub(crate) fn settled_stays_settled(history: &History) -> Vec<String> {
     let mut settled: HashMap<Id, Instant> = HashMap::new();
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for event in history.events() {
         match event.what {
             What::Acked if history.is_calm(event.at, COMMITTED_AFTER) => {
@@ -123,7 +123,7 @@ pub(crate) fn settled_stays_settled(history: &History) -> Vec<String> {
             What::Delivered { .. } => {
                 let acked = settled.get(&event.id);
                 if let Some(acked) = acked.filter(|acked| event.at > **acked + COMMITTED_AFTER) {
-                    wrong.push(format!(
+                    violations.push(format!(
                         "{:?} came again through node {}, {:?} after its ack",
                         event.id,
                         event.node,
@@ -134,7 +134,7 @@ pub(crate) fn settled_stays_settled(history: &History) -> Vec<String> {
             _ => {}
         }
     }
-    wrong
+    violations
 }
 
 #[cfg(test)]

@@ -85,9 +85,9 @@ fn a_node_with_another_secret_is_refused() {
     let mut end = Vec::new();
     stream.read_to_end(&mut end).expect("It hangs up.");
     assert_eq!(end, b"", "it proves nothing to a stranger");
-    let told = || {
+    let shown = || {
         let log = cluster.node(1).stderr_tail();
         log.contains("cluster.secret must be the same on every node")
     };
-    expect_soon("it is told why", &true, told);
+    expect_soon("it is told why", &true, shown);
 }

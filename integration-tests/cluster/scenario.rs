@@ -111,18 +111,18 @@ impl Scenario {
             lost = confirmed_is_not_lost(&history.events());
         }
         let events = history.events();
-        let mut wrong = lost;
-        wrong.extend(soak.judge());
-        wrong.extend(settled_stays_settled(&history));
-        wrong.extend(order_is_kept(&events));
+        let mut violations = lost;
+        violations.extend(soak.finish());
+        violations.extend(settled_stays_settled(&history));
+        violations.extend(order_is_kept(&events));
         for (node, alone) in &alone {
-            wrong.extend(minority_confirms_nothing(&events, *node, alone));
+            violations.extend(minority_confirms_nothing(&events, *node, alone));
         }
         assert!(
-            wrong.is_empty(),
+            violations.is_empty(),
             "{} rules are broken, among them:\n{}\n{}{}",
-            wrong.len(),
-            wrong[..wrong.len().min(SHOWN_MAX)].join("\n"),
+            violations.len(),
+            violations[..violations.len().min(SHOWN_MAX)].join("\n"),
             cluster.queues_now(),
             cluster.logs()
         );

@@ -33,7 +33,7 @@ impl Soak {
     }
 
     /// Ends it and lets it drain. Answers its report if the oracle has found something.
-    pub(crate) fn judge(mut self) -> Option<String> {
+    pub(crate) fn finish(mut self) -> Option<String> {
         kill_process(Pid::from_child(&self.0), Signal::TERM).expect("Our own child can be told.");
         let report = io::read_to_string(self.0.stdout.take().expect("It is piped."));
         let report = report.expect("It writes text.");

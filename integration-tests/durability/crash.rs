@@ -116,11 +116,11 @@ fn run_client(
 
 /// Shows what was wrong and fails, if anything was.
 #[track_caller]
-fn complain(broker: &BrokerProcess, when: &str, wrong: &[String]) {
-    if wrong.is_empty() {
+fn complain(broker: &BrokerProcess, when: &str, violations: &[String]) {
+    if violations.is_empty() {
         return;
     }
-    let shown = wrong
+    let shown = violations
         .iter()
         .take(COMPLAINTS_SHOWN)
         .cloned()
@@ -128,7 +128,7 @@ fn complain(broker: &BrokerProcess, when: &str, wrong: &[String]) {
         .join("\n");
     panic!(
         "{when}: {} promises were broken:\n{shown}\nThe end of the broker's log:\n{}",
-        wrong.len(),
+        violations.len(),
         broker.stderr_tail()
     );
 }
@@ -163,18 +163,18 @@ fn survives(settings: &[&str]) {
         broker.restart();
         for (subject, seen) in subjects.iter_mut().zip(&seen) {
             let queue = subject.queue;
-            let wrong = subject.oracle.learn(seen);
+            let violations = subject.oracle.record_load(seen);
             complain(
                 &broker,
                 &format!("{queue}, seed {seed}, load of cycle {cycle}"),
-                &wrong,
+                &violations,
             );
             let (found, acked) = drain(broker.address(), queue, &mut random);
-            let wrong = subject.oracle.judge(&found, subject.keeps_transient);
+            let violations = subject.oracle.check_queue(&found, subject.keeps_transient);
             complain(
                 &broker,
                 &format!("{queue}, seed {seed}, drain of cycle {cycle}"),
-                &wrong,
+                &violations,
             );
             // The drain hands everything out and keeps what it did not ack in the queue.
             let drained = Seen {
@@ -185,11 +185,11 @@ fn survives(settings: &[&str]) {
                 acked,
                 ..Seen::default()
             };
-            let wrong = subject.oracle.learn(&[drained]);
+            let violations = subject.oracle.record_load(&[drained]);
             complain(
                 &broker,
                 &format!("{queue}, seed {seed}, acks of cycle {cycle}"),
-                &wrong,
+                &violations,
             );
         }
     }

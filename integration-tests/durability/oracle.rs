@@ -49,8 +49,8 @@ pub(super) struct Oracle {
 
 impl Oracle {
     /// Takes in what happened between two crashes; tells what was wrong already then.
-    pub(super) fn learn(&mut self, seen: &[Seen]) -> Vec<String> {
-        let mut wrong = Vec::new();
+    pub(super) fn record_load(&mut self, seen: &[Seen]) -> Vec<String> {
+        let mut violations = Vec::new();
         for (id, transient) in seen.iter().flat_map(|seen| &seen.published) {
             let record = Record {
                 transient: *transient,
@@ -58,36 +58,36 @@ impl Oracle {
             };
             self.records.insert(*id, record);
         }
-        let mut hand_outs: BTreeMap<Id, Vec<bool>> = BTreeMap::new();
+        let mut deliveries: BTreeMap<Id, Vec<bool>> = BTreeMap::new();
         let mut returns: BTreeMap<Id, usize> = BTreeMap::new();
         for seen in seen {
             for id in &seen.requeued {
                 *returns.entry(*id).or_default() += 1;
             }
             for (id, redelivered) in &seen.delivered {
-                hand_outs.entry(*id).or_default().push(*redelivered);
+                deliveries.entry(*id).or_default().push(*redelivered);
             }
         }
-        for (id, flags) in hand_outs {
+        for (id, flags) in deliveries {
             let Some(record) = self.records.get_mut(&id) else {
-                wrong.push(format!("{id:?} was delivered and never published"));
+                violations.push(format!("{id:?} was delivered and never published"));
                 continue;
             };
             let times = 1 + returns.get(&id).copied().unwrap_or_default();
             if flags.len() > times {
-                wrong.push(format!(
+                violations.push(format!(
                     "{id:?} was delivered {} times for {times}",
                     flags.len()
                 ));
             }
             let fresh = flags.iter().filter(|redelivered| !**redelivered).count();
             if fresh > 1 || (record.delivered && record.ack_sent && fresh > 0) {
-                wrong.push(format!(
+                violations.push(format!(
                     "{id:?} was delivered as if for the first time, again"
                 ));
             }
             if record.gone {
-                wrong.push(format!("{id:?} was gone and was delivered"));
+                violations.push(format!("{id:?} was gone and was delivered"));
             }
             record.delivered = true;
         }
@@ -101,38 +101,38 @@ impl Oracle {
                 record.ack_sent = true;
             }
         }
-        wrong
+        violations
     }
 
     /// Compares the queue after a crash, in its order, with what may, must and must not be there;
     /// `transient_kept` for a queue that keeps every message.
-    pub(super) fn judge(&mut self, found: &[Found], transient_kept: bool) -> Vec<String> {
-        let mut wrong = Vec::new();
+    pub(super) fn check_queue(&mut self, found: &[Found], transient_kept: bool) -> Vec<String> {
+        let mut violations = Vec::new();
         let mut there = BTreeSet::new();
         let mut last: BTreeMap<u32, u64> = BTreeMap::new();
         for Found { id, redelivered } in found {
             if !there.insert(*id) {
-                wrong.push(format!("{id:?} is there twice"));
+                violations.push(format!("{id:?} is there twice"));
             }
             let Some(record) = self.records.get(id) else {
-                wrong.push(format!("{id:?} was never published"));
+                violations.push(format!("{id:?} was never published"));
                 continue;
             };
             if record.gone {
-                wrong.push(format!("{id:?} was gone and is back"));
+                violations.push(format!("{id:?} was gone and is back"));
             }
             if record.transient && !transient_kept {
-                wrong.push(format!("{id:?} is transient and is still there"));
+                violations.push(format!("{id:?} is transient and is still there"));
             }
             if record.ack_sent && !redelivered {
-                wrong.push(format!(
+                violations.push(format!(
                     "{id:?} was acked and is back without being redelivered"
                 ));
             }
             if !record.delivered {
                 let before = last.insert(id.publisher, id.number);
                 if before.is_some_and(|before| before > id.number) {
-                    wrong.push(format!("{id:?} comes behind {before:?} of its publisher"));
+                    violations.push(format!("{id:?} comes behind {before:?} of its publisher"));
                 }
             }
         }
@@ -145,11 +145,11 @@ impl Oracle {
             }
             let must_be = record.confirmed && !record.ack_sent && !record.gone;
             if must_be && (transient_kept || !record.transient) {
-                wrong.push(format!("{id:?} was confirmed and never acked, and is lost"));
+                violations.push(format!("{id:?} was confirmed and never acked, and is lost"));
             }
             record.gone = true;
         }
-        wrong
+        violations
     }
 
     /// Messages published, and confirmed, so far.
@@ -185,7 +185,7 @@ mod tests {
             delivered: acked.iter().map(|id| (*id, false)).collect(),
             ..Seen::default()
         };
-        assert_eq!(oracle.learn(&[seen]), [""; 0]);
+        assert_eq!(oracle.record_load(&[seen]), [""; 0]);
         oracle
     }
 
@@ -195,30 +195,30 @@ mod tests {
 
     #[test]
     fn a_lost_confirmed_message_is_noticed() {
-        let wrong = oracle(&[ONE, TWO], &[]).judge(&[found(ONE, false)], false);
-        assert_eq!(wrong.len(), 1, "{wrong:?}");
+        let violations = oracle(&[ONE, TWO], &[]).check_queue(&[found(ONE, false)], false);
+        assert_eq!(violations.len(), 1, "{violations:?}");
     }
 
     #[test]
     fn an_unconfirmed_message_may_be_lost_or_kept() {
         assert_eq!(
-            oracle(&[ONE], &[]).judge(&[found(ONE, false)], false),
+            oracle(&[ONE], &[]).check_queue(&[found(ONE, false)], false),
             [""; 0]
         );
         let both = [found(ONE, false), found(TWO, false)];
-        assert_eq!(oracle(&[ONE], &[]).judge(&both, false), [""; 0]);
+        assert_eq!(oracle(&[ONE], &[]).check_queue(&both, false), [""; 0]);
     }
 
     #[test]
     fn an_acked_message_may_come_back_as_redelivered_only() {
         let come_back = |redelivered| [found(ONE, redelivered), found(TWO, false)];
         assert_eq!(
-            oracle(&[ONE, TWO], &[ONE]).judge(&come_back(true), false),
+            oracle(&[ONE, TWO], &[ONE]).check_queue(&come_back(true), false),
             [""; 0]
         );
         assert_eq!(
             oracle(&[ONE, TWO], &[ONE])
-                .judge(&come_back(false), false)
+                .check_queue(&come_back(false), false)
                 .len(),
             1
         );
@@ -227,9 +227,12 @@ mod tests {
     #[test]
     fn doubles_disorder_and_inventions_are_noticed() {
         let twice = [found(ONE, false), found(ONE, false), found(TWO, false)];
-        assert_eq!(oracle(&[ONE, TWO], &[]).judge(&twice, false).len(), 1);
+        assert_eq!(oracle(&[ONE, TWO], &[]).check_queue(&twice, false).len(), 1);
         let turned = [found(TWO, false), found(ONE, false)];
-        assert_eq!(oracle(&[ONE, TWO], &[]).judge(&turned, false).len(), 1);
+        assert_eq!(
+            oracle(&[ONE, TWO], &[]).check_queue(&turned, false).len(),
+            1
+        );
         let invented = [found(
             Id {
                 publisher: 9,
@@ -237,14 +240,14 @@ mod tests {
             },
             false,
         )];
-        assert_eq!(oracle(&[], &[]).judge(&invented, false).len(), 1);
+        assert_eq!(oracle(&[], &[]).check_queue(&invented, false).len(), 1);
     }
 
     #[test]
     fn a_message_that_was_gone_must_not_come_back() {
         let mut oracle = oracle(&[ONE, TWO], &[ONE]);
-        assert_eq!(oracle.judge(&[found(TWO, false)], false), [""; 0]);
+        assert_eq!(oracle.check_queue(&[found(TWO, false)], false), [""; 0]);
         let back = [found(ONE, true), found(TWO, false)];
-        assert_eq!(oracle.judge(&back, false).len(), 1);
+        assert_eq!(oracle.check_queue(&back, false).len(), 1);
     }
 }

@@ -69,7 +69,7 @@ fn a_publisher_in_flight_keeps_what_was_confirmed() {
         channel.declare(&spec);
         channel.confirm_select();
         let mut confirmed = BTreeSet::new();
-        let mut told = false;
+        let mut shown = false;
         let mut sent = 0;
         let close = loop {
             // A broker that is ending may stop reading: nobody insists.
@@ -99,9 +99,9 @@ fn a_publisher_in_flight_keeps_what_was_confirmed() {
                 }
                 came => panic!("{kind}: expected confirms and a close; came {came:?}"),
             }
-            if !told && confirmed.len() >= CONFIRMED_BEFORE_TERM {
+            if !shown && confirmed.len() >= CONFIRMED_BEFORE_TERM {
                 broker.send_term();
-                told = true;
+                shown = true;
             }
         };
         assert_eq!(

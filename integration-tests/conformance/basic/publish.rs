@@ -185,7 +185,7 @@ fn a_declared_queue_is_reachable_by_its_name_at_once() {
 }
 
 /// What a publish with all of these faults is refused for.
-fn told(ctx: &TestContext, exchange: &str, properties: Properties) -> Close {
+fn shown(ctx: &TestContext, exchange: &str, properties: Properties) -> Close {
     let channel = ctx.channel();
     channel.publish(&Publication::new(exchange, "nowhere", "body").with(properties));
     channel.expect_close()
@@ -231,7 +231,7 @@ fn an_error_of_the_exchange_is_reported_before_those_of_the_properties() {
         for (properties, _) in faulty() {
             let text = format!("NOT_FOUND - no exchange '{missing}' in vhost '/'");
             let wanted = Close::channel(404, text, "basic.publish");
-            assert_eq!(told(ctx, &missing, properties), wanted);
+            assert_eq!(shown(ctx, &missing, properties), wanted);
         }
     });
 }
@@ -243,7 +243,7 @@ fn errors_of_the_properties_are_reported_in_their_order() {
         for (properties, text) in faulty() {
             let text = format!("PRECONDITION_FAILED - {text}");
             let wanted = Close::channel(406, text, "basic.publish");
-            assert_eq!(told(ctx, "amq.direct", properties), wanted);
+            assert_eq!(shown(ctx, "amq.direct", properties), wanted);
         }
     });
 }

@@ -46,12 +46,12 @@ fn a_reply_comes_without_a_queue() {
         responder.publish(&Publication::to_queue(&reply_to, "answer"));
         let reply = requester.expect_delivery();
         assert_eq!(reply.text(), "answer");
-        let told = (
+        let shown = (
             reply.consumer_tag.as_str(),
             reply.exchange.as_str(),
             &reply.routing_key,
         );
-        assert_eq!(told, ("replies", "", &reply_to));
+        assert_eq!(shown, ("replies", "", &reply_to));
     });
 }
 

@@ -80,21 +80,21 @@ fn a_publish_is_traced_with_its_properties_keys_and_queues() {
         };
         let properties = properties.header("colour", "red");
         channel.publish(&Publication::new("amq.direct", "new", "body").with(properties));
-        let (key, told, text) = fixture.copy();
+        let (key, shown, text) = fixture.copy();
         assert_eq!(
             (key.as_str(), text.as_str()),
             ("publish.amq.direct", "body")
         );
-        assert_eq!(told.get("exchange_name"), Some(&Value::from("amq.direct")));
-        assert_eq!(told.get("routing_keys"), Some(&texts(&["new"])));
-        assert_eq!(told.get("routed_queues"), Some(&texts(&["orders"])));
-        assert_eq!(told.get("user"), Some(&Value::from("guest")));
-        assert_eq!(told.get("channel"), Some(&Value::I32(7)));
+        assert_eq!(shown.get("exchange_name"), Some(&Value::from("amq.direct")));
+        assert_eq!(shown.get("routing_keys"), Some(&texts(&["new"])));
+        assert_eq!(shown.get("routed_queues"), Some(&texts(&["orders"])));
+        assert_eq!(shown.get("user"), Some(&Value::from("guest")));
+        assert_eq!(shown.get("channel"), Some(&Value::I32(7)));
         for word in ["node", "connection", "vhost"] {
-            assert!(matches!(told.get(word), Some(Value::Text(text)) if !text.is_empty()));
+            assert!(matches!(shown.get(word), Some(Value::Text(text)) if !text.is_empty()));
         }
-        let Some(Value::Table(properties)) = told.get("properties") else {
-            panic!("expected the properties; came: {told:?}");
+        let Some(Value::Table(properties)) = shown.get("properties") else {
+            panic!("expected the properties; came: {shown:?}");
         };
         let headers = Table::default().with("colour", "red");
         let wanted = Table::default()
@@ -120,11 +120,11 @@ fn what_is_delivered_or_taken_is_traced_with_its_queue() {
         channel.expect_delivery();
         assert_eq!(fixture.copy().0, "publish.");
         for redelivered in [0, 1] {
-            let (key, told, text) = fixture.copy();
+            let (key, shown, text) = fixture.copy();
             assert_eq!((key.as_str(), text.as_str()), ("deliver.orders", "body"));
-            assert_eq!(told.get("redelivered"), Some(&Value::I32(redelivered)));
-            assert_eq!(told.get("routing_keys"), Some(&texts(&["orders"])));
-            assert_eq!(told.get("routed_queues"), None);
+            assert_eq!(shown.get("redelivered"), Some(&Value::I32(redelivered)));
+            assert_eq!(shown.get("routing_keys"), Some(&texts(&["orders"])));
+            assert_eq!(shown.get("routed_queues"), None);
         }
     });
 }
@@ -148,9 +148,9 @@ fn a_publish_without_a_route_is_traced() {
     traced("a_publish_without_a_route_is_traced", |fixture| {
         let channel = fixture.client.channel(1);
         channel.publish(&Publication::new("amq.fanout", "nowhere", "body"));
-        let (key, told, _) = fixture.copy();
+        let (key, shown, _) = fixture.copy();
         assert_eq!(key, "publish.amq.fanout");
-        assert_eq!(told.get("routed_queues"), Some(&Value::Array(Vec::new())));
+        assert_eq!(shown.get("routed_queues"), Some(&Value::Array(Vec::new())));
     });
 }
 
@@ -163,10 +163,13 @@ fn copied_keys_are_traced_and_blind_ones_are_not_among_the_headers() {
             .header("CC", texts(&["cc"]))
             .header("BCC", texts(&["bcc"]));
         channel.publish(&Publication::new("amq.fanout", "to", "body").with(properties));
-        let (_, told, _) = fixture.copy();
-        assert_eq!(told.get("routing_keys"), Some(&texts(&["to", "cc", "bcc"])));
-        let Some(Value::Table(properties)) = told.get("properties") else {
-            panic!("expected the properties; came: {told:?}");
+        let (_, shown, _) = fixture.copy();
+        assert_eq!(
+            shown.get("routing_keys"),
+            Some(&texts(&["to", "cc", "bcc"]))
+        );
+        let Some(Value::Table(properties)) = shown.get("properties") else {
+            panic!("expected the properties; came: {shown:?}");
         };
         let headers = Table::default().with("CC", texts(&["cc"]));
         assert_eq!(properties.get("headers"), Some(&Value::Table(headers)));

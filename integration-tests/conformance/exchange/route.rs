@@ -72,8 +72,8 @@ fn a_delivery_names_exchange_and_key_of_the_publish() {
         channel.bind(&queue, &exchange, "binding");
         send(&channel, &exchange, "publish");
         let delivery = channel.get_soon(&queue);
-        let told = (delivery.exchange, delivery.routing_key);
-        assert_eq!(told, (exchange, "publish".to_owned()));
+        let shown = (delivery.exchange, delivery.routing_key);
+        assert_eq!(shown, (exchange, "publish".to_owned()));
     });
 }
 

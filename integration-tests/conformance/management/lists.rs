@@ -80,8 +80,8 @@ fn the_page_behind_a_full_last_one_is_empty() {
 #[test]
 fn pages_that_cannot_be_are_refused() {
     conformance_in_vhost(|vhost| {
-        let invalid = |query: &str, told: &str| {
-            let reason = json!(format!("Invalid pagination parameters: {told}"));
+        let invalid = |query: &str, shown: &str| {
+            let reason = json!(format!("Invalid pagination parameters: {shown}"));
             let answer = ask(vhost, query);
             assert_eq!(
                 answer.refusal(),

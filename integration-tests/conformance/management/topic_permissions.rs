@@ -25,7 +25,7 @@ fn refused(vhost: &Vhost<'_>, user: &str, right: &str, key: &str) -> (u16, Strin
     (403, text)
 }
 
-fn told(close: Close) -> (u16, String) {
+fn shown(close: Close) -> (u16, String) {
     (close.code, close.text)
 }
 
@@ -38,7 +38,7 @@ fn a_publish_needs_the_right_to_its_key() {
         let channel = channel();
         channel.publish(&Publication::new("amq.topic", "other", ""));
         let close = channel.expect_close();
-        assert_eq!(told(close), refused(vhost, &user, "write", "other"));
+        assert_eq!(shown(close), refused(vhost, &user, "write", "other"));
     });
 }
 
@@ -55,7 +55,7 @@ fn a_publish_needs_the_right_to_each_copied_key() {
             channel.publish(&message);
             let close = channel.expect_close();
             assert_eq!(
-                told(close),
+                shown(close),
                 refused(vhost, &user, "write", "other"),
                 "{header}"
             );
@@ -76,7 +76,7 @@ fn binding_and_unbinding_need_the_right_to_read_the_key() {
         ] {
             let close = channel().refused(&method);
             assert_eq!(
-                told(close),
+                shown(close),
                 refused(vhost, &user, "read", "other"),
                 "{}",
                 method.name

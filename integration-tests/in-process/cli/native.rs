@@ -262,8 +262,8 @@ fn completions_are_written_for_four_shells() {
 #[test]
 fn a_wrong_argument_is_a_usage_error() {
     let server = TestServer::start();
-    let told = server.run("lsit queues").fails_with(64);
-    assert!(told.contains("list"), "{told}");
+    let printed = server.run("lsit queues").fails_with(64);
+    assert!(printed.contains("list"), "{printed}");
 }
 
 #[test]

@@ -30,13 +30,13 @@ fn an_invalid_file_is_reported_with_line_and_nearest_key_and_needs_no_broker() {
             .output()
             .expect("the program"),
     );
-    let told = ran.fails_with(65);
-    assert!(told.contains("p.yaml:7:"), "{told}");
-    assert!(told.contains("did you mean `max-length`?"), "{told}");
+    let printed = ran.fails_with(65);
+    assert!(printed.contains("p.yaml:7:"), "{printed}");
+    assert!(printed.contains("did you mean `max-length`?"), "{printed}");
     fs::write(&file, FILE).expect("written");
-    let told = server.run("policy check p.yaml");
-    assert!(told.err.contains("2 policies"), "{told:?}");
-    told.ok();
+    let printed = server.run("policy check p.yaml");
+    assert!(printed.err.contains("2 policies"), "{printed:?}");
+    printed.ok();
 }
 
 #[test]
@@ -89,8 +89,8 @@ fn prune_deletes_unlisted_policies_only_within_the_files_scope() {
         Some("- policy old in vhost /"),
         "{drift:?}"
     );
-    let told = drift.fails_with(65);
-    assert!(told.contains("policy apply p.yaml --prune"), "{told}");
+    let printed = drift.fails_with(65);
+    assert!(printed.contains("policy apply p.yaml --prune"), "{printed}");
     server.run("policy apply p.yaml --prune").ok();
     server.run("policy drift p.yaml").ok();
     let left = server.run("list policies -o csv --columns vhost,name").ok();

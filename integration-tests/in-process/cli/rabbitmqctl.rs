@@ -80,10 +80,10 @@ fn a_protected_user_is_still_the_operators() {
 #[test]
 fn nodes_are_printed_as_json() {
     let server = TestServer::start();
-    let told = |line: &str| -> serde_json::Value {
+    let printed = |line: &str| -> serde_json::Value {
         serde_json::from_str(&server.run(line).ok()).expect("JSON")
     };
-    let cluster = told("cluster_status --formatter json");
+    let cluster = printed("cluster_status --formatter json");
     assert_eq!(cluster["running_nodes"], serde_json::json!(["rabbit@test"]));
     let version = &cluster["versions"]["rabbit@test"]["rabbitmq_version"];
     assert_eq!(version, "4.3.6");
@@ -116,8 +116,8 @@ fn policies_and_limits_are_kept_as_from_memory() {
         .run_words(&["set_policy", "odd", "^a", "{\"bogus\":5}"])
         .fails_with(69);
     server.run("clear_policy p").ok();
-    let told = server.run("clear_policy p").fails_with(69);
-    assert!(told.contains("Parameter does not exist"), "{told}");
+    let printed = server.run("clear_policy p").fails_with(69);
+    assert!(printed.contains("Parameter does not exist"), "{printed}");
     server
         .run_words(&["set_vhost_limits", "{\"max-queues\":5}"])
         .ok();
@@ -189,8 +189,8 @@ fn inside_of_a_container_the_first_user_operates_the_broker() {
             .args(["whoami", "-o", "name"]);
         Ran::of(command.output().expect("the program"))
     };
-    let told = run("RABBITMQ_DEFAULT_PASS_FILE", &secret.to_string_lossy());
-    assert_eq!(told.ok(), "guest\n");
+    let printed = run("RABBITMQ_DEFAULT_PASS_FILE", &secret.to_string_lossy());
+    assert_eq!(printed.ok(), "guest\n");
     // The password was changed, or the user is gone: who has the machine operates it all the same.
     assert_eq!(run("RABBITMQ_DEFAULT_PASS", "wrong").ok(), "operator\n");
 }
@@ -246,22 +246,22 @@ fn under_another_tools_name_it_speaks_that_tools_language() {
 fn limits_of_alarms_are_set_as_from_memory_until_the_next_start() {
     let server = TestServer::start();
     insta::assert_snapshot!(server.run("set_vm_memory_high_watermark 0 -q").ok(), @"");
-    let told = server.run("check_alarms").fails_with(69);
-    assert!(told.contains("Memory alarm"), "{told}");
+    let printed = server.run("check_alarms").fails_with(69);
+    assert!(printed.contains("Memory alarm"), "{printed}");
     server
         .run("set_vm_memory_high_watermark absolute 900GiB -q")
         .ok();
     server.run("set_disk_free_limit mem_relative 0 -q").ok();
     server.run("check_alarms").ok();
     server.run("set_disk_free_limit 900TiB -q").ok();
-    let told = server.run("check_alarms").fails_with(69);
-    assert!(told.contains("disk space alarm"), "{told}");
+    let printed = server.run("check_alarms").fails_with(69);
+    assert!(printed.contains("disk space alarm"), "{printed}");
     server.run("set_disk_free_limit mem_relative 0 -q").ok();
     let alarm = "{resource_limit, memory, node()}";
     let raise = format!("eval rabbit_alarm:set_alarm({{{alarm}, []}}).");
     assert_eq!(server.run(&raise).ok(), "ok\n");
-    let told = server.run("check_alarms").fails_with(69);
-    assert!(told.contains("Memory alarm"), "{told}");
+    let printed = server.run("check_alarms").fails_with(69);
+    assert!(printed.contains("Memory alarm"), "{printed}");
     let end = format!("eval rabbit_alarm:clear_alarm({alarm}).");
     assert_eq!(server.run(&end).ok(), "ok\n");
     server.run("check_alarms").ok();
@@ -278,7 +278,7 @@ fn limits_of_alarms_are_set_as_from_memory_until_the_next_start() {
 #[test]
 fn clients_get_the_reason_when_an_operator_closes_their_connection() {
     let server = TestServer::start();
-    let told = |closing: &[&str]| {
+    let printed = |closing: &[&str]| {
         let mut session = server.connect(40_001);
         // It is listed a moment after it has come.
         while !server
@@ -287,7 +287,7 @@ fn clients_get_the_reason_when_an_operator_closes_their_connection() {
             .contains("40001")
         {}
         server.run_words(closing).ok();
-        match server.told(&mut session) {
+        match server.next_signal(&mut session) {
             Signal::CloseConnection {
                 refusal: Refusal::ClosedByOperator { reason },
             } => reason.to_string(),
@@ -295,17 +295,17 @@ fn clients_get_the_reason_when_an_operator_closes_their_connection() {
         }
     };
     let name = "127.0.0.1:40001 -> 127.0.0.1:5672";
-    assert_eq!(told(&["close_connection", name, "too old"]), "too old");
-    assert_eq!(told(&["close_all_connections", "moving"]), "moving");
+    assert_eq!(printed(&["close_connection", name, "too old"]), "too old");
+    assert_eq!(printed(&["close_all_connections", "moving"]), "moving");
     assert_eq!(
-        told(&["close_all_user_connections", "guest", "für heute"]),
+        printed(&["close_all_user_connections", "guest", "für heute"]),
         "für heute"
     );
     assert_eq!(
-        told(&["close", "connection", name, "--reason", "a\nb"]),
+        printed(&["close", "connection", name, "--reason", "a\nb"]),
         "a b"
     );
-    let without = told(&["close_connection", name, ""]);
+    let without = printed(&["close_connection", name, ""]);
     assert_eq!(without, "Closed via management plugin");
 }
 

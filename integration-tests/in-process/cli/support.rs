@@ -100,10 +100,10 @@ impl TestServer {
         session.expect("a session")
     }
 
-    /// The next word of the broker to this connection.
-    pub(crate) fn told(&self, session: &mut Session) -> Signal {
-        let told = async { tokio::time::timeout(TIMEOUT, session.next_signal()).await };
-        self.runtime.block_on(told).expect("a word of the broker")
+    /// The next signal of the broker to this connection.
+    pub(crate) fn next_signal(&self, session: &mut Session) -> Signal {
+        let signal = async { tokio::time::timeout(TIMEOUT, session.next_signal()).await };
+        self.runtime.block_on(signal).expect("a signal")
     }
 
     /// The program with these words, separated by single blanks.

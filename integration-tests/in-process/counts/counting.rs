@@ -37,14 +37,14 @@ pub(crate) fn instructions(case: &str, size: u64, threads: Threads) -> u64 {
         .arg(program)
         .args(["--run-case", case, &size.to_string()]);
     let output = valgrind.output().expect("valgrind starts");
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{case} ends badly:\n{told}");
-    collected(&told).unwrap_or_else(|| panic!("no count of {case}:\n{told}"))
+    let shown = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{case} ends badly:\n{shown}");
+    collected(&shown).unwrap_or_else(|| panic!("no count of {case}:\n{shown}"))
 }
 
 /// The line is `==PID== Collected : COUNT`.
-fn collected(told: &str) -> Option<u64> {
-    let line = told.lines().find(|line| line.contains("Collected :"))?;
+fn collected(shown: &str) -> Option<u64> {
+    let line = shown.lines().find(|line| line.contains("Collected :"))?;
     line.rsplit(' ')
         .next()?
         .parse()

@@ -1,4 +1,4 @@
-//! A client without a socket: an outbox that keeps what leaves, and short calls for the tests.
+//! A client without a socket: an outbox that keeps what is sent, and short calls for the tests.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -15,9 +15,9 @@ use broker_core::{ConsumerTag, QueueName, UserName, VhostName};
 use tempfile::TempDir;
 use tokio::sync::Notify;
 
-/// Something that left on a channel.
+/// Something that the broker sent on a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Left {
+pub(crate) enum Sent {
     Deliver {
         tag: u64,
         redelivered: bool,
@@ -45,21 +45,21 @@ pub(crate) enum Left {
 
 #[derive(Default)]
 pub(crate) struct Collector {
-    left: Mutex<Vec<Left>>,
+    sent: Mutex<Vec<Sent>>,
     more: Notify,
 }
 
 impl Outbox for Collector {
     fn push(&self, _channel: u16, out: &[Outgoing<'_>]) -> usize {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let mut left = self.left.lock().unwrap();
-        left.extend(out.iter().map(|outgoing| match outgoing {
+        let mut sent = self.sent.lock().unwrap();
+        sent.extend(out.iter().map(|outgoing| match outgoing {
             Outgoing::Deliver {
                 delivery_tag,
                 redelivered,
                 message,
                 ..
-            } => Left::Deliver {
+            } => Sent::Deliver {
                 tag: *delivery_tag,
                 redelivered: *redelivered,
                 body: text(message.body),
@@ -67,29 +67,29 @@ impl Outbox for Collector {
             Outgoing::Ack {
                 delivery_tag,
                 multiple,
-            } => Left::Ack {
+            } => Sent::Ack {
                 tag: *delivery_tag,
                 multiple: *multiple,
             },
             Outgoing::Nack {
                 delivery_tag,
                 multiple,
-            } => Left::Nack {
+            } => Sent::Nack {
                 tag: *delivery_tag,
                 multiple: *multiple,
             },
-            Outgoing::Return { message } => Left::Return {
+            Outgoing::Return { message } => Sent::Return {
                 body: text(message.body),
             },
-            Outgoing::ReturnFull { queue, .. } => Left::ReturnFull {
+            Outgoing::ReturnFull { queue, .. } => Sent::ReturnFull {
                 queue: (*queue).to_owned(),
             },
-            Outgoing::CommitOk => Left::CommitOk,
-            Outgoing::CancelConsumer { consumer_tag } => Left::Cancel {
+            Outgoing::CommitOk => Sent::CommitOk,
+            Outgoing::CancelConsumer { consumer_tag } => Sent::Cancel {
                 consumer: (*consumer_tag).to_owned(),
             },
         }));
-        drop(left);
+        drop(sent);
         self.more.notify_waiters();
         0
     }
@@ -267,41 +267,41 @@ impl Client {
         self.channel.start_consumer(&tag);
     }
 
-    /// Waits until so many things have left, and takes all of them.
-    pub(crate) async fn left(&self, count: usize) -> Vec<Left> {
+    /// Waits until so many things were sent, and takes all of them.
+    pub(crate) async fn take_sent(&self, count: usize) -> Vec<Sent> {
         let waiting = async {
             loop {
                 let more = self.outbox.more.notified();
-                if self.outbox.left.lock().unwrap().len() >= count {
-                    return std::mem::take(&mut *self.outbox.left.lock().unwrap());
+                if self.outbox.sent.lock().unwrap().len() >= count {
+                    return std::mem::take(&mut *self.outbox.sent.lock().unwrap());
                 }
                 more.await;
             }
         };
         match tokio::time::timeout(Duration::from_secs(20), waiting).await {
-            Ok(left) => left,
+            Ok(sent) => sent,
             Err(_) => panic!(
-                "expected {count} to leave, got {:?}",
-                self.outbox.left.lock().unwrap()
+                "expected {count} to be sent, got {:?}",
+                self.outbox.sent.lock().unwrap()
             ),
         }
     }
 
-    /// Takes what has left by now.
-    pub(crate) fn left_now(&self) -> Vec<Left> {
-        std::mem::take(&mut *self.outbox.left.lock().unwrap())
+    /// Takes what was sent by now.
+    pub(crate) fn take_sent_now(&self) -> Vec<Sent> {
+        std::mem::take(&mut *self.outbox.sent.lock().unwrap())
     }
 
     /// Waits until every publish up to this number is acked.
     pub(crate) async fn confirmed(&mut self, up_to: u64) {
         while !(1..=up_to).all(|number| self.acked.contains(&number)) {
-            for left in self.left(1).await {
-                match left {
-                    Left::Ack {
+            for sent in self.take_sent(1).await {
+                match sent {
+                    Sent::Ack {
                         tag,
                         multiple: true,
                     } => self.acked.extend(1..=tag),
-                    Left::Ack {
+                    Sent::Ack {
                         tag,
                         multiple: false,
                     } => self.acked.extend([tag]),

@@ -7,7 +7,7 @@ use broker::{Broker, BrokerOptions, StorageOptions};
 use broker_core::metadata::{MetadataChange, QueueDeclaration, QueueId};
 use test_kit::wait::until;
 
-use crate::client::{Client, Left, id_of, open, quorum, start, start_with_client, stop};
+use crate::client::{Client, Sent, id_of, open, quorum, start, start_with_client, stop};
 
 /// Small files, so that a few thousand messages pass through all of storage.
 pub(crate) fn small_files(dir: &Path) -> BrokerOptions {
@@ -65,7 +65,7 @@ async fn an_unacked_message_pins_little_disk_and_the_report_names_its_channel() 
     // Another channel takes the first one and keeps it.
     let mut stuck = Client::connect(&broker);
     stuck.consume("q", "stuck", false).await;
-    stuck.left(1).await;
+    stuck.take_sent(1).await;
     stuck.channel.cancel("stuck").await;
     for round in 0..10 {
         let numbers = 1 + round * 1_000..1 + (round + 1) * 1_000;
@@ -218,8 +218,8 @@ async fn an_unreadable_message_is_set_aside_and_uses_no_prefetch() {
     reader.channel.qos(0, 1).unwrap();
     reader.consume("q", "c", false).await;
     for number in (0..1_800).filter(|number| ![1_500, 1_501].contains(number)) {
-        match &reader.left(1).await[..] {
-            [Left::Deliver { tag, body: got, .. }] => {
+        match &reader.take_sent(1).await[..] {
+            [Sent::Deliver { tag, body: got, .. }] => {
                 assert_eq!(*got, body(number));
                 reader.channel.ack(*tag, false).unwrap();
                 reader.channel.end_turn();
@@ -236,9 +236,9 @@ async fn an_unreadable_message_is_set_aside_and_uses_no_prefetch() {
     assert_eq!(broker.unreadable_messages(queue).unwrap().0, 3);
     assert_eq!(broker.messages_set_aside(queue), 2);
     let incidents = broker.recent_incidents();
-    let told: Vec<_> = incidents.iter().map(|incident| &incident.kind).collect();
-    let [IncidentKind::MessagesUnreadable { messages: 1, why }] = &told[..] else {
-        panic!("one event for all, got {told:?}");
+    let shown: Vec<_> = incidents.iter().map(|incident| &incident.kind).collect();
+    let [IncidentKind::MessagesUnreadable { messages: 1, why }] = &shown[..] else {
+        panic!("one event for all, got {shown:?}");
     };
     assert!(why.contains(".segment"), "{why}");
 }

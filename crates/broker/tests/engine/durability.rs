@@ -4,7 +4,7 @@ use broker::{Broker, BrokerOptions, OpenError, StorageError, StorageOptions};
 use broker_core::QueueName;
 use test_kit::wait::until;
 
-use crate::client::{Client, Left, open, open_with, quorum, start_with_client, stop};
+use crate::client::{Client, Sent, open, open_with, quorum, start_with_client, stop};
 use crate::flow::policy;
 use crate::quorum::counts;
 use crate::streams::copy_files;
@@ -174,10 +174,16 @@ async fn a_queue_delivers_correctly_after_many_fills_and_drains() {
         client.consume("q", "c", true).await;
         let mut delivered = Vec::new();
         while delivered.len() < bodies.len() {
-            delivered.extend(client.left(1).await.into_iter().map(|left| match left {
-                Left::Deliver { body, .. } => body,
-                other => panic!("expected a delivery, got {other:?}"),
-            }));
+            delivered.extend(
+                client
+                    .take_sent(1)
+                    .await
+                    .into_iter()
+                    .map(|left| match left {
+                        Sent::Deliver { body, .. } => body,
+                        other => panic!("expected a delivery, got {other:?}"),
+                    }),
+            );
         }
         assert_eq!(delivered, bodies, "round {round}");
         client.channel.cancel("c").await;
@@ -217,7 +223,7 @@ async fn two_hundred_thousand_requeues_do_not_grow_the_disk() {
     for round in 0..ROUNDS {
         let mut delivered = 0;
         while delivered < MESSAGES {
-            delivered += client.left(1).await.len();
+            delivered += client.take_sent(1).await.len();
         }
         tag += MESSAGES as u64;
         client.channel.nack(tag, true, true).unwrap();

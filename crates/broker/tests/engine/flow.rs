@@ -17,7 +17,7 @@ use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
 use test_kit::wait::until;
 
-use crate::client::{Client, Left, id_of, open_with, quorum, start, start_with_client};
+use crate::client::{Client, Sent, id_of, open_with, quorum, start, start_with_client};
 
 /// The three ways into a queue.
 const KINDS: [&str; 3] = ["transient", "durable", "quorum"];
@@ -46,9 +46,9 @@ fn publish(client: &mut Client, queue: &str, first: usize, count: usize) {
     client.channel.end_turn();
 }
 
-fn bodies(left: &[Left]) -> Vec<String> {
-    let body = |left: &Left| match left {
-        Left::Deliver { body, .. } => Some(body.clone()),
+fn bodies(left: &[Sent]) -> Vec<String> {
+    let body = |left: &Sent| match left {
+        Sent::Deliver { body, .. } => Some(body.clone()),
         _ => None,
     };
     left.iter().filter_map(body).collect()
@@ -79,7 +79,11 @@ async fn publishes_to_an_overfull_queue_are_parked_unconfirmed_in_order() {
         let mut consumer = Client::connect(&broker);
         consumer.consume("q", "c", true).await;
         publisher.confirmed(10).await;
-        assert_eq!(bodies(&consumer.left(10).await), numbers(0..10), "{kind}");
+        assert_eq!(
+            bodies(&consumer.take_sent(10).await),
+            numbers(0..10),
+            "{kind}"
+        );
         until("the channel is let go", || {
             broker.held_channels().is_empty()
         })

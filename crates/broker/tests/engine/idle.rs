@@ -21,7 +21,7 @@ fn publish_a_burst(client: &mut Client, queue: &str) {
 /// The consumer stays.
 async fn consume_the_burst(client: &mut Client, queue: &str) {
     client.consume(queue, "c", false).await;
-    client.left(BURST).await;
+    client.take_sent(BURST).await;
     client.channel.ack(0, true).unwrap();
     client.channel.release_buffers();
 }
@@ -68,7 +68,7 @@ fn what_was_read_ahead_is_not_kept_by_a_queue_that_is_empty_or_has_no_consumer()
     let left = kept_after("left", |client, runtime, queue| {
         client.channel.qos(0, 1).unwrap();
         runtime.block_on(client.consume(queue, "c", false));
-        runtime.block_on(client.left(1));
+        runtime.block_on(client.take_sent(1));
         runtime.block_on(client.channel.cancel("c"));
     });
     assert!(emptied.max(left) <= 16 << 10, "{emptied} and {left} bytes");

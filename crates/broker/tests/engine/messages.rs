@@ -2,10 +2,10 @@
 
 use broker_core::{ExchangeName, QueueName};
 
-use crate::client::{Client, Left, quorum, start_with_client};
+use crate::client::{Client, Sent, quorum, start_with_client};
 
-fn deliver(tag: u64, body: &str) -> Left {
-    Left::Deliver {
+fn deliver(tag: u64, body: &str) -> Sent {
+    Sent::Deliver {
         tag,
         redelivered: false,
         body: body.into(),
@@ -20,7 +20,10 @@ async fn a_transient_queue_delivers_within_the_turn() {
     client.publish("", "q", "a");
     client.publish("", "q", "b");
     client.channel.end_turn();
-    assert_eq!(client.left(2).await, [deliver(1, "a"), deliver(2, "b")]);
+    assert_eq!(
+        client.take_sent(2).await,
+        [deliver(1, "a"), deliver(2, "b")]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,12 +70,12 @@ async fn an_unroutable_mandatory_message_returns_before_its_confirm() {
     client.publish("amq.direct", "nowhere", "lost");
     client.channel.end_turn();
     assert_eq!(
-        client.left(2).await,
+        client.take_sent(2).await,
         [
-            Left::Return {
+            Sent::Return {
                 body: "lost".into()
             },
-            Left::Ack {
+            Sent::Ack {
                 tag: 1,
                 multiple: false
             }
@@ -104,7 +107,7 @@ async fn unacked_messages_of_a_closed_channel_are_redelivered() {
     first.declare("q", true, &[]).await;
     first.publish("", "q", "a");
     first.consume("q", "c", false).await;
-    assert_eq!(first.left(1).await, [deliver(1, "a")]);
+    assert_eq!(first.take_sent(1).await, [deliver(1, "a")]);
     first.channel.close().await;
     let mut second = Client::connect(&broker);
     assert_eq!(second.get("q").await, Some(("a".into(), true)));
@@ -117,12 +120,12 @@ async fn rejected_messages_come_back_redelivered() {
     client.consume("q", "c", false).await;
     client.publish("", "q", "a");
     client.channel.end_turn();
-    client.left(1).await;
+    client.take_sent(1).await;
     client.channel.reject(1, true).unwrap();
     client.channel.end_turn();
     assert_eq!(
-        client.left(1).await,
-        [Left::Deliver {
+        client.take_sent(1).await,
+        [Sent::Deliver {
             tag: 2,
             redelivered: true,
             body: "a".into()
@@ -142,8 +145,8 @@ async fn deleting_a_queue_cancels_its_consumers() {
         .await
         .unwrap();
     assert_eq!(
-        client.left(1).await,
-        [Left::Cancel {
+        client.take_sent(1).await,
+        [Sent::Cancel {
             consumer: "c".into()
         }]
     );

@@ -14,7 +14,7 @@ use broker_core::settings::SettingOrigin;
 use broker_core::{QueueName, VhostName};
 use test_kit::wait::until;
 
-use crate::client::{Client, Left, open, record, start_with_client, stop};
+use crate::client::{Client, Sent, open, record, start_with_client, stop};
 
 pub(crate) fn counts(broker: &Broker, queue: &str) -> QueueCounts {
     broker.queue_counts(record(broker, queue).id).unwrap()
@@ -158,7 +158,7 @@ async fn dead_letters_without_a_target_are_held_reported_and_survive_a_restart()
     until("40 wait", || counts(&broker, "q").dead_lettering == 40).await;
     assert_eq!(held(&broker), Some(DeadLetterFailure::ExchangeMissing));
     let incidents = broker.recent_incidents();
-    let told = |event: &broker::observe::Incident| {
+    let shown = |event: &broker::observe::Incident| {
         matches!(
             event.kind,
             IncidentKind::DeadLettersHeld {
@@ -166,7 +166,7 @@ async fn dead_letters_without_a_target_are_held_reported_and_survive_a_restart()
             }
         )
     };
-    assert_eq!(incidents.iter().filter(|event| told(event)).count(), 1);
+    assert_eq!(incidents.iter().filter(|event| shown(event)).count(), 1);
 
     let (broker, mut client) = restart(broker, client, dir.path()).await;
     let seen = counts(&broker, "q");
@@ -250,10 +250,10 @@ async fn a_reason_of_the_application_is_shown_in_the_dead_letter() {
     client.publish("", "q", "a");
     client.consume("q", "worker", false).await;
     client.channel.end_turn();
-    client.left(1).await;
+    client.take_sent(1).await;
     client.channel.nack(1, false, true).unwrap();
     client.channel.end_turn();
-    client.left(1).await;
+    client.take_sent(1).await;
     let tag = headers(&[("delivery-tag", Value::I64(2)), ("channel", Value::I32(1))]);
     client.publish_with("sluicemq.reason", "", "no such customer", &tag);
     client.channel.reject(2, false).unwrap();
@@ -278,9 +278,9 @@ async fn a_word_on_a_delivery_that_is_not_out_comes_back_and_a_bad_one_is_refuse
     let unknown = headers(&[("delivery-tag", Value::I32(7))]);
     client.publish_with("sluicemq.deadline", "", "", &unknown);
     client.channel.end_turn();
-    let left = client.left(2).await;
-    assert!(matches!(left[0], Left::Return { .. }), "{left:?}");
-    assert!(matches!(left[1], Left::Ack { tag: 1, .. }), "{left:?}");
+    let left = client.take_sent(2).await;
+    assert!(matches!(left[0], Sent::Return { .. }), "{left:?}");
+    assert!(matches!(left[1], Sent::Ack { tag: 1, .. }), "{left:?}");
     let refusal = client.channel.publish(Publish {
         exchange: "sluicemq.deadline",
         routing_key: b"",
@@ -320,13 +320,13 @@ async fn a_late_ack_settles_nothing_after_the_delivery_was_taken_back() {
     client.publish("", "q", "a");
     client.consume("q", "slow", false).await;
     client.channel.end_turn();
-    client.left(1).await;
+    client.take_sent(1).await;
     // A shorter timeout reaches deliveries that are out.
     set_policy(&broker, &[("consumer-timeout", PolicyValue::Integer(50))]).await;
-    let again = client.left(1).await;
+    let again = client.take_sent(1).await;
     assert!(matches!(
         &again[0],
-        Left::Deliver {
+        Sent::Deliver {
             redelivered: true,
             ..
         }
@@ -370,20 +370,22 @@ async fn the_deadline_of_one_delivery_can_be_pushed_back() {
     }
     client.consume("q", "worker", false).await;
     client.channel.end_turn();
-    client.left(2).await;
+    client.take_sent(2).await;
     let push_back = headers(&[("delivery-tag", Value::I64(1))]);
     let pushed = async {
         loop {
             client.publish_with("sluicemq.deadline", "", "", &push_back);
             client.channel.end_turn();
             tokio::time::sleep(Duration::from_millis(20)).await;
-            if let Ok(left) = tokio::time::timeout(Duration::from_millis(1), client.left(1)).await {
+            if let Ok(left) =
+                tokio::time::timeout(Duration::from_millis(1), client.take_sent(1)).await
+            {
                 return left;
             }
         }
     };
     let left = tokio::time::timeout(Duration::from_secs(20), pushed).await;
-    let Left::Deliver {
+    let Sent::Deliver {
         body, redelivered, ..
     } = &left.unwrap()[0]
     else {
@@ -403,11 +405,11 @@ async fn a_poison_loop_is_one_event_with_queue_consumer_and_client() {
     client.consume("q", "worker", false).await;
     client.channel.end_turn();
     for tag in 1..=15 {
-        client.left(1).await;
+        client.take_sent(1).await;
         client.channel.nack(tag, false, true).unwrap();
         client.channel.end_turn();
     }
-    client.left(1).await;
+    client.take_sent(1).await;
     let incidents = broker.recent_incidents();
     let [event] = &incidents[..] else {
         panic!("one event, not {incidents:?}")

@@ -9,7 +9,7 @@ use broker::{Broker, Consume};
 use broker_core::{ConsumerTag, QueueName};
 use test_kit::wait::until;
 
-use crate::client::{Client, Left, id_of, open, open_with, start};
+use crate::client::{Client, Sent, id_of, open, open_with, start};
 use crate::disk::{damage, small_files};
 
 fn body(offset: u64) -> String {
@@ -49,11 +49,16 @@ async fn consume(client: &mut Client, tag: &str, prefetch: u16, arguments: &[(&s
 
 /// Waits for so many deliveries, and returns the numbers in their bodies.
 async fn received(client: &Client, count: usize) -> Vec<u64> {
-    let number = |left: Left| match left {
-        Left::Deliver { body, .. } => body.parse().unwrap(),
+    let number = |left: Sent| match left {
+        Sent::Deliver { body, .. } => body.parse().unwrap(),
         other => panic!("expected a delivery, got {other:?}"),
     };
-    client.left(count).await.into_iter().map(number).collect()
+    client
+        .take_sent(count)
+        .await
+        .into_iter()
+        .map(number)
+        .collect()
 }
 
 fn view(broker: &Broker) -> StreamView {

@@ -8,7 +8,7 @@ use broker_core::metadata::MetadataChange;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, QueueName, Refusal, UserName, VhostName};
 
-use crate::client::{Client, Left, open, start, start_with_client};
+use crate::client::{Client, Sent, open, start, start_with_client};
 
 async fn limit_user(broker: &Broker, name: &str, limit: i64) {
     let change = MetadataChange::SetUserLimit {
@@ -177,10 +177,10 @@ async fn a_publisher_over_its_rate_limit_is_blocked_and_the_limit_is_named() {
 /// The tags of deliveries that have left.
 fn delivered(client: &Client) -> Vec<u64> {
     let tag = |left| match left {
-        Left::Deliver { tag, .. } => tag,
+        Sent::Deliver { tag, .. } => tag,
         other => panic!("expected deliveries, got {other:?}"),
     };
-    client.left_now().into_iter().map(tag).collect()
+    client.take_sent_now().into_iter().map(tag).collect()
 }
 
 /// Two connections with a queue and a consumer each, and messages in both queues.
@@ -316,12 +316,12 @@ async fn many_queues_that_deliver_at_once_stay_within_the_limit() {
             client.channel.end_turn();
             let mut settled = 0;
             while settled < MESSAGES {
-                let left = client.left(1).await;
+                let left = client.take_sent(1).await;
                 let came = left.len() as u64;
                 let now = in_hand.fetch_add(came, Ordering::SeqCst) + came;
                 assert!(now <= LIMIT, "{now} at once");
                 for one in left {
-                    let Left::Deliver { tag, .. } = one else {
+                    let Sent::Deliver { tag, .. } = one else {
                         panic!("expected a delivery, got {one:?}");
                     };
                     in_hand.fetch_sub(1, Ordering::SeqCst);

@@ -25,8 +25,8 @@ fn the_broker_starts_with_nothing_but_a_directory_and_stops_with_zero_on_term() 
     let address = program.ready();
     TcpStream::connect(address).expect("it listens");
     program.signal(Signal::TERM);
-    let (status, told) = program.end();
-    assert_eq!(status.code(), Some(0), "{told}");
+    let (status, log) = program.end();
+    assert_eq!(status.code(), Some(0), "{log}");
     assert!(
         TcpStream::connect(address).is_err(),
         "the listener is still there"
@@ -50,10 +50,10 @@ fn the_first_start_creates_a_user_and_the_second_does_not() {
     let mut second = Program::start(command(dir.path(), &[]));
     second.ready();
     let created = second
-        .told
+        .log
         .iter()
         .any(|line| line.contains("created the first user"));
-    assert!(!created, "{}", second.told.join("\n"));
+    assert!(!created, "{}", second.log.join("\n"));
 }
 
 #[test]
@@ -61,10 +61,10 @@ fn a_first_user_from_a_missing_file_ends_the_start() {
     let dir = temp_dir();
     let mut command = command(&dir.path().join("data"), &[]);
     command.env("RABBITMQ_DEFAULT_PASS_FILE", "/nowhere/password");
-    let (code, told) = refused(command);
-    assert_eq!(code, Some(78), "{told}");
+    let (code, log) = refused(command);
+    assert_eq!(code, Some(78), "{log}");
     assert_eq!(
-        told,
+        log,
         "sluicemq: environment variable RABBITMQ_DEFAULT_PASS_FILE: /nowhere/password cannot be \
          read: No such file or directory (os error 2); check the path and its permissions"
     );
@@ -77,8 +77,8 @@ fn int_stops_like_term_and_the_directory_can_be_used_again() {
         let mut program = Program::start(command(dir.path(), &[]));
         program.ready();
         program.signal(Signal::INT);
-        let (status, told) = program.end();
-        assert_eq!(status.code(), Some(0), "{told}");
+        let (status, log) = program.end();
+        assert_eq!(status.code(), Some(0), "{log}");
     }
 }
 
@@ -98,14 +98,14 @@ fn a_taken_port_ends_the_start_and_leaves_the_directory_usable() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = taken.local_addr().expect("bound");
     let set = format!("listeners.amqp={address}");
-    let (code, told) = refused(command(dir.path(), &["--set", &set]));
-    assert_eq!(code, Some(69), "{told}");
+    let (code, log) = refused(command(dir.path(), &["--set", &set]));
+    assert_eq!(code, Some(69), "{log}");
     let words = format!(
         "sluicemq: `listeners.amqp`: cannot listen on {address}: the port is already in use; stop \
          the program that uses it, or choose another port with --set listeners.amqp=PORT (0 picks \
          a free port)"
     );
-    assert_eq!(told.lines().last(), Some(words.as_str()), "{told}");
+    assert_eq!(log.lines().last(), Some(words.as_str()), "{log}");
     Program::start(command(dir.path(), &[])).ready();
 }
 
@@ -154,14 +154,14 @@ fn a_directory_in_use_is_reported_with_what_to_do() {
     let dir = temp_dir();
     let mut first = Program::start(command(dir.path(), &[]));
     first.ready();
-    let (code, told) = refused(command(dir.path(), &[]));
-    assert_eq!(code, Some(69), "{told}");
-    let last = told.lines().last().unwrap_or_default();
-    assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{told}");
-    assert!(last.contains("in use"), "{told}");
+    let (code, log) = refused(command(dir.path(), &[]));
+    assert_eq!(code, Some(69), "{log}");
+    let last = log.lines().last().unwrap_or_default();
+    assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{log}");
+    assert!(last.contains("in use"), "{log}");
     assert!(
         last.contains("stop the other broker, or give this one its own directory"),
-        "{told}"
+        "{log}"
     );
 }
 
@@ -170,11 +170,11 @@ fn a_directory_that_cannot_be_made_is_reported_with_what_to_do() {
     let dir = temp_dir();
     let file = dir.path().join("file");
     std::fs::write(&file, "").expect("written");
-    let (code, told) = refused(command(&file.join("data"), &[]));
-    assert_eq!(code, Some(69), "{told}");
-    let last = told.lines().last().unwrap_or_default();
-    assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{told}");
-    assert!(last.contains("one of its parents is a file"), "{told}");
+    let (code, log) = refused(command(&file.join("data"), &[]));
+    assert_eq!(code, Some(69), "{log}");
+    let last = log.lines().last().unwrap_or_default();
+    assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{log}");
+    assert!(last.contains("one of its parents is a file"), "{log}");
 }
 
 #[test]
@@ -184,10 +184,10 @@ fn invalid_settings_fail_the_start_with_every_error() {
     std::fs::write(&config, "limits:\n  hartbeat: 3s\n").expect("written");
     let config = config.to_str().expect("a text");
     let options = ["--config", config, "--set", "log.level=loud"];
-    let (code, told) = refused(command(&dir.path().join("data"), &options));
-    assert_eq!(code, Some(78), "{told}");
+    let (code, log) = refused(command(&dir.path().join("data"), &options));
+    assert_eq!(code, Some(78), "{log}");
     assert_eq!(
-        told,
+        log,
         format!(
             "sluicemq: invalid configuration\n\
              {config}:2:3: unknown key `limits.hartbeat`; did you mean `limits.heartbeat`?"
@@ -202,9 +202,9 @@ fn invalid_settings_fail_the_start_with_every_error() {
 #[test]
 fn a_wrong_command_line_is_reported_with_its_own_exit_code() {
     let dir = temp_dir();
-    let (code, told) = refused(command(dir.path(), &["--bogus"]));
-    assert_eq!(code, Some(64), "{told}");
-    assert!(told.contains("unexpected argument '--bogus'"), "{told}");
+    let (code, log) = refused(command(dir.path(), &["--bogus"]));
+    assert_eq!(code, Some(64), "{log}");
+    assert!(log.contains("unexpected argument '--bogus'"), "{log}");
 }
 
 #[test]
@@ -236,10 +236,10 @@ fn every_log_line_is_an_object_when_json_is_asked_for() {
     let mut program = Program::start(command(dir.path(), &["--set", "log.format=json"]));
     program.ready();
     assert!(
-        !program.told.is_empty(),
+        !program.log.is_empty(),
         "something is logged before the broker is ready"
     );
-    for line in &program.told {
+    for line in &program.log {
         assert!(line.starts_with('{') && line.ends_with('}'), "{line}");
         assert!(line.contains("\"level\":\""), "{line}");
     }
@@ -257,11 +257,11 @@ fn secrets_do_not_reach_the_log() {
     let mut program = Program::start(command(dir.path(), &options));
     program.ready();
     program.signal(Signal::TERM);
-    let told = program.told.join("\n");
-    assert!(told.contains("auth.default_password"), "{told}");
+    let log = program.log.join("\n");
+    assert!(log.contains("auth.default_password"), "{log}");
     let (_, rest) = program.end();
     assert!(
-        !told.contains("hunter2") && !rest.contains("hunter2"),
-        "{told}\n{rest}"
+        !log.contains("hunter2") && !rest.contains("hunter2"),
+        "{log}\n{rest}"
     );
 }

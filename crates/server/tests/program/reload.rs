@@ -179,10 +179,10 @@ fn a_broken_policy_file_ends_the_start() {
     let file = dir.path().join("policies.yaml");
     fs::write(&file, "vhosts: [").expect("written");
     let set = format!("policies.path={}", file.display());
-    let (code, told) = refused(command(&dir.path().join("data"), &["--set", &set]));
-    assert_eq!(code, Some(78), "{told}");
-    assert!(told.contains("invalid policy files"), "{told}");
-    assert!(told.contains("policies.yaml:2:1: not valid YAML"), "{told}");
+    let (code, log) = refused(command(&dir.path().join("data"), &["--set", &set]));
+    assert_eq!(code, Some(78), "{log}");
+    assert!(log.contains("invalid policy files"), "{log}");
+    assert!(log.contains("policies.yaml:2:1: not valid YAML"), "{log}");
 }
 
 #[test]
@@ -327,7 +327,7 @@ fn users_of_a_file_of_definitions_may_have_a_password_in_the_clear() {
     // `by hand:in the clear`, and the same user with another password.
     assert_eq!(whoami("YnkgaGFuZDppbiB0aGUgY2xlYXI="), 200);
     assert_eq!(whoami("YnkgaGFuZDpzb21ldGhpbmcgZWxzZQ=="), 401);
-    assert!(!program.told.join("\n").contains("in the clear"));
+    assert!(!program.log.join("\n").contains("in the clear"));
 }
 
 #[test]
@@ -355,9 +355,9 @@ fn an_invalid_file_of_definitions_ends_the_start_with_its_place() {
     let file = dir.path().join("definitions.json");
     fs::write(&file, "{\"queues\": [\n{\"name\": 7}]}").expect("written");
     let set = format!("definitions.path={}", file.display());
-    let (code, told) = refused(command(&dir.path().join("data"), &["--set", &set]));
-    assert_eq!(code, Some(78), "{told}");
-    assert!(told.contains("definitions.json:2:"), "{told}");
+    let (code, log) = refused(command(&dir.path().join("data"), &["--set", &set]));
+    assert_eq!(code, Some(78), "{log}");
+    assert!(log.contains("definitions.json:2:"), "{log}");
 }
 
 #[test]
@@ -388,9 +388,9 @@ fn a_start_imports_no_file_of_a_directory_if_one_would_be_refused() {
     let queues = "queues: [{name: q, vhost: shop, arguments: {x-max-length: -1}}]";
     fs::write(files.join("2.yaml"), queues).expect("written");
     let set = format!("definitions.path={}", files.display());
-    let (code, told) = refused(command(&data, &["--set", &set]));
-    assert_eq!(code, Some(78), "{told}");
-    assert!(told.contains("2.yaml: queue \"q\""), "{told}");
+    let (code, log) = refused(command(&data, &["--set", &set]));
+    assert_eq!(code, Some(78), "{log}");
+    assert!(log.contains("2.yaml: queue \"q\""), "{log}");
 
     let mut program = Program::start(command(&data, &MANAGEMENT));
     let management = program.listens("management");

@@ -21,12 +21,12 @@ fn check_config_reports_what_differs_and_starts_nothing() {
     let dir = temp_dir();
     let data = dir.path().join("data");
     let options = ["--set", "limits.heartbeat=30s", "check-config"];
-    let (code, told, _) = output(&mut command(&data, &options));
-    assert_eq!(code, Some(0), "{told}");
-    assert!(told.starts_with("the configuration is valid\n"), "{told}");
+    let (code, log, _) = output(&mut command(&data, &options));
+    assert_eq!(code, Some(0), "{log}");
+    assert!(log.starts_with("the configuration is valid\n"), "{log}");
     assert!(
-        told.contains("limits.heartbeat = 30s (option --set limits.heartbeat)"),
-        "{told}"
+        log.contains("limits.heartbeat = 30s (option --set limits.heartbeat)"),
+        "{log}"
     );
     assert!(!data.exists(), "no data folder is made");
 }
@@ -38,11 +38,11 @@ fn check_config_reports_errors_in_policy_files() {
     std::fs::write(&config, "").expect("written");
     std::fs::write(dir.path().join("policies.yaml"), "vhost: {}\n").expect("written");
     let options = ["check-config", "--config", config.to_str().expect("a text")];
-    let (code, _, told) = output(&mut command(&dir.path().join("data"), &options));
-    assert_eq!(code, Some(78), "{told}");
+    let (code, _, log) = output(&mut command(&dir.path().join("data"), &options));
+    assert_eq!(code, Some(78), "{log}");
     assert!(
-        told.contains("unknown key `vhost`; did you mean `vhosts`?"),
-        "{told}"
+        log.contains("unknown key `vhost`; did you mean `vhosts`?"),
+        "{log}"
     );
 }
 
@@ -55,7 +55,7 @@ fn explain_reports_meaning_default_value_and_variable() {
         "--set",
         "limits.heartbeat=30s",
     ];
-    let (code, told, _) = output(&mut command(dir.path(), &options));
+    let (code, log, _) = output(&mut command(dir.path(), &options));
     assert_eq!(code, Some(0));
     for words in [
         "Heartbeat period that is proposed to clients",
@@ -63,11 +63,11 @@ fn explain_reports_meaning_default_value_and_variable() {
         "configured: 30s (option --set limits.heartbeat)",
         "environment: SLUICEMQ__LIMITS__HEARTBEAT",
     ] {
-        assert!(told.contains(words), "{words}: {told}");
+        assert!(log.contains(words), "{words}: {log}");
     }
-    let (code, _, told) = output(&mut command(dir.path(), &["explain", "limits.hartbeat"]));
+    let (code, _, log) = output(&mut command(dir.path(), &["explain", "limits.hartbeat"]));
     assert_eq!(code, Some(64));
-    assert!(told.contains("did you mean `limits.heartbeat`?"), "{told}");
+    assert!(log.contains("did you mean `limits.heartbeat`?"), "{log}");
 }
 
 #[test]
@@ -95,9 +95,9 @@ fn explain_covers_keys_in_maps_and_lists() {
     ];
     for (key, words) in said {
         let options = ["explain", key, "--config", config];
-        let (code, told, _) = output(&mut command(dir.path(), &options));
+        let (code, log, _) = output(&mut command(dir.path(), &options));
         assert_eq!(code, Some(0), "{key}");
-        assert!(told.contains(words), "{words}: {told}");
+        assert!(log.contains(words), "{words}: {log}");
     }
 }
 
@@ -108,15 +108,15 @@ fn a_rabbitmq_conf_is_taken_over_and_what_is_lost_is_named() {
     std::fs::write(&conf, "heartbeat = 30\nshovel.x = y\n").expect("written");
     let conf = conf.to_str().expect("a text");
     let options = ["check-config", "--rabbitmq-conf", conf];
-    let (code, told, _) = output(&mut command(&dir.path().join("data"), &options));
-    assert_eq!(code, Some(0), "{told}");
+    let (code, log, _) = output(&mut command(&dir.path().join("data"), &options));
+    assert_eq!(code, Some(0), "{log}");
     assert!(
-        told.contains("rabbitmq.conf:1: heartbeat maps to limits.heartbeat"),
-        "{told}"
+        log.contains("rabbitmq.conf:1: heartbeat maps to limits.heartbeat"),
+        "{log}"
     );
     assert!(
-        told.contains("rabbitmq.conf:2: shovel.x is NOT SUPPORTED"),
-        "{told}"
+        log.contains("rabbitmq.conf:2: shovel.x is NOT SUPPORTED"),
+        "{log}"
     );
     let options = ["--rabbitmq-conf", conf];
     let mut program = Program::start(command(&dir.path().join("data"), &options));
@@ -177,21 +177,21 @@ fn the_service_manager_is_notified_of_ready_reloading_and_stopping() {
     notified.env("NOTIFY_SOCKET", &path);
     let mut program = Program::start(notified);
     program.ready();
-    let told = || {
+    let log = || {
         let mut words = [0; 256];
         let count = socket.recv(&mut words).expect("told");
         String::from_utf8_lossy(&words[..count]).into_owned()
     };
-    assert_eq!(told(), "READY=1\n");
+    assert_eq!(log(), "READY=1\n");
     program.signal(Signal::HUP);
-    let reloading = told();
+    let reloading = log();
     assert!(
         reloading.starts_with("RELOADING=1\nMONOTONIC_USEC="),
         "{reloading}"
     );
-    assert_eq!(told(), "READY=1\n");
+    assert_eq!(log(), "READY=1\n");
     program.signal(Signal::TERM);
-    assert_eq!(told(), "STOPPING=1\n");
+    assert_eq!(log(), "STOPPING=1\n");
 }
 
 #[test]
@@ -212,9 +212,9 @@ fn completions_and_manual_pages_name_the_subcommands() {
 fn explain_takes_a_key_of_rabbitmq_conf() {
     let dir = temp_dir();
     let options = ["explain", "vm_memory_high_watermark.relative"];
-    let (code, told, _) = output(&mut command(dir.path(), &options));
+    let (code, log, _) = output(&mut command(dir.path(), &options));
     assert_eq!(code, Some(0));
-    assert!(told.contains("sets:\nmemory.high_watermark\n"), "{told}");
+    assert!(log.contains("sets:\nmemory.high_watermark\n"), "{log}");
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn a_comment_before_json_definitions_is_a_json_error() {
     std::fs::write(&file, "// exported\n{\"queues\": []}").expect("written");
     let setting = format!("definitions.path={}", file.display());
     let options = ["check-config", "--set", setting.as_str()];
-    let (code, _, told) = output(&mut command(dir.path(), &options));
+    let (code, _, log) = output(&mut command(dir.path(), &options));
     assert_eq!(code, Some(78));
-    assert!(told.contains("; remove the comment"), "{told}");
+    assert!(log.contains("; remove the comment"), "{log}");
 }

@@ -19,7 +19,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Program {
     child: Child,
     lines: Receiver<String>,
-    pub(crate) told: Vec<String>,
+    pub(crate) log: Vec<String>,
 }
 
 /// The program on free ports, with a clean environment.
@@ -60,7 +60,7 @@ impl Program {
         Self {
             child,
             lines,
-            told: Vec::new(),
+            log: Vec::new(),
         }
     }
 
@@ -70,8 +70,8 @@ impl Program {
         loop {
             match self.lines.recv_timeout(TIMEOUT) {
                 Ok(line) if line.contains(what) => return line,
-                Ok(line) => self.told.push(line),
-                Err(_) => panic!("no line with {what:?} in:\n{}", self.told.join("\n")),
+                Ok(line) => self.log.push(line),
+                Err(_) => panic!("no line with {what:?} in:\n{}", self.log.join("\n")),
             }
         }
     }
@@ -111,8 +111,8 @@ impl Drop for Program {
 
 /// Runs a program that is expected not to start.
 pub(crate) fn refused(command: Command) -> (Option<i32>, String) {
-    let (status, told) = Program::start(command).end();
-    (status.code(), told)
+    let (status, log) = Program::start(command).end();
+    (status.code(), log)
 }
 
 /// The address of a listener in a ready line.

@@ -299,7 +299,7 @@ fn the_listeners_are_logged_with_rabbitmqs_text() {
     let dir = temp_dir();
     let files = authority.server("server", "broker.test");
     let (program, [amqps, _, _]) = start(dir.path(), &tls_options(&files));
-    let log = program.told.join("\n");
+    let log = program.log.join("\n");
     let encrypted = format!("started TLS (SSL) listener on {amqps}");
     assert!(log.contains(&encrypted), "{log}");
     assert!(log.contains("started TCP listener on 127.0.0.1:"), "{log}");
@@ -373,9 +373,9 @@ fn a_certificate_that_runs_out_soon_fails_its_check_until_it_is_replaced() {
     assert_eq!(check("1/weeks").0, 200);
     let (status, body) = check("2/weeks");
     assert_eq!(status, 503, "{body}");
-    let told: serde_json::Value = serde_json::from_str(&body).expect("JSON");
-    assert_eq!(told["reason"], "Certificates expiring");
-    let ports = told["expired"].as_array().expect("a list");
+    let logged: serde_json::Value = serde_json::from_str(&body).expect("JSON");
+    assert_eq!(logged["reason"], "Certificates expiring");
+    let ports = logged["expired"].as_array().expect("a list");
     let ports: Vec<_> = ports.iter().map(|expired| &expired["port"]).collect();
     assert!(ports.contains(&&amqps.port().into()), "{body}");
     expect_problems(management, &["certificate-expiring"]);
@@ -415,11 +415,11 @@ fn mismatched_tls_files_fail_the_start_with_the_file_name() {
     let [_, key] = authority.server("other", "other.test");
     let options = tls_options(&[certificate, key]);
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
-    let (code, told) = refused(command(dir.path(), &options));
-    assert_eq!(code, Some(78), "{told}");
+    let (code, logged) = refused(command(dir.path(), &options));
+    assert_eq!(code, Some(78), "{logged}");
     assert!(
-        told.contains("other.key: the private key does not match the certificate"),
-        "{told}"
+        logged.contains("other.key: the private key does not match the certificate"),
+        "{logged}"
     );
 }
 

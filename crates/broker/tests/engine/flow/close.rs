@@ -42,7 +42,7 @@ async fn a_close_waits_until_the_parked_messages_are_stored() {
         assert!(polled.is_pending(), "{kind}");
         client.consume("q", "c", true).await;
         assert_eq!(closed.await, Ok(()), "{kind}");
-        assert_eq!(bodies(&client.left(5).await), numbers(0..5), "{kind}");
+        assert_eq!(bodies(&client.take_sent(5).await), numbers(0..5), "{kind}");
     }
 }
 
@@ -63,7 +63,7 @@ async fn a_thousand_waiting_closes_stay_within_the_capacity() {
     for closed in closes {
         assert_eq!(closed.await, Ok(()));
     }
-    assert_eq!(bodies(&consumer.left(CLIENTS).await).len(), CLIENTS);
+    assert_eq!(bodies(&consumer.take_sent(CLIENTS).await).len(), CLIENTS);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

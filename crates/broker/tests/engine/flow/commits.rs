@@ -8,7 +8,7 @@ use test_kit::wait::until;
 
 use super::ends::impatient;
 use super::{KINDS, declare, flow_of, numbers, publish};
-use crate::client::{Client, Left, id_of, open_with, start};
+use crate::client::{Client, Sent, id_of, open_with, start};
 
 /// Waits until the client's commit no longer waits for a queue, and continues it.
 async fn resume(client: &mut Client) -> Result<(), Refusal> {
@@ -126,7 +126,7 @@ async fn commits_wait_for_each_full_queue_and_keep_their_order() {
 
     assert_eq!(other.drain("b").await, numbers(0..2));
     resume(&mut client).await.unwrap();
-    assert_eq!(client.left(2).await, [Left::CommitOk, Left::CommitOk]);
+    assert_eq!(client.take_sent(2).await, [Sent::CommitOk, Sent::CommitOk]);
     // More than the capacity, because the transaction could never fit.
     assert_eq!(other.drain("a").await, numbers(2..6));
     assert_eq!(other.drain("b").await, ["2"]);
@@ -150,8 +150,8 @@ async fn a_waiting_commit_ends_with_its_channel_and_outlives_its_queue() {
     let full = id_of(&broker, "full");
     broker.remove_queue(full, why).await.unwrap();
     resume(&mut staying).await.unwrap();
-    let returned = Left::Return { body: "2".into() };
-    assert_eq!(staying.left(2).await, [returned, Left::CommitOk]);
+    let returned = Sent::Return { body: "2".into() };
+    assert_eq!(staying.take_sent(2).await, [returned, Sent::CommitOk]);
     assert_eq!(other.drain("free").await, ["1"]);
 }
 

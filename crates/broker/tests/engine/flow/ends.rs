@@ -5,7 +5,7 @@ use broker_core::Refusal;
 use test_kit::wait::until;
 
 use super::{declare, flow_of, numbers, publish};
-use crate::client::{Client, Left, id_of, open_with};
+use crate::client::{Client, Sent, id_of, open_with};
 
 pub(super) fn impatient(dir: &std::path::Path) -> BrokerOptions {
     let mut options = BrokerOptions::new(dir);
@@ -32,14 +32,14 @@ async fn the_hold_timeout_nacks_publishes_until_the_queue_has_capacity() {
     publish(&mut client, "q", 0, 2);
     client.confirmed(2).await;
     publish(&mut client, "q", 2, 2);
-    let nack = |tag, multiple| Left::Nack { tag, multiple };
-    assert_eq!(client.left(1).await, [nack(4, true)]);
+    let nack = |tag, multiple| Sent::Nack { tag, multiple };
+    assert_eq!(client.take_sent(1).await, [nack(4, true)]);
     assert_eq!(broker.flow_counts().timed_out, 2);
     client.publish("", "q", "4");
     client.channel.end_turn();
     assert_eq!(
-        client.left(2).await,
-        [Left::ReturnFull { queue: "q".into() }, nack(5, false)]
+        client.take_sent(2).await,
+        [Sent::ReturnFull { queue: "q".into() }, nack(5, false)]
     );
     assert_eq!(client.drain("q").await, numbers(0..2));
     until("the channel is let go", || {
@@ -47,11 +47,11 @@ async fn the_hold_timeout_nacks_publishes_until_the_queue_has_capacity() {
     })
     .await;
     publish(&mut client, "q", 5, 1);
-    let ack = Left::Ack {
+    let ack = Sent::Ack {
         tag: 6,
         multiple: false,
     };
-    assert_eq!(client.left(1).await, [ack]);
+    assert_eq!(client.take_sent(1).await, [ack]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -87,7 +87,10 @@ async fn an_obedient_client_is_woken_before_it_is_refused() {
     client.confirmed(2).await;
     client.publish("", "q", "2");
     client.channel.end_turn();
-    assert!(matches!(client.left(2).await[1], Left::Nack { tag: 3, .. }));
+    assert!(matches!(
+        client.take_sent(2).await[1],
+        Sent::Nack { tag: 3, .. }
+    ));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -103,8 +106,8 @@ async fn a_publish_that_cannot_be_parked_is_nacked() {
         client.publish("", "q", &body);
     }
     client.channel.end_turn();
-    let left = client.left(6).await;
-    let nacks = left.iter().filter(|left| matches!(left, Left::Nack { .. }));
+    let left = client.take_sent(6).await;
+    let nacks = left.iter().filter(|left| matches!(left, Sent::Nack { .. }));
     assert!(nacks.count() >= 1, "{left:?}");
     // One waits in memory, two on disk.
     assert_eq!(flow_of(&broker, "q").parked_messages, 3);
@@ -158,7 +161,10 @@ async fn an_alarm_blocks_for_as_long_as_it_lasts() {
     }
     // A message for a queue that is full waits no longer than it may, and less than the others by now.
     publish(&mut clock, "full", 2, 1);
-    assert!(matches!(clock.left(1).await[0], Left::Nack { tag: 3, .. }));
+    assert!(matches!(
+        clock.take_sent(1).await[0],
+        Sent::Nack { tag: 3, .. }
+    ));
     assert_eq!(flow_of(&broker, "q").parked_messages, 4);
     broker.set_disk_free_limit(0);
     until("all of them are in", || {
@@ -192,11 +198,11 @@ async fn a_cycle_of_two_full_queues_ends_by_itself() {
         publish(service, to, 9, 1);
     }
     for service in &mut services {
-        let nack = Left::Nack {
+        let nack = Sent::Nack {
             tag: 1,
             multiple: false,
         };
-        assert_eq!(service.left(1).await, [nack]);
+        assert_eq!(service.take_sent(1).await, [nack]);
         // The delivery is dropped; its queue has room.
         service.channel.nack(1, false, false).unwrap();
         service.channel.end_turn();

@@ -120,7 +120,7 @@ async fn an_alarm_stops_publishers_and_its_end_lets_everything_in() {
         assert_eq!(publisher.session.next_signal().await, Signal::Unblocked);
         publisher.session.wait_until_unblocked().await;
         publisher.confirmed(3).await;
-        let got = super::bodies(&consumer.left(6).await);
+        let got = super::bodies(&consumer.take_sent(6).await);
         assert_eq!(got.len(), 6, "{kind}: {got:?}");
         until("all are let go", || broker.held_channels().is_empty()).await;
     }

@@ -7,7 +7,7 @@ use broker_core::policy_value::PolicyValue;
 use test_kit::wait::until;
 
 use super::{KINDS, flow_of, publish};
-use crate::client::{Client, Left, open_with, quorum, start_with_client};
+use crate::client::{Client, Sent, open_with, quorum, start_with_client};
 
 async fn declare(client: &mut Client, queue: &str, kind: &str) {
     let arguments = match kind {
@@ -64,7 +64,7 @@ async fn a_shared_body_that_goes_elsewhere_last_takes_nothing_off_other_messages
         client.publish("amq.fanout", "", &"x".repeat(1_000));
         client.channel.end_turn();
         client.confirmed(1).await;
-        other.left(1).await;
+        other.take_sent(1).await;
         other.channel.cancel("at once").await;
         client.drain("b").await;
         client.drain("c").await;
@@ -108,7 +108,7 @@ async fn delivered_memory_is_charged_to_consumers_until_a_requeue() {
         );
         client.channel.qos(0, 4).unwrap();
         client.consume("q", "c", false).await;
-        client.left(4).await;
+        client.take_sent(4).await;
         let memory = broker.memory();
         assert_eq!(
             memory.main.used, whole.main.used,
@@ -156,9 +156,9 @@ async fn every_kind_of_removal_frees_memory() {
         client.consume("q", "c", false).await;
         let mut tags = Vec::new();
         while tags.len() < 4 {
-            let delivered = client.left(1).await;
+            let delivered = client.take_sent(1).await;
             tags.extend(delivered.iter().filter_map(|left| match left {
-                Left::Deliver { tag, .. } => Some(*tag),
+                Sent::Deliver { tag, .. } => Some(*tag),
                 _ => None,
             }));
         }
@@ -486,8 +486,8 @@ async fn a_consumer_with_more_than_its_share_of_memory_gets_no_more_until_it_ack
         // With its deliveries settled it gets all of them.
         let mut handed_out = 0;
         while handed_out < number {
-            for left in hoarder.left(1).await {
-                if let Left::Deliver { tag, .. } = left {
+            for left in hoarder.take_sent(1).await {
+                if let Sent::Deliver { tag, .. } = left {
                     handed_out += 1;
                     hoarder.channel.ack(tag, false).unwrap();
                 }

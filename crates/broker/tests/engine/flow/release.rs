@@ -188,7 +188,7 @@ async fn the_order_of_a_channel_is_kept_while_others_come_in_between() {
         for publisher in &mut publishers {
             publisher.channel.end_turn();
         }
-        let left = consumer.left(600).await;
+        let left = consumer.take_sent(600).await;
         for at in 0..3 {
             let prefix = format!("{at}:");
             let own: Vec<String> = bodies(&left)

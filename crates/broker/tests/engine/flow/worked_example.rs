@@ -8,16 +8,16 @@ use broker_core::ConsumerTag;
 use test_kit::wait::until;
 
 use super::{KINDS, flow_of};
-use crate::client::{Client, Left, id_of, open_with, quorum};
+use crate::client::{Client, Sent, id_of, open_with, quorum};
 
 const MESSAGE: u64 = 102_400;
 const MIB: u64 = 1 << 20;
 /// What `Client::publish` sends as properties.
 const PROPERTIES: usize = 3;
 
-fn deliveries(left: &[Left]) -> Vec<u64> {
-    let tag = |left: &Left| match left {
-        Left::Deliver { tag, .. } => Some(*tag),
+fn deliveries(left: &[Sent]) -> Vec<u64> {
+    let tag = |left: &Sent| match left {
+        Sent::Deliver { tag, .. } => Some(*tag),
         _ => None,
     };
     left.iter().filter_map(tag).collect()
@@ -129,7 +129,7 @@ async fn the_worked_example_holds_number_by_number() {
             .await
             .unwrap();
         reader.start_consumer(&tag);
-        let mut handed_out = deliveries(&client.left(20).await);
+        let mut handed_out = deliveries(&client.take_sent(20).await);
         assert_eq!(handed_out, (1..=20).collect::<Vec<_>>(), "{kind}");
         assert_eq!(logical(), 10_547_200, "{kind}");
 
@@ -137,7 +137,7 @@ async fn the_worked_example_holds_number_by_number() {
         for tag in 1..=21 {
             reader.ack(tag, false).unwrap();
             reader.end_turn();
-            handed_out.extend(deliveries(&client.left(1).await));
+            handed_out.extend(deliveries(&client.take_sent(1).await));
         }
         assert_eq!(handed_out.len(), 41, "{kind}");
         assert_eq!(logical(), 8_396_800, "{kind}");
@@ -155,10 +155,10 @@ async fn the_worked_example_holds_number_by_number() {
         assert_eq!(broker.memory().parked, 0, "{kind}");
         let mut highest = 0;
         while highest < 123 {
-            for left in client.left(1).await {
+            for left in client.take_sent(1).await {
                 match left {
-                    Left::Ack { tag, .. } => highest = highest.max(tag),
-                    Left::Deliver { .. } => {}
+                    Sent::Ack { tag, .. } => highest = highest.max(tag),
+                    Sent::Deliver { .. } => {}
                     other => panic!("{kind}: {other:?}"),
                 }
             }
