@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 /// Time of an alarm, and between two.
 const PULSE: Duration = Duration::from_millis(700);
 
-/// Rounds of stories within which every alarm must come.
+/// Rounds of scenarios within which every alarm must come.
 const ROUNDS_MAX: usize = 200;
 
-/// Tells a client's stories, each time with new names for its queues, until it met all alarms.
+/// Runs a client's scenarios, each time with new names for its queues, until it met all alarms.
 #[track_caller]
 pub(crate) fn live_through(prefix: &str, stories: impl Fn(SocketAddr, &dyn Fn() -> String)) {
     let named = Cell::new(0);
@@ -75,7 +75,7 @@ struct Alarms {
 
 /// Whether some channel is held for memory.
 fn is_held_for_memory(http: Http) -> bool {
-    let channels = http.ok("GET", "/api/channels", None);
+    let channels = http.get("/api/channels");
     let channels = channels.as_array().into_iter().flatten();
     let causes = channels.filter_map(|channel| channel.pointer("/hold/held_by/0/cause"));
     causes
@@ -100,7 +100,7 @@ impl Alarms {
                     Turn::Settings(text) => settings.write(text),
                     Turn::Memory(bytes) => {
                         let limit = json!({"value": bytes});
-                        http.ok("PUT", "/api/vhost-limits/%2F/max-memory", Some(&limit));
+                        http.put("/api/vhost-limits/%2F/max-memory", &limit);
                     }
                 }
                 // A test that failed has dropped the sender.

@@ -4,17 +4,19 @@ use std::future::Future;
 use std::time::Duration;
 
 use futures::StreamExt;
-use integration_tests::Trial;
-use integration_tests::connection::PATIENCE;
+use integration_tests::TestContext;
+use integration_tests::connection::TIMEOUT;
 use lapin::options::{
-    BasicAckOptions, BasicCancelOptions, BasicConsumeOptions, BasicGetOptions, BasicNackOptions,
-    BasicPublishOptions, BasicQosOptions, BasicRecoverOptions, BasicRejectOptions,
-    ConfirmSelectOptions, ExchangeBindOptions, ExchangeDeclareOptions, ExchangeDeleteOptions,
-    QueueBindOptions, QueueDeclareOptions, QueueDeleteOptions, QueuePurgeOptions,
+    BasicAckOptions, BasicCancelOptions, BasicGetOptions, BasicNackOptions, BasicPublishOptions,
+    BasicQosOptions, BasicRecoverOptions, BasicRejectOptions, ExchangeBindOptions,
+    ExchangeDeleteOptions, QueueDeclareOptions, QueueDeleteOptions, QueuePurgeOptions,
 };
-use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
-use lapin::{
-    BasicProperties, Channel, Confirmation, Connection, ConnectionProperties, ExchangeKind,
+use lapin::types::{FieldTable, ShortString};
+use lapin::{BasicProperties, Channel, Confirmation, Connection, ExchangeKind};
+
+use crate::lapin_calls::{
+    self, bind, connect, consume_with_prefetch, declare_exchange, declare_queue, open, publish,
+    table,
 };
 
 /// The two types that keep messages.
@@ -22,7 +24,7 @@ const BOTH: [&str; 2] = ["classic", "quorum"];
 
 /// A connection and a channel in confirm mode.
 struct Client {
-    trial: Trial,
+    ctx: TestContext,
     connection: Connection,
     channel: Channel,
 }
@@ -32,51 +34,31 @@ struct Client {
 fn with_client<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Client) -> F) {
     let runtime = tokio::runtime::Runtime::new().expect("A runtime needs threads only.");
     runtime.block_on(async {
-        let trial = Trial::shared();
+        let ctx = TestContext::shared();
         let whole = async {
-            let connection = connect(&trial, "guest:guest").await?;
-            let channel = connection.create_channel().await?;
-            channel
-                .confirm_select(ConfirmSelectOptions::default())
-                .await?;
+            let (connection, channel) = open(ctx.address()).await?;
             test(Client {
-                trial,
+                ctx,
                 connection,
                 channel,
             })
             .await
         };
-        let outcome = tokio::time::timeout(PATIENCE, whole).await;
+        let outcome = tokio::time::timeout(TIMEOUT, whole).await;
         outcome
             .expect("The test must end in time.")
             .expect("The broker must do as asked.");
     });
 }
 
-async fn connect(trial: &Trial, credentials: &str) -> lapin::Result<Connection> {
-    let uri = format!("amqp://{credentials}@{}/%2f", trial.address());
-    Connection::connect(&uri, ConnectionProperties::default()).await
-}
-
 fn arguments(kind: &str) -> FieldTable {
-    let mut arguments = FieldTable::default();
-    arguments.insert(
-        "x-queue-type".into(),
-        AMQPValue::LongString(LongString::from(kind)),
-    );
-    arguments
+    table(&[("x-queue-type", lapin_calls::text(kind))])
 }
 
 impl Client {
     async fn queue(&self, kind: &str) -> lapin::Result<ShortString> {
-        let name = ShortString::from(self.trial.name("lapin"));
-        let options = QueueDeclareOptions {
-            durable: true,
-            ..QueueDeclareOptions::default()
-        };
-        self.channel
-            .queue_declare(name.clone(), options, arguments(kind))
-            .await?;
+        let name = ShortString::from(self.ctx.name("lapin"));
+        declare_queue(&self.channel, name.as_str(), arguments(kind)).await?;
         Ok(name)
     }
 
@@ -116,14 +98,8 @@ impl Client {
     }
 
     async fn exchange(&self, kind: ExchangeKind) -> lapin::Result<ShortString> {
-        let name = ShortString::from(self.trial.name("lapin"));
-        let options = ExchangeDeclareOptions {
-            durable: true,
-            ..ExchangeDeclareOptions::default()
-        };
-        self.channel
-            .exchange_declare(name.clone(), kind, options, FieldTable::default())
-            .await?;
+        let name = ShortString::from(self.ctx.name("lapin"));
+        declare_exchange(&self.channel, name.as_str(), kind, table(&[])).await?;
         Ok(name)
     }
 
@@ -133,11 +109,7 @@ impl Client {
         exchange: &ShortString,
         key: &str,
     ) -> lapin::Result<()> {
-        let (queue, exchange) = (queue.clone(), exchange.clone());
-        let options = QueueBindOptions::default();
-        self.channel
-            .queue_bind(queue, exchange, key.into(), options, FieldTable::default())
-            .await
+        bind(&self.channel, queue.as_str(), exchange.as_str(), key).await
     }
 }
 
@@ -157,7 +129,7 @@ fn a_connection_opens_and_closes() {
 #[test]
 fn a_wrong_password_is_refused() {
     with_client(|client| async move {
-        let refused = connect(&client.trial, "guest:wrong").await;
+        let refused = connect(client.ctx.address(), "wrong").await;
         assert!(refused.is_err(), "expected a refusal");
         Ok(())
     });
@@ -259,7 +231,7 @@ fn exchanges_are_bound_to_exchanges() {
 fn a_mandatory_message_without_a_route_is_returned_with_its_confirm() {
     with_client(|client| async move {
         let confirmed = client
-            .publish("", &client.trial.name("nowhere"), b"lost")
+            .publish("", &client.ctx.name("nowhere"), b"lost")
             .await?;
         let Confirmation::Ack(Some(returned)) = confirmed else {
             panic!("expected an ack with the message; came {confirmed:?}");
@@ -280,16 +252,9 @@ fn a_thousand_publishes_in_flight_are_confirmed() {
             let mut confirms = Vec::new();
             for n in 0..1000u32 {
                 let properties = BasicProperties::default().with_delivery_mode(2);
-                let options = BasicPublishOptions::default();
                 let body = n.to_string();
-                let publish = client.channel.basic_publish(
-                    "".into(),
-                    queue.clone(),
-                    options,
-                    body.as_bytes(),
-                    properties,
-                );
-                confirms.push(publish.await?);
+                confirms
+                    .push(publish(&client.channel, "", queue.as_str(), &body, properties).await?);
             }
             for confirm in confirms {
                 let confirmed = confirm.await?;
@@ -305,23 +270,12 @@ fn a_thousand_publishes_in_flight_are_confirmed() {
 }
 
 #[test]
-fn consumers_get_ack_and_give_back() {
+fn consumers_nack_reject_recover_and_ack() {
     with_client(|client| async move {
         for kind in BOTH {
             let queue = client.queue(kind).await?;
             client.fill(&queue, &["a"]).await?;
-            client
-                .channel
-                .basic_qos(1, BasicQosOptions::default())
-                .await?;
-            let options = BasicConsumeOptions::default();
-            let consuming = client.channel.basic_consume(
-                queue.clone(),
-                "".into(),
-                options,
-                FieldTable::default(),
-            );
-            let mut consumer = consuming.await?;
+            let mut consumer = consume_with_prefetch(&client.channel, queue.as_str(), 1).await?;
             let mut flags = Vec::new();
             for step in 0..4 {
                 let delivery = consumer.next().await.expect("The consumer must go on.")?;
@@ -368,18 +322,7 @@ fn prefetch_holds_deliveries_back() {
         for kind in BOTH {
             let queue = client.queue(kind).await?;
             client.fill(&queue, &["a", "b", "c"]).await?;
-            client
-                .channel
-                .basic_qos(2, BasicQosOptions::default())
-                .await?;
-            let options = BasicConsumeOptions::default();
-            let consuming = client.channel.basic_consume(
-                queue.clone(),
-                "".into(),
-                options,
-                FieldTable::default(),
-            );
-            let mut consumer = consuming.await?;
+            let mut consumer = consume_with_prefetch(&client.channel, queue.as_str(), 2).await?;
             let first = consumer.next().await.expect("The consumer must go on.")?;
             consumer.next().await.expect("The consumer must go on.")?;
             let quiet = tokio::time::timeout(Duration::from_millis(300), consumer.next()).await;
@@ -399,7 +342,7 @@ fn prefetch_holds_deliveries_back() {
 #[test]
 fn a_missing_queue_is_an_error_of_the_channel_only() {
     with_client(|client| async move {
-        let missing = ShortString::from(client.trial.name("missing"));
+        let missing = ShortString::from(client.ctx.name("missing"));
         let got = client
             .channel
             .basic_get(missing, BasicGetOptions::default())

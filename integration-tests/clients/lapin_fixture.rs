@@ -2,25 +2,24 @@
 //! the test wants one.
 
 use std::future::Future;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
-use integration_tests::connection::PATIENCE;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, own_broker};
 use lapin::message::Delivery;
-use lapin::options::{
-    BasicGetOptions, BasicNackOptions, BasicPublishOptions, ConfirmSelectOptions,
-    ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions,
-};
-use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
-use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
+use lapin::options::{BasicGetOptions, BasicNackOptions};
+use lapin::types::{AMQPValue, FieldTable, ShortString};
+use lapin::{BasicProperties, Channel, Connection, ExchangeKind};
 use serde_json::Value as Json;
+
+use crate::lapin_calls::{bind, declare_exchange, declare_queue, open, publish, table, text};
 
 /// Nobody waits until the end of a delivery is written; by then it is, many times over.
 const WRITTEN_AFTER: Duration = Duration::from_millis(200);
 
 /// A broker of the test's own and a connection to it.
-pub(crate) struct Scene {
+pub(crate) struct Fixture {
     pub(crate) broker: BrokerProcess,
     pub(crate) connection: Connection,
     pub(crate) channel: Channel,
@@ -28,47 +27,26 @@ pub(crate) struct Scene {
 
 /// Runs a test on a runtime of its own, with an end.
 #[track_caller]
-pub(crate) fn scene<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Scene) -> F) {
+pub(crate) fn with_broker<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Fixture) -> F) {
     own_broker(|| {
         let runtime = tokio::runtime::Runtime::new().expect("A runtime needs threads only.");
         runtime.block_on(async {
             let broker = BrokerProcess::start();
             let whole = async {
-                let (connection, channel) = connect(&broker).await?;
-                test(Scene {
+                let (connection, channel) = open(broker.address()).await?;
+                test(Fixture {
                     broker,
                     connection,
                     channel,
                 })
                 .await
             };
-            let outcome = tokio::time::timeout(3 * PATIENCE, whole).await;
+            let outcome = tokio::time::timeout(3 * TIMEOUT, whole).await;
             outcome
                 .expect("The test must end in time.")
                 .expect("The broker must do as asked.");
         });
     });
-}
-
-async fn connect(broker: &BrokerProcess) -> lapin::Result<(Connection, Channel)> {
-    let uri = format!("amqp://guest:guest@{}/%2f", broker.address());
-    let connection = Connection::connect(&uri, ConnectionProperties::default()).await?;
-    let channel = connection.create_channel().await?;
-    let options = ConfirmSelectOptions::default();
-    channel.confirm_select(options).await?;
-    Ok((connection, channel))
-}
-
-pub(crate) fn text(value: &str) -> AMQPValue {
-    AMQPValue::LongString(LongString::from(value))
-}
-
-pub(crate) fn table(pairs: &[(&str, AMQPValue)]) -> FieldTable {
-    let mut table = FieldTable::default();
-    for (name, value) in pairs {
-        table.insert(ShortString::from(*name), value.clone());
-    }
-    table
 }
 
 /// A header as text, whatever its type.
@@ -82,13 +60,13 @@ pub(crate) fn header(delivery: &Delivery, name: &str) -> Option<String> {
     })
 }
 
-impl Scene {
+impl Fixture {
     /// Ends the broker as a power cut would, starts it again and connects.
     pub(crate) async fn crash(&mut self) -> lapin::Result<()> {
         tokio::time::sleep(WRITTEN_AFTER).await;
         self.broker.kill9();
         self.broker.restart();
-        (self.connection, self.channel) = connect(&self.broker).await?;
+        (self.connection, self.channel) = open(self.broker.address()).await?;
         Ok(())
     }
 
@@ -98,18 +76,11 @@ impl Scene {
         queue: &str,
         arguments: &[(&str, AMQPValue)],
     ) -> lapin::Result<()> {
-        let options = QueueDeclareOptions {
-            durable: true,
-            ..QueueDeclareOptions::default()
-        };
         let mut arguments = table(arguments);
         if !arguments.contains_key("x-queue-type") {
             arguments.insert("x-queue-type".into(), text("quorum"));
         }
-        self.channel
-            .queue_declare(queue.into(), options, arguments)
-            .await?;
-        Ok(())
+        declare_queue(&self.channel, queue, arguments).await
     }
 
     pub(crate) async fn exchange(
@@ -122,26 +93,11 @@ impl Scene {
             "fanout" => ExchangeKind::Fanout,
             other => ExchangeKind::Custom(other.into()),
         };
-        let options = ExchangeDeclareOptions {
-            durable: true,
-            ..ExchangeDeclareOptions::default()
-        };
-        self.channel
-            .exchange_declare(name.into(), kind, options, arguments)
-            .await
+        declare_exchange(&self.channel, name, kind, arguments).await
     }
 
     pub(crate) async fn bind(&self, queue: &str, exchange: &str) -> lapin::Result<()> {
-        let (options, arguments) = (QueueBindOptions::default(), FieldTable::default());
-        self.channel
-            .queue_bind(
-                queue.into(),
-                exchange.into(),
-                "k".into(),
-                options,
-                arguments,
-            )
-            .await
+        bind(&self.channel, queue, exchange, "k").await
     }
 
     /// Publishes and waits for the confirm; answers whether it was an ack.
@@ -152,17 +108,7 @@ impl Scene {
         body: &str,
         properties: BasicProperties,
     ) -> lapin::Result<bool> {
-        let options = BasicPublishOptions::default();
-        let confirm = self
-            .channel
-            .basic_publish(
-                exchange.into(),
-                key.into(),
-                options,
-                body.as_bytes(),
-                properties,
-            )
-            .await?;
+        let confirm = publish(&self.channel, exchange, key, body, properties).await?;
         Ok(confirm.await?.is_ack())
     }
 
@@ -187,8 +133,7 @@ impl Scene {
 
     /// A queue of vhost `/` as the API shows it.
     pub(crate) fn queue(&self, queue: &str) -> Json {
-        self.http()
-            .ok("GET", &format!("/api/queues/%2F/{queue}"), None)
+        self.http().get(&format!("/api/queues/%2F/{queue}"))
     }
 
     pub(crate) async fn get_soon(&self, queue: &str) -> lapin::Result<Delivery> {
@@ -228,15 +173,6 @@ impl Scene {
 pub(crate) fn now_ms() -> u64 {
     let elapsed = UNIX_EPOCH.elapsed().expect("The clock is after 1970.");
     u64::try_from(elapsed.as_millis()).expect("The time fits.")
-}
-
-/// Waits until `holds`.
-pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < end, "{what} never came");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 pub(crate) fn body(delivery: &Delivery) -> String {

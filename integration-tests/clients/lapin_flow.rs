@@ -4,55 +4,32 @@
 use std::net::SocketAddr;
 
 use futures::StreamExt;
-use integration_tests::Trial;
-use lapin::options::{
-    BasicAckOptions, BasicConsumeOptions, BasicPublishOptions, BasicQosOptions,
-    ConfirmSelectOptions, QueueDeclareOptions, QueueDeleteOptions,
-};
-use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
-use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
+use integration_tests::TestContext;
+use lapin::options::{BasicAckOptions, ConfirmSelectOptions, QueueDeleteOptions};
+use lapin::types::{AMQPValue, ShortString};
+use lapin::{BasicProperties, Channel};
 
+use crate::lapin_calls::{self, connect, consume_with_prefetch, declare_queue, table, text};
 use crate::{alarms, flow_scenarios};
 
 const MESSAGES: usize = 300;
 const CAPACITY: i32 = 20;
 const PREFETCH: u16 = 10;
 
-async fn connect(address: SocketAddr) -> lapin::Result<Connection> {
-    let uri = format!("amqp://guest:guest@{address}/%2f");
-    Connection::connect(&uri, ConnectionProperties::default()).await
-}
-
 async fn declare(channel: &Channel, queue: &ShortString) -> lapin::Result<()> {
-    let mut arguments = FieldTable::default();
-    let kind = AMQPValue::LongString(LongString::from("quorum"));
-    arguments.insert("x-queue-type".into(), kind);
-    arguments.insert("x-capacity-messages".into(), AMQPValue::LongInt(CAPACITY));
-    arguments.insert(
-        "x-flow-resume-messages".into(),
-        AMQPValue::LongInt(CAPACITY / 2),
-    );
-    let options = QueueDeclareOptions {
-        durable: true,
-        ..QueueDeclareOptions::default()
-    };
-    channel
-        .queue_declare(queue.clone(), options, arguments)
-        .await?;
-    Ok(())
+    let arguments = table(&[
+        ("x-queue-type", text("quorum")),
+        ("x-capacity-messages", AMQPValue::LongInt(CAPACITY)),
+        ("x-flow-resume-messages", AMQPValue::LongInt(CAPACITY / 2)),
+    ]);
+    declare_queue(channel, queue.as_str(), arguments).await
 }
 
 async fn publish(channel: &Channel, queue: &ShortString) -> lapin::Result<()> {
     let mut confirms = Vec::new();
     for number in 0..MESSAGES {
-        let body = number.to_string();
-        let publishing = channel.basic_publish(
-            "".into(),
-            queue.clone(),
-            BasicPublishOptions::default(),
-            body.as_bytes(),
-            BasicProperties::default(),
-        );
+        let (body, properties) = (number.to_string(), BasicProperties::default());
+        let publishing = lapin_calls::publish(channel, "", queue.as_str(), &body, properties);
         confirms.push(publishing.await?);
     }
     for confirm in confirms {
@@ -62,14 +39,7 @@ async fn publish(channel: &Channel, queue: &ShortString) -> lapin::Result<()> {
 }
 
 async fn consume(channel: &Channel, queue: &ShortString) -> lapin::Result<Vec<usize>> {
-    channel
-        .basic_qos(PREFETCH, BasicQosOptions::default())
-        .await?;
-    let options = BasicConsumeOptions::default();
-    let tag = ShortString::from("");
-    let mut deliveries = channel
-        .basic_consume(queue.clone(), tag, options, FieldTable::default())
-        .await?;
+    let mut deliveries = consume_with_prefetch(channel, queue.as_str(), PREFETCH).await?;
     let mut numbers = Vec::new();
     while numbers.len() < MESSAGES {
         let Some(delivery) = deliveries.next().await else {
@@ -83,14 +53,14 @@ async fn consume(channel: &Channel, queue: &ShortString) -> lapin::Result<Vec<us
     Ok(numbers)
 }
 
-async fn story(
+async fn run_scenario(
     address: SocketAddr,
     queue: String,
     confirm: bool,
     shared: bool,
 ) -> lapin::Result<()> {
     let queue = ShortString::from(queue);
-    let connection = connect(address).await?;
+    let connection = connect(address, "guest").await?;
     let publisher = connection.create_channel().await?;
     declare(&publisher, &queue).await?;
     if confirm {
@@ -100,7 +70,7 @@ async fn story(
     }
     let other = match shared {
         true => None,
-        false => Some(connect(address).await?),
+        false => Some(connect(address, "guest").await?),
     };
     let consumer = other
         .as_ref()
@@ -123,19 +93,19 @@ async fn story(
     connection.close(200, "done".into()).await
 }
 
-fn all_stories(address: SocketAddr, name: impl Fn() -> String) {
-    flow_scenarios::tell_all(name, |queue, confirm, shared| {
-        story(address, queue, confirm, shared)
+fn run_scenarios(address: SocketAddr, name: impl Fn() -> String) {
+    flow_scenarios::run_all(name, |queue, confirm, shared| {
+        run_scenario(address, queue, confirm, shared)
     });
 }
 
 #[test]
 fn an_overfull_queue_costs_lapin_neither_connection_nor_consumer() {
-    let trial = Trial::shared();
-    all_stories(trial.address(), || trial.name("lapin.flow"));
+    let ctx = TestContext::shared();
+    run_scenarios(ctx.address(), || ctx.name("lapin.flow"));
 }
 
 #[test]
 fn alarms_of_memory_and_disk_cost_lapin_neither_connection_nor_consumer() {
-    alarms::live_through("lapin.flow", |address, name| all_stories(address, name));
+    alarms::live_through("lapin.flow", |address, name| run_scenarios(address, name));
 }

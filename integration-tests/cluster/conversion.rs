@@ -1,8 +1,8 @@
 //! A standalone node becomes the first node of a cluster, with its messages.
 
-use integration_tests::{BrokerProcess, Channel, Connection, Properties, Publication, QueueSpec};
+use integration_tests::{BrokerProcess, Channel, Properties, Publication, QueueSpec};
 
-use crate::local_cluster::{SMALL, Trio};
+use crate::local_cluster::{SMALL, TestCluster};
 use crate::readiness::expect_readiness;
 
 const QUEUES: [&str; 2] = ["quorum", "classic"];
@@ -24,7 +24,7 @@ fn publish(channel: &Channel, numbers: std::ops::Range<u32>) {
 /// A node that was killed with messages 10 to 99 in both queues, in segments and in the journal.
 fn killed_standalone_node() -> BrokerProcess {
     let mut broker = BrokerProcess::start_with(&SMALL);
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.declare(&QueueSpec::quorum("quorum"));
     channel.declare(&QueueSpec::durable("classic"));
     channel.confirm_select();
@@ -35,7 +35,7 @@ fn killed_standalone_node() -> BrokerProcess {
     // Nothing confirms a removal, so only a clean stop makes it certain.
     broker.terminate();
     broker.restart();
-    let channel = Connection::open(broker.address()).channel(1);
+    let channel = broker.channel();
     channel.confirm_select();
     publish(&channel, 99..100);
     broker.kill9();
@@ -55,17 +55,17 @@ fn expect_bodies(channel: &Channel, queue: &str, numbers: std::ops::Range<u32>) 
 
 #[test]
 fn a_standalone_node_grows_into_a_cluster_with_its_messages() {
-    let mut trio = Trio::converted_from(killed_standalone_node());
-    let channel = trio.channel(3);
+    let mut cluster = TestCluster::converted_from(killed_standalone_node());
+    let channel = cluster.channel(3);
     channel.confirm_select();
     publish(&channel, 100..120);
-    trio.expect_voters(["quorum".to_owned()].into_iter());
-    trio.expect_equal_members(["quorum".to_owned()].into_iter());
+    cluster.expect_voters(["quorum".to_owned()].into_iter());
+    cluster.expect_equal_members(["quorum".to_owned()].into_iter());
 
-    (2..=3).for_each(|node| expect_readiness(&trio, node, 200, "ok"));
-    trio.kill(1);
-    trio.restart(&[1]);
-    expect_bodies(&trio.channel(2), "classic", 10..120);
-    trio.lose_disk(1);
-    expect_bodies(&trio.channel(2), "quorum", 10..120);
+    (2..=3).for_each(|node| expect_readiness(&cluster, node, 200, "ok"));
+    cluster.kill(1);
+    cluster.restart(&[1]);
+    expect_bodies(&cluster.channel(2), "classic", 10..120);
+    cluster.lose_disk(1);
+    expect_bodies(&cluster.channel(2), "quorum", 10..120);
 }

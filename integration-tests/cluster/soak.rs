@@ -1,4 +1,4 @@
-//! `sluicemq-perf soak` beside a scene's own clients: a second judge, with an oracle that shares nothing with
+//! `sluicemq-perf soak` beside a scenario's own clients: a second judge, with an oracle that shares nothing with
 //! `invariants`, and with clients that return messages and drop their connections. Must not know what happens to the cluster.
 
 use std::io::{self, BufRead, BufReader};
@@ -9,7 +9,7 @@ use std::thread;
 use integration_tests::programs;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Light, and longer than any scene. `--idle` is the time that the cluster has to come right.
+/// Light, and longer than any scenario. `--idle` is the time that the cluster has to come right.
 const LOAD: &str = "soak --time 86400 --queues 2 --rate 50 --idle 60 --keep";
 
 pub(crate) struct Soak(Child);
@@ -33,7 +33,7 @@ impl Soak {
     }
 
     /// Ends it and lets it drain. Answers its report if the oracle has found something.
-    pub(crate) fn judge(mut self) -> Option<String> {
+    pub(crate) fn finish(mut self) -> Option<String> {
         kill_process(Pid::from_child(&self.0), Signal::TERM).expect("Our own child can be told.");
         let report = io::read_to_string(self.0.stdout.take().expect("It is piped."));
         let report = report.expect("It writes text.");

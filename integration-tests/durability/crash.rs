@@ -6,7 +6,7 @@ use std::sync::Barrier;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use integration_tests::{BrokerProcess, Connection, QueueSpec, own_broker, say};
+use integration_tests::{BrokerProcess, QueueSpec, say};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -116,19 +116,19 @@ fn run_client(
 
 /// Shows what was wrong and fails, if anything was.
 #[track_caller]
-fn complain(broker: &BrokerProcess, when: &str, wrong: &[String]) {
-    if wrong.is_empty() {
+fn complain(broker: &BrokerProcess, when: &str, violations: &[String]) {
+    if violations.is_empty() {
         return;
     }
-    let shown = wrong
+    let shown = violations
         .iter()
         .take(COMPLAINTS_SHOWN)
         .cloned()
         .collect::<Vec<_>>()
         .join("\n");
     panic!(
-        "{when}: {} promises were broken:\n{shown}\nThe broker's last words:\n{}",
-        wrong.len(),
+        "{when}: {} promises were broken:\n{shown}\nThe end of the broker's log:\n{}",
+        violations.len(),
         broker.stderr_tail()
     );
 }
@@ -142,7 +142,7 @@ fn survives(settings: &[&str]) {
     let mut random = SmallRng::seed_from_u64(seed);
     let mut broker = BrokerProcess::start_with(settings);
     let mut subjects = subjects();
-    let declaring = Connection::open(broker.address()).channel(1);
+    let declaring = broker.channel();
     for subject in &subjects {
         let spec = QueueSpec::durable(subject.queue).argument("x-queue-type", subject.kind);
         // The count of failures is another test's business: here nothing may be dropped for it.
@@ -163,18 +163,18 @@ fn survives(settings: &[&str]) {
         broker.restart();
         for (subject, seen) in subjects.iter_mut().zip(&seen) {
             let queue = subject.queue;
-            let wrong = subject.oracle.learn(seen);
+            let violations = subject.oracle.record_load(seen);
             complain(
                 &broker,
                 &format!("{queue}, seed {seed}, load of cycle {cycle}"),
-                &wrong,
+                &violations,
             );
             let (found, acked) = drain(broker.address(), queue, &mut random);
-            let wrong = subject.oracle.judge(&found, subject.keeps_transient);
+            let violations = subject.oracle.check_queue(&found, subject.keeps_transient);
             complain(
                 &broker,
                 &format!("{queue}, seed {seed}, drain of cycle {cycle}"),
-                &wrong,
+                &violations,
             );
             // The drain hands everything out and keeps what it did not ack in the queue.
             let drained = Seen {
@@ -185,11 +185,11 @@ fn survives(settings: &[&str]) {
                 acked,
                 ..Seen::default()
             };
-            let wrong = subject.oracle.learn(&[drained]);
+            let violations = subject.oracle.record_load(&[drained]);
             complain(
                 &broker,
                 &format!("{queue}, seed {seed}, acks of cycle {cycle}"),
-                &wrong,
+                &violations,
             );
         }
     }
@@ -206,18 +206,16 @@ fn survives(settings: &[&str]) {
 
 // amqp 1.8.1: persistent messages; rabbitmq: what a confirm promises
 #[test]
-fn what_was_confirmed_survives_kill_9() {
-    own_broker(|| survives(&[]));
+fn confirmed_messages_survive_kill_9() {
+    survives(&[]);
 }
 
 // The same with files that fill up within a cycle, so that sealing and recycling are interrupted.
 #[test]
-fn what_was_confirmed_survives_kill_9_while_files_are_recycled() {
-    own_broker(|| {
-        survives(&[
-            "storage.journal_file_size=1MiB",
-            "storage.journal_cap=4MiB",
-            "storage.segment_size=256KiB",
-        ]);
-    });
+fn confirmed_messages_survive_kill_9_while_files_are_recycled() {
+    survives(&[
+        "storage.journal_file_size=1MiB",
+        "storage.journal_cap=4MiB",
+        "storage.segment_size=256KiB",
+    ]);
 }

@@ -13,6 +13,9 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 use tempfile::TempDir;
 
 use crate::broker_log::BrokerLog;
+use crate::channel::Channel;
+use crate::connection::Connection;
+use crate::http::Http;
 
 /// How long a broker may take to say that it is ready, recovery of a large journal included.
 const READY_WITHIN: Duration = Duration::from_secs(60);
@@ -66,16 +69,16 @@ struct ReadyLine {
 
 /// A file of settings that a test writes while its broker runs.
 pub struct SettingsFile {
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl SettingsFile {
     /// With its first text.
     #[track_caller]
     pub fn new(text: &str) -> SettingsFile {
-        let folder = tempfile::Builder::new().prefix("sluicemq-test-").tempdir();
+        let dir = tempfile::Builder::new().prefix("sluicemq-test-").tempdir();
         let file = SettingsFile {
-            folder: folder.expect("The temporary folder must take a folder."),
+            dir: dir.expect("The temporary folder must take a folder."),
         };
         file.write(text);
         file
@@ -90,9 +93,9 @@ impl SettingsFile {
     /// Writes another file beside it, such as that of policies.
     #[track_caller]
     pub fn write_beside(&self, name: &str, text: &str) {
-        let written = self.folder.path().join("written");
+        let written = self.dir.path().join("written");
         std::fs::write(&written, text).expect("The temporary folder must take a file.");
-        std::fs::rename(&written, self.folder.path().join(name))
+        std::fs::rename(&written, self.dir.path().join(name))
             .expect("A file can be renamed in its folder.");
     }
 
@@ -103,7 +106,7 @@ impl SettingsFile {
     }
 
     fn path(&self) -> PathBuf {
-        self.folder.path().join(SETTINGS_FILE)
+        self.dir.path().join(SETTINGS_FILE)
     }
 }
 
@@ -282,6 +285,46 @@ impl BrokerProcess {
     /// Where the metrics are served.
     pub fn metrics(&self) -> Option<SocketAddr> {
         self.running().ready.metrics
+    }
+
+    /// Returns its AMQP URI, without credentials.
+    pub fn uri(&self) -> String {
+        format!("amqp://{}", self.address())
+    }
+
+    /// Opens a connection as guest.
+    #[track_caller]
+    pub fn connect(&self) -> Connection {
+        Connection::open(self.address())
+    }
+
+    /// Opens channel 1 of a new connection as guest.
+    #[track_caller]
+    pub fn channel(&self) -> Channel {
+        self.connect().channel(1)
+    }
+
+    /// Returns a client of the HTTP API, as guest.
+    #[track_caller]
+    pub fn http(&self) -> Http {
+        Http::new(self.management().expect("The HTTP API is on."))
+    }
+
+    /// Returns the text of `/metrics`.
+    #[track_caller]
+    pub fn scrape(&self) -> String {
+        let metrics = Http::new(self.metrics().expect("The metrics listener is on."));
+        metrics.send("GET", "/metrics", None).text
+    }
+
+    /// Returns the sum of the integer samples whose line starts with `prefix`.
+    #[track_caller]
+    pub fn metric(&self, prefix: &str) -> u64 {
+        let text = self.scrape();
+        let samples = text.lines().filter(|line| line.starts_with(prefix));
+        samples
+            .filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
+            .sum()
     }
 
     /// Starts another broker on the same data directory and waits until it has given up.
@@ -601,9 +644,9 @@ fn end_watch(mut watch: Child) {
     let _ = watch.wait();
 }
 
-fn disk_bytes(folder: &Path) -> u64 {
+fn disk_bytes(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
-    let Ok(entries) = fs::read_dir(folder) else {
+    let Ok(entries) = fs::read_dir(dir) else {
         return 0;
     };
     let bytes = entries.flatten().map(|entry| match entry.metadata() {

@@ -2,18 +2,19 @@
 //! Knows where things of a virtual host are in the API, not what a broker should answer.
 
 use serde_json::{Value as Json, json};
+use test_kit::wait::expect_soon;
 
-use crate::channel::{Channel, expect_soon};
+use crate::channel::Channel;
 use crate::connection::Connection;
-use crate::fixture::Trial;
+use crate::fixture::TestContext;
 use crate::http::{Answer, Http, Request};
 use crate::login::Login;
 
 /// A virtual host that is deleted after its test.
 #[derive(Debug)]
 pub struct Vhost<'a> {
-    /// The scene that it belongs to.
-    pub trial: &'a Trial,
+    /// The context that it belongs to.
+    pub ctx: &'a TestContext,
     /// The HTTP API as guest.
     pub http: Http,
     /// Its name, which needs no escapes in a path.
@@ -36,7 +37,7 @@ impl Vhost<'_> {
     /// What a GET must find.
     #[track_caller]
     pub fn get(&self, list: &str, rest: &str) -> Json {
-        self.http.ok("GET", &self.path(list, rest), None)
+        self.http.get(&self.path(list, rest))
     }
 
     /// The answer to a PUT.
@@ -72,7 +73,7 @@ impl Vhost<'_> {
     #[track_caller]
     fn any_policy(&self, list: &str, name: &str, pattern: &str, priority: i32, keys: &Json) {
         let policy = json!({"pattern": pattern, "priority": priority, "definition": keys});
-        self.http.ok("PUT", &self.path(list, name), Some(&policy));
+        self.http.put(&self.path(list, name), &policy);
     }
 
     /// Waits until these fields of a thing are as wanted; statistics come seconds late.
@@ -105,7 +106,7 @@ impl Vhost<'_> {
     /// A fresh connection as guest.
     #[track_caller]
     pub fn connect(&self) -> Connection {
-        self.trial.connect_as(&self.login())
+        self.ctx.connect_as(&self.login())
     }
 
     /// Channel 1 of a fresh connection as guest.
@@ -123,13 +124,12 @@ impl Vhost<'_> {
     /// A user with these tags, and with rights to configure, write and read in this virtual host.
     #[track_caller]
     pub fn user_with(&self, tags: &str, [configure, write, read]: [&str; 3]) -> String {
-        let user = self.trial.user("user");
+        let user = self.ctx.user("user");
         let body = json!({"password": PASSWORD, "tags": tags});
-        self.http
-            .ok("PUT", &format!("/api/users/{user}"), Some(&body));
+        self.http.put(&format!("/api/users/{user}"), &body);
         let rights = json!({"configure": configure, "write": write, "read": read});
         let path = self.path("permissions", &user);
-        self.http.ok("PUT", &path, Some(&rights));
+        self.http.put(&path, &rights);
         user
     }
 }

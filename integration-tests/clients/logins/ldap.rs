@@ -4,8 +4,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command};
 
-use integration_tests::connection::PATIENCE;
-use integration_tests::http::Http;
+use integration_tests::connection::TIMEOUT;
 use integration_tests::ports::free_addresses;
 use integration_tests::{
     BrokerProcess, Connection, Login, QueueSpec, SettingsFile, expect_soon, own_broker, request,
@@ -23,7 +22,7 @@ const ENTRIES: &str = include_str!("directory.ldif");
 
 /// A running `slapd` with its own files.
 struct Directory {
-    folder: TempDir,
+    dir: TempDir,
     process: Child,
     plain: SocketAddr,
     secure: SocketAddr,
@@ -35,11 +34,11 @@ impl Directory {
             say("SKIPPED: LDAP logins need slapd");
             return None;
         }
-        let folder = tempfile::tempdir().expect("A temporary directory can be made.");
-        write_files(folder.path());
+        let dir = tempfile::tempdir().expect("A temporary directory can be made.");
+        write_files(dir.path());
         let slapd = || {
             let mut command = Command::new(SLAPD);
-            command.current_dir(folder.path());
+            command.current_dir(dir.path());
             command
         };
         let loaded = slapd()
@@ -55,7 +54,7 @@ impl Directory {
             .spawn()
             .expect("slapd runs.");
         let directory = Directory {
-            folder,
+            dir,
             process,
             plain,
             secure,
@@ -66,7 +65,7 @@ impl Directory {
 
     /// Returns the setting that makes a broker trust the certificate in this file.
     fn trusting(&self, file: &str) -> String {
-        let path = self.folder.path().join(file);
+        let path = self.dir.path().join(file);
         format!("auth_ldap.authorities={}", path.display())
     }
 
@@ -83,7 +82,7 @@ impl Drop for Directory {
     }
 }
 
-fn write_files(folder: &Path) {
+fn write_files(dir: &Path) {
     let key = || KeyPair::generate().expect("A key can be made.");
     let authority = |name: &str| {
         let mut params = CertificateParams::new(Vec::new()).expect("It needs no names.");
@@ -104,24 +103,20 @@ fn write_files(folder: &Path) {
         ("certificate.pem", certificate.pem()),
         ("key.pem", server_key.serialize_pem()),
     ] {
-        std::fs::write(folder.join(name), text).expect("The directory takes files.");
+        std::fs::write(dir.join(name), text).expect("The directory takes files.");
     }
 }
 
 fn accepts(broker: &BrokerProcess, user: &str, password: &str) -> bool {
-    Connection::try_open_as(broker.address(), &Login::of(user, password), PATIENCE).is_some()
-}
-
-fn http(broker: &BrokerProcess) -> Http {
-    Http::new(broker.management().expect("The management listener is on."))
+    Connection::try_open_as(broker.address(), &Login::of(user, password), TIMEOUT).is_some()
 }
 
 /// Returns the cause of the problem with the back end, or an empty text if there is none.
 fn problem(broker: &BrokerProcess) -> String {
-    let problems = http(broker).ok("GET", "/api/problems", None);
-    let mut items = problems["items"].as_array().into_iter().flatten();
-    let found = items.find(|item| item["kind"] == "auth-backend-failing");
-    found.map_or_else(String::new, |item| item["cause"].to_string())
+    let problems = broker.http().problems("auth-backend-failing");
+    problems
+        .first()
+        .map_or_else(String::new, |item| item["cause"].to_string())
 }
 
 #[test]
@@ -144,7 +139,7 @@ fn the_directory_checks_passwords_and_the_broker_stores_permissions() {
         let broker = start("authority.pem");
         for user in ["ann", "Doe, Jo (*)"] {
             let path = user.replace(' ', "%20");
-            http(&broker).add_user(&path, "stored", ".*", ".*", ".*");
+            broker.http().add_user(&path, "stored", ".*", ".*", ".*");
         }
         assert!(accepts(&broker, "ann", "ann-secret"));
         assert!(accepts(&broker, "Doe, Jo (*)", "jo-secret"));
@@ -211,11 +206,11 @@ fn groups_give_tags_and_permissions_over_starttls() {
             assert!(!accepts(&broker, name, "ann-secret"), "{name}");
         }
 
-        let whoami = http(&broker).request("GET", "/api/whoami");
+        let whoami = broker.http().request("GET", "/api/whoami");
         let whoami = whoami.as_user("ann", "ann-secret").send();
         assert_eq!(whoami.body["tags"], json!(["management"]));
         let test = json!({"username": "ann"});
-        let report = http(&broker).ok("POST", "/api/auth/test", Some(&test));
+        let report = broker.http().post("/api/auth/test", &test);
         let details = report["steps"][1]["details"].to_string();
         assert!(details.contains("\"member of cn=shop,"), "{report}");
         assert!(details.contains("does not exist"), "{report}");

@@ -11,12 +11,12 @@ use super::{all, expect_unauthorised, fields};
 
 /// A connection with a name, and how the API shows it once it does.
 fn named(vhost: &Vhost<'_>) -> (Connection, Json) {
-    let name = vhost.trial.name("connection");
+    let name = vhost.ctx.name("connection");
     let login = Login {
         properties: Table::default().with("connection_name", name.as_str()),
         ..vhost.login()
     };
-    let connection = vhost.trial.connect_as(&login);
+    let connection = vhost.ctx.connect_as(&login);
     expect_soon("user_provided_name", &vec![json!(name)], || {
         all(&vhost.get("vhosts", "connections"), "user_provided_name")
     });
@@ -34,7 +34,7 @@ fn path(shown: &Json) -> String {
 }
 
 #[test]
-fn a_connection_tells_what_was_agreed() {
+fn a_connection_reports_what_was_agreed() {
     conformance_in_vhost(|vhost| {
         let (connection, shown) = named(vhost);
         let wanted = json!({"protocol": "AMQP 0-9-1", "type": "network", "vhost": vhost.name,
@@ -65,9 +65,7 @@ fn an_operator_closes_a_connection_with_a_reason() {
         let close = connection.expect_close(0);
         let text = "CONNECTION_FORCED - maintenance".to_owned();
         assert_eq!((close.code, close.text), (320, text));
-        expect_soon("status", &404, || {
-            vhost.http.send("GET", &path(&shown), None).status
-        });
+        expect_soon("status", &404, || vhost.http.status(&path(&shown)));
     });
 }
 
@@ -76,15 +74,12 @@ fn all_connections_of_a_user_are_closed_at_once() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         let login = vhost.login_of(&user);
-        let both = [
-            vhost.trial.connect_as(&login),
-            vhost.trial.connect_as(&login),
-        ];
+        let both = [vhost.ctx.connect_as(&login), vhost.ctx.connect_as(&login)];
         let path = format!("/api/connections/username/{user}");
         expect_soon("connections", &Some(2), || {
-            vhost.http.ok("GET", &path, None).as_array().map(Vec::len)
+            vhost.http.get(&path).as_array().map(Vec::len)
         });
-        vhost.http.ok("DELETE", &path, None);
+        vhost.http.delete(&path);
         for connection in both {
             assert_eq!(connection.expect_close(0).code, 320);
         }
@@ -107,7 +102,7 @@ fn a_user_sees_and_closes_only_its_own_connections() {
 }
 
 #[test]
-fn a_channel_tells_its_modes_and_what_is_unacked() {
+fn a_channel_reports_its_modes_and_what_is_unacked() {
     conformance_in_vhost(|vhost| {
         let (connection, _) = named(vhost);
         let channel = connection.channel(7);
@@ -132,7 +127,7 @@ fn a_channel_tells_its_modes_and_what_is_unacked() {
 }
 
 #[test]
-fn a_consumer_tells_its_queue_and_its_channel() {
+fn a_consumer_reports_its_queue_and_its_channel() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.connect().channel(2);
         channel.declare(&QueueSpec::durable("q"));
@@ -182,14 +177,12 @@ fn a_connection_that_is_gone_is_404() {
         connection.close();
         // RabbitMQ keeps it until the client has ended the socket as well.
         connection.drop_socket();
-        expect_soon("status", &404, || {
-            vhost.http.send("GET", &path(&shown), None).status
-        });
+        expect_soon("status", &404, || vhost.http.status(&path(&shown)));
     });
 }
 
 #[test]
-fn the_connections_of_another_user_are_nobodys_business() {
+fn the_connections_of_another_user_are_hidden() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("management");
         let ask = |whose: &str| {

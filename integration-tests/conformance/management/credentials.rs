@@ -8,8 +8,8 @@ use super::{all, expect_bad, expect_unauthorised};
 
 #[test]
 fn without_credentials_the_answer_asks_for_basic_ones() {
-    conformance(|trial| {
-        let Some(http) = trial.http("without_credentials_the_answer_asks_for_basic_ones") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("without_credentials_the_answer_asks_for_basic_ones") else {
             return;
         };
         let answer = http.request("GET", "/api/overview").as_nobody().send();
@@ -21,8 +21,8 @@ fn without_credentials_the_answer_asks_for_basic_ones() {
 
 #[test]
 fn wrong_credentials_are_401() {
-    conformance(|trial| {
-        let Some(http) = trial.http("wrong_credentials_are_401") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("wrong_credentials_are_401") else {
             return;
         };
         for (user, password) in [("guest", "wrong"), ("guest", ""), ("nobody", "guest")] {
@@ -37,7 +37,7 @@ fn wrong_credentials_are_401() {
 }
 
 #[test]
-fn a_user_without_a_tag_is_told_so_wherever_it_asks() {
+fn a_user_without_a_tag_is_refused_on_every_route() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         for path in [
@@ -145,7 +145,7 @@ fn acting_over_http_needs_the_rights_that_amqp_asks_for() {
 }
 
 #[test]
-fn a_publish_without_the_right_to_write_is_refused_in_amqps_words() {
+fn a_publish_without_the_right_to_write_is_refused_with_amqps_text() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user_with("management", ["", "^mine", ""]);
         let message = json!({"properties": {}, "routing_key": "q", "payload": "",
@@ -163,7 +163,7 @@ fn a_publish_without_the_right_to_write_is_refused_in_amqps_words() {
 }
 
 #[test]
-fn whoami_tells_name_and_tags() {
+fn whoami_reports_name_and_tags() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("management,policymaker");
         let request = vhost
@@ -181,9 +181,7 @@ fn a_user_cannot_come_in_with_an_empty_password() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("management");
         let nobody = json!({"password_hash": "", "tags": "management"});
-        vhost
-            .http
-            .ok("PUT", &format!("/api/users/{user}"), Some(&nobody));
+        vhost.http.put(&format!("/api/users/{user}"), &nobody);
         for password in ["", PASSWORD] {
             let request = vhost
                 .http
@@ -195,7 +193,7 @@ fn a_user_cannot_come_in_with_an_empty_password() {
 }
 
 #[test]
-fn a_get_without_the_right_to_read_is_refused_in_amqps_words() {
+fn a_get_without_the_right_to_read_is_refused_with_amqps_text() {
     conformance_in_vhost(|vhost| {
         vhost.put("queues", "q", &json!({"durable": true}));
         let user = vhost.user_with("management", [".*", ".*", "^mine"]);
@@ -216,13 +214,13 @@ fn only_administrators_hash_passwords_and_read_the_settings() {
         for path in ["/api/auth/hash_password/secret", "/api/config/effective"] {
             let request = vhost.http.request("GET", path).as_user(&user, PASSWORD);
             expect_unauthorised(&request.send(), "Not administrator user");
-            assert_eq!(vhost.http.send("GET", path, None).status, 200);
+            assert_eq!(vhost.http.status(path), 200);
         }
     });
 }
 
 #[test]
-fn the_version_is_told_without_a_login() {
+fn the_version_is_reported_without_a_login() {
     conformance_in_vhost(|vhost| {
         let request = vhost.http.request("GET", "/api/version").as_nobody();
         assert_eq!(request.send().status, 200);

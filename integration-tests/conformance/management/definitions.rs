@@ -88,7 +88,7 @@ fn an_import_makes_the_same_again_and_a_second_one_nothing_more() {
     conformance_in_vhost(|vhost| {
         fill(vhost);
         let export = vhost.get("definitions", "");
-        let other = vhost.trial.vhost(vhost.http);
+        let other = vhost.ctx.vhost(vhost.http);
         for _ in 0..2 {
             import(&other, &export);
             assert_eq!(sorted(&other.get("definitions", "")), sorted(&export));
@@ -118,7 +118,7 @@ fn an_import_changes_no_queue_that_is_there() {
 fn an_export_of_all_has_every_list() {
     conformance_in_vhost(|vhost| {
         fill(vhost);
-        let export = vhost.http.ok("GET", "/api/definitions", None);
+        let export = vhost.http.get("/api/definitions");
         for list in [
             "users",
             "vhosts",
@@ -144,10 +144,8 @@ fn an_export_of_all_has_every_list() {
 #[test]
 fn an_import_of_all_makes_users_vhosts_and_permissions() {
     conformance_in_vhost(|vhost| {
-        let (user, place) = (vhost.trial.user("user"), vhost.trial.vhost_name("vhost"));
-        let hash = vhost
-            .http
-            .ok("GET", &format!("/api/users/{}", vhost.user("")), None);
+        let (user, place) = (vhost.ctx.user("user"), vhost.ctx.vhost_name("vhost"));
+        let hash = vhost.http.get(&format!("/api/users/{}", vhost.user("")));
         let definitions = json!({
             "users": [{"name": user, "password_hash": hash["password_hash"],
                 "hashing_algorithm": hash["hashing_algorithm"], "tags": "management"}],
@@ -157,13 +155,11 @@ fn an_import_of_all_makes_users_vhosts_and_permissions() {
             "queues": [{"name": "q", "vhost": place, "durable": true, "auto_delete": false,
                 "arguments": {}}],
         });
-        vhost
-            .http
-            .ok("POST", "/api/definitions", Some(&definitions));
+        vhost.http.post("/api/definitions", &definitions);
         let request = vhost.http.request("GET", &format!("/api/queues/{place}"));
         let answer = request.as_user(&user, PASSWORD).send();
         assert_eq!(all(&answer.body, "name"), ["q"]);
-        let shown = vhost.http.ok("GET", &format!("/api/vhosts/{place}"), None);
+        let shown = vhost.http.get(&format!("/api/vhosts/{place}"));
         assert_eq!(shown["description"], "imported");
     });
 }
@@ -171,12 +167,10 @@ fn an_import_of_all_makes_users_vhosts_and_permissions() {
 #[test]
 fn an_imported_user_may_bring_a_plain_password() {
     conformance_in_vhost(|vhost| {
-        let user = vhost.trial.user("user");
+        let user = vhost.ctx.user("user");
         let definitions =
             json!({"users": [{"name": user, "password": PASSWORD, "tags": ["management"]}]});
-        vhost
-            .http
-            .ok("POST", "/api/definitions", Some(&definitions));
+        vhost.http.post("/api/definitions", &definitions);
         let request = vhost
             .http
             .request("GET", "/api/whoami")
@@ -190,13 +184,11 @@ fn an_imported_user_may_bring_a_plain_password() {
 #[test]
 fn who_imports_a_new_vhost_may_use_it() {
     conformance_in_vhost(|vhost| {
-        let place = vhost.trial.vhost_name("vhost");
+        let place = vhost.ctx.vhost_name("vhost");
         let definitions = json!({"vhosts": [{"name": place}]});
-        vhost
-            .http
-            .ok("POST", "/api/definitions", Some(&definitions));
+        vhost.http.post("/api/definitions", &definitions);
         let path = format!("/api/permissions/{place}/guest");
-        assert_eq!(vhost.http.ok("GET", &path, None)["configure"], ".*");
+        assert_eq!(vhost.http.get(&path)["configure"], ".*");
     });
 }
 

@@ -31,7 +31,7 @@ fn get(vhost: &Vhost<'_>, count: i32, mode: &str) -> Json {
 }
 
 #[test]
-fn a_publish_tells_whether_a_queue_took_it() {
+fn a_publish_reports_whether_a_queue_took_it() {
     conformance_in_vhost(with_queue(|vhost| {
         for (key, routed) in [("q", true), ("none", false)] {
             let answer = publish(vhost, key, "body", &json!({}));
@@ -116,17 +116,14 @@ fn nothing_is_sent_when_amqp_would_refuse_it() {
             json!({"user_id": "somebody"}),
         ] {
             let answer = publish(vhost, "q", "", &properties);
-            assert_eq!(
-                (answer.refusal().0, answer.refusal().1),
-                (400, "bad_request")
-            );
+            answer.expect_error(400, "bad_request");
         }
         assert_eq!(vhost.channel().ready("q"), 0);
     }));
 }
 
 #[test]
-fn what_amqp_refuses_is_told_with_its_code() {
+fn what_amqp_refuses_is_reported_with_its_code() {
     conformance_in_vhost(with_queue(|vhost| {
         let answer = publish(vhost, "q", "", &json!({"expiration": "soon"}));
         let reason = "406 PRECONDITION_FAILED - invalid expiration 'soon': no_integer";
@@ -151,16 +148,10 @@ fn publishing_to_and_getting_from_what_is_missing_is_404() {
         let body = json!({"properties": {}, "routing_key": "q", "payload": "",
             "payload_encoding": "string"});
         let answer = vhost.post("exchanges", "none/publish", &body);
-        assert_eq!(
-            answer.refusal(),
-            (404, "not_found", &json!("exchange_not_found"))
-        );
+        answer.expect_refusal(404, "not_found", "exchange_not_found");
         let body = json!({"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"});
         let answer = vhost.post("queues", "none/get", &body);
-        assert_eq!(
-            answer.refusal(),
-            (404, "not_found", &json!("queue_not_found"))
-        );
+        answer.expect_refusal(404, "not_found", "queue_not_found");
     });
 }
 
@@ -277,7 +268,7 @@ fn a_payload_that_is_no_text_comes_as_base64_and_may_be_cut() {
 }
 
 #[test]
-fn headers_of_odd_types_are_told() {
+fn headers_of_odd_types_are_reported() {
     conformance_in_vhost(with_queue(|vhost| {
         let properties = Properties {
             delivery_mode: Some(TRANSIENT),

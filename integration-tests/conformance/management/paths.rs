@@ -42,9 +42,9 @@ fn what_is_missing_is_404_with_an_error_and_a_reason() {
 }
 
 #[test]
-fn a_put_into_a_missing_vhost_says_so() {
-    conformance(|trial| {
-        let Some(http) = trial.http("a_put_into_a_missing_vhost_says_so") else {
+fn a_put_into_a_missing_vhost_reports_it() {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("a_put_into_a_missing_vhost_reports_it") else {
             return;
         };
         let policy = json!({"pattern": "", "definition": {"max-length": 5}});
@@ -62,12 +62,12 @@ fn a_put_into_a_missing_vhost_says_so() {
 
 #[test]
 fn the_default_vhost_is_a_slash_with_an_escape() {
-    conformance(|trial| {
-        let Some(http) = trial.http("the_default_vhost_is_a_slash_with_an_escape") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("the_default_vhost_is_a_slash_with_an_escape") else {
             return;
         };
-        assert_eq!(http.ok("GET", "/api/vhosts/%2F", None)["name"], "/");
-        assert!(http.ok("GET", "/api/queues/%2f", None).is_array());
+        assert_eq!(http.get("/api/vhosts/%2F")["name"], "/");
+        assert!(http.get("/api/queues/%2f").is_array());
     });
 }
 
@@ -162,7 +162,7 @@ fn null_is_no_truth_value_and_no_argument() {
 }
 
 #[test]
-fn a_body_that_was_encoded_twice_is_told_so() {
+fn a_body_that_was_encoded_twice_is_reported() {
     conformance_in_vhost(|vhost| {
         let reason = "invalid payload: the request body JSON-decoded to a string. \
                       Is the input doubly-JSON-encoded?";

@@ -28,7 +28,7 @@ fn declare(vhost: &Vhost<'_>, name: &str, kind: &str) {
 }
 
 #[test]
-fn a_new_queue_tells_what_it_is_at_once() {
+fn a_new_queue_reports_what_it_is_at_once() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         for kind in ["classic", "quorum"] {
@@ -44,7 +44,7 @@ fn a_new_queue_tells_what_it_is_at_once() {
 }
 
 #[test]
-fn a_classic_queue_tells_persistent_messages_and_the_time_of_its_first() {
+fn a_classic_queue_reports_persistent_messages_and_the_time_of_its_first() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "kept", "classic");
         let channel = vhost.channel();
@@ -81,7 +81,7 @@ fn a_queue_counts_ready_and_unacked_messages_and_consumers_as_integers() {
 }
 
 #[test]
-fn a_classic_queue_counts_the_octets_of_its_bodies() {
+fn a_classic_queue_counts_the_bytes_of_its_bodies() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         let channel = vhost.channel();
@@ -104,7 +104,7 @@ fn without_a_policy_the_effective_definition_is_an_empty_object() {
 }
 
 #[test]
-fn a_queue_tells_of_each_consumer() {
+fn a_queue_reports_each_consumer() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         let channel = vhost.connect().channel(3);
@@ -184,7 +184,7 @@ fn a_put_creates_and_a_repeated_put_changes_nothing() {
 }
 
 #[test]
-fn a_put_that_differs_from_the_queue_is_refused_in_amqps_words() {
+fn a_put_that_differs_from_the_queue_is_refused_with_amqps_text() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         let answer = vhost.put("queues", "q", &json!({"durable": false}));
@@ -232,13 +232,10 @@ fn a_reserved_name_is_refused() {
 }
 
 #[test]
-fn a_name_of_more_than_255_octets_is_refused() {
+fn a_name_of_more_than_255_bytes_is_refused() {
     conformance_in_vhost(|vhost| {
         let answer = vhost.put("queues", &"q".repeat(256), &json!({"durable": true}));
-        assert_eq!(
-            (answer.refusal().0, answer.refusal().1),
-            (400, "bad_request")
-        );
+        answer.expect_error(400, "bad_request");
         assert_eq!(
             vhost.put("queues", &"q".repeat(255), &json!({})).status,
             201
@@ -255,10 +252,7 @@ fn an_argument_that_amqp_refuses_is_refused() {
             "q",
             &json!({"durable": true, "arguments": arguments}),
         );
-        assert_eq!(
-            (answer.refusal().0, answer.refusal().1),
-            (400, "bad_request")
-        );
+        answer.expect_error(400, "bad_request");
         expect_missing(&vhost.request("GET", "queues", "q").send());
     });
 }
@@ -307,10 +301,7 @@ fn an_exclusive_queue_is_locked_over_http_too() {
             vhost.put("queues", "q", &json!({})),
             vhost.post("bindings", "e/amq.direct/q/q", &json!({"routing_key": "k"})),
         ] {
-            assert_eq!(
-                (answer.refusal().0, answer.refusal().1),
-                (400, "bad_request")
-            );
+            answer.expect_error(400, "bad_request");
         }
         assert!(owner.publish_confirmed(&Publication::to_queue("q", "still there")));
         assert_eq!(owner.take_all("q"), ["still there"]);
@@ -318,7 +309,7 @@ fn an_exclusive_queue_is_locked_over_http_too() {
 }
 
 #[test]
-fn arguments_of_odd_types_are_told() {
+fn arguments_of_odd_types_are_reported() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         let spec = QueueSpec::durable("q")
@@ -333,7 +324,7 @@ fn arguments_of_odd_types_are_told() {
 }
 
 #[test]
-fn without_statistics_a_queue_tells_what_it_is_only() {
+fn without_statistics_a_queue_reports_what_it_is_only() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         for rest in ["q?disable_stats=true", "?disable_stats=true"] {
@@ -341,7 +332,7 @@ fn without_statistics_a_queue_tells_what_it_is_only() {
                 Some(query) => format!("{}?{query}", vhost.path("queues", "")),
                 None => vhost.path("queues", rest),
             };
-            let came = vhost.http.ok("GET", &path, None);
+            let came = vhost.http.get(&path);
             let queue = came.get(0).unwrap_or(&came);
             assert_eq!(queue["name"], "q");
             for absent in ["messages", "consumers", "memory", "message_stats"] {
@@ -361,7 +352,7 @@ fn with_totals_alone_a_list_counts_messages() {
             vhost.path("queues", "")
         );
         expect_soon("totals", &json!([2, 2, 0]), || {
-            let queue = &vhost.http.ok("GET", &path, None)[0];
+            let queue = &vhost.http.get(&path)[0];
             json!([
                 queue["messages"],
                 queue["messages_ready"],
@@ -388,7 +379,7 @@ fn deleting_over_http_reaches_the_dead_letter_exchange_with_nothing() {
 }
 
 #[test]
-fn a_classic_queue_has_no_members_to_tell_of() {
+fn a_classic_queue_has_no_members_to_report() {
     conformance_in_vhost(|vhost| {
         vhost.put("queues", "q", &json!({"durable": true}));
         let path = format!("/api/queues/quorum/{}/q/status", vhost.name);

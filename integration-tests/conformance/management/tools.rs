@@ -4,25 +4,21 @@
 use integration_tests::http::Http;
 use integration_tests::request::queue_declare;
 use integration_tests::{
-    ConsumerSpec, Login, Publication, QueueSpec, Trial, conformance, expect_soon,
+    ConsumerSpec, Login, Publication, QueueSpec, TestContext, conformance, expect_soon,
 };
 use serde_json::{Value as Json, json};
 
 /// Runs a test with the HTTP API and a vhost of its own.
-fn with_vhost(test: &str, body: impl Fn(&Trial, Http, &str)) {
-    conformance(|trial| {
-        let Some(http) = trial.http(test) else { return };
-        let vhost = trial.name("vhost");
+fn with_vhost(test: &str, body: impl Fn(&TestContext, Http, &str)) {
+    conformance(|ctx| {
+        let Some(http) = ctx.http(test) else { return };
+        let vhost = ctx.name("vhost");
         let path = format!("/api/vhosts/{vhost}");
-        http.ok("PUT", &path, Some(&json!({})));
+        http.put(&path, &json!({}));
         let rights = json!({"configure": ".*", "write": ".*", "read": ".*"});
-        http.ok(
-            "PUT",
-            &format!("/api/permissions/{vhost}/guest"),
-            Some(&rights),
-        );
-        body(trial, http, &vhost);
-        http.ok("DELETE", &path, None);
+        http.put(&format!("/api/permissions/{vhost}/guest"), &rights);
+        body(ctx, http, &vhost);
+        http.delete(&path);
     });
 }
 
@@ -31,7 +27,7 @@ fn put(http: Http, path: &str, body: &Json) -> u16 {
 }
 
 fn get(http: Http, path: &str) -> Json {
-    http.ok("GET", path, None)
+    http.get(path)
 }
 
 fn delete(http: Http, path: &str) -> u16 {
@@ -101,11 +97,11 @@ fn a_policy_is_made_replaced_and_taken_away_once() {
 // rabbitmq: HTTP API, queues
 #[test]
 fn a_queue_shows_what_never_changes_at_once_and_its_counts_soon() {
-    with_vhost("a_queue_shows_its_counts", |trial, http, vhost| {
+    with_vhost("a_queue_shows_its_counts", |ctx, http, vhost| {
         let login = Login::in_vhost(vhost);
         for kind in ["classic", "quorum"] {
             let path = format!("/api/queues/{vhost}/{kind}");
-            let channel = trial.connect_as(&login).channel(1);
+            let channel = ctx.connect_as(&login).channel(1);
             let spec = match kind {
                 "quorum" => QueueSpec::quorum(kind),
                 _ => QueueSpec::durable(kind),
@@ -150,7 +146,7 @@ fn a_queue_shows_what_never_changes_at_once_and_its_counts_soon() {
 
 // rabbitmq: HTTP API, errors
 #[test]
-fn what_is_missing_is_told_with_404_and_the_same_words_everywhere() {
+fn what_is_missing_is_reported_with_404_and_the_same_words_everywhere() {
     with_vhost("what_is_missing", |_, http, vhost| {
         for path in [
             format!("/api/queues/{vhost}/nope"),
@@ -176,19 +172,19 @@ fn what_is_missing_is_told_with_404_and_the_same_words_everywhere() {
 // rabbitmq: HTTP API, vhosts in paths
 #[test]
 fn the_default_vhost_is_a_slash_in_percent_and_never_nothing() {
-    conformance(|trial| {
-        let Some(http) = trial.http("the_default_vhost") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("the_default_vhost") else {
             return;
         };
-        assert_eq!(http.send("GET", "/api/queues/%2F", None).status, 200);
-        assert_eq!(http.send("GET", "/api/queues//nope", None).status, 404);
+        assert_eq!(http.status("/api/queues/%2F"), 200);
+        assert_eq!(http.status("/api/queues//nope"), 404);
     });
 }
 
 // rabbitmq: HTTP API, authentication and tags
 #[test]
-fn who_is_nobody_or_has_no_tag_is_told_so_with_401() {
-    with_vhost("who_is_nobody", |trial, http, vhost| {
+fn an_unknown_or_untagged_user_gets_401() {
+    with_vhost("who_is_nobody", |ctx, http, vhost| {
         let asked = |login: Option<(&str, &str)>, path: &str| {
             let request = http.request("GET", path);
             match login {
@@ -206,12 +202,12 @@ fn who_is_nobody_or_has_no_tag_is_told_so_with_401() {
             "{challenge}"
         );
         for (tags, overview, users) in [("", 401, 401), ("management", 200, 401)] {
-            let user = trial.name("user");
+            let user = ctx.name("user");
             let path = format!("/api/users/{user}");
-            http.ok("PUT", &path, Some(&json!({"password": "pw", "tags": tags})));
+            http.put(&path, &json!({"password": "pw", "tags": tags}));
             let rights = json!({"configure": ".*", "write": ".*", "read": ".*"});
             let permissions = format!("/api/permissions/{vhost}/{user}");
-            http.ok("PUT", &permissions, Some(&rights));
+            http.put(&permissions, &rights);
             let login = Some((user.as_str(), "pw"));
             assert_eq!(asked(login, "/api/overview").status, overview, "{tags}");
             assert_eq!(asked(login, "/api/users").status, users, "{tags}");
@@ -279,7 +275,7 @@ fn a_binding_is_found_and_deleted_by_the_key_that_its_location_ends_in() {
                 assert_eq!(known_by, "~");
             }
             let one = format!("{bindings}/{known_by}");
-            assert_eq!(http.send("GET", &one, None).status, 200);
+            assert_eq!(http.status(&one), 200);
             assert_eq!(delete(http, &one), 204);
             assert_eq!(get(http, &bindings), json!([]));
         }
@@ -307,8 +303,8 @@ fn every_queue_lists_its_binding_to_the_default_exchange() {
 // rabbitmq: HTTP API, overview and nodes
 #[test]
 fn overview_and_nodes_have_what_tools_decode_with_the_types_that_they_want() {
-    conformance(|trial| {
-        let Some(http) = trial.http("overview_and_nodes") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("overview_and_nodes") else {
             return;
         };
         let overview = get(http, "/api/overview");
@@ -371,11 +367,11 @@ fn overview_and_nodes_have_what_tools_decode_with_the_types_that_they_want() {
 // rabbitmq: HTTP API, users
 #[test]
 fn a_user_may_be_made_again_from_its_hash_and_tags_come_in_both_forms() {
-    conformance(|trial| {
-        let Some(http) = trial.http("a_user_may_be_made_again") else {
+    conformance(|ctx| {
+        let Some(http) = ctx.http("a_user_may_be_made_again") else {
             return;
         };
-        let user = trial.name("user");
+        let user = ctx.name("user");
         let path = format!("/api/users/{user}");
         let body = json!({"password": "one", "tags": "management,policymaker"});
         assert_eq!(put(http, &path, &body), 201);
@@ -409,10 +405,10 @@ fn a_user_may_be_made_again_from_its_hash_and_tags_come_in_both_forms() {
 // rabbitmq: HTTP API, permissions
 #[test]
 fn permissions_are_whole_and_regular_expressions() {
-    with_vhost("permissions_are_whole", |trial, http, vhost| {
-        let user = trial.name("user");
+    with_vhost("permissions_are_whole", |ctx, http, vhost| {
+        let user = ctx.name("user");
         let made = json!({"password": "pw", "tags": ""});
-        http.ok("PUT", &format!("/api/users/{user}"), Some(&made));
+        http.put(&format!("/api/users/{user}"), &made);
         let path = format!("/api/permissions/{vhost}/{user}");
         let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
         assert_eq!(put(http, &path, &all), 201);
@@ -432,7 +428,7 @@ fn permissions_are_whole_and_regular_expressions() {
 // rabbitmq: HTTP API, vhosts and their limits
 #[test]
 fn a_vhost_keeps_its_words_and_a_limit_of_it_is_felt() {
-    with_vhost("a_vhost_keeps_its_words", |trial, http, vhost| {
+    with_vhost("a_vhost_keeps_its_words", |ctx, http, vhost| {
         let path = format!("/api/vhosts/{vhost}");
         let body = json!({"description": "d", "tags": "a,b"});
         assert_eq!(put(http, &path, &body), 204);
@@ -443,7 +439,7 @@ fn a_vhost_keeps_its_words_and_a_limit_of_it_is_felt() {
         );
         let limit = format!("/api/vhost-limits/{vhost}/max-queues");
         assert_eq!(put(http, &limit, &json!({"value": 1})), 204);
-        let channel = trial.connect_as(&Login::in_vhost(vhost)).channel(1);
+        let channel = ctx.connect_as(&Login::in_vhost(vhost)).channel(1);
         channel.declare(&QueueSpec::durable("one"));
         let close = channel.refused(&queue_declare(&QueueSpec::durable("two")));
         assert_eq!(close.code, 406);
@@ -461,28 +457,24 @@ fn what_a_vhost_exports_makes_the_same_things_in_another_and_once_only() {
     with_vhost("what_a_vhost_exports", |_, http, from| {
         let queue =
             json!({"durable": true, "arguments": {"x-max-length": 5, "x-message-ttl": 60_000}});
-        http.ok("PUT", &format!("/api/queues/{from}/q"), Some(&queue));
+        http.put(&format!("/api/queues/{from}/q"), &queue);
         let quorum = json!({
             "durable": true, "arguments": {"x-queue-type": "quorum", "x-delivery-limit": 3},
         });
-        http.ok("PUT", &format!("/api/queues/{from}/qq"), Some(&quorum));
+        http.put(&format!("/api/queues/{from}/qq"), &quorum);
         let exchange = json!({
             "type": "topic", "durable": true, "arguments": {"alternate-exchange": "ae"},
         });
-        http.ok("PUT", &format!("/api/exchanges/{from}/e"), Some(&exchange));
+        http.put(&format!("/api/exchanges/{from}/e"), &exchange);
         let binding = json!({"routing_key": "a.#", "arguments": {"k": 1}});
-        http.ok(
-            "POST",
-            &format!("/api/bindings/{from}/e/e/q/q"),
-            Some(&binding),
-        );
-        http.ok("PUT", &format!("/api/policies/{from}/p"), Some(&policy()));
+        http.post(&format!("/api/bindings/{from}/e/e/q/q"), &binding);
+        http.put(&format!("/api/policies/{from}/p"), &policy());
         let exported = get(http, &format!("/api/definitions/{from}"));
         let to = format!("{from}-b");
-        http.ok("PUT", &format!("/api/vhosts/{to}"), Some(&json!({})));
+        http.put(&format!("/api/vhosts/{to}"), &json!({}));
         for _ in 0..2 {
             let path = format!("/api/definitions/{to}");
-            http.ok("POST", &path, Some(&exported));
+            http.post(&path, &exported);
         }
         let again = get(http, &format!("/api/definitions/{to}"));
         for (section, count) in [
@@ -504,6 +496,6 @@ fn what_a_vhost_exports_makes_the_same_things_in_another_and_once_only() {
                 "{section}"
             );
         }
-        http.ok("DELETE", &format!("/api/vhosts/{to}"), None);
+        http.delete(&format!("/api/vhosts/{to}"));
     });
 }

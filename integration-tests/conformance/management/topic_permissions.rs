@@ -14,7 +14,7 @@ fn limited<'a>(vhost: &'a Vhost<'_>) -> (String, impl Fn() -> Channel + 'a) {
     let rights = json!({"exchange": "amq.topic", "write": "^{username}\\.", "read": "^r"});
     assert_eq!(vhost.put("topic-permissions", &user, &rights).status, 201);
     let login = vhost.login_of(&user);
-    (user, move || vhost.trial.connect_as(&login).channel(1))
+    (user, move || vhost.ctx.connect_as(&login).channel(1))
 }
 
 fn refused(vhost: &Vhost<'_>, user: &str, right: &str, key: &str) -> (u16, String) {
@@ -25,7 +25,7 @@ fn refused(vhost: &Vhost<'_>, user: &str, right: &str, key: &str) -> (u16, Strin
     (403, text)
 }
 
-fn told(close: Close) -> (u16, String) {
+fn shown(close: Close) -> (u16, String) {
     (close.code, close.text)
 }
 
@@ -38,7 +38,7 @@ fn a_publish_needs_the_right_to_its_key() {
         let channel = channel();
         channel.publish(&Publication::new("amq.topic", "other", ""));
         let close = channel.expect_close();
-        assert_eq!(told(close), refused(vhost, &user, "write", "other"));
+        assert_eq!(shown(close), refused(vhost, &user, "write", "other"));
     });
 }
 
@@ -55,7 +55,7 @@ fn a_publish_needs_the_right_to_each_copied_key() {
             channel.publish(&message);
             let close = channel.expect_close();
             assert_eq!(
-                told(close),
+                shown(close),
                 refused(vhost, &user, "write", "other"),
                 "{header}"
             );
@@ -76,7 +76,7 @@ fn binding_and_unbinding_need_the_right_to_read_the_key() {
         ] {
             let close = channel().refused(&method);
             assert_eq!(
-                told(close),
+                shown(close),
                 refused(vhost, &user, "read", "other"),
                 "{}",
                 method.name
@@ -115,7 +115,7 @@ fn a_record_is_shown_for_its_user_and_its_vhost() {
         assert_eq!(vhost.get("topic-permissions", &user), wanted);
         assert_eq!(vhost.get("vhosts", "topic-permissions"), wanted);
         let path = format!("/api/users/{user}/topic-permissions");
-        assert_eq!(vhost.http.ok("GET", &path, None), wanted);
+        assert_eq!(vhost.http.get(&path), wanted);
     });
 }
 
@@ -125,10 +125,7 @@ fn a_broken_pattern_is_refused() {
         let user = vhost.user("");
         let rights = json!({"exchange": "amq.topic", "write": "(", "read": ""});
         let answer = vhost.put("topic-permissions", &user, &rights);
-        assert_eq!(
-            (answer.refusal().0, answer.refusal().1),
-            (400, "bad_request")
-        );
+        answer.expect_error(400, "bad_request");
         expect_missing(&vhost.request("GET", "topic-permissions", &user).send());
     });
 }

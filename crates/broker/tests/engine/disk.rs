@@ -1,13 +1,13 @@
 //! What is on the disk, what keeps it there, and what happens when there is little room.
 
 use std::path::Path;
-use std::time::Duration;
 
 use broker::observe::{IncidentKind, MessageState, QueueDiskUsage};
 use broker::{Broker, BrokerOptions, StorageOptions};
 use broker_core::metadata::{MetadataChange, QueueDeclaration, QueueId};
+use test_kit::wait::until;
 
-use crate::client::{Client, Left, open, quorum};
+use crate::client::{Client, Sent, id_of, open, quorum, start, start_with_client, stop};
 
 /// Small files, so that a few thousand messages pass through all of storage.
 pub(crate) fn small_files(dir: &Path) -> BrokerOptions {
@@ -27,27 +27,10 @@ async fn reopen(dir: &Path) -> Broker {
     Broker::open(small_files(dir)).await.unwrap()
 }
 
-pub(crate) fn id_of(broker: &Broker, queue: &str) -> QueueId {
-    let metadata = broker.metadata();
-    let mut queues = metadata.queues();
-    let found = queues.find(|record| record.name.as_str() == queue);
-    found.expect("the queue is declared").id
-}
-
-pub(crate) async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let waiting = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(30), waiting).await;
-    assert!(waited.is_ok(), "gave up waiting until {what}");
-}
-
 /// Waits until the queue has let go of the messages: their bytes count on disk before they are written.
 pub(crate) async fn page_out(broker: &Broker, queue: QueueId, keep_bytes: u64) {
     assert!(broker.page_out(queue, keep_bytes));
-    wait_until("the rest is on disk", || {
+    until("the rest is on disk", || {
         broker.queue_flow(queue).unwrap().resident_bytes <= keep_bytes
     })
     .await;
@@ -71,7 +54,7 @@ async fn publish(client: &mut Client, queue: &str, numbers: std::ops::Range<u64>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_stuck_message_holds_little_and_the_report_names_it_and_who_holds_it() {
+async fn an_unacked_message_pins_little_disk_and_the_report_names_its_channel() {
     let dir = tempfile::tempdir().unwrap();
     let broker = reopen(dir.path()).await;
     let mut client = Client::connect(&broker);
@@ -82,7 +65,7 @@ async fn one_stuck_message_holds_little_and_the_report_names_it_and_who_holds_it
     // Another channel takes the first one and keeps it.
     let mut stuck = Client::connect(&broker);
     stuck.consume("q", "stuck", false).await;
-    stuck.left(1).await;
+    stuck.take_sent(1).await;
     stuck.channel.cancel("stuck").await;
     for round in 0..10 {
         let numbers = 1 + round * 1_000..1 + (round + 1) * 1_000;
@@ -93,7 +76,7 @@ async fn one_stuck_message_holds_little_and_the_report_names_it_and_who_holds_it
     }
     let id = id_of(&broker, "q");
     let look = || broker.disk_report_of(id).unwrap();
-    wait_until("little but the stuck message is in segments", || {
+    until("little but the stuck message is in segments", || {
         let report = look();
         !report.pins.is_empty() && report.live_bytes + report.dead_bytes < 200 << 10
     })
@@ -147,7 +130,7 @@ async fn a_deep_queue_is_served_from_journal_files_that_became_its_segments() {
     let mut sent = 0;
     publish(&mut client, "deep", 0..3_000, &mut sent).await;
     let deep = id_of(&broker, "deep");
-    wait_until("most of it has left the journal", || {
+    until("most of it has left the journal", || {
         broker.disk_report_of(deep).unwrap().live_bytes > 400_000
     })
     .await;
@@ -155,9 +138,7 @@ async fn a_deep_queue_is_served_from_journal_files_that_became_its_segments() {
     for number in 0..1_000 {
         assert_eq!(client.get("deep").await.unwrap().0, body(number));
     }
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let broker = Broker::open(options()).await.unwrap();
     let mut client = Client::connect(&broker);
@@ -167,9 +148,7 @@ async fn a_deep_queue_is_served_from_journal_files_that_became_its_segments() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paged_messages_come_back_in_order_and_the_durable_ones_after_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     client.channel.confirm_select().unwrap();
     client.declare("durable", true, &quorum()).await;
     client.declare("transient", false, &[]).await;
@@ -194,13 +173,11 @@ async fn paged_messages_come_back_in_order_and_the_durable_ones_after_a_restart(
     }
     let expected: Vec<String> = (100..2_500).map(body).collect();
     assert_eq!(client.drain("transient").await, expected);
-    wait_until("the paged store is empty", || {
+    until("the paged store is empty", || {
         broker.disk_report_of(transient).unwrap().paged_bytes == 0
     })
     .await;
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     // The front is in the journal alone, what comes behind it in segments too.
     let broker = open(dir.path()).await;
@@ -227,10 +204,8 @@ pub(crate) fn damage(dir: &Path, body: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_cannot_be_read_is_set_aside_and_takes_nobodys_prefetch() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+async fn an_unreadable_message_is_set_aside_and_uses_no_prefetch() {
+    let (dir, broker, mut client) = start_with_client().await;
     client.channel.confirm_select().unwrap();
     client.declare("q", false, &[]).await;
     publish(&mut client, "q", 0..2_000, &mut 0).await;
@@ -243,8 +218,8 @@ async fn a_message_that_cannot_be_read_is_set_aside_and_takes_nobodys_prefetch()
     reader.channel.qos(0, 1).unwrap();
     reader.consume("q", "c", false).await;
     for number in (0..1_800).filter(|number| ![1_500, 1_501].contains(number)) {
-        match &reader.left(1).await[..] {
-            [Left::Deliver { tag, body: got, .. }] => {
+        match &reader.take_sent(1).await[..] {
+            [Sent::Deliver { tag, body: got, .. }] => {
                 assert_eq!(*got, body(number));
                 reader.channel.ack(*tag, false).unwrap();
                 reader.channel.end_turn();
@@ -261,18 +236,16 @@ async fn a_message_that_cannot_be_read_is_set_aside_and_takes_nobodys_prefetch()
     assert_eq!(broker.unreadable_messages(queue).unwrap().0, 3);
     assert_eq!(broker.messages_set_aside(queue), 2);
     let incidents = broker.recent_incidents();
-    let told: Vec<_> = incidents.iter().map(|incident| &incident.kind).collect();
-    let [IncidentKind::MessagesUnreadable { messages: 1, why }] = &told[..] else {
-        panic!("one event for all, got {told:?}");
+    let shown: Vec<_> = incidents.iter().map(|incident| &incident.kind).collect();
+    let [IncidentKind::MessagesUnreadable { messages: 1, why }] = &shown[..] else {
+        panic!("one event for all, got {shown:?}");
     };
     assert!(why.contains(".segment"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_that_are_paged_out_do_not_count_as_in_memory() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.channel.confirm_select().unwrap();
     client.declare("q", false, &[]).await;
     publish(&mut client, "q", 0..500, &mut 0).await;
@@ -303,9 +276,7 @@ async fn a_start_looks_into_segments_when_they_are_needed() {
         client.declare(queue, true, &quorum()).await;
         publish(&mut client, queue, 0..2_000, &mut sent).await;
     }
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
     for _ in 0..3 {
         // Stopped again before or while the queues are taken in.
         let broker = Broker::open(small_files(dir.path())).await.unwrap();
@@ -363,9 +334,8 @@ async fn a_message_for_ten_queues_of_a_kind_is_written_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_fewer_groups_than_its_queues_need_does_not_start_and_says_so() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+async fn too_few_quorum_groups_fail_the_start() {
+    let (dir, broker) = start().await;
     let declaration = QueueDeclaration {
         vhost: "/".into(),
         queue: "q".into(),
@@ -401,27 +371,23 @@ async fn a_node_with_fewer_groups_than_its_queues_need_does_not_start_and_says_s
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn publishers_are_held_while_the_disk_is_short_of_room_and_consumers_are_not() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+async fn the_disk_alarm_blocks_publishers_but_not_consumers() {
+    let (dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &quorum()).await;
     client.channel.confirm_select().unwrap();
     let mut sent = 0;
     publish(&mut client, "q", 0..10, &mut sent).await;
-    wait_until("the disk was looked at", || {
+    until("the disk was looked at", || {
         broker.disk_report().free_bytes > 0
     })
     .await;
     assert!(!broker.is_disk_low());
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let mut options = BrokerOptions::new(dir.path());
     options.flow.disk_free_limit_bytes = u64::MAX;
     let broker = Broker::open(options).await.unwrap();
-    wait_until("the alarm is raised", || broker.is_disk_low()).await;
+    until("the alarm is raised", || broker.is_disk_low()).await;
     let mut publisher = Client::connect(&broker);
     publisher.channel.confirm_select().unwrap();
     publisher.publish("", "q", "waits");
@@ -439,7 +405,7 @@ async fn publishers_are_held_while_the_disk_is_short_of_room_and_consumers_are_n
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_check_of_the_data_finds_the_live_messages_and_saves_what_can_be_read() {
+async fn check_data_counts_and_saves_the_readable_messages() {
     let dir = tempfile::tempdir().unwrap();
     let broker = reopen(dir.path()).await;
     let in_use = broker::check_data(dir.path(), None).unwrap_err();
@@ -452,9 +418,7 @@ async fn a_check_of_the_data_finds_the_live_messages_and_saves_what_can_be_read(
     for number in 0..500 {
         assert_eq!(client.get("a/b").await.unwrap().0, body(number));
     }
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let folder = tempfile::tempdir().unwrap();
     let report = broker::check_data(dir.path(), Some(folder.path())).unwrap();

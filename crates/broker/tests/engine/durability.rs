@@ -2,18 +2,16 @@
 
 use broker::{Broker, BrokerOptions, OpenError, StorageError, StorageOptions};
 use broker_core::QueueName;
+use test_kit::wait::until;
 
-use crate::client::{Client, Left, open, open_with, quorum};
-use crate::disk::wait_until;
+use crate::client::{Client, Sent, open, open_with, quorum, start_with_client, stop};
 use crate::flow::policy;
 use crate::quorum::counts;
 use crate::streams::copy_files;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn persistent_messages_survive_a_restart_and_transient_ones_do_not() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     client.declare("classic", true, &[]).await;
     client.declare("quorum", true, &quorum()).await;
     client.declare("transient", false, &[]).await;
@@ -24,9 +22,7 @@ async fn persistent_messages_survive_a_restart_and_transient_ones_do_not() {
     }
     client.channel.end_turn();
     client.confirmed(6).await;
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let broker = open(dir.path()).await;
     let mut client = Client::connect(&broker);
@@ -42,9 +38,7 @@ async fn persistent_messages_survive_a_restart_and_transient_ones_do_not() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acked_messages_stay_gone_and_returned_ones_keep_their_counts() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &quorum()).await;
     client.channel.confirm_select().unwrap();
     for body in ["a", "b", "c"] {
@@ -62,9 +56,7 @@ async fn acked_messages_stay_gone_and_returned_ones_keep_their_counts() {
     client.channel.ack(1, false).unwrap();
     client.channel.reject(2, true).unwrap();
     client.channel.end_turn();
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let broker = open(dir.path()).await;
     let mut client = Client::connect(&broker);
@@ -159,7 +151,7 @@ async fn nothing_is_deleted_for_want_of_the_checkpoints_that_know_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_that_is_filled_and_emptied_again_and_again_hands_out_what_was_published() {
+async fn a_queue_delivers_correctly_after_many_fills_and_drains() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).await.shutdown().await);
     // One segment holds a round: whatever is read ahead of it covers all of it.
@@ -182,10 +174,16 @@ async fn a_queue_that_is_filled_and_emptied_again_and_again_hands_out_what_was_p
         client.consume("q", "c", true).await;
         let mut delivered = Vec::new();
         while delivered.len() < bodies.len() {
-            delivered.extend(client.left(1).await.into_iter().map(|left| match left {
-                Left::Deliver { body, .. } => body,
-                other => panic!("expected a delivery, got {other:?}"),
-            }));
+            delivered.extend(
+                client
+                    .take_sent(1)
+                    .await
+                    .into_iter()
+                    .map(|left| match left {
+                        Sent::Deliver { body, .. } => body,
+                        other => panic!("expected a delivery, got {other:?}"),
+                    }),
+            );
         }
         assert_eq!(delivered, bodies, "round {round}");
         client.channel.cancel("c").await;
@@ -225,7 +223,7 @@ async fn two_hundred_thousand_requeues_do_not_grow_the_disk() {
     for round in 0..ROUNDS {
         let mut delivered = 0;
         while delivered < MESSAGES {
-            delivered += client.left(1).await.len();
+            delivered += client.take_sent(1).await.len();
         }
         tag += MESSAGES as u64;
         client.channel.nack(tag, true, true).unwrap();
@@ -236,9 +234,7 @@ async fn two_hundred_thousand_requeues_do_not_grow_the_disk() {
     }
     highest = highest.max(disk_bytes(dir.path()));
     assert!(highest <= most, "{highest} bytes, {most} are expected");
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
 
     let broker = Broker::open(small_files(dir.path())).await.unwrap();
     let mut client = Client::connect(&broker);
@@ -344,10 +340,10 @@ async fn what_expires_while_a_node_is_down_is_dead_lettered_after_a_replayed_pol
     client.confirmed(1).await;
     copy_files(dir.path(), crashed.path());
     let has_dead_letter = |broker: &Broker| counts(broker, "dead").ready > 0;
-    wait_until("the message has expired", || has_dead_letter(&broker)).await;
+    until("the message has expired", || has_dead_letter(&broker)).await;
 
     let restarted = open(crashed.path()).await;
-    wait_until("the dead letter has arrived", || {
+    until("the dead letter has arrived", || {
         has_dead_letter(&restarted)
     })
     .await;

@@ -9,24 +9,18 @@ mod memory;
 mod release;
 mod worked_example;
 
-use std::path::Path;
-use std::time::Duration;
-
 use amqp::Value;
 use broker::observe::{IncidentKind, QueueFlowView};
 use broker::{Broker, BrokerOptions};
-use broker_core::metadata::{MetadataChange, QueueId};
+use broker_core::metadata::MetadataChange;
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
+use test_kit::wait::until;
 
-use crate::client::{Client, Left, open_with, quorum};
+use crate::client::{Client, Sent, id_of, open_with, quorum, start, start_with_client};
 
 /// The three ways into a queue.
 const KINDS: [&str; 3] = ["transient", "durable", "quorum"];
-
-fn options(dir: &Path) -> BrokerOptions {
-    BrokerOptions::new(dir)
-}
 
 /// A queue that is overfull above so many messages, and underfull at so many.
 async fn declare(client: &mut Client, queue: &str, kind: &str, capacity: i64, resume: i64) {
@@ -40,25 +34,8 @@ async fn declare(client: &mut Client, queue: &str, kind: &str, capacity: i64, re
     client.declare(queue, kind != "transient", &arguments).await;
 }
 
-fn id_of(broker: &Broker, queue: &str) -> QueueId {
-    let metadata = broker.metadata();
-    let vhost = metadata.vhost(&"/".into()).unwrap();
-    vhost.queue(queue).unwrap().id
-}
-
 fn flow_of(broker: &Broker, queue: &str) -> QueueFlowView {
     broker.queue_flow(id_of(broker, queue)).unwrap()
-}
-
-/// Waits until something holds.
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let waiting = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await;
-    assert!(waited.is_ok(), "waited in vain until {what}");
 }
 
 /// Publishes so many messages, as bodies numbered from `first`, in one turn.
@@ -69,9 +46,9 @@ fn publish(client: &mut Client, queue: &str, first: usize, count: usize) {
     client.channel.end_turn();
 }
 
-fn bodies(left: &[Left]) -> Vec<String> {
-    let body = |left: &Left| match left {
-        Left::Deliver { body, .. } => Some(body.clone()),
+fn bodies(left: &[Sent]) -> Vec<String> {
+    let body = |left: &Sent| match left {
+        Sent::Deliver { body, .. } => Some(body.clone()),
         _ => None,
     };
     left.iter().filter_map(body).collect()
@@ -82,11 +59,9 @@ fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_message_that_tips_a_queue_comes_in_and_later_ones_wait_unconfirmed_in_order() {
+async fn publishes_to_an_overfull_queue_are_parked_unconfirmed_in_order() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut publisher = Client::connect(&broker);
+        let (_dir, broker, mut publisher) = start_with_client().await;
         declare(&mut publisher, "q", kind, 3, 1).await;
         publisher.channel.confirm_select().unwrap();
         publish(&mut publisher, "q", 0, 10);
@@ -104,7 +79,11 @@ async fn the_message_that_tips_a_queue_comes_in_and_later_ones_wait_unconfirmed_
         let mut consumer = Client::connect(&broker);
         consumer.consume("q", "c", true).await;
         publisher.confirmed(10).await;
-        assert_eq!(bodies(&consumer.left(10).await), numbers(0..10), "{kind}");
+        assert_eq!(
+            bodies(&consumer.take_sent(10).await),
+            numbers(0..10),
+            "{kind}"
+        );
         until("the channel is let go", || {
             broker.held_channels().is_empty()
         })
@@ -115,9 +94,7 @@ async fn the_message_that_tips_a_queue_comes_in_and_later_ones_wait_unconfirmed_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_of_a_held_channel_for_other_queues_pass() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "full", kind, 1, 0).await;
         client.declare("free", kind != "transient", &[]).await;
         client.bind("full", "amq.fanout", "").await;
@@ -139,9 +116,7 @@ async fn messages_of_a_held_channel_for_other_queues_pass() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_connection_that_publishes_to_an_overfull_queue_is_held_at_its_first_publish() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut first = Client::connect(&broker);
+    let (_dir, broker, mut first) = start_with_client().await;
     declare(&mut first, "q", "durable", 1, 0).await;
     publish(&mut first, "q", 0, 2);
     until("the queue is overfull", || {
@@ -155,10 +130,8 @@ async fn a_new_connection_that_publishes_to_an_overfull_queue_is_held_at_its_fir
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_held_channel_says_what_holds_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+async fn a_blocked_channel_reports_the_cause() {
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "orders", "durable", 1, 0).await;
     client.channel.confirm_select().unwrap();
     publish(&mut client, "orders", 0, 5);
@@ -173,10 +146,8 @@ async fn a_held_channel_says_what_holds_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flow_to_disk_and_queues_without_a_capacity_hold_nobody() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+async fn flow_to_disk_and_queues_without_a_capacity_block_no_publisher() {
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = [
         ("x-capacity-messages", Value::I64(1)),
         ("x-overflow", Value::from("flow-to-disk")),
@@ -189,10 +160,9 @@ async fn flow_to_disk_and_queues_without_a_capacity_hold_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flow_control_off_for_a_vhost_holds_nobody_in_it() {
+async fn a_vhost_without_flow_control_blocks_no_publisher() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
+        let (_dir, broker) = start().await;
         let off = MetadataChange::SetVhostDefaults {
             vhost: "/".into(),
             definition: PolicyValue::Map(vec![(
@@ -213,9 +183,7 @@ async fn flow_control_off_for_a_vhost_holds_nobody_in_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_letters_into_an_overfull_queue_are_not_lost_and_counted() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "full", "durable", 1, 0).await;
     let arguments = [
         ("x-dead-letter-exchange", Value::from("")),
@@ -234,9 +202,9 @@ async fn dead_letters_into_an_overfull_queue_are_not_lost_and_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_turns_of_a_queue_and_what_waited_too_long_are_told_as_events() {
+async fn overfull_underfull_and_hold_timeouts_are_events() {
     let dir = tempfile::tempdir().unwrap();
-    let mut options = options(dir.path());
+    let mut options = BrokerOptions::new(dir.path());
     options.flow.hold_timeout_ms = 0;
     let broker = open_with(options).await;
     let mut client = Client::connect(&broker);

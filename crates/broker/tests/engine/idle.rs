@@ -2,8 +2,8 @@
 
 use tokio::runtime::Runtime;
 
-use crate::client::{Client, open};
-use crate::disk::{id_of, page_out};
+use crate::client::{Client, id_of, open};
+use crate::disk::page_out;
 
 /// Each with a queue of its own.
 const CLIENTS: usize = 200;
@@ -21,13 +21,13 @@ fn publish_a_burst(client: &mut Client, queue: &str) {
 /// The consumer stays.
 async fn consume_the_burst(client: &mut Client, queue: &str) {
     client.consume(queue, "c", false).await;
-    client.left(BURST).await;
+    client.take_sent(BURST).await;
     client.channel.ack(0, true).unwrap();
     client.channel.release_buffers();
 }
 
 #[test]
-fn neither_a_queue_nor_a_channel_at_rest_keeps_room_for_a_burst() {
+fn idle_queues_and_channels_free_their_burst_buffers() {
     let (runtime, dir) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let broker = runtime.block_on(open(dir.path()));
     let mut clients = Vec::from_iter((0..=CLIENTS).map(|number| {
@@ -68,7 +68,7 @@ fn what_was_read_ahead_is_not_kept_by_a_queue_that_is_empty_or_has_no_consumer()
     let left = kept_after("left", |client, runtime, queue| {
         client.channel.qos(0, 1).unwrap();
         runtime.block_on(client.consume(queue, "c", false));
-        runtime.block_on(client.left(1));
+        runtime.block_on(client.take_sent(1));
         runtime.block_on(client.channel.cancel("c"));
     });
     assert!(emptied.max(left) <= 16 << 10, "{emptied} and {left} bytes");

@@ -6,32 +6,15 @@ use std::time::Duration;
 use amqp::{Properties, PropertiesBuilder, Table, Value};
 use broker::observe::{DeadLetterFailure, IncidentKind};
 use broker::{Broker, DeclareExchange, Publish};
-use broker_core::metadata::{MetadataChange, QueueRecord};
+use broker_core::metadata::MetadataChange;
 use broker_core::policy::{ApplyTo, PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
 use broker_core::queue::QueueCounts;
 use broker_core::settings::SettingOrigin;
 use broker_core::{QueueName, VhostName};
-use std::sync::Arc;
+use test_kit::wait::until;
 
-use crate::client::{Client, Left, open};
-
-/// Waits until something holds.
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    let waiting = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await;
-    waited.unwrap_or_else(|_| panic!("never: {what}"));
-}
-
-fn record(broker: &Broker, queue: &str) -> Arc<QueueRecord> {
-    let metadata = broker.metadata();
-    let vhost = metadata.vhost(&VhostName::new("/")).unwrap();
-    vhost.queue(queue).unwrap().clone()
-}
+use crate::client::{Client, Sent, open, record, start_with_client, stop};
 
 pub(crate) fn counts(broker: &Broker, queue: &str) -> QueueCounts {
     broker.queue_counts(record(broker, queue).id).unwrap()
@@ -100,9 +83,7 @@ fn headers(pairs: &[(&str, Value)]) -> Vec<u8> {
 }
 
 async fn restart(broker: Broker, client: Client, dir: &std::path::Path) -> (Broker, Client) {
-    client.session.close().await;
-    broker.shutdown().await.unwrap();
-    drop((client, broker));
+    stop(broker, client).await;
     let broker = open(dir).await;
     let client = Client::connect(&broker);
     (broker, client)
@@ -111,9 +92,7 @@ async fn restart(broker: Broker, client: Client, dir: &std::path::Path) -> (Brok
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_return_that_is_held_back_stays_so_over_a_restart() {
     for kind in ["quorum", "classic"] {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open(dir.path()).await;
-        let mut client = Client::connect(&broker);
+        let (dir, broker, mut client) = start_with_client().await;
         let long = [
             ("x-queue-type", Value::from(kind)),
             ("x-delayed-retry-type", "all".into()),
@@ -137,9 +116,7 @@ async fn a_return_that_is_held_back_stays_so_over_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delay_that_ends_after_a_restart_gives_the_message_back_with_its_count() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-delayed-retry-type", "all".into()),
         ("x-delayed-retry-min", Value::I32(300)),
@@ -156,10 +133,8 @@ async fn a_delay_that_ends_after_a_restart_gives_the_message_back_with_its_count
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_letters_without_a_target_are_held_told_of_and_survive_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+async fn dead_letters_without_a_target_are_held_reported_and_survive_a_restart() {
+    let (dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-dead-letter-exchange", "later".into()),
         ("x-dead-letter-strategy", "at-least-once".into()),
@@ -183,7 +158,7 @@ async fn dead_letters_without_a_target_are_held_told_of_and_survive_a_restart() 
     until("40 wait", || counts(&broker, "q").dead_lettering == 40).await;
     assert_eq!(held(&broker), Some(DeadLetterFailure::ExchangeMissing));
     let incidents = broker.recent_incidents();
-    let told = |event: &broker::observe::Incident| {
+    let shown = |event: &broker::observe::Incident| {
         matches!(
             event.kind,
             IncidentKind::DeadLettersHeld {
@@ -191,7 +166,7 @@ async fn dead_letters_without_a_target_are_held_told_of_and_survive_a_restart() 
             }
         )
     };
-    assert_eq!(incidents.iter().filter(|event| told(event)).count(), 1);
+    assert_eq!(incidents.iter().filter(|event| shown(event)).count(), 1);
 
     let (broker, mut client) = restart(broker, client, dir.path()).await;
     let seen = counts(&broker, "q");
@@ -216,9 +191,7 @@ async fn dead_letters_without_a_target_are_held_told_of_and_survive_a_restart() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delayed_exchange_holds_confirmed_messages_over_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (dir, broker, mut client) = start_with_client().await;
     let by_key: Table = [("x-delayed-type", Value::from("direct"))]
         .into_iter()
         .collect();
@@ -266,9 +239,7 @@ async fn a_delayed_exchange_holds_confirmed_messages_over_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reason_of_the_application_is_shown_in_the_dead_letter() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-dead-letter-exchange", "".into()),
         ("x-dead-letter-routing-key", "dead".into()),
@@ -279,10 +250,10 @@ async fn a_reason_of_the_application_is_shown_in_the_dead_letter() {
     client.publish("", "q", "a");
     client.consume("q", "worker", false).await;
     client.channel.end_turn();
-    client.left(1).await;
+    client.take_sent(1).await;
     client.channel.nack(1, false, true).unwrap();
     client.channel.end_turn();
-    client.left(1).await;
+    client.take_sent(1).await;
     let tag = headers(&[("delivery-tag", Value::I64(2)), ("channel", Value::I32(1))]);
     client.publish_with("sluicemq.reason", "", "no such customer", &tag);
     client.channel.reject(2, false).unwrap();
@@ -302,16 +273,14 @@ async fn a_reason_of_the_application_is_shown_in_the_dead_letter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_word_on_a_delivery_that_is_not_out_comes_back_and_a_bad_one_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, _broker, mut client) = start_with_client().await;
     client.channel.confirm_select().unwrap();
     let unknown = headers(&[("delivery-tag", Value::I32(7))]);
     client.publish_with("sluicemq.deadline", "", "", &unknown);
     client.channel.end_turn();
-    let left = client.left(2).await;
-    assert!(matches!(left[0], Left::Return { .. }), "{left:?}");
-    assert!(matches!(left[1], Left::Ack { tag: 1, .. }), "{left:?}");
+    let left = client.take_sent(2).await;
+    assert!(matches!(left[0], Sent::Return { .. }), "{left:?}");
+    assert!(matches!(left[1], Sent::Ack { tag: 1, .. }), "{left:?}");
     let refusal = client.channel.publish(Publish {
         exchange: "sluicemq.deadline",
         routing_key: b"",
@@ -342,9 +311,7 @@ async fn set_policy(broker: &Broker, definition: &[(&str, PolicyValue)]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_ack_settles_nothing_after_the_delivery_was_taken_back() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-consumer-timeout", Value::I32(3_600_000)),
         ("x-consumer-timeout-action", "return".into()),
@@ -353,13 +320,13 @@ async fn a_late_ack_settles_nothing_after_the_delivery_was_taken_back() {
     client.publish("", "q", "a");
     client.consume("q", "slow", false).await;
     client.channel.end_turn();
-    client.left(1).await;
+    client.take_sent(1).await;
     // A shorter timeout reaches deliveries that are out.
     set_policy(&broker, &[("consumer-timeout", PolicyValue::Integer(50))]).await;
-    let again = client.left(1).await;
+    let again = client.take_sent(1).await;
     assert!(matches!(
         &again[0],
-        Left::Deliver {
+        Sent::Deliver {
             redelivered: true,
             ..
         }
@@ -392,9 +359,7 @@ async fn a_late_ack_settles_nothing_after_the_delivery_was_taken_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_deadline_of_one_delivery_can_be_pushed_back() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[
         ("x-consumer-timeout", Value::I32(400)),
         ("x-consumer-timeout-action", "return".into()),
@@ -405,20 +370,22 @@ async fn the_deadline_of_one_delivery_can_be_pushed_back() {
     }
     client.consume("q", "worker", false).await;
     client.channel.end_turn();
-    client.left(2).await;
+    client.take_sent(2).await;
     let push_back = headers(&[("delivery-tag", Value::I64(1))]);
     let pushed = async {
         loop {
             client.publish_with("sluicemq.deadline", "", "", &push_back);
             client.channel.end_turn();
             tokio::time::sleep(Duration::from_millis(20)).await;
-            if let Ok(left) = tokio::time::timeout(Duration::from_millis(1), client.left(1)).await {
+            if let Ok(left) =
+                tokio::time::timeout(Duration::from_millis(1), client.take_sent(1)).await
+            {
                 return left;
             }
         }
     };
     let left = tokio::time::timeout(Duration::from_secs(20), pushed).await;
-    let Left::Deliver {
+    let Sent::Deliver {
         body, redelivered, ..
     } = &left.unwrap()[0]
     else {
@@ -432,19 +399,17 @@ async fn the_deadline_of_one_delivery_can_be_pushed_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_poison_loop_is_one_event_with_queue_consumer_and_client() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &quorum_with(&[])).await;
     client.publish("", "q", "a");
     client.consume("q", "worker", false).await;
     client.channel.end_turn();
     for tag in 1..=15 {
-        client.left(1).await;
+        client.take_sent(1).await;
         client.channel.nack(tag, false, true).unwrap();
         client.channel.end_turn();
     }
-    client.left(1).await;
+    client.take_sent(1).await;
     let incidents = broker.recent_incidents();
     let [event] = &incidents[..] else {
         panic!("one event, not {incidents:?}")
@@ -468,10 +433,8 @@ async fn a_poison_loop_is_one_event_with_queue_consumer_and_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_setting_of_a_queue_tells_where_it_comes_from() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+async fn every_setting_of_a_queue_reports_its_origin() {
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[("x-max-length", Value::I32(9))]);
     client.declare("q", true, &arguments).await;
     let definition = [
@@ -510,9 +473,7 @@ async fn every_setting_of_a_queue_tells_where_it_comes_from() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deaths_are_counted_by_reason_and_by_what_became_of_the_message() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = quorum_with(&[("x-delivery-limit", Value::I32(0))]);
     client.declare("q", true, &arguments).await;
     client.publish("", "q", "kept");

@@ -7,9 +7,10 @@ use amqp::Value;
 use broker::admin::{BrowseFrom, IncidentKind, StreamView};
 use broker::{Broker, Consume};
 use broker_core::{ConsumerTag, QueueName};
+use test_kit::wait::until;
 
-use crate::client::{Client, Left, open, open_with};
-use crate::disk::{damage, id_of, small_files, wait_until};
+use crate::client::{Client, Sent, id_of, open, open_with, start};
+use crate::disk::{damage, small_files};
 
 fn body(offset: u64) -> String {
     format!("{offset:0>500}")
@@ -48,11 +49,16 @@ async fn consume(client: &mut Client, tag: &str, prefetch: u16, arguments: &[(&s
 
 /// Waits for so many deliveries, and returns the numbers in their bodies.
 async fn received(client: &Client, count: usize) -> Vec<u64> {
-    let number = |left: Left| match left {
-        Left::Deliver { body, .. } => body.parse().unwrap(),
+    let number = |left: Sent| match left {
+        Sent::Deliver { body, .. } => body.parse().unwrap(),
         other => panic!("expected a delivery, got {other:?}"),
     };
-    client.left(count).await.into_iter().map(number).collect()
+    client
+        .take_sent(count)
+        .await
+        .into_iter()
+        .map(number)
+        .collect()
 }
 
 fn view(broker: &Broker) -> StreamView {
@@ -109,7 +115,7 @@ async fn a_crash_between_the_blocks_and_their_checkpoint_changes_no_offset() {
         let id = id_of(broker, "s");
         assert!(broker.page_out(id, 0));
         let in_journal = || broker.disk_report_of(id).unwrap().journal_bytes;
-        wait_until("the messages are in blocks", || in_journal() == 0).await;
+        until("the messages are in blocks", || in_journal() == 0).await;
     };
     let broker = open(dir.path()).await;
     declare(&broker, &[]).await;
@@ -151,10 +157,10 @@ async fn retention_frees_the_disk_and_reports_the_consumer_that_it_overtakes() {
 
     // 20 messages make a segment, so four closed ones are kept, and the newest.
     publish(&broker, 1..1_200).await;
-    wait_until("it is trimmed", || view(&broker).first_offset == 1_100).await;
+    until("it is trimmed", || view(&broker).first_offset == 1_100).await;
     assert_holds(&broker, 1_100..1_200).await;
     let on_disk = || broker.disk_report().segment_bytes;
-    wait_until("the files are removed", || on_disk() < 300_000).await;
+    until("the files are removed", || on_disk() < 300_000).await;
 
     slow.channel.ack(1, false).unwrap();
     slow.channel.end_turn();
@@ -177,8 +183,7 @@ async fn retention_frees_the_disk_and_reports_the_consumer_that_it_overtakes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_consumers_of_a_channel_have_their_own_credit_and_named_offset() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (dir, broker) = start().await;
     declare(&broker, &[]).await;
     publish(&broker, 0..5).await;
     let mut client = Client::connect(&broker);
@@ -211,8 +216,7 @@ async fn two_consumers_of_a_channel_have_their_own_credit_and_named_offset() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_named_offset_that_starts_at_next_skips_nothing_although_nothing_was_acknowledged() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (_dir, broker) = start().await;
     declare(&broker, &[]).await;
     publish(&broker, 0..3).await;
     let named = [("x-stream-offset-name", Value::from("worker"))];
@@ -230,15 +234,14 @@ async fn a_named_offset_that_starts_at_next_skips_nothing_although_nothing_was_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replay_passes_through_many_stored_blocks_into_the_tail_in_order() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (_dir, broker) = start().await;
     let small_blocks = [("x-stream-max-segment-size-bytes", Value::I64(5_000))];
     declare(&broker, &small_blocks).await;
     publish(&broker, 0..100).await;
     let id = id_of(&broker, "s");
     assert!(broker.page_out(id, 0));
     let in_journal = || broker.disk_report_of(id).unwrap().journal_bytes;
-    wait_until("the messages are in blocks", || in_journal() == 0).await;
+    until("the messages are in blocks", || in_journal() == 0).await;
     publish(&broker, 100..110).await;
 
     let mut client = Client::connect(&broker);
@@ -249,14 +252,13 @@ async fn a_replay_passes_through_many_stored_blocks_into_the_tail_in_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreadable_block_is_one_incident_however_often_it_is_read() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open(dir.path()).await;
+    let (dir, broker) = start().await;
     declare(&broker, &[]).await;
     publish(&broker, 0..10).await;
     let id = id_of(&broker, "s");
     assert!(broker.page_out(id, 0));
     let in_journal = || broker.disk_report_of(id).unwrap().journal_bytes;
-    wait_until("the messages are in a block", || in_journal() == 0).await;
+    until("the messages are in a block", || in_journal() == 0).await;
     damage(&dir.path().join("segments"), &body(7));
 
     for _ in 0..2 {

@@ -4,11 +4,16 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 /// Reads events until so many have come.
-async fn follow(stage: &Stage, query: &str, count: usize, cause: impl AsyncFnOnce()) -> Vec<Value> {
-    let mut stream = TcpStream::connect(stage.api).await.expect("a connection");
+async fn follow(
+    server: &TestServer,
+    query: &str,
+    count: usize,
+    cause: impl AsyncFnOnce(),
+) -> Vec<Value> {
+    let mut stream = TcpStream::connect(server.api).await.expect("a connection");
     // guest:guest
     let request = format!(
         "GET /api/events{query} HTTP/1.1\r\nhost: test\r\nauthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n\r\n"
@@ -36,16 +41,13 @@ async fn follow(stage: &Stage, query: &str, count: usize, cause: impl AsyncFnOnc
 }
 
 #[tokio::test]
-async fn what_happens_is_told_as_it_happens() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    let events = follow(&stage, "", 2, async || {
+async fn events_are_streamed_as_they_happen() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let events = follow(&server, "", 2, async || {
         let body = json!({"durable": true});
-        admin
-            .put("/api/queues/%2F/q", body)
-            .await
-            .expect_status(201);
-        admin.delete("/api/queues/%2F/q").await.expect_status(204);
+        admin.create("/api/queues/%2F/q", body).await;
+        admin.remove("/api/queues/%2F/q").await;
     })
     .await;
     assert_eq!(
@@ -60,15 +62,12 @@ async fn what_happens_is_told_as_it_happens() {
 
 #[tokio::test]
 async fn a_prefix_chooses_events() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    let events = follow(&stage, "?type=user", 1, async || {
-        admin
-            .put("/api/queues/%2F/q", json!({"durable": true}))
-            .await
-            .expect_status(201);
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let events = follow(&server, "?type=user", 1, async || {
+        admin.declare_plain("q").await;
         let body = json!({"password": "pw", "tags": ""});
-        admin.put("/api/users/bob", body).await.expect_status(201);
+        admin.create("/api/users/bob", body).await;
     })
     .await;
     assert_eq!(events[0]["event"], "user.created");
@@ -76,15 +75,15 @@ async fn a_prefix_chooses_events() {
 
 #[tokio::test]
 async fn events_need_a_login() {
-    let stage = Stage::set().await;
-    stage.nobody().get("/api/events").await.expect_status(401);
+    let server = TestServer::start().await;
+    server.nobody().expect_get(401, "/api/events").await;
 }
 
 #[tokio::test]
 async fn a_stream_ends_when_its_user_is_deleted() {
-    let stage = Stage::set().await;
-    let other = stage.add_user("other", "administrator").await;
-    let mut stream = TcpStream::connect(stage.api).await.expect("a connection");
+    let server = TestServer::start().await;
+    let other = server.add_user("other", "administrator").await;
+    let mut stream = TcpStream::connect(server.api).await.expect("a connection");
     let request = "GET /api/events HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\
                    authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n\r\n";
     stream
@@ -94,7 +93,7 @@ async fn a_stream_ends_when_its_user_is_deleted() {
     let mut lines = BufReader::new(stream).lines();
     let status = lines.next_line().await.expect("a line");
     assert_eq!(status.as_deref(), Some("HTTP/1.1 200 OK"));
-    other.delete("/api/users/guest").await.expect_status(204);
+    other.remove("/api/users/guest").await;
     let end = async { while lines.next_line().await.expect("a line").is_some() {} };
     let patience = std::time::Duration::from_secs(30);
     tokio::time::timeout(patience, end)

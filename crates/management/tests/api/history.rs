@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Http, NODE, Stage};
+use crate::support::{Http, NODE, TestServer};
 
 const HOUR: &str = "lengths_age=3600&lengths_incr=5&msg_rates_age=3600&msg_rates_incr=5\
                     &data_rates_age=3600&node_stats_age=3600&node_stats_incr=5";
@@ -42,33 +42,33 @@ async fn declare_and_publish(admin: &Http, messages: usize) {
         ("queues/%2F/q", json!({"durable": true})),
     ];
     for (path, body) in declarations {
-        let declared = admin.put(&format!("/api/{path}"), body).await;
-        declared.expect_status(201);
+        admin.create(&format!("/api/{path}"), body).await;
     }
-    let bound = admin.post("/api/bindings/%2F/e/x/q/q", json!({})).await;
-    bound.expect_status(201);
+    admin
+        .expect_post(201, "/api/bindings/%2F/e/x/q/q", json!({}))
+        .await;
     for _ in 0..messages {
         let body = json!({"properties": {}, "routing_key": "", "payload": "four",
                           "payload_encoding": "string"});
-        let published = admin.post("/api/exchanges/%2F/x/publish", body).await;
-        published.expect_status(200);
+        admin
+            .expect_post(200, "/api/exchanges/%2F/x/publish", body)
+            .await;
     }
 }
 
 #[tokio::test]
 async fn every_object_has_a_history_which_ends_when_it_is_deleted() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let node = format!("nodes/{NODE}");
     wait_for(&admin, &node, |node| {
         samples(&node["fd_used_details"])[0] > 0
     })
     .await;
-    let _session = stage.connect(40_000);
+    let _session = server.connect(40_000);
     declare_and_publish(&admin, 3).await;
     let capacity = json!({"pattern": "^q$", "definition": {"capacity-messages": 2}});
-    let set = admin.put("/api/policies/%2F/small", capacity).await;
-    set.expect_status(201);
+    admin.create("/api/policies/%2F/small", capacity).await;
 
     let queue = wait_for(&admin, "queues/%2F/q", |queue| {
         samples(&queue["blocked_ms_details"])[0] > 0
@@ -99,7 +99,7 @@ async fn every_object_has_a_history_which_ends_when_it_is_deleted() {
     assert!(memory["memory"]["mgmt_db"].as_u64() > Some(0), "{memory}");
 
     // A user sees only the history of its own vhosts.
-    let outsider = stage.add_user("outsider", "management").await;
+    let outsider = server.add_user("outsider", "management").await;
     let moves = [
         ("PUT", "/api/vhosts/other", ""),
         ("PUT", "/api/queues/other/empty", r#"{"durable": true}"#),
@@ -118,8 +118,7 @@ async fn every_object_has_a_history_which_ends_when_it_is_deleted() {
     assert!(depth.iter().all(|depth| *depth == 0), "{overview}");
 
     for path in ["queues/%2F/q", "exchanges/%2F/x", "policies/%2F/small"] {
-        let deleted = admin.delete(&format!("/api/{path}")).await;
-        deleted.expect_status(204);
+        admin.remove(&format!("/api/{path}")).await;
     }
     declare_and_publish(&admin, 1).await;
     let queue = with_history(&admin, "queues/%2F/q").await;
@@ -135,8 +134,8 @@ async fn every_object_has_a_history_which_ends_when_it_is_deleted() {
 
 #[tokio::test]
 async fn invalid_and_oversized_ranges_are_refused() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let paths = [
         "overview",
         "nodes",
@@ -163,8 +162,9 @@ async fn invalid_and_oversized_ranges_are_refused() {
     let queues =
         (0..280).map(|number| json!({"vhost": "/", "name": format!("q{number}"), "durable": true}));
     let definitions = json!({"queues": queues.collect::<Vec<_>>()});
-    let imported = admin.post("/api/definitions", definitions).await;
-    imported.expect_status(204);
+    admin
+        .expect_post(204, "/api/definitions", definitions)
+        .await;
     for (query, status) in [
         ("", 400),
         ("&page=1&sort=messages", 200),

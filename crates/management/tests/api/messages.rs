@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Http, Stage};
+use crate::support::{Http, TestServer};
 
 async fn publish(client: &Http, key: &str, payload: &str) -> bool {
     let body = json!({
@@ -37,12 +37,9 @@ fn payloads(messages: &[Value]) -> Vec<&str> {
 
 #[tokio::test]
 async fn what_is_published_is_got_in_order_and_stays_when_it_is_put_back() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.declare_plain("q").await;
     assert!(publish(&admin, "q", "1").await && publish(&admin, "q", "2").await);
     assert!(!publish(&admin, "nowhere", "3").await);
     let first = get(&admin, 5, "ack_requeue_true").await;
@@ -62,20 +59,16 @@ async fn what_is_published_is_got_in_order_and_stays_when_it_is_put_back() {
 }
 
 #[tokio::test]
-async fn octets_that_are_no_text_travel_as_base64() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+async fn binary_payloads_use_base64() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.declare_plain("q").await;
     let body = json!({
         "properties": {}, "routing_key": "q", "payload": "/wA=", "payload_encoding": "base64",
     });
     admin
-        .post("/api/exchanges/%2F//publish", body)
-        .await
-        .expect_status(200);
+        .expect_post(200, "/api/exchanges/%2F//publish", body)
+        .await;
     let got = get(&admin, 1, "ack_requeue_false").await;
     assert_eq!(
         (&got[0]["payload"], &got[0]["payload_encoding"]),
@@ -88,9 +81,9 @@ async fn octets_that_are_no_text_travel_as_base64() {
 }
 
 #[tokio::test]
-async fn what_is_missing_from_a_publish_or_a_get_is_told() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+async fn missing_fields_of_a_publish_or_get_are_reported() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let refused = admin
         .post("/api/exchanges/%2F/none/publish", json!({}))
         .await;
@@ -105,10 +98,7 @@ async fn what_is_missing_from_a_publish_or_a_get_is_told() {
     refused.expect_refusal(400, "bad_request", reason);
     let refused = admin.post("/api/queues/%2F/none/get", json!({})).await;
     refused.expect_refusal(404, "not_found", "queue_not_found");
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    admin.declare_plain("q").await;
     let body = json!({"count": 1, "ackmode": "zz", "encoding": "auto"});
     let refused = admin
         .post("/api/queues/%2F/q/get", body)
@@ -121,48 +111,30 @@ async fn what_is_missing_from_a_publish_or_a_get_is_told() {
 
 #[tokio::test]
 async fn a_queue_is_purged_and_deleted_only_if_it_is_empty_when_that_is_asked() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.declare_plain("q").await;
     assert!(publish(&admin, "q", "1").await);
     admin
-        .delete("/api/queues/%2F/q?if-empty=true")
-        .await
-        .expect_status(400);
-    admin
-        .delete("/api/queues/%2F/q/contents")
-        .await
-        .expect_status(204);
+        .expect_delete(400, "/api/queues/%2F/q?if-empty=true")
+        .await;
+    admin.remove("/api/queues/%2F/q/contents").await;
     assert_eq!(admin.get("/api/queues/%2F/q").await.json()["messages"], 0);
-    admin
-        .delete("/api/queues/%2F/q?if-empty=true")
-        .await
-        .expect_status(204);
-    admin
-        .delete("/api/queues/%2F/q/contents")
-        .await
-        .expect_status(404);
+    admin.remove("/api/queues/%2F/q?if-empty=true").await;
+    admin.expect_delete(404, "/api/queues/%2F/q/contents").await;
 }
 
 #[tokio::test]
 async fn a_peek_touches_nothing() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.declare_plain("q").await;
     for payload in ["1", "2", "3"] {
         assert!(publish(&admin, "q", payload).await);
     }
     let seen = admin
-        .get("/api/queues/%2F/q/peek?offset=1&count=1")
-        .await
-        .expect_status(200)
-        .json();
+        .get_json("/api/queues/%2F/q/peek?offset=1&count=1")
+        .await;
     assert_eq!(seen.as_array().map(Vec::len), Some(1));
     assert_eq!(seen[0]["message"]["payload"], "2");
     assert_eq!(
@@ -179,12 +151,9 @@ async fn a_peek_touches_nothing() {
 
 #[tokio::test]
 async fn counters_of_a_queue_show_with_the_first_event() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.declare_plain("q").await;
     assert!(publish(&admin, "q", "1").await);
     get(&admin, 1, "ack_requeue_false").await;
     get(&admin, 1, "ack_requeue_false").await;
@@ -206,8 +175,8 @@ async fn counters_of_a_queue_show_with_the_first_event() {
 
 #[tokio::test]
 async fn an_aliveness_test_leaves_nothing_behind() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for _ in 0..2 {
         let alive = admin
             .get("/api/aliveness-test/%2F")

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use serde_json::json;
 
-use crate::support::Stage;
+use crate::support::TestServer;
 
 /// Checks the text: one head a family, samples below it, none twice.
 fn check(text: &str) -> Vec<&str> {
@@ -64,17 +64,14 @@ fn lint(family: &str, kind: &str) {
 
 #[tokio::test]
 async fn every_endpoint_is_well_formed_with_odd_names_around() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     for name in ["plain", "with%20%22quotes%22", "back%5Cslash"] {
         let path = format!("/api/queues/%2F/{name}");
-        admin
-            .put(&path, json!({"durable": true}))
-            .await
-            .expect_status(201);
+        admin.create(&path, json!({"durable": true})).await;
     }
-    let _session = stage.connect(40_001);
-    let scraper = stage.scraper();
+    let _session = server.connect(40_001);
+    let scraper = server.scraper();
     for path in [
         "/metrics",
         "/metrics/per-object",
@@ -102,31 +99,24 @@ async fn every_endpoint_is_well_formed_with_odd_names_around() {
         .send("HEAD", "/metrics", "")
         .await
         .expect_status(204);
-    scraper.get("/").await.expect_status(404);
+    scraper.expect_get(404, "/").await;
 }
 
 #[tokio::test]
 async fn counters_add_up_over_queues_that_are_gone() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    admin
-        .put("/api/queues/%2F/q", json!({"durable": true}))
-        .await
-        .expect_status(201);
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.declare_plain("q").await;
     let publish = json!({
         "properties": {}, "routing_key": "q", "payload": "hello", "payload_encoding": "string",
     });
     admin
-        .post("/api/exchanges/%2F//publish", publish)
-        .await
-        .expect_status(200);
+        .expect_post(200, "/api/exchanges/%2F//publish", publish)
+        .await;
     let get = json!({"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"});
-    admin
-        .post("/api/queues/%2F/q/get", get)
-        .await
-        .expect_status(200);
-    admin.delete("/api/queues/%2F/q").await.expect_status(204);
-    let text = stage
+    admin.expect_post(200, "/api/queues/%2F/q/get", get).await;
+    admin.remove("/api/queues/%2F/q").await;
+    let text = server
         .scraper()
         .get("/metrics")
         .await
@@ -146,20 +136,14 @@ async fn counters_add_up_over_queues_that_are_gone() {
 
 #[tokio::test]
 async fn families_are_narrowed_by_vhost_and_queue() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
-    admin
-        .put("/api/vhosts/v", json!({}))
-        .await
-        .expect_status(201);
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.create("/api/vhosts/v", json!({})).await;
     for path in ["/api/queues/%2F/a", "/api/queues/v/a", "/api/queues/v/b"] {
-        admin
-            .put(path, json!({"durable": true}))
-            .await
-            .expect_status(201);
+        admin.create(path, json!({"durable": true})).await;
     }
     let path = "/metrics/detailed?family=queue_consumer_count&vhost=v&queue=%5Ea";
-    let text = stage.scraper().get(path).await.expect_status(200).text;
+    let text = server.scraper().get(path).await.expect_status(200).text;
     let queues: Vec<_> = check(&text)
         .into_iter()
         .filter(|line| line.contains("queue_consumers"))
@@ -172,31 +156,27 @@ async fn families_are_narrowed_by_vhost_and_queue() {
 
 #[tokio::test]
 async fn probes_need_no_login() {
-    let stage = Stage::set().await;
-    for listener in [stage.scraper(), stage.nobody()] {
-        listener.get("/healthz/live").await.expect_status(200);
-        listener.get("/healthz/ready").await.expect_status(200);
+    let server = TestServer::start().await;
+    for listener in [server.scraper(), server.nobody()] {
+        listener.expect_get(200, "/healthz/live").await;
+        listener.expect_get(200, "/healthz/ready").await;
     }
 }
 
 #[tokio::test]
 async fn memory_disk_and_syncs_are_shown_beside_the_logs_of_quorum_queues() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let quorum = json!({"durable": true, "arguments": {"x-queue-type": "quorum"}});
-    admin
-        .put("/api/queues/%2F/q", quorum)
-        .await
-        .expect_status(201);
+    admin.create("/api/queues/%2F/q", quorum).await;
     let publish = json!({
         "properties": {"delivery_mode": 2}, "routing_key": "q",
         "payload": "hello", "payload_encoding": "string",
     });
     admin
-        .post("/api/exchanges/%2F/amq.default/publish", publish)
-        .await
-        .expect_status(200);
-    let scraper = stage.scraper();
+        .expect_post(200, "/api/exchanges/%2F/amq.default/publish", publish)
+        .await;
+    let scraper = server.scraper();
     let number = |text: &str, identity: &str| {
         let found = text.lines().find_map(|line| line.strip_prefix(identity));
         let number = found.unwrap_or_else(|| panic!("{identity} is missing"));
@@ -229,18 +209,18 @@ async fn memory_disk_and_syncs_are_shown_beside_the_logs_of_quorum_queues() {
 }
 
 #[tokio::test]
-async fn each_exchange_tells_what_no_queue_took_and_each_queue_how_old_its_first_message_is() {
-    let stage = Stage::set().await;
-    let admin = stage.admin();
+async fn exchanges_count_unroutable_messages_and_queues_report_their_head_age() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
     let queue = json!({"durable": true});
     admin.put("/api/queues/%2F/old", queue).await;
     for (exchange, key) in [("amq.fanout", "nobody"), ("amq.default", "old")] {
         let message = json!({"properties": {"timestamp": 1_700_000_000}, "routing_key": key,
             "payload": "x", "payload_encoding": "string"});
         let path = format!("/api/exchanges/%2F/{exchange}/publish");
-        admin.post(&path, message).await.expect_status(200);
+        admin.expect_post(200, &path, message).await;
     }
-    let text = stage.scraper().get("/metrics/per-object").await.text;
+    let text = server.scraper().get("/metrics/per-object").await.text;
     let samples = check(&text);
     for wanted in [
         r#"rabbitmq_exchange_messages_unroutable_returned_total{vhost="/",exchange="amq.fanout"} 1"#,

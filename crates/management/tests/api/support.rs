@@ -1,16 +1,13 @@
 //! A broker with its HTTP side on free ports, and a client that knows just enough HTTP.
 
-use std::io::Read;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use broker::{Broker, Session, SessionOptions};
-use flate2::read::GzDecoder;
 use management::ManagementOptions;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_kit::http::{Answer, basic_credentials, encode_request, read_answer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -19,8 +16,8 @@ use crate::test_broker;
 
 pub(crate) const NODE: &str = "rabbit@test";
 
-/// Everything that a story needs; gone when it is dropped.
-pub(crate) struct Stage {
+/// A broker with its HTTP listeners. Dropping it stops them and removes the data.
+pub(crate) struct TestServer {
     pub(crate) broker: Broker,
     pub(crate) api: SocketAddr,
     pub(crate) metrics: SocketAddr,
@@ -28,9 +25,9 @@ pub(crate) struct Stage {
     _dir: TempDir,
 }
 
-impl Stage {
+impl TestServer {
     /// A broker with vhost `/` and user guest, who may do everything.
-    pub(crate) async fn set() -> Self {
+    pub(crate) async fn start() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         let broker = test_broker::open(dir.path()).await;
         let mut options = ManagementOptions::new(NODE);
@@ -54,10 +51,10 @@ impl Stage {
     }
 
     pub(crate) fn user(&self, name: &str, password: &str) -> Http {
-        let credentials = BASE64_STANDARD.encode(format!("{name}:{password}"));
+        let credentials = basic_credentials(name, password);
         Http {
             address: self.api,
-            headers: vec![format!("authorization: Basic {credentials}")],
+            headers: vec![format!("authorization: {credentials}")],
         }
     }
 
@@ -80,23 +77,19 @@ impl Stage {
     /// Creates a user with a tag and full rights in `/`.
     pub(crate) async fn add_user(&self, name: &str, tag: &str) -> Http {
         let admin = self.admin();
-        let body = serde_json::json!({"password": "pw", "tags": tag});
+        let body = json!({"password": "pw", "tags": tag});
+        admin.create(&format!("/api/users/{name}"), body).await;
+        let all = json!({"configure": ".*", "write": ".*", "read": ".*"});
         admin
-            .put(&format!("/api/users/{name}"), body)
-            .await
-            .expect_status(201);
-        let all = serde_json::json!({"configure": ".*", "write": ".*", "read": ".*"});
-        admin
-            .put(&format!("/api/permissions/%2F/{name}"), all)
-            .await
-            .expect_status(201);
+            .create(&format!("/api/permissions/%2F/{name}"), all)
+            .await;
         self.user(name, "pw")
     }
 
     /// Opens a session as a client on the network would.
     pub(crate) fn connect(&self, peer_port: u16) -> Session {
         let session = self.broker.open_session(SessionOptions {
-            client_properties: [("connection_name", amqp::Value::from("story"))]
+            client_properties: [("connection_name", amqp::Value::from("test-app"))]
                 .into_iter()
                 .collect(),
             ..test_broker::session_options(peer_port)
@@ -109,15 +102,6 @@ impl Stage {
 pub(crate) struct Http {
     address: SocketAddr,
     headers: Vec<String>,
-}
-
-/// What came back.
-#[derive(Clone, Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
-    pub(crate) head: String,
-    /// The body, decompressed if it was compressed.
-    pub(crate) text: String,
 }
 
 impl Http {
@@ -134,7 +118,7 @@ impl Http {
     /// A list, as soon as there is anything in it: clients show up a moment after they came.
     pub(crate) async fn list(&self, path: &str) -> Value {
         for _ in 0..1_000 {
-            let listed = self.get(path).await.expect_status(200).json();
+            let listed = self.get_json(path).await;
             if listed.get(0).is_some() {
                 return listed;
             }
@@ -155,85 +139,92 @@ impl Http {
         self.send("DELETE", path, "").await
     }
 
-    /// Sends this to the letter; answers all that comes until the connection ends.
-    pub(crate) async fn say(&self, words: &str) -> String {
-        String::from_utf8(self.exchange(words).await).expect("text")
+    /// Sends a GET that must return 200, and returns the JSON body.
+    pub(crate) async fn get_json(&self, path: &str) -> Value {
+        self.expect(200, "GET", path, "").await.json()
     }
 
-    async fn exchange(&self, words: &str) -> Vec<u8> {
-        let connected = TcpStream::connect(self.address).await;
-        let mut stream = connected.expect("a connection");
-        let sent = stream.write_all(words.as_bytes()).await;
-        sent.expect("a sent request");
-        let mut bytes = Vec::new();
-        stream.read_to_end(&mut bytes).await.expect("an answer");
-        bytes
+    /// Sends a POST that must return 200, and returns the JSON body.
+    pub(crate) async fn post_json(&self, path: &str, body: Value) -> Value {
+        self.expect_post(200, path, body).await.json()
+    }
+
+    /// Sends a PUT that must return 201.
+    pub(crate) async fn create(&self, path: &str, body: Value) {
+        self.expect_put(201, path, body).await;
+    }
+
+    /// Sends a PUT that must return 204.
+    pub(crate) async fn update(&self, path: &str, body: Value) {
+        self.expect_put(204, path, body).await;
+    }
+
+    /// Sends a DELETE that must return 204.
+    pub(crate) async fn remove(&self, path: &str) {
+        self.expect_delete(204, path).await;
+    }
+
+    /// Declares a new durable queue in `/` with arguments.
+    pub(crate) async fn declare(&self, queue: &str, arguments: Value) {
+        let body = json!({"durable": true, "arguments": arguments});
+        self.create(&format!("/api/queues/%2F/{queue}"), body).await;
+    }
+
+    /// Declares a new durable queue in `/` without arguments.
+    pub(crate) async fn declare_plain(&self, queue: &str) {
+        let body = json!({"durable": true});
+        self.create(&format!("/api/queues/%2F/{queue}"), body).await;
+    }
+
+    /// Publishes a message without properties to a queue in `/`.
+    pub(crate) async fn publish(&self, queue: &str, payload: &str) {
+        let message = json!({
+            "properties": {}, "routing_key": queue, "payload": payload, "payload_encoding": "string",
+        });
+        let path = "/api/exchanges/%2F/amq.default/publish";
+        self.expect_post(200, path, message).await;
+    }
+
+    pub(crate) async fn expect_get(&self, status: u16, path: &str) {
+        self.expect(status, "GET", path, "").await;
+    }
+
+    pub(crate) async fn expect_put(&self, status: u16, path: &str, body: Value) {
+        self.expect(status, "PUT", path, &body.to_string()).await;
+    }
+
+    pub(crate) async fn expect_post(&self, status: u16, path: &str, body: Value) -> Answer {
+        self.expect(status, "POST", path, &body.to_string()).await
+    }
+
+    pub(crate) async fn expect_delete(&self, status: u16, path: &str) {
+        self.expect(status, "DELETE", path, "").await;
+    }
+
+    /// The failure names the request, because an async function cannot report its caller's line.
+    async fn expect(&self, status: u16, method: &str, path: &str, body: &str) -> Answer {
+        let answer = self.send(method, path, body).await;
+        assert_eq!(answer.status, status, "{method} {path} {body}: {answer:?}");
+        answer
+    }
+
+    /// Sends raw text, and returns all that arrives until the connection ends.
+    pub(crate) async fn send_raw(&self, request: &str) -> String {
+        String::from_utf8(self.exchange(request.as_bytes()).await).expect("text")
     }
 
     pub(crate) async fn send(&self, method: &str, path: &str, body: &str) -> Answer {
-        let mut request = format!(
-            "{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ncontent-length: {}\r\n",
-            body.len()
-        );
-        for header in &self.headers {
-            request.push_str(header);
-            request.push_str("\r\n");
-        }
-        request.push_str("\r\n");
-        request.push_str(body);
-        let answer = self.exchange(&request).await;
-        let head_end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
-        let head_end = head_end.expect("a head");
-        let head = std::str::from_utf8(&answer[..head_end]).expect("text");
-        let mut content = &answer[head_end + 4..];
-        let mut text = String::new();
-        let read = match head.contains("content-encoding: gzip") {
-            true => GzDecoder::new(content).read_to_string(&mut text),
-            false => Read::read_to_string(&mut content, &mut text),
-        };
-        read.expect("text");
-        let status = head
-            .split(' ')
-            .nth(1)
-            .expect("a status")
-            .parse()
-            .expect("a number");
-        Answer {
-            status,
-            head: head.to_lowercase(),
-            text,
-        }
-    }
-}
-
-impl Answer {
-    #[track_caller]
-    pub(crate) fn expect_status(self, status: u16) -> Self {
-        assert_eq!(self.status, status, "{self:?}");
-        self
+        let headers = [&["host: test".to_owned()], &self.headers[..]].concat();
+        let request = encode_request(method, path, &headers, body.as_bytes());
+        read_answer(&self.exchange(&request).await).expect("an HTTP response")
     }
 
-    #[track_caller]
-    pub(crate) fn json(&self) -> Value {
-        serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {self:?}"))
-    }
-
-    pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        let lines = self.head.lines();
-        lines
-            .filter_map(|line| line.split_once(": "))
-            .find(|(key, _)| *key == name)
-            .map(|(_, v)| v)
-    }
-
-    /// Status and the two fields of a refusal.
-    #[track_caller]
-    pub(crate) fn expect_refusal(self, status: u16, error: &str, reason: &str) {
-        let answer = self.expect_status(status);
-        let json = answer.json();
-        assert_eq!(
-            (&json["error"], &json["reason"]),
-            (&error.into(), &reason.into())
-        );
+    async fn exchange(&self, request: &[u8]) -> Vec<u8> {
+        let connected = TcpStream::connect(self.address).await;
+        let mut stream = connected.expect("a connection");
+        stream.write_all(request).await.expect("a sent request");
+        let mut bytes = Vec::new();
+        stream.read_to_end(&mut bytes).await.expect("an answer");
+        bytes
     }
 }

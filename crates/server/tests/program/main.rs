@@ -16,17 +16,17 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use support::{PATIENCE, Program, command, folder, refused};
+use support::{Program, TIMEOUT, command, refused, temp_dir};
 
 #[test]
-fn the_broker_starts_with_nothing_but_a_folder_and_stops_with_zero_on_term() {
-    let folder = folder();
-    let mut program = Program::start(command(&folder.path().join("new/data"), &[]));
+fn the_broker_starts_with_nothing_but_a_directory_and_stops_with_zero_on_term() {
+    let dir = temp_dir();
+    let mut program = Program::start(command(&dir.path().join("new/data"), &[]));
     let address = program.ready();
     TcpStream::connect(address).expect("it listens");
     program.signal(Signal::TERM);
-    let (status, told) = program.end();
-    assert_eq!(status.code(), Some(0), "{told}");
+    let (status, log) = program.end();
+    assert_eq!(status.code(), Some(0), "{log}");
     assert!(
         TcpStream::connect(address).is_err(),
         "the listener is still there"
@@ -35,8 +35,8 @@ fn the_broker_starts_with_nothing_but_a_folder_and_stops_with_zero_on_term() {
 
 #[test]
 fn the_first_start_creates_a_user_and_the_second_does_not() {
-    let folder = folder();
-    let mut named = command(folder.path(), &[]);
+    let dir = temp_dir();
+    let mut named = command(dir.path(), &[]);
     named
         .env("RABBITMQ_DEFAULT_USER", "admin")
         .env("RABBITMQ_DEFAULT_PASS", "x");
@@ -47,45 +47,45 @@ fn the_first_start_creates_a_user_and_the_second_does_not() {
     first.signal(Signal::TERM);
     assert_eq!(first.end().0.code(), Some(0));
 
-    let mut second = Program::start(command(folder.path(), &[]));
+    let mut second = Program::start(command(dir.path(), &[]));
     second.ready();
     let created = second
-        .told
+        .log
         .iter()
         .any(|line| line.contains("created the first user"));
-    assert!(!created, "{}", second.told.join("\n"));
+    assert!(!created, "{}", second.log.join("\n"));
 }
 
 #[test]
 fn a_first_user_from_a_missing_file_ends_the_start() {
-    let folder = folder();
-    let mut command = command(&folder.path().join("data"), &[]);
+    let dir = temp_dir();
+    let mut command = command(&dir.path().join("data"), &[]);
     command.env("RABBITMQ_DEFAULT_PASS_FILE", "/nowhere/password");
-    let (code, told) = refused(command);
-    assert_eq!(code, Some(78), "{told}");
+    let (code, log) = refused(command);
+    assert_eq!(code, Some(78), "{log}");
     assert_eq!(
-        told,
+        log,
         "sluicemq: environment variable RABBITMQ_DEFAULT_PASS_FILE: /nowhere/password cannot be \
          read: No such file or directory (os error 2); check the path and its permissions"
     );
 }
 
 #[test]
-fn int_stops_like_term_and_the_folder_can_be_used_again() {
-    let folder = folder();
+fn int_stops_like_term_and_the_directory_can_be_used_again() {
+    let dir = temp_dir();
     for _ in 0..2 {
-        let mut program = Program::start(command(folder.path(), &[]));
+        let mut program = Program::start(command(dir.path(), &[]));
         program.ready();
         program.signal(Signal::INT);
-        let (status, told) = program.end();
-        assert_eq!(status.code(), Some(0), "{told}");
+        let (status, log) = program.end();
+        assert_eq!(status.code(), Some(0), "{log}");
     }
 }
 
 #[test]
 fn the_ready_line_says_off_for_listeners_that_are_off() {
-    let folder = folder();
-    let mut program = Program::start(command(folder.path(), &["--set", "listeners.amqp=off"]));
+    let dir = temp_dir();
+    let mut program = Program::start(command(dir.path(), &["--set", "listeners.amqp=off"]));
     assert_eq!(
         program.line_with("ready"),
         "ready amqp=off management=off metrics=off"
@@ -93,26 +93,26 @@ fn the_ready_line_says_off_for_listeners_that_are_off() {
 }
 
 #[test]
-fn a_taken_port_ends_the_start_and_leaves_the_folder_usable() {
-    let folder = folder();
+fn a_taken_port_ends_the_start_and_leaves_the_directory_usable() {
+    let dir = temp_dir();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = taken.local_addr().expect("bound");
     let set = format!("listeners.amqp={address}");
-    let (code, told) = refused(command(folder.path(), &["--set", &set]));
-    assert_eq!(code, Some(69), "{told}");
+    let (code, log) = refused(command(dir.path(), &["--set", &set]));
+    assert_eq!(code, Some(69), "{log}");
     let words = format!(
         "sluicemq: `listeners.amqp`: cannot listen on {address}: the port is already in use; stop \
          the program that uses it, or choose another port with --set listeners.amqp=PORT (0 picks \
          a free port)"
     );
-    assert_eq!(told.lines().last(), Some(words.as_str()), "{told}");
-    Program::start(command(folder.path(), &[])).ready();
+    assert_eq!(log.lines().last(), Some(words.as_str()), "{log}");
+    Program::start(command(dir.path(), &[])).ready();
 }
 
 /// A probe that found nobody would have the node ended before the others are there.
 #[test]
-fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready() {
-    let folder = folder();
+fn a_node_that_waits_for_its_cluster_is_live_but_not_ready() {
+    let dir = temp_dir();
     let free = || {
         let found = TcpListener::bind("127.0.0.1:0").and_then(|taken| taken.local_addr());
         found.expect("a free port")
@@ -130,8 +130,8 @@ fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready
         .iter()
         .flat_map(|setting| ["--set", setting])
         .collect();
-    let _program = Program::start(command(folder.path(), &options));
-    let end = Instant::now() + PATIENCE;
+    let _program = Program::start(command(dir.path(), &options));
+    let end = Instant::now() + TIMEOUT;
     while TcpStream::connect(metrics).is_err() || TcpStream::connect(api).is_err() {
         assert!(Instant::now() < end, "nobody answers probes");
         std::thread::sleep(Duration::from_millis(20));
@@ -150,70 +150,70 @@ fn a_node_that_waits_for_its_cluster_tells_probes_that_it_lives_and_is_not_ready
 }
 
 #[test]
-fn a_folder_in_use_is_told_with_what_to_do() {
-    let folder = folder();
-    let mut first = Program::start(command(folder.path(), &[]));
+fn a_directory_in_use_is_reported_with_what_to_do() {
+    let dir = temp_dir();
+    let mut first = Program::start(command(dir.path(), &[]));
     first.ready();
-    let (code, told) = refused(command(folder.path(), &[]));
-    assert_eq!(code, Some(69), "{told}");
-    let last = told.lines().last().unwrap_or_default();
-    assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{told}");
-    assert!(last.contains("in use"), "{told}");
+    let (code, log) = refused(command(dir.path(), &[]));
+    assert_eq!(code, Some(69), "{log}");
+    let last = log.lines().last().unwrap_or_default();
+    assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{log}");
+    assert!(last.contains("in use"), "{log}");
     assert!(
         last.contains("stop the other broker, or give this one its own directory"),
-        "{told}"
+        "{log}"
     );
 }
 
 #[test]
-fn a_folder_that_cannot_be_made_is_told_with_what_to_do() {
-    let folder = folder();
-    let file = folder.path().join("file");
+fn a_directory_that_cannot_be_made_is_reported_with_what_to_do() {
+    let dir = temp_dir();
+    let file = dir.path().join("file");
     std::fs::write(&file, "").expect("written");
-    let (code, told) = refused(command(&file.join("data"), &[]));
-    assert_eq!(code, Some(69), "{told}");
-    let last = told.lines().last().unwrap_or_default();
-    assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{told}");
-    assert!(last.contains("one of its parents is a file"), "{told}");
+    let (code, log) = refused(command(&file.join("data"), &[]));
+    assert_eq!(code, Some(69), "{log}");
+    let last = log.lines().last().unwrap_or_default();
+    assert!(last.starts_with("sluicemq: `node.data_dir`: "), "{log}");
+    assert!(last.contains("one of its parents is a file"), "{log}");
 }
 
 #[test]
-fn faulty_settings_end_the_start_with_every_fault() {
-    let folder = folder();
-    let config = folder.path().join("broker.yaml");
+fn invalid_settings_fail_the_start_with_every_error() {
+    let dir = temp_dir();
+    let config = dir.path().join("broker.yaml");
     std::fs::write(&config, "limits:\n  hartbeat: 3s\n").expect("written");
     let config = config.to_str().expect("a text");
     let options = ["--config", config, "--set", "log.level=loud"];
-    let (code, told) = refused(command(&folder.path().join("data"), &options));
-    assert_eq!(code, Some(78), "{told}");
+    let (code, log) = refused(command(&dir.path().join("data"), &options));
+    assert_eq!(code, Some(78), "{log}");
     assert_eq!(
-        told,
+        log,
         format!(
             "sluicemq: invalid configuration\n\
              {config}:2:3: unknown key `limits.hartbeat`; did you mean `limits.heartbeat`?"
         )
     );
     assert!(
-        !folder.path().join("data").exists(),
+        !dir.path().join("data").exists(),
         "nothing is made before the settings are read"
     );
 }
 
 #[test]
-fn a_wrong_command_line_is_told_with_its_own_exit_code() {
-    let folder = folder();
-    let (code, told) = refused(command(folder.path(), &["--bogus"]));
-    assert_eq!(code, Some(64), "{told}");
-    assert!(told.contains("unexpected argument '--bogus'"), "{told}");
+fn a_wrong_command_line_is_reported_with_its_own_exit_code() {
+    let dir = temp_dir();
+    let (code, log) = refused(command(dir.path(), &["--bogus"]));
+    assert_eq!(code, Some(64), "{log}");
+    assert!(log.contains("unexpected argument '--bogus'"), "{log}");
 }
 
 #[test]
-fn hup_reloads_the_log_level_and_survives_a_faulty_file() {
-    let folder = folder();
-    let config = folder.path().join("broker.yaml");
+fn hup_reloads_the_log_level_and_survives_an_invalid_file() {
+    let dir = temp_dir();
+    let config = dir.path().join("broker.yaml");
     std::fs::write(&config, "log: {level: info}").expect("written");
     let options = ["--config", config.to_str().expect("a text")];
-    let mut program = Program::start(command(&folder.path().join("data"), &options));
+    let mut program = Program::start(command(&dir.path().join("data"), &options));
     program.ready();
 
     std::fs::write(&config, "log: {levle: info}").expect("written");
@@ -232,14 +232,14 @@ fn hup_reloads_the_log_level_and_survives_a_faulty_file() {
 
 #[test]
 fn every_log_line_is_an_object_when_json_is_asked_for() {
-    let folder = folder();
-    let mut program = Program::start(command(folder.path(), &["--set", "log.format=json"]));
+    let dir = temp_dir();
+    let mut program = Program::start(command(dir.path(), &["--set", "log.format=json"]));
     program.ready();
     assert!(
-        !program.told.is_empty(),
+        !program.log.is_empty(),
         "something is logged before the broker is ready"
     );
-    for line in &program.told {
+    for line in &program.log {
         assert!(line.starts_with('{') && line.ends_with('}'), "{line}");
         assert!(line.contains("\"level\":\""), "{line}");
     }
@@ -247,21 +247,21 @@ fn every_log_line_is_an_object_when_json_is_asked_for() {
 
 #[test]
 fn secrets_do_not_reach_the_log() {
-    let folder = folder();
+    let dir = temp_dir();
     let options = [
         "--set",
         "auth.default_password=hunter2",
         "--set",
         "log.level=trace",
     ];
-    let mut program = Program::start(command(folder.path(), &options));
+    let mut program = Program::start(command(dir.path(), &options));
     program.ready();
     program.signal(Signal::TERM);
-    let told = program.told.join("\n");
-    assert!(told.contains("auth.default_password"), "{told}");
+    let log = program.log.join("\n");
+    assert!(log.contains("auth.default_password"), "{log}");
     let (_, rest) = program.end();
     assert!(
-        !told.contains("hunter2") && !rest.contains("hunter2"),
-        "{told}\n{rest}"
+        !log.contains("hunter2") && !rest.contains("hunter2"),
+        "{log}\n{rest}"
     );
 }

@@ -4,7 +4,7 @@ use std::os::unix::net::UnixDatagram;
 
 use rustix::process::Signal;
 
-use crate::support::{Program, command, folder};
+use crate::support::{Program, command, temp_dir};
 
 fn output(command: &mut std::process::Command) -> (Option<i32>, String, String) {
     let output = command.output().expect("it runs");
@@ -17,45 +17,45 @@ fn output(command: &mut std::process::Command) -> (Option<i32>, String, String) 
 }
 
 #[test]
-fn check_config_tells_what_differs_and_starts_nothing() {
-    let folder = folder();
-    let data = folder.path().join("data");
+fn check_config_reports_what_differs_and_starts_nothing() {
+    let dir = temp_dir();
+    let data = dir.path().join("data");
     let options = ["--set", "limits.heartbeat=30s", "check-config"];
-    let (code, told, _) = output(&mut command(&data, &options));
-    assert_eq!(code, Some(0), "{told}");
-    assert!(told.starts_with("the configuration is valid\n"), "{told}");
+    let (code, log, _) = output(&mut command(&data, &options));
+    assert_eq!(code, Some(0), "{log}");
+    assert!(log.starts_with("the configuration is valid\n"), "{log}");
     assert!(
-        told.contains("limits.heartbeat = 30s (option --set limits.heartbeat)"),
-        "{told}"
+        log.contains("limits.heartbeat = 30s (option --set limits.heartbeat)"),
+        "{log}"
     );
     assert!(!data.exists(), "no data folder is made");
 }
 
 #[test]
-fn check_config_tells_the_faults_of_policy_files() {
-    let folder = folder();
-    let config = folder.path().join("broker.yaml");
+fn check_config_reports_errors_in_policy_files() {
+    let dir = temp_dir();
+    let config = dir.path().join("broker.yaml");
     std::fs::write(&config, "").expect("written");
-    std::fs::write(folder.path().join("policies.yaml"), "vhost: {}\n").expect("written");
+    std::fs::write(dir.path().join("policies.yaml"), "vhost: {}\n").expect("written");
     let options = ["check-config", "--config", config.to_str().expect("a text")];
-    let (code, _, told) = output(&mut command(&folder.path().join("data"), &options));
-    assert_eq!(code, Some(78), "{told}");
+    let (code, _, log) = output(&mut command(&dir.path().join("data"), &options));
+    assert_eq!(code, Some(78), "{log}");
     assert!(
-        told.contains("unknown key `vhost`; did you mean `vhosts`?"),
-        "{told}"
+        log.contains("unknown key `vhost`; did you mean `vhosts`?"),
+        "{log}"
     );
 }
 
 #[test]
-fn explain_tells_meaning_default_value_and_variable() {
-    let folder = folder();
+fn explain_reports_meaning_default_value_and_variable() {
+    let dir = temp_dir();
     let options = [
         "explain",
         "limits.heartbeat",
         "--set",
         "limits.heartbeat=30s",
     ];
-    let (code, told, _) = output(&mut command(folder.path(), &options));
+    let (code, log, _) = output(&mut command(dir.path(), &options));
     assert_eq!(code, Some(0));
     for words in [
         "Heartbeat period that is proposed to clients",
@@ -63,17 +63,17 @@ fn explain_tells_meaning_default_value_and_variable() {
         "configured: 30s (option --set limits.heartbeat)",
         "environment: SLUICEMQ__LIMITS__HEARTBEAT",
     ] {
-        assert!(told.contains(words), "{words}: {told}");
+        assert!(log.contains(words), "{words}: {log}");
     }
-    let (code, _, told) = output(&mut command(folder.path(), &["explain", "limits.hartbeat"]));
+    let (code, _, log) = output(&mut command(dir.path(), &["explain", "limits.hartbeat"]));
     assert_eq!(code, Some(64));
-    assert!(told.contains("did you mean `limits.heartbeat`?"), "{told}");
+    assert!(log.contains("did you mean `limits.heartbeat`?"), "{log}");
 }
 
 #[test]
-fn explain_tells_what_is_said_under_names_and_in_lists() {
-    let folder = folder();
-    let config = folder.path().join("broker.yaml");
+fn explain_covers_keys_in_maps_and_lists() {
+    let dir = temp_dir();
+    let config = dir.path().join("broker.yaml");
     let text = "flow:\n  clients: [{product: x, obeys_flow: true}]\n  users:\n    batch:\n      \
                 channel_flow: never\n";
     std::fs::write(&config, text).expect("written");
@@ -95,31 +95,31 @@ fn explain_tells_what_is_said_under_names_and_in_lists() {
     ];
     for (key, words) in said {
         let options = ["explain", key, "--config", config];
-        let (code, told, _) = output(&mut command(folder.path(), &options));
+        let (code, log, _) = output(&mut command(dir.path(), &options));
         assert_eq!(code, Some(0), "{key}");
-        assert!(told.contains(words), "{words}: {told}");
+        assert!(log.contains(words), "{words}: {log}");
     }
 }
 
 #[test]
 fn a_rabbitmq_conf_is_taken_over_and_what_is_lost_is_named() {
-    let folder = folder();
-    let conf = folder.path().join("rabbitmq.conf");
+    let dir = temp_dir();
+    let conf = dir.path().join("rabbitmq.conf");
     std::fs::write(&conf, "heartbeat = 30\nshovel.x = y\n").expect("written");
     let conf = conf.to_str().expect("a text");
     let options = ["check-config", "--rabbitmq-conf", conf];
-    let (code, told, _) = output(&mut command(&folder.path().join("data"), &options));
-    assert_eq!(code, Some(0), "{told}");
+    let (code, log, _) = output(&mut command(&dir.path().join("data"), &options));
+    assert_eq!(code, Some(0), "{log}");
     assert!(
-        told.contains("rabbitmq.conf:1: heartbeat maps to limits.heartbeat"),
-        "{told}"
+        log.contains("rabbitmq.conf:1: heartbeat maps to limits.heartbeat"),
+        "{log}"
     );
     assert!(
-        told.contains("rabbitmq.conf:2: shovel.x is NOT SUPPORTED"),
-        "{told}"
+        log.contains("rabbitmq.conf:2: shovel.x is NOT SUPPORTED"),
+        "{log}"
     );
     let options = ["--rabbitmq-conf", conf];
-    let mut program = Program::start(command(&folder.path().join("data"), &options));
+    let mut program = Program::start(command(&dir.path().join("data"), &options));
     let line = program.line_with("ignoring unsupported rabbitmq.conf setting");
     assert!(line.contains("shovel.x"), "{line}");
     program.ready();
@@ -127,8 +127,8 @@ fn a_rabbitmq_conf_is_taken_over_and_what_is_lost_is_named() {
 
 #[test]
 fn variables_of_container_images_are_honoured_and_unknown_ones_named_once() {
-    let folder = folder();
-    let mut named = command(folder.path(), &[]);
+    let dir = temp_dir();
+    let mut named = command(dir.path(), &[]);
     named.env("RABBITMQ_NODENAME", "rabbit@here");
     named.env("RABBITMQ_DEFAULT_USER", "admin");
     named.env("RABBITMQ_DEFAULT_PASS", "x");
@@ -149,12 +149,12 @@ fn variables_of_container_images_are_honoured_and_unknown_ones_named_once() {
 
 #[test]
 fn a_user_that_the_environment_names_is_made_even_where_others_are() {
-    let folder = folder();
-    let mut first = Program::start(command(folder.path(), &[]));
+    let dir = temp_dir();
+    let mut first = Program::start(command(dir.path(), &[]));
     first.ready();
     first.signal(Signal::TERM);
     assert_eq!(first.end().0.code(), Some(0));
-    let mut named = command(folder.path(), &[]);
+    let mut named = command(dir.path(), &[]);
     named.env("RABBITMQ_DEFAULT_USER", "admin");
     named.env("RABBITMQ_DEFAULT_PASS", "x");
     let mut second = Program::start(named);
@@ -166,42 +166,42 @@ fn a_user_that_the_environment_names_is_made_even_where_others_are() {
 }
 
 #[test]
-fn the_service_manager_is_told_ready_reloading_and_stopping() {
-    let folder = folder();
-    let path = folder.path().join("notify");
+fn the_service_manager_is_notified_of_ready_reloading_and_stopping() {
+    let dir = temp_dir();
+    let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
     socket
-        .set_read_timeout(Some(crate::support::PATIENCE))
+        .set_read_timeout(Some(crate::support::TIMEOUT))
         .expect("set");
-    let mut notified = command(&folder.path().join("data"), &[]);
+    let mut notified = command(&dir.path().join("data"), &[]);
     notified.env("NOTIFY_SOCKET", &path);
     let mut program = Program::start(notified);
     program.ready();
-    let told = || {
+    let log = || {
         let mut words = [0; 256];
         let count = socket.recv(&mut words).expect("told");
         String::from_utf8_lossy(&words[..count]).into_owned()
     };
-    assert_eq!(told(), "READY=1\n");
+    assert_eq!(log(), "READY=1\n");
     program.signal(Signal::HUP);
-    let reloading = told();
+    let reloading = log();
     assert!(
         reloading.starts_with("RELOADING=1\nMONOTONIC_USEC="),
         "{reloading}"
     );
-    assert_eq!(told(), "READY=1\n");
+    assert_eq!(log(), "READY=1\n");
     program.signal(Signal::TERM);
-    assert_eq!(told(), "STOPPING=1\n");
+    assert_eq!(log(), "STOPPING=1\n");
 }
 
 #[test]
 fn completions_and_manual_pages_name_the_subcommands() {
-    let folder = folder();
-    let data = folder.path().join("data");
+    let dir = temp_dir();
+    let data = dir.path().join("data");
     let (code, script, _) = output(&mut command(&data, &["completions", "bash"]));
     assert_eq!(code, Some(0));
     assert!(script.contains("check-config"), "{script}");
-    let pages = folder.path().join("man1");
+    let pages = dir.path().join("man1");
     let (code, ..) = output(command(&data, &["man-pages"]).arg(&pages));
     assert_eq!(code, Some(0));
     assert!(pages.join("sluicemq.1").exists() && pages.join("sluicemq-check-data.1").exists());
@@ -210,21 +210,21 @@ fn completions_and_manual_pages_name_the_subcommands() {
 
 #[test]
 fn explain_takes_a_key_of_rabbitmq_conf() {
-    let folder = folder();
+    let dir = temp_dir();
     let options = ["explain", "vm_memory_high_watermark.relative"];
-    let (code, told, _) = output(&mut command(folder.path(), &options));
+    let (code, log, _) = output(&mut command(dir.path(), &options));
     assert_eq!(code, Some(0));
-    assert!(told.contains("sets:\nmemory.high_watermark\n"), "{told}");
+    assert!(log.contains("sets:\nmemory.high_watermark\n"), "{log}");
 }
 
 #[test]
 fn a_comment_before_json_definitions_is_a_json_error() {
-    let folder = folder();
-    let file = folder.path().join("commented.json");
+    let dir = temp_dir();
+    let file = dir.path().join("commented.json");
     std::fs::write(&file, "// exported\n{\"queues\": []}").expect("written");
     let setting = format!("definitions.path={}", file.display());
     let options = ["check-config", "--set", setting.as_str()];
-    let (code, _, told) = output(&mut command(folder.path(), &options));
+    let (code, _, log) = output(&mut command(dir.path(), &options));
     assert_eq!(code, Some(78));
-    assert!(told.contains("; remove the comment"), "{told}");
+    assert!(log.contains("; remove the comment"), "{log}");
 }

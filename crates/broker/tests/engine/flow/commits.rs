@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use broker::{Broker, Signal};
 use broker_core::Refusal;
+use test_kit::wait::until;
 
 use super::ends::impatient;
-use super::{KINDS, declare, flow_of, id_of, numbers, options, publish, until};
-use crate::client::{Client, Left, open_with};
+use super::{KINDS, declare, flow_of, numbers, publish};
+use crate::client::{Client, Sent, id_of, open_with, start};
 
 /// Waits until the client's commit no longer waits for a queue, and continues it.
 async fn resume(client: &mut Client) -> Result<(), Refusal> {
@@ -91,8 +92,7 @@ async fn a_commit_beyond_the_whole_capacity_times_out_if_nobody_reads_the_queue(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_beyond_the_whole_capacity_is_admitted_when_a_client_polls() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
+    let (_dir, broker) = start().await;
     let mut other = fill(&broker, "small", "quorum", 0).await;
     let mut client = transactional(&broker);
     publish(&mut client, "small", 0, 3);
@@ -104,8 +104,7 @@ async fn a_commit_beyond_the_whole_capacity_is_admitted_when_a_client_polls() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_wait_for_each_full_queue_and_keep_their_order() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
+    let (_dir, broker) = start().await;
     fill(&broker, "a", "durable", 2).await;
     let mut other = fill(&broker, "b", "quorum", 2).await;
     other.declare("free", true, &[]).await;
@@ -127,7 +126,7 @@ async fn commits_wait_for_each_full_queue_and_keep_their_order() {
 
     assert_eq!(other.drain("b").await, numbers(0..2));
     resume(&mut client).await.unwrap();
-    assert_eq!(client.left(2).await, [Left::CommitOk, Left::CommitOk]);
+    assert_eq!(client.take_sent(2).await, [Sent::CommitOk, Sent::CommitOk]);
     // More than the capacity, because the transaction could never fit.
     assert_eq!(other.drain("a").await, numbers(2..6));
     assert_eq!(other.drain("b").await, ["2"]);
@@ -136,8 +135,7 @@ async fn commits_wait_for_each_full_queue_and_keep_their_order() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_commit_ends_with_its_channel_and_outlives_its_queue() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
+    let (_dir, broker) = start().await;
     let mut other = fill(&broker, "full", "durable", 2).await;
     other.declare("free", true, &[]).await;
     let [mut closing, mut staying] = [transactional(&broker), transactional(&broker)];
@@ -152,15 +150,14 @@ async fn a_waiting_commit_ends_with_its_channel_and_outlives_its_queue() {
     let full = id_of(&broker, "full");
     broker.remove_queue(full, why).await.unwrap();
     resume(&mut staying).await.unwrap();
-    let returned = Left::Return { body: "2".into() };
-    assert_eq!(staying.left(2).await, [returned, Left::CommitOk]);
+    let returned = Sent::Return { body: "2".into() };
+    assert_eq!(staying.take_sent(2).await, [returned, Sent::CommitOk]);
     assert_eq!(other.drain("free").await, ["1"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_does_not_wait_for_the_capacity_that_its_own_acks_free() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
+    let (_dir, broker) = start().await;
     let mut other = fill(&broker, "q", "durable", 2).await;
     let mut client = transactional(&broker);
     let got = client.channel.get("q".into(), false).await;

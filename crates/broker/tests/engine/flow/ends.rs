@@ -2,19 +2,20 @@
 
 use broker::{BrokerOptions, Signal};
 use broker_core::Refusal;
+use test_kit::wait::until;
 
-use super::{declare, flow_of, id_of, numbers, options, publish, until};
-use crate::client::{Client, Left, open_with};
+use super::{declare, flow_of, numbers, publish};
+use crate::client::{Client, Sent, id_of, open_with};
 
 pub(super) fn impatient(dir: &std::path::Path) -> BrokerOptions {
-    let mut options = options(dir);
+    let mut options = BrokerOptions::new(dir);
     options.flow.hold_timeout_ms = 100;
     options.flow.bounds.grace_ms = 0;
     options
 }
 
 fn cramped(dir: &std::path::Path) -> BrokerOptions {
-    let mut options = options(dir);
+    let mut options = BrokerOptions::new(dir);
     options.flow.bounds.memory_bytes = 100;
     options.flow.bounds.spill_bytes = 200;
     options.flow.bounds.grace_ms = 0;
@@ -22,7 +23,7 @@ fn cramped(dir: &std::path::Path) -> BrokerOptions {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_too_long_is_nacked_and_so_is_what_follows_until_there_is_room() {
+async fn the_hold_timeout_nacks_publishes_until_the_queue_has_capacity() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open_with(impatient(dir.path())).await;
     let mut client = Client::connect(&broker);
@@ -31,14 +32,14 @@ async fn what_waits_too_long_is_nacked_and_so_is_what_follows_until_there_is_roo
     publish(&mut client, "q", 0, 2);
     client.confirmed(2).await;
     publish(&mut client, "q", 2, 2);
-    let nack = |tag, multiple| Left::Nack { tag, multiple };
-    assert_eq!(client.left(1).await, [nack(4, true)]);
+    let nack = |tag, multiple| Sent::Nack { tag, multiple };
+    assert_eq!(client.take_sent(1).await, [nack(4, true)]);
     assert_eq!(broker.flow_counts().timed_out, 2);
     client.publish("", "q", "4");
     client.channel.end_turn();
     assert_eq!(
-        client.left(2).await,
-        [Left::ReturnFull { queue: "q".into() }, nack(5, false)]
+        client.take_sent(2).await,
+        [Sent::ReturnFull { queue: "q".into() }, nack(5, false)]
     );
     assert_eq!(client.drain("q").await, numbers(0..2));
     until("the channel is let go", || {
@@ -46,11 +47,11 @@ async fn what_waits_too_long_is_nacked_and_so_is_what_follows_until_there_is_roo
     })
     .await;
     publish(&mut client, "q", 5, 1);
-    let ack = Left::Ack {
+    let ack = Sent::Ack {
         tag: 6,
         multiple: false,
     };
-    assert_eq!(client.left(1).await, [ack]);
+    assert_eq!(client.take_sent(1).await, [ack]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -86,11 +87,14 @@ async fn an_obedient_client_is_woken_before_it_is_refused() {
     client.confirmed(2).await;
     client.publish("", "q", "2");
     client.channel.end_turn();
-    assert!(matches!(client.left(2).await[1], Left::Nack { tag: 3, .. }));
+    assert!(matches!(
+        client.take_sent(2).await[1],
+        Sent::Nack { tag: 3, .. }
+    ));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_finds_no_room_to_wait_is_nacked() {
+async fn a_publish_that_cannot_be_parked_is_nacked() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open_with(cramped(dir.path())).await;
     let mut client = Client::connect(&broker);
@@ -102,8 +106,8 @@ async fn what_finds_no_room_to_wait_is_nacked() {
         client.publish("", "q", &body);
     }
     client.channel.end_turn();
-    let left = client.left(6).await;
-    let nacks = left.iter().filter(|left| matches!(left, Left::Nack { .. }));
+    let left = client.take_sent(6).await;
+    let nacks = left.iter().filter(|left| matches!(left, Sent::Nack { .. }));
     assert!(nacks.count() >= 1, "{left:?}");
     // One waits in memory, two on disk.
     assert_eq!(flow_of(&broker, "q").parked_messages, 3);
@@ -112,7 +116,7 @@ async fn what_finds_no_room_to_wait_is_nacked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_waited_on_disk_come_in_whole() {
+async fn messages_parked_on_disk_are_enqueued_intact() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = cramped(dir.path());
     options.flow.bounds.spill_bytes = 1 << 20;
@@ -132,7 +136,7 @@ async fn messages_that_waited_on_disk_come_in_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_waits_for_the_end_of_an_alarm_waits_as_long_as_it_lasts() {
+async fn an_alarm_blocks_for_as_long_as_it_lasts() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open_with(impatient(dir.path())).await;
     let mut clock = Client::connect(&broker);
@@ -157,7 +161,10 @@ async fn whoever_waits_for_the_end_of_an_alarm_waits_as_long_as_it_lasts() {
     }
     // A message for a queue that is full waits no longer than it may, and less than the others by now.
     publish(&mut clock, "full", 2, 1);
-    assert!(matches!(clock.left(1).await[0], Left::Nack { tag: 3, .. }));
+    assert!(matches!(
+        clock.take_sent(1).await[0],
+        Sent::Nack { tag: 3, .. }
+    ));
     assert_eq!(flow_of(&broker, "q").parked_messages, 4);
     broker.set_disk_free_limit(0);
     until("all of them are in", || {
@@ -191,11 +198,11 @@ async fn a_cycle_of_two_full_queues_ends_by_itself() {
         publish(service, to, 9, 1);
     }
     for service in &mut services {
-        let nack = Left::Nack {
+        let nack = Sent::Nack {
             tag: 1,
             multiple: false,
         };
-        assert_eq!(service.left(1).await, [nack]);
+        assert_eq!(service.take_sent(1).await, [nack]);
         // The delivery is dropped; its queue has room.
         service.channel.nack(1, false, false).unwrap();
         service.channel.end_turn();

@@ -5,16 +5,15 @@ use std::collections::BTreeMap;
 use amqp::Value;
 use broker_core::metadata::{MetadataChange, QueueDeleteReason};
 use broker_core::policy::PolicyScope;
+use test_kit::wait::until;
 
-use super::{KINDS, bodies, declare, flow_of, id_of, numbers, options, publish, until};
-use crate::client::{Client, open_with};
+use super::{KINDS, bodies, declare, flow_of, numbers, publish};
+use crate::client::{Client, id_of, start_with_client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purge_lets_the_waiting_messages_in() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind, 5, 2).await;
         client.channel.confirm_select().unwrap();
         publish(&mut client, "q", 0, 8);
@@ -30,11 +29,9 @@ async fn a_purge_lets_the_waiting_messages_in() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleting_the_queue_lets_its_channels_go() {
+async fn deleting_the_queue_unblocks_its_channels() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind, 1, 0).await;
         client.channel.confirm_select().unwrap();
         publish(&mut client, "q", 0, 5);
@@ -51,10 +48,8 @@ async fn deleting_the_queue_lets_its_channels_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleting_the_vhost_lets_its_channels_go() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+async fn deleting_the_vhost_unblocks_its_channels() {
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "q", "durable", 1, 0).await;
     publish(&mut client, "q", 0, 5);
     assert_eq!(broker.held_channels().len(), 1);
@@ -72,10 +67,8 @@ async fn deleting_the_vhost_lets_its_channels_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_policy_that_raises_the_capacity_or_takes_it_away_lets_its_channels_go() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+async fn raising_or_removing_the_capacity_by_policy_unblocks_channels() {
+    let (_dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &[]).await;
     let policy = |capacity| super::policy("limits", "capacity-messages", capacity);
     broker.apply(&policy(2)).await.unwrap();
@@ -97,10 +90,8 @@ async fn a_policy_that_raises_the_capacity_or_takes_it_away_lets_its_channels_go
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_vanishes_with_its_channel() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+async fn parked_messages_are_dropped_with_their_channel() {
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "q", "durable", 1, 0).await;
     client.channel.confirm_select().unwrap();
     publish(&mut client, "q", 0, 5);
@@ -114,11 +105,9 @@ async fn what_waits_vanishes_with_its_channel() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_publisher_without_confirms_leaves_behind_comes_in_without_it() {
+async fn parked_messages_without_confirms_outlive_their_publisher() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut client = Client::connect(&broker);
+        let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind, 1, 0).await;
         publish(&mut client, "q", 0, 5);
         let next = client.session.open_channel(2).unwrap();
@@ -136,12 +125,10 @@ async fn what_a_publisher_without_confirms_leaves_behind_comes_in_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_held_channels_are_let_in_round_robin_and_without_overshoot() {
+async fn a_thousand_blocked_channels_are_released_round_robin_without_overshoot() {
     const CHANNELS: usize = 1_000;
     const CAPACITY: u64 = 100;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     declare(&mut client, "q", "transient", CAPACITY as i64, 50).await;
     publish(&mut client, "q", 0, CAPACITY as usize + 1);
     let mut publishers: Vec<Client> = (0..CHANNELS).map(|_| Client::connect(&broker)).collect();
@@ -186,9 +173,7 @@ async fn a_thousand_held_channels_are_let_in_round_robin_and_without_overshoot()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_order_of_a_channel_is_kept_while_others_come_in_between() {
     for kind in KINDS {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = open_with(options(dir.path())).await;
-        let mut consumer = Client::connect(&broker);
+        let (_dir, broker, mut consumer) = start_with_client().await;
         declare(&mut consumer, "q", kind, 4, 2).await;
         let mut publishers: Vec<Client> = (0..3).map(|_| Client::connect(&broker)).collect();
         consumer.consume("q", "c", true).await;
@@ -203,7 +188,7 @@ async fn the_order_of_a_channel_is_kept_while_others_come_in_between() {
         for publisher in &mut publishers {
             publisher.channel.end_turn();
         }
-        let left = consumer.left(600).await;
+        let left = consumer.take_sent(600).await;
         for at in 0..3 {
             let prefix = format!("{at}:");
             let own: Vec<String> = bodies(&left)
@@ -217,9 +202,7 @@ async fn the_order_of_a_channel_is_kept_while_others_come_in_between() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_time_that_a_message_waits_counts_towards_the_queues_time_to_live() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = open_with(options(dir.path())).await;
-    let mut client = Client::connect(&broker);
+    let (_dir, broker, mut client) = start_with_client().await;
     let arguments = [
         ("x-capacity-messages", Value::I64(1)),
         ("x-message-ttl", Value::I64(50)),

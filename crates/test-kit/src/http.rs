@@ -1,5 +1,7 @@
-//! The smallest HTTP client that the tests need for the management API.
-//! Knows one request a connection, basic authentication and JSON.
+//! A small HTTP client for the management API, with one connection per request.
+//!
+//! [`Http`] blocks. Tests that need another transport, such as TLS or an async socket, use
+//! [`encode_request`] and [`read_answer`].
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,9 +9,10 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use flate2::read::GzDecoder;
 use serde_json::Value as Json;
 
-use crate::connection::PATIENCE;
+use crate::wait::{TIMEOUT, poll_for};
 
 /// The HTTP API at one address, as guest.
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +21,7 @@ pub struct Http {
     timeout: Duration,
 }
 
-/// A request on its way together.
+/// A request that is being built.
 #[derive(Clone, Debug)]
 pub struct Request {
     address: SocketAddr,
@@ -39,7 +42,7 @@ pub struct Answer {
     pub headers: Vec<(String, String)>,
     /// The body; null when it is not JSON.
     pub body: Json,
-    /// The body as it came.
+    /// The body as text, decompressed if it was compressed.
     pub text: String,
 }
 
@@ -48,6 +51,32 @@ impl Answer {
     pub fn header(&self, name: &str) -> Option<&str> {
         let found = self.headers.iter().find(|(header, _)| header == name);
         found.map(|(_, value)| value.as_str())
+    }
+
+    /// Checks the status code.
+    #[track_caller]
+    pub fn expect_status(self, status: u16) -> Answer {
+        assert_eq!(self.status, status, "{self:?}");
+        self
+    }
+
+    /// Returns the body, which must be JSON.
+    #[track_caller]
+    pub fn json(&self) -> Json {
+        serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {self:?}"))
+    }
+
+    /// Checks the status and `error` of a refusal, which may have any reason.
+    #[track_caller]
+    pub fn expect_error(&self, status: u16, error: &str) {
+        let (found_status, found_error, _) = self.refusal();
+        assert_eq!((found_status, found_error), (status, error), "{self:?}");
+    }
+
+    /// Checks the status, `error` and `reason` of a refusal.
+    #[track_caller]
+    pub fn expect_refusal(&self, status: u16, error: &str, reason: &str) {
+        assert_eq!(self.refusal(), (status, error, &reason.into()));
     }
 
     /// Status, `error` and `reason` of a refusal.
@@ -64,8 +93,7 @@ impl Request {
     /// As this user instead of guest.
     #[must_use]
     pub fn as_user(mut self, user: &str, password: &str) -> Request {
-        let credentials = BASE64_STANDARD.encode(format!("{user}:{password}"));
-        self.authorization = Some(format!("Basic {credentials}"));
+        self.authorization = Some(basic_credentials(user, password));
         self
     }
 
@@ -96,33 +124,6 @@ impl Request {
         self
     }
 
-    fn head(&self) -> String {
-        let mut head = format!(
-            "{} {} HTTP/1.1\r\nHost: {}\r\nContent-Length: {}\r\nConnection: close\r\n",
-            self.verb,
-            self.path,
-            self.address,
-            self.body.len(),
-        );
-        let authorization = self
-            .authorization
-            .iter()
-            .map(|value| ("Authorization", value));
-        let headers = self.headers.iter().map(|(name, value)| (&**name, value));
-        for (name, value) in authorization.chain(headers) {
-            head.push_str(&format!("{name}: {value}\r\n"));
-        }
-        if !self
-            .headers
-            .iter()
-            .any(|(name, _)| name.eq_ignore_ascii_case("content-type"))
-        {
-            head.push_str("Content-Type: application/json\r\n");
-        }
-        head.push_str("\r\n");
-        head
-    }
-
     /// Sends it.
     ///
     /// # Panics
@@ -133,15 +134,29 @@ impl Request {
         stream
             .set_read_timeout(Some(self.timeout))
             .expect("A positive time is a valid one.");
-        let octets = [self.head().into_bytes(), self.body.clone()].concat();
+        let mut headers = vec![format!("Host: {}", self.address)];
+        headers.extend(
+            self.authorization
+                .iter()
+                .map(|value| format!("Authorization: {value}")),
+        );
+        headers.extend(
+            self.headers
+                .iter()
+                .map(|(name, value)| format!("{name}: {value}")),
+        );
+        let mut names = self.headers.iter().map(|(name, _)| name);
+        if !names.any(|name| name.eq_ignore_ascii_case("content-type")) {
+            headers.push("Content-Type: application/json".to_owned());
+        }
+        let Self { verb, path, .. } = self;
         stream
-            .write_all(&octets)
+            .write_all(&encode_request(verb, path, &headers, &self.body))
             .expect("The HTTP API must take a request.");
         let mut answer = Vec::new();
         stream
             .read_to_end(&mut answer)
             .expect("The HTTP API must answer.");
-        let Self { verb, path, .. } = self;
         read_answer(&answer)
             .unwrap_or_else(|| panic!("{verb} {path}: came {:?}", String::from_utf8_lossy(&answer)))
     }
@@ -152,11 +167,11 @@ impl Http {
     pub fn new(address: SocketAddr) -> Http {
         Http {
             address,
-            timeout: PATIENCE,
+            timeout: TIMEOUT,
         }
     }
 
-    /// Waits this long for each answer instead of [`PATIENCE`].
+    /// Waits this long for each answer instead of [`TIMEOUT`].
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Http {
         Http { timeout, ..self }
@@ -199,23 +214,64 @@ impl Http {
         answer.body
     }
 
+    /// Sends a GET that must succeed, and returns the body.
+    #[track_caller]
+    pub fn get(&self, path: &str) -> Json {
+        self.ok("GET", path, None)
+    }
+
+    /// Sends a PUT that must succeed.
+    #[track_caller]
+    pub fn put(&self, path: &str, body: &Json) -> Json {
+        self.ok("PUT", path, Some(body))
+    }
+
+    /// Sends a POST that must succeed.
+    #[track_caller]
+    pub fn post(&self, path: &str, body: &Json) -> Json {
+        self.ok("POST", path, Some(body))
+    }
+
+    /// Sends a DELETE that must succeed.
+    #[track_caller]
+    pub fn delete(&self, path: &str) -> Json {
+        self.ok("DELETE", path, None)
+    }
+
+    /// Returns the status code of a GET.
+    #[track_caller]
+    pub fn status(&self, path: &str) -> u16 {
+        self.send("GET", path, None).status
+    }
+
+    /// Returns the current problems of one kind.
+    #[track_caller]
+    pub fn problems(&self, kind: &str) -> Vec<Json> {
+        let list = self.get("/api/problems");
+        let items = list["items"].as_array().into_iter().flatten();
+        items.filter(|item| item["kind"] == kind).cloned().collect()
+    }
+
+    /// Waits until the list of problems contains this text.
+    #[track_caller]
+    pub fn expect_problem(&self, text: &str) {
+        let list = || self.get("/api/problems").to_string();
+        poll_for(TIMEOUT, text, list, |list| list.contains(text));
+    }
+
     /// Makes a user with these permissions in `/`.
     #[track_caller]
     pub fn add_user(&self, name: &str, password: &str, configure: &str, write: &str, read: &str) {
         let user = serde_json::json!({"password": password, "tags": ""});
-        self.ok("PUT", &format!("/api/users/{name}"), Some(&user));
+        self.put(&format!("/api/users/{name}"), &user);
         let rights = serde_json::json!({"configure": configure, "write": write, "read": read});
-        self.ok(
-            "PUT",
-            &format!("/api/permissions/%2F/{name}"),
-            Some(&rights),
-        );
+        self.put(&format!("/api/permissions/%2F/{name}"), &rights);
     }
 
     /// Takes a user away.
     #[track_caller]
     pub fn remove_user(&self, name: &str) {
-        self.ok("DELETE", &format!("/api/users/{name}"), None);
+        self.delete(&format!("/api/users/{name}"));
     }
 
     /// Makes a policy in `/` for queues of this very name.
@@ -225,18 +281,65 @@ impl Http {
         let policy = serde_json::json!({
             "pattern": pattern, "definition": definition, "priority": 0, "apply-to": "queues",
         });
-        self.ok("PUT", &format!("/api/policies/%2F/{queue}"), Some(&policy));
+        self.put(&format!("/api/policies/%2F/{queue}"), &policy);
+    }
+
+    /// Defines a shovel in `/`. See [`shovel_parameter`] for `changes`.
+    #[track_caller]
+    pub fn add_shovel(&self, name: &str, changes: &Json) {
+        let path = format!("/api/parameters/shovel/%2F/{name}");
+        self.put(&path, &shovel_parameter(changes));
+    }
+
+    /// Returns the status of the first shovel, or null.
+    #[track_caller]
+    pub fn shovel_status(&self) -> Json {
+        self.get("/api/shovels")[0].clone()
+    }
+
+    /// Defines a federation upstream in `/`.
+    #[track_caller]
+    pub fn add_upstream(&self, name: &str, value: &Json) {
+        let path = format!("/api/parameters/federation-upstream/%2F/{name}");
+        self.put(&path, &serde_json::json!({"value": value}));
     }
 
     /// Takes a policy away.
     #[track_caller]
     pub fn remove_policy(&self, queue: &str) {
-        self.ok("DELETE", &format!("/api/policies/%2F/{queue}"), None);
+        self.delete(&format!("/api/policies/%2F/{queue}"));
     }
 }
 
-/// Status, headers and body of what came.
-fn read_answer(octets: &[u8]) -> Option<Answer> {
+/// Returns the parameter of a local shovel from `in` to `out`, with changes. `null` removes a key.
+pub fn shovel_parameter(changes: &Json) -> Json {
+    let mut value = serde_json::json!({
+        "src-uri": "amqp://", "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
+    });
+    let keys = value.as_object_mut().expect("An object.");
+    keys.extend(changes.as_object().cloned().expect("An object."));
+    keys.retain(|_, value| !value.is_null());
+    serde_json::json!({"value": value})
+}
+
+/// Returns the value of an `Authorization` header.
+pub fn basic_credentials(user: &str, password: &str) -> String {
+    let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
+    format!("Basic {encoded}")
+}
+
+/// Encodes a request that closes its connection. `headers` are whole lines, such as `Host: test`.
+pub fn encode_request(verb: &str, path: &str, headers: &[String], body: &[u8]) -> Vec<u8> {
+    let (headers, length) = (headers.join("\r\n"), body.len());
+    let head = format!(
+        "{verb} {path} HTTP/1.1\r\n{headers}\r\nContent-Length: {length}\r\n\
+         Connection: close\r\n\r\n"
+    );
+    [head.as_bytes(), body].concat()
+}
+
+/// Parses a whole response. Returns `None` if it is not HTTP.
+pub fn read_answer(octets: &[u8]) -> Option<Answer> {
     const END: &[u8] = b"\r\n\r\n";
     let head_bytes = octets.windows(END.len()).position(|window| window == END)?;
     let head = std::str::from_utf8(&octets[..head_bytes]).ok()?;
@@ -247,15 +350,17 @@ fn read_answer(octets: &[u8]) -> Option<Answer> {
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
         .collect();
-    let is_chunked = headers
-        .iter()
-        .any(|(name, value)| name == "transfer-encoding" && value == "chunked");
-    let body = if is_chunked {
+    let has = |name: &str, value: &str| headers.contains(&(name.to_owned(), value.to_owned()));
+    let body = if has("transfer-encoding", "chunked") {
         unchunked(body)
     } else {
         body.to_vec()
     };
-    let text = String::from_utf8_lossy(&body).into_owned();
+    let text = if has("content-encoding", "gzip") {
+        std::io::read_to_string(GzDecoder::new(&body[..])).ok()?
+    } else {
+        String::from_utf8_lossy(&body).into_owned()
+    };
     Some(Answer {
         status,
         headers,
