@@ -64,12 +64,7 @@ const MODULE_ORDERS: &[(&str, &str)] = &[
 const FOREIGN_IMPLS: &[(&str, &str)] = &[("admin", "Broker")];
 
 /// Crates whose top-level modules have no fixed order, but must not form a cycle.
-const ACYCLIC_CRATES: &[&str] = &[
-    "broker-core",
-    "amqp-server",
-    "storage",
-    "listener",
-];
+const ACYCLIC_CRATES: &[&str] = &["broker-core", "amqp-server", "storage", "listener"];
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -82,7 +77,10 @@ fn read(path: &Path) -> Option<String> {
 fn load(name: &str) -> Crate {
     let source = Path::new("crates").join(name).join("src");
     let is_library = repository().join(&source).join("lib.rs").exists();
-    Crate::load(&source.join(if is_library { "lib.rs" } else { "main.rs" }), &read)
+    Crate::load(
+        &source.join(if is_library { "lib.rs" } else { "main.rs" }),
+        &read,
+    )
 }
 
 #[track_caller]

@@ -5,7 +5,7 @@
 //! messages and decides when the source is acknowledged.
 //!
 //! Each kind of link implements [`Link`], which derives the links that should exist from the
-//! metadata. [`Links`] starts one supervisor per kind. It assigns every link to one node of the
+//! metadata. [`Bridges`] starts one supervisor per kind. It assigns every link to one node of the
 //! cluster, restarts it after a failure, and keeps its [`LinkStatus`]. [`check_parameter`] validates
 //! a definition before it is stored.
 
@@ -44,9 +44,9 @@ pub use error::LinkError;
 pub use files::FileParameter;
 pub use forward::{AckMode, ForwardEnd, ForwardOptions, Forwarder};
 pub use link::{Inactive, Link, LinkDescription};
-pub use links::Links;
+pub use links::Bridges;
 pub use message::{Message, Verdict};
-pub use node::LinksOptions;
+pub use node::BridgesOptions;
 pub use parameter::{InvalidParameter, ParameterReader};
 pub use restore::{is_paused_by_restore, pause_after_restore};
 pub use status::{Backpressure, LinkCounts, LinkId, LinkKind, LinkState, LinkStatus};

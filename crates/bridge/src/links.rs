@@ -1,4 +1,4 @@
-//! [`Links`], the handle through which a node starts, lists and stops its links.
+//! [`Bridges`], the handle through which a node starts, lists and stops its links.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +12,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::federation;
 use crate::files::{self, FileParameter};
-use crate::node::{LinkNode, LinksOptions};
+use crate::node::{BridgesOptions, LinkNode};
 use crate::shovel::Shovel;
 use crate::status::{LinkId, LinkStatus};
 use crate::supervisor::Supervisor;
@@ -24,19 +24,19 @@ const STORE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The shovels and federation links of a node. Cheap to clone.
 #[derive(Clone)]
-pub struct Links {
+pub struct Bridges {
     node: Arc<LinkNode>,
     /// For each supervisor, the count of metadata changes that it has acted on.
     reconciled: Vec<watch::Receiver<u64>>,
     file_parameters: watch::Sender<Vec<FileParameter>>,
 }
 
-impl Links {
+impl Bridges {
     /// Starts the links of the metadata and the configured `parameters`, and follows changes until
-    /// [`Links::stop`].
+    /// [`Bridges::stop`].
     pub async fn start(
         broker: Broker,
-        options: LinksOptions,
+        options: BridgesOptions,
         parameters: Vec<FileParameter>,
     ) -> Self {
         // A link that was removed from the configuration while the node was down must not start.

@@ -14,7 +14,7 @@ use crate::status::{LinkId, StatusCell};
 
 /// The settings of a node that links need.
 #[derive(Clone, Debug)]
-pub struct LinksOptions {
+pub struct BridgesOptions {
     /// The cluster name, unless the metadata has one.
     pub cluster_name: String,
     /// Whether `cluster_name` is configured, and not derived from the name of the node.
@@ -29,7 +29,7 @@ pub struct LinksOptions {
 
 pub(crate) struct LinkNode {
     pub(crate) broker: Broker,
-    pub(crate) options: LinksOptions,
+    pub(crate) options: BridgesOptions,
     /// All links of the cluster, including those that other nodes run.
     pub(crate) cells: Mutex<BTreeMap<LinkId, Arc<StatusCell>>>,
     /// Held while a link stores the cluster name, so that links that start together store it once.

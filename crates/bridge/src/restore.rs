@@ -28,7 +28,7 @@ pub fn is_paused_by_restore(parameter: &Parameter) -> bool {
 
 /// Pauses those links, including the `configured` ones, if this is the first start after a restore.
 /// A node that the backup left out waits until a restored one has done so. Call it before
-/// [`Links::start`](crate::Links::start).
+/// [`Bridges::start`](crate::Bridges::start).
 ///
 /// # Errors
 /// A change was refused. No link may start then, and the next start tries again.

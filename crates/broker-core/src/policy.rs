@@ -20,7 +20,9 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
-pub use keys::{PolicyKeyUnit, is_supported_by, policy_key_names, policy_key_shapes, policy_key_unit};
+pub use keys::{
+    PolicyKeyUnit, is_supported_by, policy_key_names, policy_key_shapes, policy_key_unit,
+};
 pub(crate) use merge::retry_multiplier;
 pub use merge::{EffectiveDefinition, EffectiveSettings, SettingSource};
 pub(crate) use merge::{SettingsInputs, effective_settings, merge_definitions};

@@ -63,7 +63,7 @@ pub enum Refusal {
     ReplyConsumerMissing,
     /// A message to a control exchange is malformed.
     #[error("invalid message for exchange '{exchange}': {why}")]
-    DoorMessage { exchange: Box<str>, why: Box<str> },
+    InvalidControlMessage { exchange: Box<str>, why: Box<str> },
     /// `tx.select` on a channel in confirm mode.
     #[error("cannot switch from confirm to tx mode")]
     TxAfterConfirm,

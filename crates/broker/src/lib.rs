@@ -56,7 +56,6 @@ mod session;
 mod stats;
 mod stream;
 
-pub use admin as observe;
 pub use admin::backup::{Backup, BackupError};
 pub use admin::convert::{ConvertError, convert_to_cluster};
 pub use base::error::{GROUPS_DIFFER, OpenError};

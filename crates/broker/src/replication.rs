@@ -48,7 +48,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use cluster::{Links, NodeId, NodeIdentity, RaftGroup, ReplayedLog};
 use parking_lot::Mutex;
-use storage::{Storage, StreamId};
+use storage::{LogStreamId, Storage};
 
 use self::early_batches::EarlyBatches;
 use self::failover::{cleanup, lost_log, resync, settle_replay};
@@ -78,7 +78,7 @@ pub(crate) struct Replication {
     pub(crate) links: Arc<Links>,
     pub(crate) options: ClusterOptions,
     /// The replayed Raft logs, kept until their groups are opened.
-    replayed_logs: Mutex<HashMap<StreamId, ReplayedLog>>,
+    replayed_logs: Mutex<HashMap<LogStreamId, ReplayedLog>>,
     pub(crate) early_batches: EarlyBatches,
     /// Whether the groups are shutting down, so that nothing should wait for them any more.
     is_shutting_down: AtomicBool,

@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::{fmt, io, mem};
 
 use parking_lot::{Condvar, Mutex, RwLock};
-use storage::{FlushSink, Flushed, Poisoned, Position, StreamId};
+use storage::{FlushSink, Flushed, LogStreamId, Poisoned, Position};
 
 use crate::machine::Abandoned;
 
@@ -25,7 +25,7 @@ pub(crate) trait CommitTarget: Send + Sync {
     /// Abandons all entries in flight, because none of them will be committed.
     fn abandon(&self, why: Abandoned);
     /// Returns whether the record at this index of the stream has been processed.
-    fn has_applied(&self, stream: StreamId, index: u64) -> bool;
+    fn has_applied(&self, stream: LogStreamId, index: u64) -> bool;
     /// Returns whether applying a small entry never blocks and is faster than waking another
     /// thread.
     fn can_apply_inline(&self) -> bool;
@@ -121,7 +121,7 @@ pub type RunTurn = fn(work: &mut dyn FnMut());
 /// All commit threads of a node. This is the sink of the node's journal.
 pub struct CommitShards {
     shards: Vec<Shard>,
-    groups: RwLock<HashMap<StreamId, Weak<dyn CommitTarget>>>,
+    groups: RwLock<HashMap<LogStreamId, Weak<dyn CommitTarget>>>,
     /// Reused buffers for sorting the records of one sync by shard.
     sorted: Mutex<Vec<Vec<CommitWork>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -175,7 +175,7 @@ impl CommitShards {
     /// Returns whether each stream is applied up to the given index, as `storage::Owner::applied`
     /// requires. A stream without a group counts as applied, because its records were applied
     /// during the replay.
-    pub fn applied(&self, last: &[(StreamId, u64)]) -> bool {
+    pub fn applied(&self, last: &[(LogStreamId, u64)]) -> bool {
         let groups = self.groups.read();
         last.iter().all(|(stream, index)| {
             let target = groups.get(stream).and_then(Weak::upgrade);
@@ -202,11 +202,11 @@ impl CommitShards {
     }
 
     /// Returns the shard of a stream, which never changes.
-    pub(crate) fn shard_of(&self, stream: StreamId) -> usize {
+    pub(crate) fn shard_of(&self, stream: LogStreamId) -> usize {
         stream.0 as usize % self.shards.len()
     }
 
-    pub(crate) fn register(&self, stream: StreamId, target: Weak<dyn CommitTarget>) {
+    pub(crate) fn register(&self, stream: LogStreamId, target: Weak<dyn CommitTarget>) {
         self.groups.write().insert(stream, target);
     }
 

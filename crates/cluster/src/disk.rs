@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use storage::{Journal, Position, StreamId};
+use storage::{Journal, LogStreamId, Position};
 
 use crate::commit::{CommitShards, CommitTarget, Tag};
 use crate::machine::Abandoned;
@@ -21,7 +21,7 @@ pub struct JournalDisk {
     /// The callbacks, in append order. Bounded by what openraft has in flight.
     waiting: Mutex<VecDeque<PendingCallback>>,
     /// For the group's own stream and its control stream, the highest index whose callback has run.
-    completed: [(StreamId, AtomicU64); 2],
+    completed: [(LogStreamId, AtomicU64); 2],
     /// The number of pending records whose index was completed before. They replace truncated
     /// entries.
     replacing: AtomicU64,
@@ -29,7 +29,7 @@ pub struct JournalDisk {
 }
 
 struct PendingCallback {
-    stream: StreamId,
+    stream: LogStreamId,
     index: u64,
     replaces: bool,
     done: LogDone,
@@ -38,7 +38,7 @@ struct PendingCallback {
 impl JournalDisk {
     /// Registers the group's streams with the commit threads. Call it for every group before the
     /// owner is attached to the storage.
-    pub fn open(stream: StreamId, journal: Journal<Tag>, commits: &CommitShards) -> Arc<Self> {
+    pub fn open(stream: LogStreamId, journal: Journal<Tag>, commits: &CommitShards) -> Arc<Self> {
         // Replayed records count as completed.
         let completed = [stream, control_stream(stream)]
             .map(|stream| (stream, AtomicU64::new(journal.last_index(stream))));
@@ -57,12 +57,12 @@ impl JournalDisk {
         disk
     }
 
-    fn completed_index(&self, stream: StreamId) -> Option<&AtomicU64> {
+    fn completed_index(&self, stream: LogStreamId) -> Option<&AtomicU64> {
         let found = self.completed.iter().find(|(own, _)| *own == stream);
         found.map(|(_, last)| last)
     }
 
-    fn is_completed(&self, stream: StreamId, index: u64) -> bool {
+    fn is_completed(&self, stream: LogStreamId, index: u64) -> bool {
         self.completed_index(stream)
             .is_none_or(|last| last.load(Ordering::Acquire) >= index)
     }
@@ -77,7 +77,7 @@ impl JournalDisk {
 }
 
 impl LogDisk for JournalDisk {
-    fn append(&self, stream: StreamId, index: u64, payload: Bytes, done: LogDone) {
+    fn append(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone) {
         // Append under the lock, so that the callbacks are queued in journal order.
         let mut waiting = self.waiting.lock();
         let replaces = self.is_completed(stream, index);
@@ -146,7 +146,7 @@ impl CommitTarget for JournalDisk {
 
     /// Returns whether the log has been given the record's position. `RaftGroup::has_applied` says
     /// whether the state machine has applied the entry.
-    fn has_applied(&self, stream: StreamId, index: u64) -> bool {
+    fn has_applied(&self, stream: LogStreamId, index: u64) -> bool {
         self.is_completed(stream, index) && self.replacing.load(Ordering::Acquire) == 0
     }
 }

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use storage::StreamId;
+use storage::LogStreamId;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -146,7 +146,7 @@ pub(crate) trait GroupHandler: Send + Sync {
 pub struct Links {
     node: NodeId,
     transport: OnceLock<Arc<dyn Transport>>,
-    groups: RwLock<HashMap<StreamId, Weak<dyn GroupHandler>>>,
+    groups: RwLock<HashMap<LogStreamId, Weak<dyn GroupHandler>>>,
     calls: Mutex<HashMap<u64, oneshot::Sender<Bytes>>>,
     service: OnceLock<Weak<dyn Service>>,
     call_ids: CallIds,
@@ -238,7 +238,7 @@ impl Links {
 
     /// Sends a message to the service of another node. Returns false if it cannot be queued.
     pub fn message(&self, to: NodeId, message: &[u8]) -> bool {
-        self.send(to, LinkFrameKind::Message, StreamId(0), 0, message)
+        self.send(to, LinkFrameKind::Message, LogStreamId(0), 0, message)
     }
 
     /// Like [`Links::message`], for a message of about `bytes` bytes that `write` appends directly
@@ -249,14 +249,14 @@ impl Links {
         bytes: usize,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> bool {
-        let mut frame = Frame::begin(LinkFrameKind::Message, StreamId(0), 0, bytes);
+        let mut frame = Frame::begin(LinkFrameKind::Message, LogStreamId(0), 0, bytes);
         write(&mut frame);
         self.send_frame(to, frame.into())
     }
 
     /// Like [`Links::message`], for a small message that may overtake earlier ones.
     pub fn urgent_message(&self, to: NodeId, message: &[u8]) -> bool {
-        self.send_urgent(to, LinkFrameKind::Message, StreamId(0), 0, message)
+        self.send_urgent(to, LinkFrameKind::Message, LogStreamId(0), 0, message)
     }
 
     /// Dispatches a frame that the transport has received.
@@ -355,7 +355,7 @@ impl Links {
             let _ = self.send(
                 node,
                 LinkFrameKind::Join,
-                StreamId(0),
+                LogStreamId(0),
                 0,
                 address.as_bytes(),
             );
@@ -417,7 +417,7 @@ impl Links {
         &self.runtime
     }
 
-    pub(crate) fn register(&self, group: StreamId, inbound: Weak<dyn GroupHandler>) {
+    pub(crate) fn register(&self, group: LogStreamId, inbound: Weak<dyn GroupHandler>) {
         self.groups.write().insert(group, inbound);
     }
 
@@ -425,7 +425,7 @@ impl Links {
         &self,
         to: NodeId,
         kind: LinkFrameKind,
-        group: StreamId,
+        group: LogStreamId,
         number: u64,
         body: &[u8],
     ) -> bool {
@@ -440,7 +440,7 @@ impl Links {
         &self,
         to: NodeId,
         kind: LinkFrameKind,
-        group: StreamId,
+        group: LogStreamId,
         number: u64,
         body: &[u8],
     ) -> bool {
@@ -472,7 +472,7 @@ impl Links {
         self: &Arc<Self>,
         to: NodeId,
         kind: LinkFrameKind,
-        group: StreamId,
+        group: LogStreamId,
         body: &[u8],
     ) -> Result<Bytes, Unreachable> {
         let (number, reply) = self.register_call(to)?;

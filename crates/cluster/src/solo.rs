@@ -11,7 +11,7 @@ use std::{fmt, mem};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use storage::{AppendError, Journal, Position, StreamId};
+use storage::{AppendError, Journal, LogStreamId, Position};
 
 use crate::commit::{CommitShards, CommitTarget, Tag};
 use crate::group::{
@@ -23,7 +23,7 @@ use crate::machine::{Abandoned, CommittedEntry, StateMachine};
 /// A replica group whose only member is this node.
 pub struct SoloGroup<M: StateMachine> {
     node: NodeId,
-    stream: StreamId,
+    stream: LogStreamId,
     machine: Arc<M>,
     journal: Journal<Tag>,
     shard: usize,
@@ -60,7 +60,7 @@ impl<M: StateMachine> SoloGroup<M> {
     /// there from checkpoints and the replay. Call it before the owner is attached to the storage.
     pub fn open(
         node: NodeId,
-        stream: StreamId,
+        stream: LogStreamId,
         machine: Arc<M>,
         journal: Journal<Tag>,
         commits: &CommitShards,
@@ -234,7 +234,7 @@ impl<M: StateMachine> CommitTarget for SoloGroup<M> {
         self.notify_observer(last_index);
     }
 
-    fn has_applied(&self, _stream: StreamId, index: u64) -> bool {
+    fn has_applied(&self, _stream: LogStreamId, index: u64) -> bool {
         self.applied_index.load(Ordering::Acquire) >= index
     }
 

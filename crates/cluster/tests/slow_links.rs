@@ -16,7 +16,7 @@ use cluster::{
     ReplicaGroup, SnapshotMachine, StartMode, StateMachine, Transport,
 };
 use parking_lot::Mutex;
-use storage::StreamId;
+use storage::LogStreamId;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::instant_disk::InstantDisk;
@@ -131,7 +131,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 /// Opens a group on all nodes, and returns its members once the first of them leads.
 async fn open_group(
     nodes: &HashMap<NodeId, Arc<Links>>,
-    stream: StreamId,
+    stream: LogStreamId,
 ) -> Vec<Arc<RaftGroup<Member>>> {
     let mut members = Vec::new();
     for node in NODES {
@@ -190,9 +190,9 @@ async fn propose(leader: &RaftGroup<Member>, bytes: usize) {
 async fn an_entry_that_takes_seconds_to_transmit_costs_no_group_its_leader() {
     let nodes = connect_nodes();
     let groups = [
-        open_group(&nodes, StreamId(1)).await,
-        open_group(&nodes, StreamId(2)).await,
-        open_group(&nodes, StreamId(3)).await,
+        open_group(&nodes, LogStreamId(1)).await,
+        open_group(&nodes, LogStreamId(2)).await,
+        open_group(&nodes, LogStreamId(3)).await,
     ];
     let leaderships = || {
         let members = groups.iter().flatten();
@@ -220,8 +220,8 @@ async fn an_entry_that_takes_seconds_to_transmit_costs_no_group_its_leader() {
 #[tokio::test(start_paused = true)]
 async fn a_leadership_transfer_does_not_wait_for_the_entry_of_another_group() {
     let nodes = connect_nodes();
-    let busy = open_group(&nodes, StreamId(1)).await;
-    let transferred = open_group(&nodes, StreamId(2)).await;
+    let busy = open_group(&nodes, LogStreamId(1)).await;
+    let transferred = open_group(&nodes, LogStreamId(2)).await;
     propose(&busy[0], 4 * BYTES_A_SECOND).await;
     transferred[0].transfer_leader(NODES[1]).unwrap();
     until("the successor leads", || transferred[1].has_quorum_lease()).await;
@@ -233,7 +233,7 @@ async fn a_leadership_transfer_does_not_wait_for_the_entry_of_another_group() {
 async fn a_successor_that_regains_its_lease_no_longer_leads_by_transfer() {
     let cuts = Arc::<Cuts>::default();
     let nodes = connect_nodes_with(&cuts);
-    let group = open_group(&nodes, StreamId(1)).await;
+    let group = open_group(&nodes, LogStreamId(1)).await;
     let successor = &group[1];
     group[0].transfer_leader(NODES[1]).unwrap();
     until("the successor leads", || successor.is_leading()).await;
@@ -276,7 +276,7 @@ async fn a_late_permit_does_not_depose_the_leader_that_abandoned_its_transfer() 
     for has_caught_up in [false, true] {
         let cuts = Arc::<Cuts>::default();
         let nodes = connect_nodes_with(&cuts);
-        let group = open_group(&nodes, StreamId(1)).await;
+        let group = open_group(&nodes, LogStreamId(1)).await;
         let (leader, term) = (&group[0], group[0].status().term);
         cuts.cut_links_to(NODES[1]);
         leader.transfer_leader(NODES[1]).unwrap();
@@ -299,7 +299,7 @@ async fn a_late_permit_does_not_depose_the_leader_that_abandoned_its_transfer() 
 #[tokio::test(start_paused = true)]
 async fn batches_that_wait_for_an_abandoned_transfer_are_committed_in_the_new_term() {
     let cuts = Arc::<Cuts>::default();
-    let group = open_group(&connect_nodes_with(&cuts), StreamId(1)).await;
+    let group = open_group(&connect_nodes_with(&cuts), LogStreamId(1)).await;
     cuts.cut_links_to(NODES[1]);
     group[0].transfer_leader(NODES[1]).unwrap();
     propose(&group[0], 1).await;
@@ -313,7 +313,7 @@ async fn batches_that_wait_for_an_abandoned_transfer_are_committed_in_the_new_te
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_during_its_transfer_does_not_depose_the_next_one() {
     let cuts = Arc::<Cuts>::default();
-    let group = open_group(&connect_nodes_with(&cuts), StreamId(1)).await;
+    let group = open_group(&connect_nodes_with(&cuts), LogStreamId(1)).await;
     let (start, term) = (Instant::now(), group[0].status().term);
     cuts.isolate(NODES[0]);
     group[0].transfer_leader(NODES[1]).unwrap();
@@ -334,7 +334,7 @@ async fn a_leader_that_is_cut_off_during_its_transfer_does_not_depose_the_next_o
 async fn a_late_permit_of_the_previous_release_gives_no_two_members_a_lease() {
     let cuts = Arc::<Cuts>::default();
     let nodes = connect_nodes_with(&cuts);
-    let group = open_group(&nodes, StreamId(1)).await;
+    let group = open_group(&nodes, LogStreamId(1)).await;
     cuts.isolate(NODES[0]);
     let term = group[0].status().term;
     deliver_permit(&nodes, &postcard::to_stdvec(&term).unwrap());
@@ -349,7 +349,7 @@ async fn a_late_permit_of_the_previous_release_gives_no_two_members_a_lease() {
 async fn permits_of_the_previous_release_transfer_the_leadership_in_one_election() {
     for names_term in [true, false] {
         let nodes = connect_nodes();
-        let group = open_group(&nodes, StreamId(1)).await;
+        let group = open_group(&nodes, LogStreamId(1)).await;
         let term = group[0].status().term;
         let body = if names_term {
             postcard::to_stdvec(&term).unwrap()

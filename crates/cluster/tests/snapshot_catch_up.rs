@@ -16,7 +16,7 @@ use cluster::{
     ReplicaGroup, Scratch, SnapshotMachine, StartMode, StateMachine, Transport,
 };
 use parking_lot::Mutex;
-use storage::StreamId;
+use storage::LogStreamId;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::instant_disk::InstantDisk;
@@ -206,7 +206,7 @@ impl Group {
                 ..Member::default()
             });
             let opening = RaftGroup::<Member>::open(
-                ReplayedLog::new(StreamId(1), None).unwrap(),
+                ReplayedLog::new(LogStreamId(1), None).unwrap(),
                 member,
                 &nodes[&node],
                 Arc::new(InstantDisk),

@@ -14,7 +14,7 @@ use cluster::{
     IN_FLIGHT_FULL_MAX, MemberChange, MemberError, NodeId, ProposeError, ReplicaGroup, Role,
 };
 use parking_lot::Mutex;
-use storage::StreamId;
+use storage::LogStreamId;
 use support::{Node, command, numbers, wait_until};
 
 #[test]
@@ -90,7 +90,7 @@ fn the_log_continues_after_a_restart() {
         .map(|record| (record.stream, record.index, numbers(record.payload.clone())))
         .collect();
     let expected: Vec<_> = (1..=3)
-        .map(|number| (StreamId(1), number, vec![number]))
+        .map(|number| (LogStreamId(1), number, vec![number]))
         .collect();
     assert_eq!(found, expected);
     let member = node.group(1);
@@ -231,7 +231,7 @@ fn unlogged_commands_keep_their_place_and_touch_no_disk() {
         logged.ends_with(&[4, 5]) && logged.contains(&2) && !logged.contains(&1),
         "{logged:?}"
     );
-    assert_eq!(node.journal.last_index(StreamId(1)), last_index);
+    assert_eq!(node.journal.last_index(LogStreamId(1)), last_index);
     node.stop();
 }
 
@@ -426,20 +426,21 @@ fn file_is_reported_as_applied_only_after_its_entries_are() {
     let node = Node::start(dir.path());
     let member = node.group(1);
     assert!(
-        node.commits.applied(&[(StreamId(77), 5)]),
+        node.commits.applied(&[(LogStreamId(77), 5)]),
         "a stream without a group"
     );
-    assert!(!node.commits.applied(&[(StreamId(1), 1)]));
+    assert!(!node.commits.applied(&[(LogStreamId(1), 1)]));
     member.machine.close_gate();
     member.stage(1);
     wait_until("it is durable", || node.journal.status().records == 1);
     assert!(
-        !node.commits.applied(&[(StreamId(1), 1)]),
+        !node.commits.applied(&[(LogStreamId(1), 1)]),
         "durable, but not applied"
     );
     member.machine.open_gate();
     wait_until("it is applied", || {
-        node.commits.applied(&[(StreamId(1), 1), (StreamId(77), 5)])
+        node.commits
+            .applied(&[(LogStreamId(1), 1), (LogStreamId(77), 5)])
     });
     node.stop();
 }

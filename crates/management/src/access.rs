@@ -16,7 +16,7 @@ use axum::http::header;
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use broker::observe::AuditScope;
+use broker::admin::AuditScope;
 use broker::{ExternalPermissions, ExternalUser, PermissionSource};
 use broker_core::audit::login_text_for_log;
 use broker_core::metadata::Metadata;

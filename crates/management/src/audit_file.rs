@@ -17,7 +17,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use broker::observe::AuditSink;
+use broker::admin::AuditSink;
 use broker_core::audit::{Action, Actor, AuditRecord, Category};
 use management_api::text::terminal_safe_json;
 

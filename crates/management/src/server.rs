@@ -100,7 +100,7 @@ impl Management {
     }
 
     /// Sets the shovels and federation links that are listed and controlled. Call once.
-    pub fn register_links(&self, links: bridge::Links) {
+    pub fn register_links(&self, links: bridge::Bridges) {
         self.api.register_links(links);
     }
 

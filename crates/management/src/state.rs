@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use auth::{Authenticator, LoginThrottle};
-use bridge::Links;
+use bridge::Bridges;
 use broker::Broker;
 use broker_core::metadata::{MetadataChange, MetadataOutcome};
 use broker_core::value_checks;
@@ -41,7 +41,7 @@ struct Inner {
     delegations: Delegations,
     options: ManagementOptions,
     listeners: OnceLock<Vec<ListenerInfo>>,
-    links: OnceLock<Links>,
+    links: OnceLock<Bridges>,
     /// The certificates of the TLS listeners.
     certificates: OnceLock<Vec<TlsAcceptor>>,
     auth_attempts: LoginAttempts,
@@ -196,14 +196,14 @@ impl Api {
         self.0.listeners.get().map_or(&[], Vec::as_slice)
     }
 
-    pub(crate) fn register_links(&self, links: Links) {
+    pub(crate) fn register_links(&self, links: Bridges) {
         if self.0.links.set(links).is_err() {
             tracing::warn!("links were registered twice; keeping the first registration");
         }
     }
 
     /// Returns the node's shovels and federation links, once they have been started.
-    pub(crate) fn links(&self) -> Option<&Links> {
+    pub(crate) fn links(&self) -> Option<&Bridges> {
         self.0.links.get()
     }
 

@@ -20,7 +20,7 @@ mod timeline;
 
 use std::time::Duration;
 
-use broker::observe::{ChurnCounts, TrafficCounts};
+use broker::admin::{ChurnCounts, TrafficCounts};
 use broker_core::VhostName;
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::QueueCounts;

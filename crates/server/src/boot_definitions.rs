@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use auth::HashedPassword;
 use broker::Broker;
-use broker::observe::AuditScope;
+use broker::admin::AuditScope;
 use broker_core::Metadata;
 use broker_core::audit::{Actor, Interface};
 use broker_core::definitions::Definitions;

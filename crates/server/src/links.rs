@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use bridge::{FileParameter, Links, LinksOptions, RemoteAccess};
+use bridge::{Bridges, BridgesOptions, FileParameter, RemoteAccess};
 use broker::Broker;
 use settings::{BlankFile, DeclaredLink, FileKind, Fingerprint, LinkFile, Settings, SettingsError};
 
@@ -105,7 +105,7 @@ pub(crate) async fn start(
     settings: &Settings,
     broker: &Broker,
     read: LinkFiles,
-) -> Result<Links, Failure> {
+) -> Result<Bridges, Failure> {
     let mut parameters = read.parameters;
     for (component, _) in read.blank {
         parameters.extend(FileParameter::stored(broker, component));
@@ -113,12 +113,12 @@ pub(crate) async fn start(
     let paused = bridge::pause_after_restore(broker, &parameters).await;
     paused.map_err(Failure::Prepare)?;
     let amqp = wiring::amqp_options(settings);
-    let options = LinksOptions {
+    let options = BridgesOptions {
         cluster_name: amqp.identity.cluster_name,
         is_cluster_name_configured: settings.node.cluster_name.is_some(),
         remote_access: remote_access(settings),
         max_message_size: amqp.max_message_size,
         dialer: None,
     };
-    Ok(Links::start(broker.clone(), options, parameters).await)
+    Ok(Bridges::start(broker.clone(), options, parameters).await)
 }

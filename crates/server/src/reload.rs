@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 
 use amqp_server::LiveOptions;
 use auth::Authenticator;
-use bridge::{FileParameter, Links};
+use bridge::{Bridges, FileParameter};
 use broker::Broker;
-use broker::observe::{AuditScope, ReloadEvent};
+use broker::admin::{AuditScope, ReloadEvent};
 use broker_core::Refusal;
 use broker_core::audit::{Actor, Interface};
 use broker_core::metadata::MetadataChange;
@@ -86,7 +86,7 @@ pub(crate) struct Reloader<'a> {
     /// Files such as `shovels.yaml` that did not exist when the configuration was loaded.
     new_defaults: ChangeDetector,
     /// `None` until the links are started.
-    links: Option<Links>,
+    links: Option<Bridges>,
     /// Whether the files of shovels and upstreams have been accepted since the start.
     has_accepted_links: bool,
     blank_files: BlankFiles,
@@ -144,7 +144,7 @@ impl<'a> Reloader<'a> {
 
     /// Sets the links that receive the shovels and upstreams of each reload. Reports a blank file
     /// whose links the start has kept.
-    pub(crate) fn set_links(&mut self, links: Links) {
+    pub(crate) fn set_links(&mut self, links: Bridges) {
         self.links = Some(links);
         match self.read_links(&self.settings, self.blank_files.of_configuration()) {
             Ok(parameters) => self.apply_links(parameters),

@@ -19,11 +19,11 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use rustix::time::{ClockId, clock_gettime};
 use storage::{
-    Disk, DiskFile, DiskLock, FileId, FlushSink, Flushed, LiveItem, Location, Options, Owner,
-    Poisoned, Position, RealDisk, SegmentBuffer, Storage, StorageError, StoreId, StreamId, Tier,
+    Disk, DiskFile, DiskLock, FileId, FlushSink, Flushed, LiveItem, Location, LogStreamId, Options,
+    Owner, Poisoned, Position, RealDisk, SegmentBuffer, Storage, StorageError, StoreId, Tier,
 };
 
-const STREAM: StreamId = StreamId(1);
+const STREAM: LogStreamId = LogStreamId(1);
 const STORE: StoreId = StoreId(7);
 const BATCH: u64 = 64;
 /// Bytes in front of each body in its batch: what a broker keeps of a message.
@@ -199,7 +199,7 @@ impl FlushSink<Appended> for Queue {
 }
 
 impl Owner for Queue {
-    fn applied(&self, _: FileId, last: &[(StreamId, u64)]) -> bool {
+    fn applied(&self, _: FileId, last: &[(LogStreamId, u64)]) -> bool {
         let line = self.line.lock();
         last.iter().all(|(_, index)| *index <= line.applied)
     }

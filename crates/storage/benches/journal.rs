@@ -14,13 +14,13 @@ use bytes::Bytes;
 use criterion::{Criterion, Throughput};
 use parking_lot::{Condvar, Mutex};
 use storage::{
-    FileId, FlushSink, Flushed, Journal, LiveItem, Location, Options, Owner, Poisoned, Storage,
-    StorageError, StoreId, StreamId, Tier,
+    FileId, FlushSink, Flushed, Journal, LiveItem, Location, LogStreamId, Options, Owner, Poisoned,
+    Storage, StorageError, StoreId, Tier,
 };
 use tempfile::TempDir;
 
 const BATCH: u64 = 64;
-const STREAM: StreamId = StreamId(1);
+const STREAM: LogStreamId = LogStreamId(1);
 const MEASURED: Duration = Duration::from_secs(2);
 const RAW_FILE_BYTES: u64 = 64 << 20;
 
@@ -56,7 +56,7 @@ impl Durable {
 struct Forgetful;
 
 impl Owner for Forgetful {
-    fn applied(&self, _: FileId, _: &[(StreamId, u64)]) -> bool {
+    fn applied(&self, _: FileId, _: &[(LogStreamId, u64)]) -> bool {
         true
     }
     fn touched(&self, _: FileId) -> Vec<StoreId> {

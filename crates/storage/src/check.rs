@@ -15,7 +15,7 @@ use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, RealDisk, read_full_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::journal;
-use crate::location::{FileId, StoreId, StreamId};
+use crate::location::{FileId, LogStreamId, StoreId};
 use crate::loss::Loss;
 use crate::manifest;
 use crate::segment;
@@ -29,7 +29,7 @@ pub enum ScannedData {
     /// A journal record. Records are reported last, in journal order.
     Record {
         /// The stream that it belongs to.
-        stream: StreamId,
+        stream: LogStreamId,
         /// Its index in the stream.
         index: u64,
         /// The payload.

@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use self::format::{BlobLocation, CheckpointEntry, FILE_HEADER_BYTES, SetReader, SetWriter};
 use crate::disk::{Disk, DiskFile, read_full_at, write_all_at};
 use crate::error::{IoContext, Result, StorageError};
-use crate::location::{FileId, StoreId, StreamId};
+use crate::location::{FileId, LogStreamId, StoreId};
 use crate::manifest::Manifest;
 
 pub(crate) const NAME: &str = "checkpoints";
@@ -69,7 +69,7 @@ struct CheckpointFile {
     bytes: u64,
     live_bytes: u64,
     blobs: HashMap<StoreId, BlobLocation>,
-    last_indexes: HashMap<StreamId, u64>,
+    last_indexes: HashMap<LogStreamId, u64>,
     last_file: FileId,
     /// The serial number of the last set.
     serial: u64,
@@ -134,7 +134,7 @@ impl Checkpoints {
     pub(crate) fn put_before_release(
         &self,
         set: &[(StoreId, u64, &[u8])],
-        streams: &[(StreamId, u64)],
+        streams: &[(LogStreamId, u64)],
         file: FileId,
     ) -> Result<()> {
         self.put_all(set, streams, Some(file))
@@ -143,7 +143,7 @@ impl Checkpoints {
     fn put_all(
         &self,
         set: &[(StoreId, u64, &[u8])],
-        streams: &[(StreamId, u64)],
+        streams: &[(LogStreamId, u64)],
         released: Option<FileId>,
     ) -> Result<()> {
         let largest = set
@@ -249,7 +249,7 @@ impl Checkpoints {
     }
 
     /// Highest index of each stream as of the last set.
-    pub(crate) fn last_indexes(&self) -> HashMap<StreamId, u64> {
+    pub(crate) fn last_indexes(&self) -> HashMap<LogStreamId, u64> {
         self.state.lock().last_indexes.clone()
     }
 

@@ -10,7 +10,7 @@ use crate::damage::Damage;
 use crate::data_dir::{JOURNAL, SEGMENTS};
 use crate::error::{AppendError, Poisoned, Result, StorageError};
 use crate::journal::Journal;
-use crate::location::{FileId, StoreId, StreamId};
+use crate::location::{FileId, LogStreamId, StoreId};
 use crate::options::{Options, RECORD_BYTES_MAX};
 use crate::owner::{FlushSink, Flushed};
 use crate::segment::{self, Item};
@@ -34,7 +34,7 @@ pub struct Selection {
     /// The stores whose checkpoints and items are copied.
     pub stores: BTreeSet<StoreId>,
     /// The stream whose records are copied. The stores must belong to it.
-    pub stream: StreamId,
+    pub stream: LogStreamId,
     /// Returns the index of the record that an item came from, which must not be used again.
     pub index_of_item: fn(u64) -> u64,
 }

@@ -30,7 +30,7 @@ use self::pool::Pool;
 use self::writer::JournalWriter;
 pub(crate) use self::writer::write_end;
 use crate::error::{AppendError, Poisoned, StorageError, catch_panic};
-use crate::location::StreamId;
+use crate::location::LogStreamId;
 use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::owner::FlushSink;
@@ -130,7 +130,7 @@ impl<T: Send + 'static> Journal<T> {
     /// not enforced: the storage keeps the highest one and reports it after a restart.
     pub fn append(
         &self,
-        stream: StreamId,
+        stream: LogStreamId,
         index: u64,
         payload: impl Into<Payload>,
         tag: T,
@@ -160,7 +160,12 @@ impl<T: Send + 'static> Journal<T> {
 
     /// Queues a marker, which is not written. Its tag is passed to the sink after the tags of
     /// everything appended before it. A marker causes no sync of its own.
-    pub fn append_marker(&self, stream: StreamId, index: u64, tag: T) -> Result<(), AppendError> {
+    pub fn append_marker(
+        &self,
+        stream: LogStreamId,
+        index: u64,
+        tag: T,
+    ) -> Result<(), AppendError> {
         self.queue.append(PendingAppend {
             tag,
             stream,
@@ -212,7 +217,7 @@ impl<T: Send + 'static> Journal<T> {
 
     /// Returns the highest index of the stream, including markers and records of earlier runs, or 0
     /// if there is none. No checkpoint covers a higher index.
-    pub fn last_index(&self, stream: StreamId) -> u64 {
+    pub fn last_index(&self, stream: LogStreamId) -> u64 {
         self.queue.last_index(stream)
     }
 
@@ -226,7 +231,7 @@ impl<T: Send + 'static> Journal<T> {
 /// The journal as the rest of this crate uses it, without the tag type.
 pub(crate) trait JournalHandle: Send + Sync {
     /// Highest index of each stream.
-    fn last_indexes(&self) -> Vec<(StreamId, u64)>;
+    fn last_indexes(&self) -> Vec<(LogStreamId, u64)>;
     /// Refuses further appends. Queued records are still written.
     fn close(&self);
     /// Stops the journal because another part of the storage has failed.
@@ -235,7 +240,7 @@ pub(crate) trait JournalHandle: Send + Sync {
 }
 
 impl<T: Send + 'static> JournalHandle for AppendQueue<T> {
-    fn last_indexes(&self) -> Vec<(StreamId, u64)> {
+    fn last_indexes(&self) -> Vec<(LogStreamId, u64)> {
         Self::last_indexes(self)
     }
 
@@ -269,7 +274,7 @@ pub(crate) fn start<T: Send + 'static>(
     options: &Options,
     pool: &Arc<Pool>,
     manifest: Arc<Manifest>,
-    last: HashMap<StreamId, u64>,
+    last: HashMap<LogStreamId, u64>,
     sink: Arc<dyn FlushSink<T>>,
 ) -> std::io::Result<StartedJournal<T>> {
     let waiting = Arc::new(AppendQueue::new(Arc::clone(&sink), last));

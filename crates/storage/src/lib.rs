@@ -55,7 +55,7 @@ mod storage;
 mod verify;
 
 pub use error::{AppendError, Poisoned, StorageError};
-pub use location::{FileId, Location, Position, StoreId, StreamId, Tier};
+pub use location::{FileId, Location, LogStreamId, Position, StoreId, Tier};
 pub use loss::{Loss, LossKind, LostFile};
 pub use options::{Options, RECORD_BYTES_MAX};
 

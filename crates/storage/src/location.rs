@@ -5,7 +5,7 @@ use std::fmt;
 /// Identifies the log that a journal record belongs to: that of a replica group, the metadata group
 /// or a local group. The owner assigns the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct StreamId(pub u32);
+pub struct LogStreamId(pub u32);
 
 /// Identifies a set of segments; there is one per queue. The owner never reuses an id, even after
 /// the queue is deleted, so that orphaned files cannot be mistaken for those of a new queue.
@@ -51,7 +51,7 @@ pub enum Tier {
     Paged,
 }
 
-impl fmt::Display for StreamId {
+impl fmt::Display for LogStreamId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
     }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::error::{Poisoned, StorageError};
-use crate::location::{FileId, Location, Position, StoreId, StreamId, Tier};
+use crate::location::{FileId, Location, LogStreamId, Position, StoreId, Tier};
 
 /// A record that is durable, or a marker whose predecessors are.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub struct Flushed<T> {
     /// The tag that was appended with it.
     pub tag: T,
     /// The stream that it belongs to.
-    pub stream: StreamId,
+    pub stream: LogStreamId,
     /// Its index in the stream.
     pub index: u64,
     /// The position of its payload; `None` for a marker.
@@ -64,7 +64,7 @@ pub trait Owner: Send + Sync {
     /// given index. Records are durable before they are applied, so the owner may not know a file's
     /// items yet. A file is not flushed until this returns true. See
     /// `cluster::CommitShards::applied`.
-    fn applied(&self, file: FileId, last: &[(StreamId, u64)]) -> bool;
+    fn applied(&self, file: FileId, last: &[(LogStreamId, u64)]) -> bool;
 
     /// Returns whether applying a record may require writing further ones, such as a Raft vote. If
     /// so, a full journal whose oldest file is not applied slowly exceeds its cap instead of

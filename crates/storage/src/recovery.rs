@@ -28,7 +28,7 @@ use crate::error::{IoContext, Result, StorageError};
 use crate::journal::pool::{self, FreeFile, SealedFile};
 use crate::journal::scan::{FileAge, ReplayedRecord, Scanner};
 use crate::journal::{record, write_end};
-use crate::location::{FileId, StoreId, StreamId};
+use crate::location::{FileId, LogStreamId, StoreId};
 use crate::manifest::Manifest;
 use crate::segment::SegmentStore;
 
@@ -56,7 +56,7 @@ pub struct Replayed {
     pub(crate) next: FileId,
     pub(crate) free: Vec<FreeFile>,
     pub(crate) sealed: Vec<SealedFile>,
-    pub(crate) last_indexes: HashMap<StreamId, u64>,
+    pub(crate) last_indexes: HashMap<LogStreamId, u64>,
     records: u64,
 }
 
@@ -262,12 +262,12 @@ impl Replayed {
     }
 
     /// Returns the highest index of the stream that any durable data depends on.
-    pub fn last_index(&self, stream: StreamId) -> u64 {
+    pub fn last_index(&self, stream: LogStreamId) -> u64 {
         self.last_indexes.get(&stream).copied().unwrap_or(0)
     }
 
     /// `last_index` of all streams that have one, in order.
-    pub fn last_indexes(&self) -> BTreeMap<StreamId, u64> {
+    pub fn last_indexes(&self) -> BTreeMap<LogStreamId, u64> {
         self.last_indexes
             .iter()
             .map(|(stream, index)| (*stream, *index))

@@ -13,7 +13,7 @@ use crate::error::{IoContext, Result};
 use crate::journal::record::{self, JournalFileHeader};
 use crate::journal::scan::{FileAge, Scanner};
 use crate::journal::{pool, write_end};
-use crate::location::{FileId, StoreId, StreamId};
+use crate::location::{FileId, LogStreamId, StoreId};
 use crate::loss::{LossKind, LostFile};
 use crate::manifest::{self, Manifest};
 use crate::options::Options;
@@ -29,7 +29,7 @@ pub struct Repair {
     /// Stores whose segments are set aside and whose checkpoints are dropped.
     pub stores: Vec<StoreId>,
     /// Indexes that must not be used again, although their records may be lost.
-    pub last_indexes: Vec<(StreamId, u64)>,
+    pub last_indexes: Vec<(LogStreamId, u64)>,
 }
 
 /// Accepts every loss in a data directory that no process uses. Returns the new paths of the files

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
-use storage::{FlushSink, Flushed, Journal, Options, Poisoned, Storage, StorageError, StreamId};
+use storage::{FlushSink, Flushed, Journal, LogStreamId, Options, Poisoned, Storage, StorageError};
 use tempfile::TempDir;
 
 use crate::case::Case;
@@ -13,7 +13,7 @@ use crate::counting::counted;
 
 const BATCH: u64 = 64;
 const ROUNDS: u64 = 100;
-const STREAM: StreamId = StreamId(1);
+const STREAM: LogStreamId = LogStreamId(1);
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![

@@ -109,7 +109,7 @@ fn access_refused_is_403() {
         "exchange 'sluicemq.reason' is built in and cannot be declared",
     );
     on_channel(
-        Refusal::DoorMessage {
+        Refusal::InvalidControlMessage {
             exchange: "sluicemq.deadline".into(),
             why: "header 'delivery-tag' is missing".into(),
         },

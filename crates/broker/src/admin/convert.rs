@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use broker_core::metadata::{self, MetadataChange};
 use cluster::NodeId;
-use storage::{Storage, StorageError, StreamId};
+use storage::{LogStreamId, Storage, StorageError};
 
 use crate::base::error::OpenError;
 use crate::broker::Broker;
@@ -97,7 +97,7 @@ fn has_entries(dir: &Path) -> bool {
 }
 
 /// Flushes the whole journal. Returns the last index of each stream that will be replicated.
-async fn flush_journal(options: &BrokerOptions) -> Result<Vec<(StreamId, u64)>, ConvertError> {
+async fn flush_journal(options: &BrokerOptions) -> Result<Vec<(LogStreamId, u64)>, ConvertError> {
     for _ in 0..FLUSH_PASSES_MAX {
         let broker = Broker::open_without_timers(options.clone()).await?;
         let node = broker.node();
@@ -126,7 +126,7 @@ async fn replayed_files_flushed(node: &Node) -> Result<(), ConvertError> {
     Ok(())
 }
 
-fn last_indexes(node: &Node) -> Result<Vec<(StreamId, u64)>, ConvertError> {
+fn last_indexes(node: &Node) -> Result<Vec<(LogStreamId, u64)>, ConvertError> {
     let metadata = node.engine.metadata.checkpoint(&mut Vec::new());
     let metadata = metadata.map(|index| (METADATA_STREAM, index));
     let groups = (1..=node.engine.group_count).map(|group| {

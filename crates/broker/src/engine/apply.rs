@@ -21,7 +21,7 @@ use broker_core::push_in_place;
 use broker_core::queue::EntryId;
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, ReplicaGroup, Staging, StateMachine};
-use storage::{ReplayedRecord, StreamId};
+use storage::{LogStreamId, ReplayedRecord};
 
 use super::route::is_persisted;
 use super::streams::StreamBatch;
@@ -98,18 +98,18 @@ impl<'a> BatchContents<'a> {
 /// the leader. A cluster member wraps it for its replicated groups.
 pub(crate) struct QueueGroupMachine {
     engine: Weak<Engine>,
-    stream: StreamId,
+    stream: LogStreamId,
 }
 
 impl QueueGroupMachine {
-    pub(crate) fn new(engine: &Engine, stream: StreamId) -> Self {
+    pub(crate) fn new(engine: &Engine, stream: LogStreamId) -> Self {
         Self {
             engine: engine.weak_engine.clone(),
             stream,
         }
     }
 
-    pub(crate) fn stream(&self) -> StreamId {
+    pub(crate) fn stream(&self) -> LogStreamId {
         self.stream
     }
 }
@@ -186,7 +186,7 @@ impl Engine {
     }
 
     /// Records that the removals in the batch with these completions are committed.
-    pub(crate) fn mark_removals_committed(&self, stream: StreamId, completions: &[Completion]) {
+    pub(crate) fn mark_removals_committed(&self, stream: LogStreamId, completions: &[Completion]) {
         if let Some(group) = group_of(stream) {
             self.context.groups.on_committed(group, completions);
         }
@@ -197,7 +197,7 @@ impl Engine {
     /// or `None` if the node has failed and nothing was applied.
     pub(crate) fn apply_batch(
         &self,
-        stream: StreamId,
+        stream: LogStreamId,
         entry: &CommittedEntry,
         completions: &[Completion],
         enqueued: impl Fn(&Queue),
@@ -332,7 +332,7 @@ impl Engine {
     /// `before_rejecting` is called first.
     pub(crate) fn abandon_batch(
         &self,
-        stream: StreamId,
+        stream: LogStreamId,
         payload: &[u8],
         completions: &[Completion],
         why: Abandoned,
@@ -363,7 +363,7 @@ impl Engine {
     /// queue if it has been declared in the meantime.
     fn defer_batch(
         &self,
-        stream: StreamId,
+        stream: LogStreamId,
         entry: &CommittedEntry,
         queue: QueueId,
     ) -> Option<Arc<Queue>> {
@@ -380,7 +380,7 @@ impl Engine {
     /// `publishes` is the number of messages if known, and is used to reserve capacity.
     fn read_batch<'a>(
         &self,
-        stream: StreamId,
+        stream: LogStreamId,
         entry: &'a CommittedEntry,
         publishes: usize,
     ) -> Result<BatchContents<'a>, BatchError> {

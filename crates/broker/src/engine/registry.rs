@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use broker_core::ExchangeName;
 use broker_core::metadata::{GROUPS_MAX, QueueId, QueueRecord};
 use broker_core::settings::{QueueKind, QueueSettings};
-use storage::{StoreId, StreamId};
+use storage::{LogStreamId, StoreId};
 
 use super::release::complete_for_deleted_queue;
 use super::{Engine, delayed};
@@ -172,7 +172,7 @@ impl Engine {
     }
 
     /// Returns the queues of a replica group.
-    pub(crate) fn queues_of(&self, stream: StreamId) -> Vec<Arc<Queue>> {
+    pub(crate) fn queues_of(&self, stream: LogStreamId) -> Vec<Arc<Queue>> {
         let mut queues = self.context.all_queues();
         queues.retain(|queue| queue.driver.group().map(stream_of) == Some(stream));
         queues

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use broker_core::Timestamp;
 use parking_lot::Mutex;
-use storage::StreamId;
+use storage::LogStreamId;
 
 /// Maximum samples per stream. Beyond this, every second sample is dropped and the sampling
 /// interval doubles.
@@ -15,7 +15,7 @@ const SAMPLE_EVERY_MS: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(crate) struct AgeIndex {
     /// Bounded by the number of groups.
-    streams: Mutex<BTreeMap<StreamId, AgeSamples>>,
+    streams: Mutex<BTreeMap<LogStreamId, AgeSamples>>,
 }
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Default for AgeSamples {
 
 impl AgeIndex {
     /// Records that the entry at `index` was written at time `at`. Indexes must increase.
-    pub(crate) fn record(&self, stream: StreamId, index: u64, at: Timestamp) {
+    pub(crate) fn record(&self, stream: LogStreamId, index: u64, at: Timestamp) {
         let mut streams = self.streams.lock();
         let samples = streams.entry(stream).or_default();
         let last = samples.taken.last().map(|(_, at)| at.0);
@@ -55,7 +55,7 @@ impl AgeIndex {
 
     /// Returns approximately when the entry at `index` was written, or `None` if it precedes the
     /// stream's first sample.
-    pub(crate) fn written_at(&self, stream: StreamId, index: u64) -> Option<Timestamp> {
+    pub(crate) fn written_at(&self, stream: LogStreamId, index: u64) -> Option<Timestamp> {
         let streams = self.streams.lock();
         let samples = &streams.get(&stream)?.taken;
         let after = samples.partition_point(|(sample, _)| *sample <= index);
@@ -70,12 +70,12 @@ mod tests {
     #[test]
     fn an_entry_is_as_old_as_the_sample_before_it() {
         let ages = AgeIndex::default();
-        let stream = StreamId(1);
+        let stream = LogStreamId(1);
         for index in 5..100_000 {
             ages.record(stream, index, Timestamp(index * 100));
         }
         assert_eq!(ages.written_at(stream, 4), None);
-        assert_eq!(ages.written_at(StreamId(2), 9), None);
+        assert_eq!(ages.written_at(LogStreamId(2), 9), None);
         assert_eq!(ages.written_at(stream, 5), Some(Timestamp(500)));
         let age = |index: u64| index * 100 - ages.written_at(stream, index).unwrap().0;
         // The error is under twenty seconds, although the samples cover hours.

@@ -1,7 +1,7 @@
 //! Computes the ids of queue entries, journal streams and stores.
 
 use broker_core::queue::EntryId;
-use storage::{StoreId, StreamId};
+use storage::{LogStreamId, StoreId};
 
 /// The low bits of an entry id, which number the publishes of one batch. They allow four million,
 /// which is more than fit into a node's staged bytes.
@@ -32,15 +32,15 @@ pub(crate) fn ordinal(id: EntryId) -> usize {
 }
 
 /// The journal stream of the metadata group.
-pub(crate) const METADATA_STREAM: StreamId = StreamId(0);
+pub(crate) const METADATA_STREAM: LogStreamId = LogStreamId(0);
 
 /// Returns the journal stream of a group.
-pub(crate) fn stream_of(group: u32) -> StreamId {
-    StreamId(group + 1)
+pub(crate) fn stream_of(group: u32) -> LogStreamId {
+    LogStreamId(group + 1)
 }
 
 /// Returns the group that writes this stream, or `None` for the metadata stream.
-pub(crate) fn group_of(stream: StreamId) -> Option<u32> {
+pub(crate) fn group_of(stream: LogStreamId) -> Option<u32> {
     stream.0.checked_sub(1)
 }
 
@@ -48,15 +48,15 @@ pub(crate) fn group_of(stream: StreamId) -> Option<u32> {
 pub(crate) const METADATA_STORE: StoreId = StoreId(u64::MAX);
 
 /// Returns the store for a replica group's own state.
-pub(crate) fn control_store(stream: StreamId) -> StoreId {
+pub(crate) fn control_store(stream: LogStreamId) -> StoreId {
     StoreId(u64::MAX - 1 - u64::from(stream.0))
 }
 
 /// The inverse of `control_store`. Returns `None` for other stores.
-pub(crate) fn stream_of_control(store: StoreId) -> Option<StreamId> {
+pub(crate) fn stream_of_control(store: StoreId) -> Option<LogStreamId> {
     let stream = (u64::MAX - 1).checked_sub(store.0)?;
     let stream = u32::try_from(stream).ok()?;
-    (stream < 1 << 30).then_some(StreamId(stream))
+    (stream < 1 << 30).then_some(LogStreamId(stream))
 }
 
 #[cfg(test)]

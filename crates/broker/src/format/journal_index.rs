@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use broker_core::metadata::QueueId;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
-use storage::{FileId, Position, StoreId, StreamId};
+use storage::{FileId, LogStreamId, Position, StoreId};
 
 use super::ids::{METADATA_STORE, stream_of_control};
 
@@ -24,14 +24,14 @@ pub(crate) struct JournalIndex {
 /// The last index of each stream in the files that are flushed or being flushed.
 #[derive(Debug, Default)]
 struct FlushedUpTo {
-    indexes: BTreeMap<StreamId, u64>,
+    indexes: BTreeMap<LogStreamId, u64>,
 }
 
 #[derive(Debug, Default)]
 struct FileSummary {
     stores: FxHashSet<u64>,
     /// The first and last index of each stream in the file.
-    indexes: BTreeMap<StreamId, (u64, u64)>,
+    indexes: BTreeMap<LogStreamId, (u64, u64)>,
 }
 
 impl JournalIndex {
@@ -39,7 +39,7 @@ impl JournalIndex {
     pub(crate) fn record(
         &self,
         at: Option<Position>,
-        stream: StreamId,
+        stream: LogStreamId,
         index: u64,
         queue: QueueId,
     ) {
@@ -49,7 +49,7 @@ impl JournalIndex {
     pub(crate) fn record_store(
         &self,
         at: Option<Position>,
-        stream: StreamId,
+        stream: LogStreamId,
         index: u64,
         store: StoreId,
     ) {
@@ -65,7 +65,7 @@ impl JournalIndex {
     /// Records that a replicated log was truncated after `last_index`. The later indexes will be
     /// reused for entries in later files, so a flush of the existing files must not claim to cover
     /// them.
-    pub(crate) fn truncate(&self, stream: StreamId, last_index: u64) {
+    pub(crate) fn truncate(&self, stream: LogStreamId, last_index: u64) {
         for notes in self.summaries.lock().values_mut() {
             if let Some((_, last)) = notes.indexes.get_mut(&stream) {
                 *last = last_index.min(*last);
@@ -100,7 +100,7 @@ impl JournalIndex {
     }
 
     /// Returns the stream's last index in the files flushed so far, including the current one.
-    pub(crate) fn flushed_index(&self, stream: StreamId) -> u64 {
+    pub(crate) fn flushed_index(&self, stream: LogStreamId) -> u64 {
         self.flushed_up_to
             .lock()
             .indexes
@@ -110,7 +110,7 @@ impl JournalIndex {
     }
 
     /// Returns the first and last index of a stream in the file.
-    pub(crate) fn index_range(&self, file: FileId, stream: StreamId) -> Option<(u64, u64)> {
+    pub(crate) fn index_range(&self, file: FileId, stream: LogStreamId) -> Option<(u64, u64)> {
         self.summaries
             .lock()
             .get(&file)?
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_file_does_not_stand_for_entries_that_were_replaced_by_those_of_a_later_one() {
-        let (files, stream) = (JournalIndex::default(), StreamId(2));
+        let (files, stream) = (JournalIndex::default(), LogStreamId(2));
         files.record(in_file(1), stream, 100, QueueId(7));
         files.truncate(stream, 89);
         files.record(in_file(2), stream, 95, QueueId(7));
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn stores_of_metadata_and_groups_are_no_queues() {
-        let (files, stream) = (JournalIndex::default(), StreamId(2));
+        let (files, stream) = (JournalIndex::default(), LogStreamId(2));
         for store in [
             METADATA_STORE,
             StoreId(7),
@@ -171,15 +171,15 @@ mod tests {
     fn a_file_knows_its_stores_and_how_far_each_stream_goes() {
         let files = JournalIndex::default();
         let at = in_file(3);
-        files.record(at, StreamId(1), 5, QueueId(10));
-        files.record(at, StreamId(1), 8, QueueId(11));
-        files.record(at, StreamId(2), 6, QueueId(10));
-        files.record(None, StreamId(1), 9, QueueId(12));
+        files.record(at, LogStreamId(1), 5, QueueId(10));
+        files.record(at, LogStreamId(1), 8, QueueId(11));
+        files.record(at, LogStreamId(2), 6, QueueId(10));
+        files.record(None, LogStreamId(1), 9, QueueId(12));
         assert_eq!(files.begin_flush(FileId(3)), [StoreId(10), StoreId(11)]);
-        assert_eq!(files.flushed_index(StreamId(1)), 8);
-        assert_eq!(files.index_range(FileId(3), StreamId(1)), Some((5, 8)));
+        assert_eq!(files.flushed_index(LogStreamId(1)), 8);
+        assert_eq!(files.index_range(FileId(3), LogStreamId(1)), Some((5, 8)));
         files.remove(FileId(3));
         assert!(files.begin_flush(FileId(3)).is_empty());
-        assert_eq!(files.flushed_index(StreamId(1)), 8);
+        assert_eq!(files.flushed_index(LogStreamId(1)), 8);
     }
 }

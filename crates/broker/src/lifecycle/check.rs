@@ -15,7 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use broker_core::metadata::QueueId;
 use broker_core::settings::QueueKind;
 use serde::Serialize;
-use storage::{DirectoryReport, ScannedData, StorageError, StreamId};
+use storage::{DirectoryReport, LogStreamId, ScannedData, StorageError};
 
 use super::check_stream::StreamScan;
 use super::data_loss;
@@ -187,7 +187,7 @@ impl MessageScanner<'_> {
         }
     }
 
-    fn visit_batch(&mut self, stream: StreamId, index: u64, payload: &[u8]) {
+    fn visit_batch(&mut self, stream: LogStreamId, index: u64, payload: &[u8]) {
         if stream == METADATA_STREAM {
             return;
         }

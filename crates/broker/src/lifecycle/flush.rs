@@ -56,7 +56,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryView};
 use cluster::CommitShards;
 use storage::{
-    FileId, LiveItem, Location, Owner, RemovalCommitCheck, StorageError, StoreId, StreamId, Tier,
+    FileId, LiveItem, Location, LogStreamId, Owner, RemovalCommitCheck, StorageError, StoreId, Tier,
 };
 
 use crate::base::clock;
@@ -178,7 +178,7 @@ fn pageable_bytes(node: &Node, tier: Tier) -> u64 {
 }
 
 impl Owner for StoreOwner {
-    fn applied(&self, file: FileId, last: &[(StreamId, u64)]) -> bool {
+    fn applied(&self, file: FileId, last: &[(LogStreamId, u64)]) -> bool {
         let Some(node) = self.node.upgrade() else {
             return false;
         };

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use broker_core::metadata::QueueId;
 use broker_core::settings::QueueKind;
-use storage::{DirectoryReport, FileId, ScannedData, StorageError, StoreId, StreamId};
+use storage::{DirectoryReport, FileId, LogStreamId, ScannedData, StorageError, StoreId};
 
 use crate::base::data_dir::IDENTITY;
 use crate::format::batch::{BatchCommand, BatchCommands, BatchError, StreamCommand};
@@ -25,7 +25,7 @@ pub(crate) struct StoredState {
     /// Whether the directory was written by a cluster member.
     pub(crate) is_clustered: bool,
     /// The last known voters of each replica group, by its control stream.
-    voters: HashMap<StreamId, Vec<u64>>,
+    voters: HashMap<LogStreamId, Vec<u64>>,
     /// The index of the last metadata change. `has_metadata_gap` is set if an earlier one is
     /// missing.
     metadata_index: u64,

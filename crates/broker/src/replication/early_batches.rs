@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
 use parking_lot::Mutex;
-use storage::{ReplayedRecord, StoreId, StreamId};
+use storage::{LogStreamId, ReplayedRecord, StoreId};
 
 use crate::engine::Engine;
 use crate::engine::restore::{restore_batch, restore_queue};
@@ -81,14 +81,14 @@ impl EarlyBatches {
     }
 
     /// Returns whether any batches of this group wait for the declaration of their queue.
-    pub(super) fn has_any(&self, stream: StreamId) -> bool {
+    pub(super) fn has_any(&self, stream: LogStreamId) -> bool {
         let early = self.waiting.lock();
         let mut batches = early.batches.values().flatten();
         batches.any(|batch| batch.stream == stream)
     }
 
     /// Discards a group's early batches up to this index, because a snapshot covers them.
-    pub(super) fn discard(&self, stream: StreamId, up_to_index: u64) {
+    pub(super) fn discard(&self, stream: LogStreamId, up_to_index: u64) {
         let mut early = self.waiting.lock();
         for batches in early.batches.values_mut() {
             batches.retain(|batch| batch.stream != stream || batch.index > up_to_index);

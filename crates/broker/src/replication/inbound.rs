@@ -169,7 +169,7 @@ impl Replication {
             }
             Wire::ReattachGroup { stream } => self
                 .attachments
-                .invalidate_group(storage::StreamId(stream), from),
+                .invalidate_group(storage::LogStreamId(stream), from),
             Wire::Publish { number, batch } => self.on_remote_publish(from, number, &batch),
             Wire::PublishResult {
                 number,

@@ -4,7 +4,7 @@
 use std::sync::Weak;
 
 use cluster::{LogError, LogObserver, ReplayedLog};
-use storage::{FileId, Position, Recovery, ReplayedRecord, StoreId, StreamId};
+use storage::{FileId, LogStreamId, Position, Recovery, ReplayedRecord, StoreId};
 
 use super::Replication;
 use super::membership::identity;
@@ -53,7 +53,7 @@ impl Replication {
             files.truncate(stream, log.last_index());
             return Ok(true);
         }
-        let own = StreamId(stream.0 & !(1 << 30));
+        let own = LogStreamId(stream.0 & !(1 << 30));
         if let Some(group) = group_of(own).filter(|group| *group > self.engine.group_count) {
             // The start fails after the replay, when the highest such group is known.
             self.group_counts.record_replayed(group);
@@ -122,7 +122,7 @@ impl Replication {
 /// Records which journal files hold a group's records, so that those files can be flushed.
 pub(super) struct JournalIndexer {
     pub(super) engine: Weak<Engine>,
-    pub(super) stream: StreamId,
+    pub(super) stream: LogStreamId,
 }
 
 impl LogObserver for JournalIndexer {

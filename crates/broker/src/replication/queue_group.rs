@@ -8,7 +8,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, RaftGroup, StateMachine};
-use storage::{ReplayedRecord, StreamId};
+use storage::{LogStreamId, ReplayedRecord};
 
 use super::Replication;
 use super::failover::resync::Resync;
@@ -31,7 +31,7 @@ pub(crate) struct ReplicatedGroup {
 }
 
 impl ReplicatedGroup {
-    pub(super) fn new(replication: &Replication, stream: StreamId) -> Self {
+    pub(super) fn new(replication: &Replication, stream: LogStreamId) -> Self {
         Self {
             local: QueueGroupMachine::new(&replication.engine, stream),
             replication: replication.weak_self.clone(),
@@ -47,7 +47,7 @@ impl ReplicatedGroup {
         self.replication.upgrade()
     }
 
-    pub(super) fn stream(&self) -> StreamId {
+    pub(super) fn stream(&self) -> LogStreamId {
         self.local.stream()
     }
 

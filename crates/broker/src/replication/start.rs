@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster::{
     JournalDisk, NodeId, RaftGroup, RaftTimeouts, ReplayedLog, StartMode, TcpOptions, TcpTransport,
 };
-use storage::StreamId;
+use storage::LogStreamId;
 use tokio::time::Instant;
 
 use super::Replication;
@@ -126,7 +126,7 @@ impl Replication {
     async fn open_group<M: cluster::SnapshotMachine>(
         &self,
 
-        stream: StreamId,
+        stream: LogStreamId,
         machine: Arc<M>,
         members: &[NodeId],
         journal: &storage::Journal<cluster::Tag>,

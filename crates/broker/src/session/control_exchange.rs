@@ -50,7 +50,7 @@ impl ControlExchange {
         channel_state: &Arc<ChannelState>,
         publish: &Publish<'_>,
     ) -> Result<bool, Refusal> {
-        let invalid = |why: &str| Refusal::DoorMessage {
+        let invalid = |why: &str| Refusal::InvalidControlMessage {
             exchange: publish.exchange.into(),
             why: why.into(),
         };

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use broker::observe::{IncidentKind, MessageState, QueueDiskUsage};
+use broker::admin::{IncidentKind, MessageState, QueueDiskUsage};
 use broker::{Broker, BrokerOptions, StorageOptions};
 use broker_core::metadata::{MetadataChange, QueueDeclaration, QueueId};
 use test_kit::wait::until;

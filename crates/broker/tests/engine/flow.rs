@@ -10,7 +10,7 @@ mod release;
 mod worked_example;
 
 use amqp::Value;
-use broker::observe::{IncidentKind, QueueFlowView};
+use broker::admin::{IncidentKind, QueueFlowView};
 use broker::{Broker, BrokerOptions};
 use broker_core::metadata::MetadataChange;
 use broker_core::policy::{PolicyForm, PolicyScope};

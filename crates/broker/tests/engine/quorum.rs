@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use amqp::{Properties, PropertiesBuilder, Table, Value};
-use broker::observe::{DeadLetterFailure, IncidentKind};
+use broker::admin::{DeadLetterFailure, IncidentKind};
 use broker::{Broker, DeclareExchange, Publish};
 use broker_core::metadata::MetadataChange;
 use broker_core::policy::{ApplyTo, PolicyForm, PolicyScope};
@@ -158,7 +158,7 @@ async fn dead_letters_without_a_target_are_held_reported_and_survive_a_restart()
     until("40 wait", || counts(&broker, "q").dead_lettering == 40).await;
     assert_eq!(held(&broker), Some(DeadLetterFailure::ExchangeMissing));
     let incidents = broker.recent_incidents();
-    let shown = |event: &broker::observe::Incident| {
+    let shown = |event: &broker::admin::Incident| {
         matches!(
             event.kind,
             IncidentKind::DeadLettersHeld {

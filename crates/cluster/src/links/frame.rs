@@ -5,7 +5,7 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
-use storage::StreamId;
+use storage::LogStreamId;
 
 use super::chunks::Chunks;
 
@@ -99,21 +99,26 @@ impl LinkFrameKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) kind: LinkFrameKind,
-    pub(crate) group: StreamId,
+    pub(crate) group: LogStreamId,
     /// The id of the call or of the proposal.
     pub(crate) number: u64,
     pub(crate) body: Bytes,
 }
 
 impl Frame {
-    pub(crate) fn write(kind: LinkFrameKind, group: StreamId, number: u64, body: &[u8]) -> Bytes {
+    pub(crate) fn write(
+        kind: LinkFrameKind,
+        group: LogStreamId,
+        number: u64,
+        body: &[u8],
+    ) -> Bytes {
         let mut frame = Self::begin(kind, group, number, body.len());
         frame.extend_from_slice(body);
         frame.into()
     }
 
     /// Returns the header of a frame whose body may have large parts.
-    pub(crate) fn begin_chunks(kind: LinkFrameKind, group: StreamId, number: u64) -> Chunks {
+    pub(crate) fn begin_chunks(kind: LinkFrameKind, group: LogStreamId, number: u64) -> Chunks {
         let mut frame = Chunks::with_capacity(SMALL_FRAME_BYTES);
         frame.copy(&Self::header(kind, group, number));
         frame
@@ -122,7 +127,7 @@ impl Frame {
     /// Returns the header of a frame, in a buffer that has capacity for a body of `body_bytes`.
     pub(crate) fn begin(
         kind: LinkFrameKind,
-        group: StreamId,
+        group: LogStreamId,
         number: u64,
         body_bytes: usize,
     ) -> Vec<u8> {
@@ -131,7 +136,7 @@ impl Frame {
         frame
     }
 
-    fn header(kind: LinkFrameKind, group: StreamId, number: u64) -> [u8; HEADER_BYTES] {
+    fn header(kind: LinkFrameKind, group: LogStreamId, number: u64) -> [u8; HEADER_BYTES] {
         let mut header = [0; HEADER_BYTES];
         let mut rest = &mut header[..];
         rest.put_u8(kind as u8);
@@ -167,7 +172,7 @@ impl Frame {
         }
         Some(Self {
             kind: LinkFrameKind::of(bytes.get_u8())?,
-            group: StreamId(bytes.get_u32_le()),
+            group: LogStreamId(bytes.get_u32_le()),
             number: bytes.get_u64_le(),
             body: bytes,
         })
@@ -182,11 +187,11 @@ mod tests {
     fn frame_round_trips() {
         for byte in 1..=17 {
             let kind = LinkFrameKind::of(byte).unwrap();
-            let written = Frame::write(kind, StreamId(7), u64::MAX, b"body");
+            let written = Frame::write(kind, LogStreamId(7), u64::MAX, b"body");
             let read = Frame::parse(written).unwrap();
             let expected = Frame {
                 kind,
-                group: StreamId(7),
+                group: LogStreamId(7),
                 number: u64::MAX,
                 body: Bytes::from_static(b"body"),
             };
@@ -196,7 +201,7 @@ mod tests {
 
     #[test]
     fn truncated_or_unknown_frame_is_not_decoded() {
-        let written = Frame::write(LinkFrameKind::Append, StreamId(7), 1, b"");
+        let written = Frame::write(LinkFrameKind::Append, LogStreamId(7), 1, b"");
         for len in 0..written.len() {
             assert_eq!(Frame::parse(written.slice(..len)), None);
         }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
-use storage::StreamId;
+use storage::LogStreamId;
 use tokio::io::{AsyncWriteExt, copy, split};
 use tokio::time::{sleep, timeout};
 
@@ -134,7 +134,7 @@ async fn request_relay(
     config: &LinkConfig,
 ) -> Result<Box<dyn LinkStream>, LinkError> {
     let mut stream = relay.dial(config).await?;
-    let frame = Frame::write(LinkFrameKind::Relay, StreamId(0), peer.node.0, &[]);
+    let frame = Frame::write(LinkFrameKind::Relay, LogStreamId(0), peer.node.0, &[]);
     let mut request = Vec::from((frame.len() as u32).to_le_bytes());
     request.extend_from_slice(&frame);
     stream.write_all(&request).await?;

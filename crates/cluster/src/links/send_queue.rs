@@ -154,7 +154,7 @@ impl SendQueue {
 
 #[cfg(test)]
 mod tests {
-    use storage::StreamId;
+    use storage::LogStreamId;
 
     use super::*;
     use crate::links::LinkFrameKind;
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn a_call_is_repeated_only_after_it_has_been_written() {
         let mut queue = SendQueue::default();
-        let append = |call| Frame::write(LinkFrameKind::Append, StreamId(1), call, &[0; 7]);
+        let append = |call| Frame::write(LinkFrameKind::Append, LogStreamId(1), call, &[0; 7]);
         for call in [1, 2, 1] {
             queue.push(append(call).into(), false);
         }

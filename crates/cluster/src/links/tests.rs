@@ -25,10 +25,13 @@ async fn a_batch_for_a_group_that_is_not_open_yet_is_sent_back() {
     );
     links.connect(sent.clone());
     for kind in [LinkFrameKind::Propose, LinkFrameKind::ProposeInTerm] {
-        links.receive(NodeId(1), Frame::write(kind, StreamId(4), 7, b"a batch.."));
+        links.receive(
+            NodeId(1),
+            Frame::write(kind, LogStreamId(4), 7, b"a batch.."),
+        );
         let not_leader = Frame {
             kind: LinkFrameKind::Outcome,
-            group: StreamId(4),
+            group: LogStreamId(4),
             number: 7,
             body: Bytes::from_static(&[2]),
         };

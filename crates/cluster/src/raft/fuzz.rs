@@ -21,7 +21,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, V
 use openraft::{EmptyNode, EntryPayload, Membership};
 use parking_lot::Mutex;
 use serde::Serialize;
-use storage::{FileId, Position, StreamId};
+use storage::{FileId, LogStreamId, Position};
 
 use super::announcement::Announcement;
 use super::control::{self, ControlRecord};
@@ -37,7 +37,7 @@ use crate::group::NodeId;
 use crate::links::{Frame, LinkFrameKind, Links, Transport};
 use crate::machine::{Abandoned, CommittedEntry, SnapshotMachine, StateMachine};
 
-const STREAM: StreamId = StreamId(1);
+const STREAM: LogStreamId = LogStreamId(1);
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// All steps together take less time than any of the group's randomized timers.
 const STEPS_MAX: usize = 32;
@@ -91,7 +91,7 @@ impl SnapshotMachine for Environment {
 }
 
 impl LogDisk for Environment {
-    fn append(&self, stream: StreamId, _index: u64, payload: Bytes, done: LogDone) {
+    fn append(&self, stream: LogStreamId, _index: u64, payload: Bytes, done: LogDone) {
         assert!(stream != STREAM || payload.len() as u64 <= RECORD_BYTES_MAX);
         let at = Position {
             file: FileId(1),

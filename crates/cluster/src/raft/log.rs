@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 use openraft::{EntryPayload, StorageIOError};
 use parking_lot::Mutex;
-use storage::{Position, StreamId};
+use storage::{LogStreamId, Position};
 use tokio::sync::{Notify, oneshot, watch};
 
 pub use self::disk::{LogDisk, LogDone, LogObserver, control_stream};
@@ -33,7 +33,7 @@ use super::workarounds::parallel_write::ParallelWrites;
 pub(crate) struct RaftLog(Arc<LogInner>);
 
 struct LogInner {
-    stream: StreamId,
+    stream: LogStreamId,
     disk: Arc<dyn LogDisk>,
     observer: Arc<dyn LogObserver>,
     state: Mutex<RaftLogState>,
@@ -50,7 +50,7 @@ struct LogInner {
 
 impl RaftLog {
     pub(crate) fn new(
-        stream: StreamId,
+        stream: LogStreamId,
         state: RaftLogState,
         disk: Arc<dyn LogDisk>,
         observer: Arc<dyn LogObserver>,
@@ -270,7 +270,7 @@ impl RaftLog {
         }
     }
 
-    pub(super) fn stream(&self) -> StreamId {
+    pub(super) fn stream(&self) -> LogStreamId {
         self.0.stream
     }
 

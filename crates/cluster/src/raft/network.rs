@@ -15,7 +15,7 @@ use openraft::raft::{
 };
 use openraft::{EmptyNode, Snapshot};
 use serde::{Deserialize, Serialize};
-use storage::StreamId;
+use storage::LogStreamId;
 use tokio::sync::mpsc;
 
 use super::encoding::{self, Encoded, GroupStopped};
@@ -49,7 +49,7 @@ const HEARTBEAT_BESIDE_AFTER: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(super) struct Network {
     pub(super) links: Arc<Links>,
-    pub(super) stream: StreamId,
+    pub(super) stream: LogStreamId,
     pub(super) log: RaftLog,
     pub(super) commit_notice_delay: Duration,
     pub(super) transfer_permit: TransferPermit,
@@ -60,7 +60,7 @@ pub(super) struct Network {
 /// The client for one other member.
 pub(super) struct MemberClient {
     links: Arc<Links>,
-    stream: StreamId,
+    stream: LogStreamId,
     log: RaftLog,
     commit_notices: CommitNotices,
     transfer_permit: TransferPermit,

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
-use storage::{Position, StreamId};
+use storage::{LogStreamId, Position};
 use thiserror::Error;
 
 use super::control::{self, ControlRecord, GroupCheckpoint};
@@ -21,7 +21,7 @@ pub enum LogError {
     #[error("the state of the replica group of stream {stream} cannot be read: {why}")]
     Unreadable {
         /// The group's stream.
-        stream: StreamId,
+        stream: LogStreamId,
         /// The decoding error.
         why: String,
     },
@@ -29,13 +29,13 @@ pub enum LogError {
     #[error("stream {stream} was written by a standalone node")]
     NotReplicated {
         /// The group's stream.
-        stream: StreamId,
+        stream: LogStreamId,
     },
 }
 
 /// The log of one group while it is being replayed.
 pub struct ReplayedLog {
-    stream: StreamId,
+    stream: LogStreamId,
     state: RaftLogState,
     /// The leader of the following batches; `None` until a control record names one.
     leader: Option<LeaderId>,
@@ -45,7 +45,7 @@ pub struct ReplayedLog {
 
 impl ReplayedLog {
     /// Starts from the group's checkpoint, if there is one.
-    pub fn new(stream: StreamId, saved: Option<&[u8]>) -> Result<Self, LogError> {
+    pub fn new(stream: LogStreamId, saved: Option<&[u8]>) -> Result<Self, LogError> {
         let saved: GroupCheckpoint = match saved {
             Some(bytes) => control::read(bytes).map_err(|error| LogError::Unreadable {
                 stream,
@@ -149,7 +149,7 @@ impl ReplayedLog {
         self.state.control_index = self.state.control_index.max(last_index);
     }
 
-    pub(crate) fn stream(&self) -> StreamId {
+    pub(crate) fn stream(&self) -> LogStreamId {
         self.stream
     }
 

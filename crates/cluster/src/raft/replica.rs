@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::ServerState;
 use serde::Serialize;
-use storage::StreamId;
+use storage::LogStreamId;
 
 use super::announcement::{AnnouncedLeader, NonMemberView};
 use super::latest::Latest;
@@ -20,7 +20,7 @@ use crate::group::NodeId;
 use crate::links::{LinkFrameKind, Links, Unreachable};
 
 pub(super) struct Replica {
-    pub(super) stream: StreamId,
+    pub(super) stream: LogStreamId,
     pub(super) links: Arc<Links>,
     pub(super) log: RaftLog,
     /// Held from the validation of a leader's request until openraft has handled it, so that the

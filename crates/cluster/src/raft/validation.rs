@@ -6,7 +6,7 @@
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{EmptyNode, EntryPayload, Membership};
-use storage::StreamId;
+use storage::LogStreamId;
 
 use super::log::RaftLog;
 use super::types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
@@ -173,7 +173,7 @@ pub(super) fn commit_of(request: &Append, own: impl FnOnce(u64) -> Option<LogId>
     found.filter(|id| *id == commit)
 }
 
-pub(super) fn log_invalid(stream: StreamId, from: NodeId, error: InvalidMessage) {
+pub(super) fn log_invalid(stream: LogStreamId, from: NodeId, error: InvalidMessage) {
     tracing::error!(%stream, node = from.0, %error, "dropped an invalid Raft message from another node");
 }
 

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use cluster::{LogDisk, LogDone, LogObserver};
-use storage::{FileId, Position, StreamId};
+use storage::{FileId, LogStreamId, Position};
 
 pub(crate) struct InstantDisk;
 
 impl LogDisk for InstantDisk {
-    fn append(&self, _: StreamId, _: u64, _: Bytes, done: LogDone) {
+    fn append(&self, _: LogStreamId, _: u64, _: Bytes, done: LogDone) {
         let at = Position {
             file: FileId(1),
             offset: 0,

@@ -13,8 +13,8 @@ use cluster::{
 };
 use parking_lot::{Condvar, Mutex};
 use storage::{
-    Disk, DiskFile, DiskLock, Journal, Options, RealDisk, ReplayedRecord, Storage, StorageError,
-    StreamId,
+    Disk, DiskFile, DiskLock, Journal, LogStreamId, Options, RealDisk, ReplayedRecord, Storage,
+    StorageError,
 };
 pub use test_kit::wait::wait_until;
 
@@ -161,7 +161,7 @@ impl Node {
 
     pub fn group(&self, stream: u32) -> Member {
         let machine = Arc::new(Recorder::default());
-        let (journal, stream) = (self.journal.clone(), StreamId(stream));
+        let (journal, stream) = (self.journal.clone(), LogStreamId(stream));
         let group = SoloGroup::open(NODE, stream, Arc::clone(&machine), journal, &self.commits);
         let refused = Arc::new(Mutex::new(Vec::new()));
         let told = Arc::clone(&refused);

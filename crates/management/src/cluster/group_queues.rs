@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use broker::observe::GroupView;
+use broker::admin::GroupView;
 use broker_core::metadata::{QueueId, QueueRecord};
 
 use crate::state::Api;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bridge::{LinkId, LinkStatus, Links};
+use bridge::{Bridges, LinkId, LinkStatus};
 use broker_core::metadata::ParameterAuthor;
 use broker_core::{Metadata, MetadataChange};
 use serde_json::Value;
@@ -43,7 +43,7 @@ pub(crate) async fn statuses(api: &Api) -> Vec<LinkStatus> {
 
 /// Returns the links that this node answers for.
 pub(crate) fn local_statuses(api: &Api) -> Vec<LinkStatus> {
-    api.links().map(Links::local_statuses).unwrap_or_default()
+    api.links().map(Bridges::local_statuses).unwrap_or_default()
 }
 
 /// Restarts a link on whichever node runs it.

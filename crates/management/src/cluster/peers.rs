@@ -15,7 +15,7 @@ mod traffic_selection;
 
 use std::time::Duration;
 
-use broker::observe::AuditScope;
+use broker::admin::AuditScope;
 use broker_core::audit::Actor;
 use broker_core::grants::AccessRequest;
 use broker_core::metadata::QueueId;

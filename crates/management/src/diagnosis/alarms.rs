@@ -1,6 +1,6 @@
 //! The alarms of this node and of the cluster.
 
-use broker::observe::AlarmView;
+use broker::admin::AlarmView;
 use broker_core::flow::DiskLimit;
 use management_api::Alarm;
 

@@ -22,7 +22,7 @@ mod unacked_without_consumer;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use broker::observe::ClusterNodeView;
+use broker::admin::ClusterNodeView;
 use broker_core::metadata::{QueueId, QueueRecord};
 use futures::future::join_all;
 use management_api::Problems;

@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use broker::observe::{ChannelView, ConnectionView};
+use broker::admin::{ChannelView, ConnectionView};
 use broker_core::flow::HoldState;
 use futures::future::join_all;
 use management_api::text::counted;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use broker::observe::QueueFlowView;
+use broker::admin::QueueFlowView;
 use broker_core::Timestamp;
 use broker_core::metadata::{QueueId, QueueRecord};
 use management_api::text::counted;

@@ -1,6 +1,6 @@
 //! Diagnoses one stream.
 
-use broker::observe::StreamView;
+use broker::admin::StreamView;
 use broker_core::metadata::QueueRecord;
 use management_api::QueueWhy;
 use management_api::text::{bytes, counted};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use auth::BackendFailure;
 use bridge::{LinkState, LinkStatus};
-use broker::observe::{
+use broker::admin::{
     DeadLetterFailure, GroupView, InFlightAccount, SettingDifference, Slowness, Usage,
 };
 use broker_core::flow::{CapacityLimits, DiskLimit};

@@ -12,7 +12,7 @@ use axum::http::{HeaderValue, Method};
 use axum::middleware;
 use axum::response::Response;
 use axum::routing::MethodRouter;
-use broker::observe::AuditScope;
+use broker::admin::AuditScope;
 use schemars::{JsonSchema, SchemaGenerator};
 
 use crate::http::operation_spec::{OperationSpec, QueryParameter, ResponseForm, SchemaFn};

@@ -11,7 +11,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
-use broker::observe::AuditScope;
+use broker::admin::AuditScope;
 use broker_core::audit::{Action, Actor, Interface, LoginAttempt};
 
 use crate::state::Api;

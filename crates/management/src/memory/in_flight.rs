@@ -1,6 +1,6 @@
 //! Names the holders of the in-flight budget, for the memory tree and for problems.
 
-use broker::observe::InFlightAccount;
+use broker::admin::InFlightAccount;
 use broker_core::flow::InFlightKind;
 use management_api::text::bytes;
 

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use broker::observe::{MemoryView, MeterView};
+use broker::admin::{MemoryView, MeterView};
 use broker_core::flow::InFlightKind;
 use management_api::{MemoryPart, MemoryTree, QueueMemory};
 

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use broker::observe::{ChannelView, ConnectionView, SocketCounts, TrafficCounts};
+use broker::admin::{ChannelView, ConnectionView, SocketCounts, TrafficCounts};
 use broker_core::metadata::QueueId;
 
 use super::exposition::MetricType::Counter;

@@ -1,7 +1,7 @@
 //! Metrics of the load on each queue's consumers: time at prefetch, the oldest unacknowledged
 //! delivery and ack latency.
 
-use broker::observe::QueueView;
+use broker::admin::QueueView;
 use broker_core::{Millis, Timestamp};
 
 use super::exposition::Exposition;

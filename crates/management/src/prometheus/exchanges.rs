@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use broker::observe::ExchangeOutcomes;
+use broker::admin::ExchangeOutcomes;
 use broker_core::{ExchangeName, VhostName};
 
 use super::channels::QueueNames;

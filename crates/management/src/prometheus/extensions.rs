@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use broker::Broker;
-use broker::observe::FlowCounts;
+use broker::admin::FlowCounts;
 use broker_core::metadata::QueueId;
 
 use super::exposition::Exposition;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use broker::observe::{MeterView, QueueFlowView};
+use broker::admin::{MeterView, QueueFlowView};
 use broker_core::metadata::QueueRecord;
 
 use super::exposition::{Exposition, Labels};

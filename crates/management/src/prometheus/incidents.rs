@@ -1,7 +1,7 @@
 //! Metrics of problems in queues: incidents, dead-lettered and dropped messages, delayed retries
 //! and undeliverable dead letters. Also those of lost audit records.
 
-use broker::observe::QueueView;
+use broker::admin::QueueView;
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::Counter;

@@ -1,6 +1,6 @@
 //! Metrics of the node: file descriptors, memory, disk, alarms and logins.
 
-use broker::observe::AlarmView;
+use broker::admin::AlarmView;
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::{Gauge, Untyped};

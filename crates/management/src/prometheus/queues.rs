@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use broker::observe::{QueueTraffic, QueueView};
+use broker::admin::{QueueTraffic, QueueView};
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::QueueKind;
 

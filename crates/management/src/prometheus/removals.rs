@@ -1,6 +1,6 @@
 //! Metrics of the messages that have entered and left queues, by the reason for which they left.
 
-use broker::observe::{QueueTraffic, QueueView};
+use broker::admin::{QueueTraffic, QueueView};
 use broker_core::queue::RemovalReason;
 
 use super::exposition::Exposition;

@@ -1,6 +1,6 @@
 //! Metrics of storage: the journal and its syncs, segments, and the Raft logs of quorum queues.
 
-use broker::observe::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView};
+use broker::admin::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView};
 use broker_core::settings::QueueKind;
 
 use super::exposition::MetricType::Gauge;

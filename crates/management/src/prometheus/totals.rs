@@ -1,6 +1,6 @@
 //! Metrics that are totals over the node or the cluster.
 
-use broker::observe::{ChurnCounts, DeathStrategy, QueueTraffic, SIZE_CLASSES, TrafficCounts};
+use broker::admin::{ChurnCounts, DeathStrategy, QueueTraffic, SIZE_CLASSES, TrafficCounts};
 use broker_core::metadata::{Exchange, Vhost};
 use broker_core::settings::QueueKind;
 

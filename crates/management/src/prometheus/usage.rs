@@ -1,6 +1,6 @@
 //! Metrics of the usage limits of the node and of each vhost.
 
-use broker::observe::Usage;
+use broker::admin::Usage;
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::Gauge;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use broker::observe::QueueView;
+use broker::admin::QueueView;
 use broker_core::queue::RemovalReason;
 use management_api::{MessageBalance, RemovalMeaning};
 

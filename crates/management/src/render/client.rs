@@ -1,6 +1,6 @@
 //! Renders connections, channels and consumers.
 
-use broker::observe::{ChannelView, ConnectionView, ConsumerSnapshot};
+use broker::admin::{ChannelView, ConnectionView, ConsumerSnapshot};
 use broker_core::queue::ConsumerState;
 use management_api::{
     Channel, ChannelDetails, Connection, ConnectionDetails, Consumer, QueueRef, UserConnection,

@@ -1,6 +1,6 @@
 //! Renders disk usage reports.
 
-use broker::observe::{DiskReport, Forecast, MessageState, PinnedSegment, QueueDiskUsage};
+use broker::admin::{DiskReport, Forecast, MessageState, PinnedSegment, QueueDiskUsage};
 use broker_core::queue_forecast::QueueForecast;
 use management_api::DiskPin;
 

@@ -1,6 +1,6 @@
 //! Renders flow control state: blocked channels and the queues that block them.
 
-use broker::observe::{self, ChannelView};
+use broker::admin::{self, ChannelView};
 use broker_core::flow::{CapacityLimits, HoldState};
 use management_api::{ChannelHold, HeldBy, HeldChannel, QueueFlow};
 
@@ -11,7 +11,7 @@ const HELD_CHANNELS_MAX: usize = 100;
 
 /// Renders a queue's flow control state. Returns `None` if the queue has no limit, is within its
 /// shares of memory and disk, and blocks no channel.
-pub(crate) fn queue_flow(flow: &observe::QueueFlowView) -> Option<QueueFlow> {
+pub(crate) fn queue_flow(flow: &admin::QueueFlowView) -> Option<QueueFlow> {
     let has_limit = flow.limits.is_some() || flow.memory_limit_bytes.is_some();
     let is_blocking = flow.over_memory_share || flow.disk_limit.is_some();
     if !has_limit && !is_blocking && flow.held_channels.is_empty() {
@@ -67,7 +67,7 @@ fn keep_longest_held(held: &mut Vec<HeldChannel>) {
     held.truncate(HELD_CHANNELS_MAX);
 }
 
-fn held_channel(held: &observe::HeldChannel) -> HeldChannel {
+fn held_channel(held: &admin::HeldChannel) -> HeldChannel {
     HeldChannel {
         name: held.channel.name(),
         user: held.channel.connection().user().to_string(),

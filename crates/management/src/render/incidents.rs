@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use broker::observe::{Incident, IncidentKind, QueueView};
+use broker::admin::{Incident, IncidentKind, QueueView};
 use broker_core::ConsumerTag;
 use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueRecord;

@@ -1,6 +1,6 @@
 //! Renders counters with their rates.
 
-use broker::observe::TrafficCounts;
+use broker::admin::TrafficCounts;
 use broker_core::queue::QueueCounts;
 use management_api::{ChurnRates, MessageStats};
 

@@ -1,11 +1,11 @@
 //! Renders the state of streams.
 
-use broker::observe::{self, StreamView};
+use broker::admin::{self, StreamView};
 use management_api::{NamedOffset, QueueFigures};
 
 use crate::state::Api;
 
-pub(crate) fn named_offset(offset: &observe::NamedOffset) -> NamedOffset {
+pub(crate) fn named_offset(offset: &admin::NamedOffset) -> NamedOffset {
     NamedOffset {
         name: offset.name.clone(),
         next_offset: offset.next_offset,

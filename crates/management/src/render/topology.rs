@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use broker::observe::{GroupView, QueueView, UsageView, persistent};
+use broker::admin::{GroupView, QueueView, UsageView, persistent};
 use broker_core::metadata::{self, ExchangeRecord, Metadata, QueueRecord};
 use broker_core::queue::QueueCounts;
 use broker_core::settings::QueueKind;

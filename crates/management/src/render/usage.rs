@@ -1,9 +1,9 @@
 //! Renders the usage of the limits on memory and disk space.
 
-use broker::observe::{self, UsageView};
+use broker::admin::{self, UsageView};
 use management_api::{NodeUsage, Usage, VhostUsage};
 
-fn usage(usage: &observe::Usage) -> Usage {
+fn usage(usage: &admin::Usage) -> Usage {
     Usage {
         used_bytes: usage.used_bytes,
         limit_bytes: usage.limit_bytes,
@@ -12,7 +12,7 @@ fn usage(usage: &observe::Usage) -> Usage {
     }
 }
 
-pub(super) fn vhost_usage(vhost: &observe::VhostUsage) -> VhostUsage {
+pub(super) fn vhost_usage(vhost: &admin::VhostUsage) -> VhostUsage {
     VhostUsage {
         memory: usage(&vhost.memory),
         disk: usage(&vhost.disk),

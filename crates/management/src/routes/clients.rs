@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
-use broker::observe::{ChannelView, ConnectionView};
+use broker::admin::{ChannelView, ConnectionView};
 use broker_core::{Refusal, VhostName};
 use management_api::{Connection, REASON_HEADER, UserConnection};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::observe::{LossConsent, NodeMembershipError};
+use broker::admin::{LossConsent, NodeMembershipError};
 use futures::future::join_all;
 use serde_json::{Value, json};
 

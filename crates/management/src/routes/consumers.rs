@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::{ConsumerSnapshot, ConsumerStatus};
+use broker::admin::{ConsumerSnapshot, ConsumerStatus};
 use broker_core::VhostName;
 use management_api::Consumer;
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use auth::backend::Login;
 use axum::extract::{Extension, State};
 use axum::response::sse::{Event as Message, KeepAlive, Sse};
-use broker::observe::{Event, EventListener, ReceivedEvent};
+use broker::admin::{Event, EventListener, ReceivedEvent};
 use futures::Stream;
 use management_api::EventShape;
 use management_api::text::counted;

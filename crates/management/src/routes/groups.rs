@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::GroupView;
+use broker::admin::GroupView;
 use management_api::{GroupMember, ReplicaGroup};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

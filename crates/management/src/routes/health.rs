@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use broker::observe::GroupView;
+use broker::admin::GroupView;
 use broker_core::VhostName;
 use broker_core::metadata::QueueRecord;
 use management_api::{Alarm, Health};

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::Incident;
+use broker::admin::Incident;
 use broker_core::VhostName;
 use management_api::IncidentCount;
 

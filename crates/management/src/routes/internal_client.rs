@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker::observe::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
+use broker::admin::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
 use broker::{Broker, Channel, Outbox, Outgoing, PlannedMove, Publish, Session, SessionOptions};
 use broker_core::metadata::QueueId;
 use broker_core::{Refusal, VhostName};

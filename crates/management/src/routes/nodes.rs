@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::observe::ClusterNodeView;
+use broker::admin::ClusterNodeView;
 use broker_core::audit::Action;
 use broker_core::policy_value::PolicyValue;
 use management_api::{

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::observe::{LogView, MemberView, ReplicaChangeError};
+use broker::admin::{LogView, MemberView, ReplicaChangeError};
 use broker_core::VhostName;
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::QueueKind;

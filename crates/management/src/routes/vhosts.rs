@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::observe::UsageView;
+use broker::admin::UsageView;
 use broker_core::VhostName;
 use broker_core::definitions::{parse_default_queue_type, parse_tags};
 use broker_core::metadata::{MetadataChange, VhostRecord};

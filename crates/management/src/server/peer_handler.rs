@@ -1,6 +1,6 @@
 //! Responds to the queries that other nodes send through [`crate::cluster::peers`].
 
-use broker::observe::{AuditScope, QueryHandler};
+use broker::admin::{AuditScope, QueryHandler};
 use broker_core::audit::{Actor, Interface};
 use bytes::Bytes;
 use futures::future::BoxFuture;

@@ -7,7 +7,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use broker::observe::QueueIdRange;
+use broker::admin::QueueIdRange;
 use broker_core::metadata::QueueId;
 
 /// The maximum number of points per queue. Each takes 16 bytes.

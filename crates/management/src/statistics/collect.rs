@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use broker::Broker;
-use broker::observe::{QueueIdRange, QueueLeader, QueueSample};
+use broker::admin::{QueueIdRange, QueueLeader, QueueSample};
 use broker_core::VhostName;
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::QueueCounts;

@@ -1,4 +1,4 @@
-use broker::observe::{QueueLeader, QueueSample, QueueTraffic};
+use broker::admin::{QueueLeader, QueueSample, QueueTraffic};
 use management_api::Rate;
 
 use super::collect::CounterSnapshot;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bridge::{Links, LinksOptions};
+use bridge::{Bridges, BridgesOptions};
 use broker::{Broker, BrokerOptions, GROUPS_DIFFER};
 use broker_core::Refusal;
 use cluster::Network;
@@ -104,7 +104,7 @@ impl Process {
     }
 
     /// Serves until the node is asked to stop, or fails.
-    async fn serve(&self, broker: &Broker) -> Result<Option<Links>, String> {
+    async fn serve(&self, broker: &Broker) -> Result<Option<Bridges>, String> {
         let links = self.start_links(broker).await?;
         history::note(format!("node {} serves", self.number));
         self.set_phase(Phase::Serving(broker.clone(), Handle::current()));
@@ -124,13 +124,13 @@ impl Process {
         }
     }
 
-    async fn start_links(&self, broker: &Broker) -> Result<Option<Links>, String> {
+    async fn start_links(&self, broker: &Broker) -> Result<Option<Bridges>, String> {
         if self.plan.pipeline.is_none() || self.number == REMOTE_NODE {
             return Ok(None);
         }
         let paused = bridge::pause_after_restore(broker, &[]).await;
         paused.map_err(|refusal| refusal.to_string())?;
-        let options = LinksOptions {
+        let options = BridgesOptions {
             cluster_name: "simulated".to_owned(),
             is_cluster_name_configured: true,
             remote_access: Default::default(),
@@ -138,11 +138,11 @@ impl Process {
             dialer: Some(Arc::new(SimulatedDialer(Arc::clone(&self.network)))),
         };
         Ok(Some(
-            Links::start(broker.clone(), options, Vec::new()).await,
+            Bridges::start(broker.clone(), options, Vec::new()).await,
         ))
     }
 
-    async fn stop(&self, broker: &Broker, links: Option<Links>) -> Result<(), String> {
+    async fn stop(&self, broker: &Broker, links: Option<Bridges>) -> Result<(), String> {
         self.set_phase(Phase::Stopping);
         broker.stop_deliveries();
         if let Some(links) = links {

@@ -9,7 +9,7 @@ use bytes::{Buf, Bytes};
 
 use crate::disk::{DiskFile, read_full_at, write_all_at};
 use crate::error::{IoContext, Result, StorageError};
-use crate::location::{FileId, StoreId, StreamId};
+use crate::location::{FileId, LogStreamId, StoreId};
 use crate::options::COUNTER_MAX;
 
 /// Version 2 adds the entry for a journal file. It also signals that segments may be adopted
@@ -62,7 +62,7 @@ pub(super) enum CheckpointEntry {
     /// The store was removed.
     Remove(StoreId),
     /// Highest index of a stream.
-    Stream(StreamId, u64),
+    Stream(LogStreamId, u64),
     /// The id of a released journal file, which may no longer appear in any file name.
     File(FileId),
     /// The serial number of the set, by which the manifest recognizes an older copy of the file.
@@ -150,7 +150,7 @@ impl<'a> SetWriter<'a> {
         self.close_full_frame()
     }
 
-    pub(super) fn stream(&mut self, stream: StreamId, index: u64) -> Result<()> {
+    pub(super) fn stream(&mut self, stream: LogStreamId, index: u64) -> Result<()> {
         self.entry(KIND_STREAM, 0, u64::from(stream.0), index);
         self.close_full_frame()
     }
@@ -386,7 +386,7 @@ fn parse_entry(rest: &mut &[u8], at: u64) -> Option<CheckpointEntry> {
         }
         KIND_REMOVE => Some(CheckpointEntry::Remove(StoreId(id))),
         KIND_STREAM => Some(CheckpointEntry::Stream(
-            StreamId(u32::try_from(id).ok()?),
+            LogStreamId(u32::try_from(id).ok()?),
             number,
         )),
         KIND_FILE if number <= COUNTER_MAX => Some(CheckpointEntry::File(FileId(number))),

@@ -10,13 +10,13 @@ use parking_lot::{Condvar, Mutex};
 
 use super::{Payload, record};
 use crate::error::{AppendError, Poisoned};
-use crate::location::StreamId;
+use crate::location::LogStreamId;
 use crate::owner::FlushSink;
 
 /// A record or marker that has been appended but not yet reported to the sink.
 pub(super) struct PendingAppend<T> {
     pub(super) tag: T,
-    pub(super) stream: StreamId,
+    pub(super) stream: LogStreamId,
     pub(super) index: u64,
     /// `None` for a marker.
     pub(super) record: Option<PendingRecord>,
@@ -65,7 +65,7 @@ struct AppendQueueState<T> {
     asleep: bool,
     seal_requested: bool,
     /// The highest index of each stream, including markers and records of earlier runs.
-    last_indexes: HashMap<StreamId, u64>,
+    last_indexes: HashMap<LogStreamId, u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +76,7 @@ enum Phase {
 }
 
 impl<T> AppendQueue<T> {
-    pub(super) fn new(sink: Arc<dyn FlushSink<T>>, last: HashMap<StreamId, u64>) -> Self {
+    pub(super) fn new(sink: Arc<dyn FlushSink<T>>, last: HashMap<LogStreamId, u64>) -> Self {
         let state = AppendQueueState {
             records: VecDeque::new(),
             phase: Phase::Open,
@@ -205,7 +205,7 @@ impl<T> AppendQueue<T> {
         self.syncs.load(Ordering::Relaxed)
     }
 
-    pub(super) fn last_index(&self, stream: StreamId) -> u64 {
+    pub(super) fn last_index(&self, stream: LogStreamId) -> u64 {
         self.state
             .lock()
             .last_indexes
@@ -214,7 +214,7 @@ impl<T> AppendQueue<T> {
             .unwrap_or(0)
     }
 
-    pub(super) fn last_indexes(&self) -> Vec<(StreamId, u64)> {
+    pub(super) fn last_indexes(&self) -> Vec<(LogStreamId, u64)> {
         self.state
             .lock()
             .last_indexes

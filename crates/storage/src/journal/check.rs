@@ -5,14 +5,14 @@ use bytes::Bytes;
 use super::record::{self, JournalFileHeader, RecordHeader};
 use crate::damage::FileCheck;
 use crate::error::{Result, StorageError};
-use crate::location::{FileId, StreamId};
+use crate::location::{FileId, LogStreamId};
 
 /// Passes every readable record to `visit`, and records every damaged range.
 pub(crate) fn walk(
     walk: &mut FileCheck<'_>,
     id: FileId,
     is_newest: bool,
-    mut visit: impl FnMut(StreamId, u64, Bytes),
+    mut visit: impl FnMut(LogStreamId, u64, Bytes),
 ) -> Result<()> {
     match record::decode_file_header(walk.bytes) {
         JournalFileHeader::Valid { file, .. } if file == id => {}

@@ -23,7 +23,7 @@ use super::sparse_index::SparseIndex;
 use super::sync_times::SyncHistogram;
 use crate::disk::{Disk, DiskFile, read_full_at};
 use crate::error::{IoContext, Result};
-use crate::location::{FileId, StreamId};
+use crate::location::{FileId, LogStreamId};
 use crate::notifier::Notifier;
 use crate::options::Options;
 
@@ -45,7 +45,7 @@ pub(crate) struct SealedFile {
     pub(crate) end: u64,
     pub(crate) sparse_index: SparseIndex,
     /// The highest index of each stream that has records in it.
-    pub(crate) last_indexes: Vec<(StreamId, u64)>,
+    pub(crate) last_indexes: Vec<(LogStreamId, u64)>,
 }
 
 impl SealedFile {

@@ -4,7 +4,7 @@
 
 use bytes::Buf;
 
-use crate::location::{FileId, StreamId};
+use crate::location::{FileId, LogStreamId};
 use crate::options::RECORD_BYTES_MAX;
 
 /// Format of files that this release writes, and the newest that it reads.
@@ -34,7 +34,7 @@ pub(crate) enum JournalFileHeader {
 /// The header that precedes each payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
-    pub(crate) stream: StreamId,
+    pub(crate) stream: LogStreamId,
     pub(crate) index: u64,
     pub(crate) len: u32,
     pub(crate) payload_crc: u32,
@@ -119,7 +119,7 @@ pub(crate) fn decode_record_header(bytes: &[u8], file: FileId) -> Option<RecordH
     }
     fields.advance(2 + 8);
     let index = fields.try_get_u64_le().ok()?;
-    let stream = StreamId(fields.try_get_u32_le().ok()?);
+    let stream = LogStreamId(fields.try_get_u32_le().ok()?);
     let synced = fields.try_get_u32_le().ok()?;
     let end = match kind {
         KIND_RECORD => false,
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     const HEADER: RecordHeader = RecordHeader {
-        stream: StreamId(7),
+        stream: LogStreamId(7),
         index: 1 << 40,
         len: 12,
         payload_crc: 0xDEAD_BEEF,

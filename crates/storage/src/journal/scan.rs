@@ -15,7 +15,7 @@ use super::record::{self, JournalFileHeader, RecordHeader};
 use super::sparse_index::SparseIndex;
 use crate::disk::{DiskFile, read_full_at};
 use crate::error::{IoContext, Result, StorageError};
-use crate::location::{FileId, Position, StreamId};
+use crate::location::{FileId, LogStreamId, Position};
 
 /// Bytes read in one call, unless a record is larger.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -27,7 +27,7 @@ pub struct ReplayedRecord {
     /// file.
     pub at: Position,
     /// The stream that it belongs to.
-    pub stream: StreamId,
+    pub stream: LogStreamId,
     /// Its index in the stream.
     pub index: u64,
     /// The payload, in its own allocation.
@@ -43,7 +43,7 @@ pub(crate) struct Scan {
     /// Whether the file has an end mark, or no space left for one.
     pub(crate) ended: bool,
     pub(crate) records: u64,
-    pub(crate) last_indexes: HashMap<StreamId, u64>,
+    pub(crate) last_indexes: HashMap<LogStreamId, u64>,
     pub(crate) sparse_index: SparseIndex,
 }
 

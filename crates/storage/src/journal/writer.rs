@@ -13,7 +13,7 @@ use super::record::{self, RecordHeader};
 use super::sparse_index::SparseIndex;
 use crate::disk::{DiskFile, write_all_at};
 use crate::error::{IoContext, Result, StorageError};
-use crate::location::{FileId, Position, StreamId};
+use crate::location::{FileId, LogStreamId, Position};
 use crate::manifest::Manifest;
 use crate::owner::{FlushSink, Flushed};
 
@@ -47,7 +47,7 @@ struct ActiveFile {
     /// Everything before this offset is durable. It is 0 in a new file, whose header is not synced
     /// yet.
     synced: u64,
-    last_indexes: HashMap<StreamId, u64>,
+    last_indexes: HashMap<LogStreamId, u64>,
     sparse_index: SparseIndex,
     /// A reused buffer for encoding record headers.
     header_buffer: Vec<u8>,
@@ -201,7 +201,12 @@ impl ActiveFile {
         self.end - self.synced.max(record::FILE_HEADER_BYTES)
     }
 
-    fn append(&mut self, stream: StreamId, index: u64, record: PendingRecord) -> Result<Position> {
+    fn append(
+        &mut self,
+        stream: LogStreamId,
+        index: u64,
+        record: PendingRecord,
+    ) -> Result<Position> {
         let last = self.last_indexes.entry(stream).or_default();
         *last = index.max(*last);
         self.sparse_index.add_record(self.end);
@@ -294,7 +299,7 @@ fn end_mark(id: FileId, capacity: u64, end: u64) -> Option<Vec<u8>> {
         return None;
     }
     let header = RecordHeader {
-        stream: StreamId(0),
+        stream: LogStreamId(0),
         index: 0,
         len: 0,
         payload_crc: 0,

@@ -80,7 +80,7 @@ pub(super) fn contain(records: &[Range<usize>], item: &Range<usize>) -> bool {
 mod tests {
     use super::*;
     use crate::journal::record::RecordHeader;
-    use crate::location::StreamId;
+    use crate::location::LogStreamId;
 
     const FILE: FileId = FileId(9);
 
@@ -89,7 +89,7 @@ mod tests {
         for len in lens {
             let payload = vec![7; *len];
             let header = RecordHeader {
-                stream: StreamId(1),
+                stream: LogStreamId(1),
                 index: 1,
                 len: *len as u32,
                 payload_crc: crc32c::crc32c(&payload),

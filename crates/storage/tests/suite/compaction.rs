@@ -12,8 +12,8 @@ use crate::support::wait_until;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use storage::{
-    FileId, FlushSink, Flushed, LiveItem, Location, Options, Owner, Poisoned, Storage,
-    StorageError, StoreId, StreamId, Tier,
+    FileId, FlushSink, Flushed, LiveItem, Location, LogStreamId, Options, Owner, Poisoned, Storage,
+    StorageError, StoreId, Tier,
 };
 
 const STORE: StoreId = StoreId(1);
@@ -174,7 +174,7 @@ struct Transient {
 }
 
 impl Owner for Transient {
-    fn applied(&self, _: FileId, _: &[(StreamId, u64)]) -> bool {
+    fn applied(&self, _: FileId, _: &[(LogStreamId, u64)]) -> bool {
         true
     }
     fn touched(&self, _: FileId) -> Vec<StoreId> {

@@ -12,7 +12,7 @@ use crate::support::wait_until;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use storage::{
-    FileId, LiveItem, Location, Options, Owner, Storage, StorageError, StoreId, StreamId, Tier,
+    FileId, LiveItem, Location, LogStreamId, Options, Owner, Storage, StorageError, StoreId, Tier,
 };
 
 const STORE: StoreId = StoreId(1);
@@ -147,7 +147,7 @@ fn disk_use_stays_within_the_cap_while_a_gibibyte_passes_through() {
 struct Forgetful;
 
 impl Owner for Forgetful {
-    fn applied(&self, _: FileId, _last: &[(StreamId, u64)]) -> bool {
+    fn applied(&self, _: FileId, _last: &[(LogStreamId, u64)]) -> bool {
         true
     }
     fn touched(&self, _file: FileId) -> Vec<StoreId> {
@@ -178,7 +178,7 @@ struct Fickle {
 }
 
 impl Owner for Fickle {
-    fn applied(&self, _: FileId, last: &[(StreamId, u64)]) -> bool {
+    fn applied(&self, _: FileId, last: &[(LogStreamId, u64)]) -> bool {
         assert_eq!(last, [(STREAM, 3)]);
         self.calls.lock().push("applied");
         self.ready.load(Ordering::Acquire)
@@ -356,7 +356,7 @@ fn a_failed_sync_of_a_segment_stops_the_journal_and_the_file_stays() {
 fn owner_panic_stops_the_journal_with_a_reason() {
     struct Broken;
     impl Owner for Broken {
-        fn applied(&self, _: FileId, _: &[(StreamId, u64)]) -> bool {
+        fn applied(&self, _: FileId, _: &[(LogStreamId, u64)]) -> bool {
             true
         }
         fn touched(&self, _: FileId) -> Vec<StoreId> {

@@ -9,10 +9,10 @@ use crate::support::sink::Collected;
 use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{
-    AppendError, Journal, Options, Replayed, ReplayedRecord, Storage, StorageError, StreamId,
+    AppendError, Journal, LogStreamId, Options, Replayed, ReplayedRecord, Storage, StorageError,
 };
 
-const STREAM: StreamId = StreamId(1);
+const STREAM: LogStreamId = LogStreamId(1);
 const FIRST_FILE: &str = "0000000000000001.journal";
 /// File header, then 40 bytes of record header before each payload.
 const FILE_HEADER: usize = 40;
@@ -77,7 +77,7 @@ fn records_of_all_streams_are_replayed_in_append_order() {
     let (storage, journal, sink) = start(&disk);
     let mut sent = Vec::new();
     for number in 0..500_u64 {
-        let stream = StreamId((number % 3) as u32);
+        let stream = LogStreamId((number % 3) as u32);
         let payload = Bytes::from(vec![number as u8; (number * 37 % 90) as usize]);
         let middle = payload.len() / 3;
         let parts = vec![payload.slice(..middle), payload.slice(middle..)];
@@ -93,7 +93,7 @@ fn records_of_all_streams_are_replayed_in_append_order() {
         .map(|record| (record.stream, record.index, record.payload))
         .collect();
     assert_eq!(found, sent);
-    assert_eq!(replayed.last_index(StreamId(2)), 497);
+    assert_eq!(replayed.last_index(LogStreamId(2)), 497);
     assert_eq!(replayed.records(), 500);
 }
 
@@ -456,14 +456,14 @@ fn appenders_on_many_threads_each_keep_their_order() {
             scope.spawn(move || {
                 for index in 1..=50 {
                     journal
-                        .append(StreamId(stream), index, Bytes::from(vec![9; 30]), index)
+                        .append(LogStreamId(stream), index, Bytes::from(vec![9; 30]), index)
                         .unwrap();
                 }
             });
         }
     });
     storage.shutdown().unwrap();
-    let mut last: HashMap<StreamId, u64> = HashMap::new();
+    let mut last: HashMap<LogStreamId, u64> = HashMap::new();
     for flushed in sink.flushed.lock().iter() {
         let before = last.insert(flushed.stream, flushed.index).unwrap_or(0);
         assert_eq!(flushed.index, before + 1);

@@ -10,14 +10,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::{Buf, BufMut, Bytes};
 use parking_lot::Mutex;
 use storage::{
-    FileId, FlushSink, Flushed, LiveItem, Location, Owner, Poisoned, Position, Recovery,
-    RemovalCommitCheck, Replayed, ReplayedRecord, SegmentStore, StorageError, StoreId, StreamId,
+    FileId, FlushSink, Flushed, LiveItem, Location, LogStreamId, Owner, Poisoned, Position,
+    Recovery, RemovalCommitCheck, Replayed, ReplayedRecord, SegmentStore, StorageError, StoreId,
     Tier,
 };
 
 use super::disk::SimulatedDisk;
 
-pub const STREAM: StreamId = StreamId(3);
+pub const STREAM: LogStreamId = LogStreamId(3);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
@@ -381,7 +381,7 @@ impl FlushSink<Bytes> for Shelf {
 }
 
 impl Owner for Shelf {
-    fn applied(&self, _: FileId, last: &[(StreamId, u64)]) -> bool {
+    fn applied(&self, _: FileId, last: &[(LogStreamId, u64)]) -> bool {
         let state = self.state.lock();
         last.iter().all(|(_, index)| *index <= state.applied)
     }

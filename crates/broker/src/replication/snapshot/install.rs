@@ -15,7 +15,7 @@ use broker_core::metadata::{MetadataEvent, QueueId};
 use broker_core::queue::{Entry, EntryId, QueueMachine};
 use broker_core::refusal::Tenant;
 use bytes::Bytes;
-use storage::{Item, Location, StorageError, StreamId, Tier};
+use storage::{Item, Location, LogStreamId, StorageError, Tier};
 
 use super::send::{SnapshotError, SnapshotMessage, newest_on_disk};
 use crate::base::clock;
@@ -156,7 +156,7 @@ fn declare_missing(replication: &Replication) -> HashSet<QueueId> {
 
 pub(super) fn install_group(
     replication: &Replication,
-    stream: StreamId,
+    stream: LogStreamId,
     index: u64,
     chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
 ) -> Result<(), SnapshotError> {

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::atomic::AtomicU32;
 
-use storage::StreamId;
+use storage::LogStreamId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -115,7 +115,7 @@ impl Service for RecordingService {
 }
 
 async fn send_message(stream: &mut Box<dyn LinkStream>, text: &str) -> io::Result<()> {
-    let frame = Frame::write(LinkFrameKind::Message, StreamId(0), 0, text.as_bytes());
+    let frame = Frame::write(LinkFrameKind::Message, LogStreamId(0), 0, text.as_bytes());
     let length = (frame.len() as u32).to_le_bytes();
     stream.write_all(&[&length, &frame[..]].concat()).await
 }
@@ -158,7 +158,7 @@ async fn calls_fail_if_the_peer_had_no_link_to_reply_on() -> io::Result<()> {
     let group = Arc::new(DownCounter::default());
     let inbound: Weak<dyn GroupHandler> =
         Arc::downgrade(&(Arc::clone(&group) as Arc<dyn GroupHandler>));
-    local.links.register(StreamId(1), inbound);
+    local.links.register(LogStreamId(1), inbound);
     remote.transport.set_peer(NodeId(1), &local.address);
     group.wait_for(1).await;
     // The incoming stream ends and begins again. Both events fail the pending calls.
@@ -185,7 +185,9 @@ async fn a_vote_overtakes_a_large_frame_which_arrives_once_and_in_order() -> io:
     let (local, remote) = (node(1).await?, node(2).await?);
     let (sender, mut received) = mpsc::unbounded_channel();
     let group: Arc<dyn GroupHandler> = Arc::new(RecordingGroup(sender));
-    remote.links.register(StreamId(1), Arc::downgrade(&group));
+    remote
+        .links
+        .register(LogStreamId(1), Arc::downgrade(&group));
     local.transport.set_peer(NodeId(2), &remote.address);
     while !local.links.is_up(NodeId(2)) {
         time::sleep(Duration::from_millis(1)).await;
@@ -197,7 +199,11 @@ async fn a_vote_overtakes_a_large_frame_which_arrives_once_and_in_order() -> io:
         (LinkFrameKind::Propose, 2, &large[..9]),
         (LinkFrameKind::Vote, 3, &large[..9]),
     ] {
-        assert!(local.links.send(NodeId(2), kind, StreamId(1), number, body));
+        assert!(
+            local
+                .links
+                .send(NodeId(2), kind, LogStreamId(1), number, body)
+        );
     }
     let mut frames = Vec::new();
     while frames.len() < 3 {

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use storage::{Position, StreamId};
+use storage::{LogStreamId, Position};
 
 /// Called once: with the record's position when it is durable, or with an error if it never will
 /// be.
@@ -12,7 +12,7 @@ pub type LogDone = Box<dyn FnOnce(io::Result<Option<Position>>) + Send>;
 /// Stores the records of a Raft log. They become durable in the order of the `append` calls.
 pub trait LogDisk: Send + Sync {
     /// Appends a record and returns at once.
-    fn append(&self, stream: StreamId, index: u64, payload: Bytes, done: LogDone);
+    fn append(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone);
 
     /// Returns whether the disk is keeping up. If not, publishers should be blocked.
     fn has_capacity(&self) -> bool;
@@ -34,6 +34,6 @@ pub trait LogObserver: Send + Sync {
 }
 
 /// Returns the id of the control stream that belongs to a group's stream.
-pub fn control_stream(stream: StreamId) -> StreamId {
-    StreamId(stream.0 | 1 << 30)
+pub fn control_stream(stream: LogStreamId) -> LogStreamId {
+    LogStreamId(stream.0 | 1 << 30)
 }

@@ -21,7 +21,7 @@ use crate::raft::types::{Command, LeaderId, SnapshotSource, TypeConfig};
 struct Synced;
 
 impl LogDisk for Synced {
-    fn append(&self, _: StreamId, _: u64, _: Bytes, done: LogDone) {
+    fn append(&self, _: LogStreamId, _: u64, _: Bytes, done: LogDone) {
         // The caller holds a lock that `done` takes.
         tokio::spawn(async move { done(Ok(None)) });
     }
@@ -40,8 +40,8 @@ impl LogObserver for Synced {
 }
 
 fn empty_log() -> RaftLog {
-    let state = ReplayedLog::new(StreamId(1), None).unwrap().into_state();
-    RaftLog::new(StreamId(1), state, Arc::new(Synced), Arc::new(Synced))
+    let state = ReplayedLog::new(LogStreamId(1), None).unwrap().into_state();
+    RaftLog::new(LogStreamId(1), state, Arc::new(Synced), Arc::new(Synced))
 }
 
 /// Many cases leave out the entries that they do not look at. `RaftLog` refuses such a gap, so this

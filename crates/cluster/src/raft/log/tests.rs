@@ -64,7 +64,7 @@ fn members_of_an_installed_snapshot_are_saved_and_not_replaced_by_older_ones() {
 struct Unsynced;
 
 impl LogDisk for Unsynced {
-    fn append(&self, _: StreamId, _: u64, _: Bytes, done: LogDone) {
+    fn append(&self, _: LogStreamId, _: u64, _: Bytes, done: LogDone) {
         mem::forget(done);
     }
 
@@ -85,7 +85,7 @@ impl LogObserver for Unsynced {
 async fn the_commit_index_advances_before_entries_are_applied() {
     let state = voted(Vote::new_committed(3, 1));
     let disk = Arc::new(Unsynced);
-    let mut log = RaftLog::new(StreamId(1), state, disk.clone(), disk);
+    let mut log = RaftLog::new(LogStreamId(1), state, disk.clone(), disk);
     assert_eq!(log.commit_index(), 0);
     let committed = LogId::new(LeaderId::new(3, 1), 6);
     log.save_committed(Some(committed)).await.unwrap();
@@ -97,7 +97,7 @@ async fn the_commit_index_advances_before_entries_are_applied() {
 fn checkpoint_covers_a_snapshot_whose_record_is_not_durable_yet() {
     let disk = Arc::new(Unsynced);
     let log = RaftLog::new(
-        StreamId(1),
+        LogStreamId(1),
         voted(Vote::new(3, 1)),
         disk.clone(),
         disk.clone(),
@@ -116,7 +116,7 @@ fn checkpoint_covers_a_snapshot_whose_record_is_not_durable_yet() {
 fn log_covers_a_received_snapshot_only_once_it_is_installed() {
     for is_installed in [true, false] {
         let disk = Arc::new(Unsynced);
-        let log = RaftLog::new(StreamId(1), voted(Vote::new(3, 1)), disk.clone(), disk);
+        let log = RaftLog::new(LogStreamId(1), voted(Vote::new(3, 1)), disk.clone(), disk);
         let (machine, applied) = watch::channel(None);
         log.track_applied(applied);
         let (arrived, mut own) = (LogId::new(LeaderId::new(2, 2), 40), log.clone());
@@ -149,7 +149,12 @@ async fn a_commit_notice_is_left_out_only_for_entries_that_follow_a_recent_ackno
     };
     let mut state = voted(Vote::new_committed(1, 1));
     assert!(state.put(blank(0), None));
-    let log = RaftLog::new(StreamId(1), state, Arc::new(Unsynced), Arc::new(Unsynced));
+    let log = RaftLog::new(
+        LogStreamId(1),
+        state,
+        Arc::new(Unsynced),
+        Arc::new(Unsynced),
+    );
     let mut notices = CommitNotices::new(Duration::from_millis(1));
     notices.record_success(&request(None, vec![blank(0)]), Instant::now());
     let (notice, probe) = (request(Some(0), vec![]), request(Some(1), vec![]));
@@ -180,7 +185,12 @@ async fn a_member_is_sent_no_entries_when_the_first_that_it_needs_is_purged() {
         assert!(state.put(Entry { log_id, payload }, None));
     }
     state.purge(id(1));
-    let mut log = RaftLog::new(StreamId(1), state, Arc::new(Unsynced), Arc::new(Unsynced));
+    let mut log = RaftLog::new(
+        LogStreamId(1),
+        state,
+        Arc::new(Unsynced),
+        Arc::new(Unsynced),
+    );
     assert_eq!(log.limited_get_log_entries(1, 4).await.unwrap().len(), 0);
     assert_eq!(log.limited_get_log_entries(2, 4).await.unwrap().len(), 2);
 }

@@ -122,7 +122,7 @@ mod tests {
     use bytes::Bytes;
     use futures::FutureExt;
     use openraft::Membership;
-    use storage::StreamId;
+    use storage::LogStreamId;
 
     use super::*;
     use crate::raft::ReplayedLog;
@@ -133,7 +133,7 @@ mod tests {
 
     impl Log {
         fn with_voters(voters: &[u64]) -> Self {
-            let state = ReplayedLog::new(StreamId(1), None).unwrap().into_state();
+            let state = ReplayedLog::new(LogStreamId(1), None).unwrap().into_state();
             let mut log = Self(state, ParallelWrites::default());
             assert!(!log.append(members(voters)));
             log

@@ -19,7 +19,7 @@ use openraft::{
     Config, EmptyNode, EntryPayload, Membership, RaftSnapshotBuilder, ServerState, Snapshot,
 };
 use parking_lot::Mutex;
-use storage::{Position, StreamId};
+use storage::{LogStreamId, Position};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{advance, timeout};
 
@@ -60,7 +60,7 @@ impl Disk {
 }
 
 impl LogDisk for Disk {
-    fn append(&self, _: StreamId, _: u64, _: Bytes, done: LogDone) {
+    fn append(&self, _: LogStreamId, _: u64, _: Bytes, done: LogDone) {
         let mut stalled = self.0.lock();
         if let Some(waiting) = stalled.as_mut() {
             waiting.push(done);
@@ -202,8 +202,8 @@ impl Member {
         };
         let config = Arc::new(config.validate().unwrap());
         let disk = Arc::new(Disk::default());
-        let state = ReplayedLog::new(StreamId(1), None).unwrap().into_state();
-        let log = RaftLog::new(StreamId(1), state, disk.clone(), disk.clone());
+        let state = ReplayedLog::new(LogStreamId(1), None).unwrap().into_state();
+        let log = RaftLog::new(LogStreamId(1), state, disk.clone(), disk.clone());
         let (sender, calls) = mpsc::unbounded_channel();
         let raft = Raft::new(1, config, Peers(sender), log.clone(), Stateless).await;
         Self {

@@ -1,6 +1,6 @@
 //! Turns findings into problems: what is wrong, why, and the next step.
 
-use broker::observe::{DeadLetterFailure, RESERVE_FOR_ACKS_BYTES, Usage};
+use broker::admin::{DeadLetterFailure, RESERVE_FOR_ACKS_BYTES, Usage};
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
 use management_api::text::{bytes, counted, duration_ms, shell_quoted};

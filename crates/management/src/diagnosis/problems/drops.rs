@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use broker::observe::{DeadLetterFailure, DroppedMessages};
+use broker::admin::{DeadLetterFailure, DroppedMessages};
 use broker_core::metadata::Metadata;
 use broker_core::queue::RemovalReason;
 use broker_core::settings::QueueKind;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use broker::observe::GroupView;
+use broker::admin::GroupView;
 use broker_core::metadata::QueueRecord;
 use management_api::text::counted;
 use management_api::{Problem, ProblemObject};

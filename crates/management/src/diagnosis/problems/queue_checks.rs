@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use broker::Broker;
-use broker::observe::{
+use broker::admin::{
     ConsumerStatus, IncidentKind, MessageState, MessageStateFilter, QueueFlowView,
 };
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;

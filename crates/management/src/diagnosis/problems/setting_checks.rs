@@ -1,6 +1,6 @@
 //! Checks that this node has the same shared settings as the other nodes.
 
-use broker::observe::SettingDifference;
+use broker::admin::SettingDifference;
 use management_api::text::counted;
 
 use super::Check;

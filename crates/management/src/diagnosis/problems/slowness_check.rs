@@ -1,6 +1,6 @@
 //! Checks that this node's disk and links are not much slower than those of the other nodes.
 
-use broker::observe::{SlowPart, Slowness};
+use broker::admin::{SlowPart, Slowness};
 use management_api::text::duration_ms;
 
 use super::Check;

@@ -5,7 +5,7 @@
 //! of the oldest in its queue, so only those are examined.
 
 use broker::Broker;
-use broker::observe::{ChannelView, MessageState, MessageStateFilter};
+use broker::admin::{ChannelView, MessageState, MessageStateFilter};
 use broker_core::metadata::QueueId;
 
 use crate::diagnosis::bottleneck::{FIRST_ACK_MS, STUCK_MS};

@@ -1,7 +1,7 @@
 //! Serves a peek at a stream. Every node can read a stream, so it is not forwarded to the leader.
 
 use axum::response::Response;
-use broker::observe::{BrowseFrom, StreamMessage};
+use broker::admin::{BrowseFrom, StreamMessage};
 use broker_core::metadata::QueueId;
 use broker_core::stream::StreamStart;
 use management_api::QueuedMessage;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use broker::observe::MessageStateFilter;
+use broker::admin::MessageStateFilter;
 use broker_core::metadata::QueueId;
 use management_api::{DeathGroup, DeathSummary};
 

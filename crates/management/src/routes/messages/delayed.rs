@@ -5,7 +5,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use broker::observe::MessageStateFilter;
+use broker::admin::MessageStateFilter;
 use broker_core::metadata::QueueId;
 use broker_core::permission::Operation;
 use management_api::QueuedMessage;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use broker::observe::MessageStateFilter;
+use broker::admin::MessageStateFilter;
 use broker_core::Refusal;
 use broker_core::metadata::QueueRecord;
 use broker_core::permission::Operation;

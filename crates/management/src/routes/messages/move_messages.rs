@@ -12,7 +12,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::{AuditScope, MessageState, MessageStateFilter, QueuedMessage};
+use broker::admin::{AuditScope, MessageState, MessageStateFilter, QueuedMessage};
 use broker_core::audit::Action;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::permission::Operation;

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::response::Response;
-use broker::observe::{MessageState, MessageStateFilter};
+use broker::admin::{MessageState, MessageStateFilter};
 use broker_core::metadata::QueueId;
 use management_api::{MessageFilter, QueuedMessage};
 
@@ -277,17 +277,14 @@ impl PeekPage<'_> {
             || self.bytes >= self.api.memory().message_bytes_max()
     }
 
-    fn load(
-        &self,
-        listed: broker::observe::QueuedMessage,
-    ) -> Result<broker::observe::QueuedMessage> {
+    fn load(&self, listed: broker::admin::QueuedMessage) -> Result<broker::admin::QueuedMessage> {
         let size = listed.bytes as usize;
         let needed = RESPONSE_COPIES * (self.bytes + size.min(self.options.truncate)) + size;
         self.memory.resize_blocking(needed)?;
         Ok(self.api.broker().load_message(self.queue, listed))
     }
 
-    fn add(&mut self, message: &broker::observe::QueuedMessage) {
+    fn add(&mut self, message: &broker::admin::QueuedMessage) {
         let bytes = message.with_view(|view| rendered_bytes(&view, self.options.truncate));
         self.bytes += bytes.unwrap_or(0);
         self.messages.push(render_message(
@@ -308,7 +305,7 @@ fn state_name(state: &MessageState) -> &'static str {
 }
 
 fn render_message(
-    message: &broker::observe::QueuedMessage,
+    message: &broker::admin::QueuedMessage,
     truncate: usize,
     node: &str,
 ) -> QueuedMessage {

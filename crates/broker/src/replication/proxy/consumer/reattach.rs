@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use broker_core::queue::{Consumer, ConsumerId, EntryId, Pause};
 use cluster::NodeId;
-use storage::StreamId;
+use storage::LogStreamId;
 
 use super::Attachment;
 use crate::client::channel_state::ChannelState;
@@ -23,7 +23,7 @@ const DETACHED_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Attachments {
     /// Invalidates the attachments to `node` of all consumers on this group's queues.
-    pub(crate) fn invalidate_group(&self, stream: StreamId, node: NodeId) {
+    pub(crate) fn invalidate_group(&self, stream: LogStreamId, node: NodeId) {
         for mut own in self.iter_mut() {
             let of_group = own.queue.driver.group().map(stream_of) == Some(stream);
             if of_group {
@@ -36,7 +36,7 @@ impl Attachments {
 impl Replication {
     /// Asks the other nodes to attach their consumers on this group's queues again. This node has
     /// stepped down, if only briefly, and has dropped all of them.
-    pub(crate) fn request_reattach(&self, stream: StreamId) {
+    pub(crate) fn request_reattach(&self, stream: LogStreamId) {
         for node in self.other_nodes() {
             self.send_to(node, &Wire::ReattachGroup { stream: stream.0 });
         }
