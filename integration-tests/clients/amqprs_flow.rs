@@ -168,9 +168,10 @@ async fn run_scenario(
             .confirm_select(ConfirmSelectArguments::default())
             .await?;
     }
-    let other = match shared {
-        true => connection.clone(),
-        false => connect(address).await?,
+    let other = if shared {
+        connection.clone()
+    } else {
+        connect(address).await?
     };
     let (consumer, consumer_events_rx) = open(&other).await?;
     let confirms = confirm.then(|| events_rx.clone());

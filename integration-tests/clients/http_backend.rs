@@ -49,9 +49,10 @@ impl Fixture {
 
     fn as_ann(&self, verb: &str, path: &str, body: &Json) -> Answer {
         let request = self.http.request(verb, path).as_user("ann", PASSWORD);
-        match body.is_null() {
-            true => request.send(),
-            false => request.json(body).send(),
+        if body.is_null() {
+            request.send()
+        } else {
+            request.json(body).send()
         }
     }
 

@@ -151,9 +151,10 @@ impl Fixture {
         let first = self.get(queue).await?.expect("The mark does not wait.");
         let first_ms = now_ms();
         let second = self.get_soon(queue).await?;
-        let (delayed, received_ms, mark) = match first.data == b"a" {
-            true => (first, first_ms, second),
-            false => (second, now_ms(), first),
+        let (delayed, received_ms, mark) = if first.data == b"a" {
+            (first, first_ms, second)
+        } else {
+            (second, now_ms(), first)
         };
         assert_eq!([body(&delayed), body(&mark)], ["a", "mark"]);
         assert!(received_ms >= due_ms, "at {received_ms}, due at {due_ms}");

@@ -68,9 +68,10 @@ async fn run_scenario(
             .confirm_select(ConfirmSelectOptions::default())
             .await?;
     }
-    let other = match shared {
-        true => None,
-        false => Some(connect(address, "guest").await?),
+    let other = if shared {
+        None
+    } else {
+        Some(connect(address, "guest").await?)
     };
     let consumer = other
         .as_ref()

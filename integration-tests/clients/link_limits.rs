@@ -45,18 +45,15 @@ fn the_consumer_timeout_of_a_remote_quorum_queue_does_not_apply_to_a_shovel() {
             .argument("x-delivery-limit", 2)
             .argument("x-consumer-timeout", 200)
             .argument("x-consumer-timeout-action", "return");
-        let source = channel(&far);
+        let source = far.channel();
         source.declare(&queue);
         source.put_all("in", texts(5, 0));
         declare_full_queue(&near);
-        let shovel = json!({"value": {
-            "src-uri": uri(&far), "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out",
-        }});
-        http(&near).ok("PUT", "/api/parameters/shovel/%2F/s", Some(&shovel));
+        near.http().add_shovel("s", &json!({"src-uri": uri(&far)}));
         expect_soon("the refusals of several seconds", &true, || {
             refused_publishes(&near) >= 12
         });
-        let queue = http(&far).ok("GET", "/api/queues/%2F/in", None);
+        let queue = far.http().ok("GET", "/api/queues/%2F/in", None);
         assert_eq!(queue["messages_unacknowledged"], 5);
         expect_arrival(&near, &texts(5, 0));
     });

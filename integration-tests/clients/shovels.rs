@@ -30,9 +30,10 @@ fn define(broker: &BrokerProcess, changes: &Value) {
 fn expect_status(broker: &BrokerProcess, field: &str, text: &str) {
     expect_soon(field, &Ok(()), || {
         let status = broker.http().shovel_status();
-        match status[field].to_string().contains(text) {
-            true => Ok(()),
-            false => Err(status),
+        if status[field].to_string().contains(text) {
+            Ok(())
+        } else {
+            Err(status)
         }
     });
 }

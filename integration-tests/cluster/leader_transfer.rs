@@ -40,10 +40,7 @@ fn consume(
         let channel = Connection::open(address).channel(1);
         channel.prefetch(PREFETCH);
         let consumer = ConsumerSpec::of(QUEUE);
-        channel.consume(&match acks {
-            true => consumer,
-            false => consumer.no_ack(),
-        });
+        channel.consume(&if acks { consumer } else { consumer.no_ack() });
         ready.send(()).expect("The test waits.");
         let mut kept = Vec::new();
         while go_on.load(Ordering::Acquire) || !kept.is_empty() {

@@ -287,12 +287,13 @@ fn inside(node: u64, words: &[&str]) {
 fn run(program: &str, words: &[&str]) -> Result<(), String> {
     let output = Command::new(program).args(words).output();
     let output = output.map_err(|error| format!("{program} cannot be run: {error}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!(
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!(
             "{program} {}: {}",
             words.join(" "),
             String::from_utf8_lossy(&output.stderr).trim()
-        )),
+        ))
     }
 }

@@ -227,9 +227,10 @@ impl<'a> Cursor<'a> {
             path.push("*".to_owned());
         }
         path.pop_if(|last| last == "self");
-        let alias = match self.skip("as") {
-            true => self.take().to_owned(),
-            false => path.last().cloned().unwrap_or_default(),
+        let alias = if self.skip("as") {
+            self.take().to_owned()
+        } else {
+            path.last().cloned().unwrap_or_default()
         };
         vec![(path, alias)]
     }

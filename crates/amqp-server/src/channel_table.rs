@@ -74,9 +74,10 @@ impl PendingFlows {
     }
 
     fn counter(&mut self, active: bool) -> &mut u32 {
-        match active {
-            true => &mut self.resumes,
-            false => &mut self.pauses,
+        if active {
+            &mut self.resumes
+        } else {
+            &mut self.pauses
         }
     }
 }

@@ -158,31 +158,32 @@ impl AmqpServer {
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
-                () = shutdown.cancelled() => break,
-                // An error means that the sender was dropped and shutdown is imminent, so it is
-                // ignored.
-                Ok(()) = admission.changed() => {
-                    let admits = *admission.borrow_and_update();
-                    listener = match admits {
-                        // Binding again would fail while the socket is still open.
-                        true => listener.or_else(|| self.shared.listen_again(address)),
-                        false => None,
-                    };
-                }
-                accepted = accept(listener.as_ref()) => match accepted {
-                    Ok((stream, peer)) => {
-                        let (host, proxies) = (&self.shared, self.proxies.as_ref());
-                        spawn_connection(&mut connections, host, proxies, stream, peer, &shutdown);
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to accept a connection");
-                        if socket::is_resource_exhausted(&error) {
-                            tokio::time::sleep(ACCEPT_BACKOFF).await;
+                            () = shutdown.cancelled() => break,
+                            // An error means that the sender was dropped and shutdown is imminent, so it is
+                            // ignored.
+                            Ok(()) = admission.changed() => {
+                                let admits = *admission.borrow_and_update();
+                                listener = if admits {
+            // Binding again would fail while the socket is still open.
+            listener.or_else(|| self.shared.listen_again(address))
+            } else {
+            None
+            };
+                            }
+                            accepted = accept(listener.as_ref()) => match accepted {
+                                Ok((stream, peer)) => {
+                                    let (host, proxies) = (&self.shared, self.proxies.as_ref());
+                                    spawn_connection(&mut connections, host, proxies, stream, peer, &shutdown);
+                                }
+                                Err(error) => {
+                                    tracing::warn!(%error, "failed to accept a connection");
+                                    if socket::is_resource_exhausted(&error) {
+                                        tokio::time::sleep(ACCEPT_BACKOFF).await;
+                                    }
+                                }
+                            },
+                            Some(ended) = connections.join_next(), if !connections.is_empty() => log_panic(ended),
                         }
-                    }
-                },
-                Some(ended) = connections.join_next(), if !connections.is_empty() => log_panic(ended),
-            }
         }
         drop(listener);
         join_connections(connections, self.shared.options.current().shutdown_grace).await;

@@ -72,9 +72,10 @@ impl PartialMessages {
             self.update_accounting(channel, Some(content));
         }
         let max = BYTES_MIN.max(4 * self.message_size_max);
-        match self.body_bytes + self.bodies.spilled_bytes() > max {
-            true => Err(ProtocolError::PartialBodiesTooLarge { max }.into()),
-            false => Ok(()),
+        if self.body_bytes + self.bodies.spilled_bytes() > max {
+            Err(ProtocolError::PartialBodiesTooLarge { max }.into())
+        } else {
+            Ok(())
         }
     }
 

@@ -76,9 +76,10 @@ pub enum FirstUserError {
 impl FirstUser {
     /// Returns where the user name came from, for the log.
     pub fn origin(&self) -> &'static str {
-        match self.is_explicit {
-            true => "environment variable RABBITMQ_DEFAULT_USER",
-            false => "auth.default_user",
+        if self.is_explicit {
+            "environment variable RABBITMQ_DEFAULT_USER"
+        } else {
+            "auth.default_user"
         }
     }
 

@@ -363,9 +363,10 @@ impl<'a> Forwarder<'a> {
         if turn.backpressure != Backpressure::None {
             return Ok(());
         }
-        let bytes_max = match self.memory.is_scarce() {
-            true => UNCONFIRMED_BYTES_SCARCE,
-            false => UNCONFIRMED_BYTES_MAX,
+        let bytes_max = if self.memory.is_scarce() {
+            UNCONFIRMED_BYTES_SCARCE
+        } else {
+            UNCONFIRMED_BYTES_MAX
         };
         while turn.published_bytes < TURN_BYTES_MAX && self.unconfirmed.may_publish() {
             if destination.is_throttled() {

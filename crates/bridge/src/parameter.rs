@@ -142,9 +142,12 @@ impl<'a> ParameterReader<'a> {
 
     /// Reads one of several words.
     pub fn one_of(&mut self, key: &str, words: &[&'static str]) -> Option<&'static str> {
-        let atom = |word: &&str| match word.contains('-') {
-            true => format!("'{word}'"),
-            false => (*word).to_owned(),
+        let atom = |word: &&str| {
+            if word.contains('-') {
+                format!("'{word}'")
+            } else {
+                (*word).to_owned()
+            }
         };
         let atoms: Vec<String> = words.iter().map(atom).collect();
         self.read(key, &format!("one of [{}]", atoms.join(",")), |value| {
@@ -214,11 +217,12 @@ impl<'a> ParameterReader<'a> {
             let (terms, name) = (unknown.join(","), self.name);
             self.add_error(format!("Unrecognised terms [{terms}] in {name}"));
         }
-        match self.errors.is_empty() {
-            true => Ok(()),
-            false => Err(InvalidParameter {
+        if self.errors.is_empty() {
+            Ok(())
+        } else {
+            Err(InvalidParameter {
                 errors: self.errors,
-            }),
+            })
         }
     }
 }

@@ -60,9 +60,10 @@ pub(crate) fn check(
     if definition.destination.keeps_route && !is_administrator(metadata, author) {
         errors.push(ROUTE_NOT_TRUSTED.to_owned());
     }
-    match errors.is_empty() {
-        true => Ok(()),
-        false => Err(InvalidParameter { errors }),
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(InvalidParameter { errors })
     }
 }
 
@@ -116,9 +117,10 @@ impl Shovel {
     }
 
     fn kind(&self) -> &'static str {
-        match self.author.is_file() {
-            true => "static",
-            false => "dynamic",
+        if self.author.is_file() {
+            "static"
+        } else {
+            "dynamic"
         }
     }
 

@@ -152,9 +152,10 @@ impl ExchangeKind {
             return Ok(kind);
         }
         let exchange_type = name.into();
-        Err(match INVALID_TYPE_NAMES.contains(&name) {
-            true => Refusal::InvalidExchangeType { exchange_type },
-            false => Refusal::UnknownExchangeType { exchange_type },
+        Err(if INVALID_TYPE_NAMES.contains(&name) {
+            Refusal::InvalidExchangeType { exchange_type }
+        } else {
+            Refusal::UnknownExchangeType { exchange_type }
         })
     }
 

@@ -85,9 +85,10 @@ impl RequiredPermission<'_> {
     /// Returns the permissions of which the operation needs one in place of this.
     fn alternatives(self, operation: &Operation<'_>) -> smallvec::IntoIter<[Self; 3]> {
         let all = [Permission::Configure, Permission::Write, Permission::Read];
-        let alternatives: SmallVec<[Self; 3]> = match operation.is_passive() {
-            true => all.map(|permission| Self { permission, ..self }).into(),
-            false => smallvec![self],
+        let alternatives: SmallVec<[Self; 3]> = if operation.is_passive() {
+            all.map(|permission| Self { permission, ..self }).into()
+        } else {
+            smallvec![self]
         };
         alternatives.into_iter()
     }

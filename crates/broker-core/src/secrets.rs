@@ -99,9 +99,10 @@ pub fn with_uri_addresses(text: &str) -> String {
 
 /// Like [`without_secrets`], for a text that is meant as a URI even if it has no valid scheme.
 pub(crate) fn uri_without_secrets(text: &str) -> String {
-    match contains_token(text) {
-        true => REDACTED.to_owned(),
-        false => SafeParts::of_uri(text).with_markers(),
+    if contains_token(text) {
+        REDACTED.to_owned()
+    } else {
+        SafeParts::of_uri(text).with_markers()
     }
 }
 

@@ -95,9 +95,10 @@ impl Stopwatch {
 
     /// Returns the time that has been added up until `now`.
     pub fn total(&self, now: Timestamp) -> Millis {
-        match self.is_running {
-            true => Millis(self.total.0.saturating_add(now.since(self.changed_at).0)),
-            false => self.total,
+        if self.is_running {
+            Millis(self.total.0.saturating_add(now.since(self.changed_at).0))
+        } else {
+            self.total
         }
     }
 

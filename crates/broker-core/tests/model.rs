@@ -70,14 +70,16 @@ fn settings() -> impl Strategy<Value = QueueSettings> {
             message_ttl_ms,
             max_priority,
             dead_letter_exchange: dlx.then(|| "dlx".into()),
-            dead_letter_strategy: match at_least_once {
-                true => DeadLetterStrategy::AtLeastOnce,
-                false => DeadLetterStrategy::AtMostOnce,
+            dead_letter_strategy: if at_least_once {
+                DeadLetterStrategy::AtLeastOnce
+            } else {
+                DeadLetterStrategy::AtMostOnce
             },
             delivery_limit,
-            delivery_limit_counts: match failures {
-                true => DeliveryLimitCounts::Failures,
-                false => DeliveryLimitCounts::Returns,
+            delivery_limit_counts: if failures {
+                DeliveryLimitCounts::Failures
+            } else {
+                DeliveryLimitCounts::Returns
             },
             consumer_timeout_ms,
             consumer_timeout_action,

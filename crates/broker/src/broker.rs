@@ -505,9 +505,10 @@ async fn tick(node: WeakNode) {
         tokio::time::sleep(TICK * ticks).await;
         let Some(node) = node.upgrade() else { return };
         node.engine.publish_events(EVENTS_PER_TICK_MAX);
-        still = match node.context().groups.flush_all() {
-            true => 0,
-            false => still.saturating_add(ticks),
+        still = if node.context().groups.flush_all() {
+            0
+        } else {
+            still.saturating_add(ticks)
         };
         turn = turn.wrapping_add(ticks);
         if turn.is_multiple_of(SECOND_TICKS) {

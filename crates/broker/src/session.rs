@@ -284,11 +284,12 @@ pub(crate) async fn authorize_vhost(
     vhost: &VhostName,
 ) -> Result<(), Refusal> {
     let request = AccessRequest::for_vhost(vhost.as_str());
-    match permissions.fetch(request).await {
-        true => Ok(()),
-        false => Err(Refusal::VhostAccessRefused {
+    if permissions.fetch(request).await {
+        Ok(())
+    } else {
+        Err(Refusal::VhostAccessRefused {
             vhost: vhost.clone(),
             user: user.clone(),
-        }),
+        })
     }
 }

@@ -131,13 +131,14 @@ impl SavedContexts {
     fn not_found(&self, name: &str) -> Failure {
         let known: Vec<_> = self.contexts.keys().map(String::as_str).collect();
         let failure = Failure::new(EX_DATAERR, format!("context '{name}' not found"));
-        match known.is_empty() {
-            true => failure.next_step(format!(
+        if known.is_empty() {
+            failure.next_step(format!(
                 "sluicectl context add {name} --url URL --user USER"
-            )),
-            false => failure
+            ))
+        } else {
+            failure
                 .why(format!("available contexts: {}", known.join(", ")))
-                .next_step("sluicectl context use NAME"),
+                .next_step("sluicectl context use NAME")
         }
     }
 }

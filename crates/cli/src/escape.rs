@@ -19,9 +19,10 @@ pub(crate) fn lines(text: &str) -> String {
 
 /// Escapes data for a terminal, and returns it unchanged for a file or a pipe.
 pub(crate) fn on_terminal(data: &str, escape: fn(&str) -> String) -> String {
-    match io::stdout().is_terminal() {
-        true => escape(data),
-        false => data.to_owned(),
+    if io::stdout().is_terminal() {
+        escape(data)
+    } else {
+        data.to_owned()
     }
 }
 

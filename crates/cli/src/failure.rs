@@ -70,9 +70,10 @@ impl Failure {
     /// Makes "failed to `action`" the headline, and turns the previous headline into the cause.
     pub(crate) fn while_doing(mut self, action: &str) -> Self {
         let what = std::mem::replace(&mut self.what, format!("failed to {action}"));
-        self.why = vec![match self.why.is_empty() {
-            true => what,
-            false => format!("{what} ({})", self.why.join("; ")),
+        self.why = vec![if self.why.is_empty() {
+            what
+        } else {
+            format!("{what} ({})", self.why.join("; "))
         }];
         self
     }

@@ -195,9 +195,10 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
 /// Parses a command line. Exits after printing the help or a usage error.
 pub(crate) fn parse(words: Vec<String>) -> Arguments {
     Arguments::try_parse_from(words).unwrap_or_else(|error| {
-        let code = match error.use_stderr() {
-            true => crate::failure::EX_USAGE,
-            false => 0,
+        let code = if error.use_stderr() {
+            crate::failure::EX_USAGE
+        } else {
+            0
         };
         // If printing fails, there is nowhere to report it.
         let _ = error.print();

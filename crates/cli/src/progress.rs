@@ -27,9 +27,10 @@ pub(crate) fn bytes(total: u64, what: &str, quiet: bool) -> ProgressBar {
 
 fn target(quiet: bool) -> ProgressDrawTarget {
     // `indicatif` draws nothing if standard error is not a terminal.
-    match quiet {
-        true => ProgressDrawTarget::hidden(),
-        false => ProgressDrawTarget::stderr(),
+    if quiet {
+        ProgressDrawTarget::hidden()
+    } else {
+        ProgressDrawTarget::stderr()
     }
 }
 

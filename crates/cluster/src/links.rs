@@ -429,9 +429,10 @@ impl Links {
         number: u64,
         body: &[u8],
     ) -> bool {
-        match kind.is_urgent() {
-            true => self.send_urgent(to, kind, group, number, body),
-            false => self.send_frame(to, Frame::write(kind, group, number, body)),
+        if kind.is_urgent() {
+            self.send_urgent(to, kind, group, number, body)
+        } else {
+            self.send_frame(to, Frame::write(kind, group, number, body))
         }
     }
 

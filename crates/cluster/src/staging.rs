@@ -248,9 +248,10 @@ impl<C> StagingState<C> {
         {
             self.propose_batch(group, batch);
         }
-        let in_flight_max = match self.buffer.len() >= BATCH_LARGE_BYTES {
-            true => IN_FLIGHT_LARGE,
-            false => group.in_flight_when_busy(),
+        let in_flight_max = if self.buffer.len() >= BATCH_LARGE_BYTES {
+            IN_FLIGHT_LARGE
+        } else {
+            group.in_flight_when_busy()
         };
         if self.commands > 0 && self.full.is_empty() && group.in_flight() < in_flight_max {
             let batch = self.cut();

@@ -160,9 +160,10 @@ impl Context {
                     deadlines.is_overdue,
                 )
             };
-            let by_broker = match is_overdue {
-                true => started + options.hold_limit(),
-                false => started + options.consumer_timeout / 2,
+            let by_broker = if is_overdue {
+                started + options.hold_limit()
+            } else {
+                started + options.consumer_timeout / 2
             };
             let next = handler.map_or(by_broker, |handler| handler.min(by_broker));
             if Instant::now() < next {

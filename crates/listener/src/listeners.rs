@@ -331,9 +331,10 @@ impl fmt::Debug for Listeners {
 impl Shared {
     /// Call it with the registry locked, so that a shutdown sees everything that is added.
     fn ensure_running(&self) -> Result<(), Error> {
-        match self.stopping.is_cancelled() {
-            true => Err(Error::Closed("this instance of `Listeners`".into())),
-            false => Ok(()),
+        if self.stopping.is_cancelled() {
+            Err(Error::Closed("this instance of `Listeners`".into()))
+        } else {
+            Ok(())
         }
     }
 

@@ -239,9 +239,10 @@ impl PublisherChannel<'_> {
                     break format!("publish_timeout ({timeout:?}) has passed");
                 }
                 Err(_) => {
-                    _blocked = self.publisher.enter(match self.lease.is_blocked() {
-                        true => Cause::BrokerBlocked,
-                        false => Cause::BrokerHeld,
+                    _blocked = self.publisher.enter(if self.lease.is_blocked() {
+                        Cause::BrokerBlocked
+                    } else {
+                        Cause::BrokerHeld
                     });
                 }
             }

@@ -59,9 +59,10 @@ pub(crate) fn changes(old: &Config, new: &Config) -> Result<Vec<Change>, String>
         listeners: new.listeners.clone(),
         ..old.clone()
     };
-    match rest == *new {
-        true => Ok(changes),
-        false => Err(needs_restart("a change outside of pools and listeners")),
+    if rest == *new {
+        Ok(changes)
+    } else {
+        Err(needs_restart("a change outside of pools and listeners"))
     }
 }
 

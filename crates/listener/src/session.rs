@@ -63,9 +63,10 @@ impl Session {
         broker_extensions: bool,
     ) -> Result<Self, String> {
         let connection = connector.connect().await?;
-        let control = match broker_extensions {
-            true => ControlExchanges::discover(&connection).await,
-            false => ControlExchanges::default(),
+        let control = if broker_extensions {
+            ControlExchanges::discover(&connection).await
+        } else {
+            ControlExchanges::default()
         };
         tracing::info!(
             listener = dispatcher.scope.name,

@@ -384,14 +384,14 @@ impl Client {
         path: &str,
     ) -> Result<http::Response<Body>, ClientError> {
         let request = request.map_err(|error| ClientError::Options(error.to_string()))?;
-        let request = match request.headers().contains_key(OPERATOR_KEY_HEADER) {
+        let request = if request.headers().contains_key(OPERATOR_KEY_HEADER) {
             // A redirect would carry the key to another server.
-            true => self
-                .agent
+            self.agent
                 .configure_request(request)
                 .max_redirects(0)
-                .build(),
-            false => request,
+                .build()
+        } else {
+            request
         };
         self.agent.run(request).map_err(|error| match error {
             ureq::Error::Timeout(_) => ClientError::TimedOut {

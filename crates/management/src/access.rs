@@ -476,9 +476,10 @@ fn operator_caller(api: &Api, credentials: Option<(String, Vec<u8>)>, peer: IpAd
         is_anonymous: false,
         external: None,
     };
-    match named.is_administrator() {
-        true => named,
-        false => Caller::operator(),
+    if named.is_administrator() {
+        named
+    } else {
+        Caller::operator()
     }
 }
 

@@ -59,9 +59,10 @@ impl ApiError {
             .map(|key| format!("{{key_missing,{key}}}"))
             .collect();
         let line = keys.join(",");
-        let list = match line.len() < LINE_WIDTH {
-            true => line,
-            false => keys.join(",\n "),
+        let list = if line.len() < LINE_WIDTH {
+            line
+        } else {
+            keys.join(",\n ")
         };
         Self::bad_request(format!("[{list}]"))
     }

@@ -30,9 +30,10 @@ pub(crate) struct Finding {
 
 impl Finding {
     pub(crate) fn severity(&self) -> &'static str {
-        match self.condition.is_critical() {
-            true => Problem::CRITICAL,
-            false => Problem::WARNING,
+        if self.condition.is_critical() {
+            Problem::CRITICAL
+        } else {
+            Problem::WARNING
         }
     }
 

@@ -97,9 +97,10 @@ async fn render_metrics(
 
 // rabbitmq: prometheus.return_per_object_metrics
 async fn default_metrics(state: State<Api>) -> Result<Response> {
-    match state.options().metrics_per_object {
-        true => per_object(state).await,
-        false => all_metrics(state.0, "aggregated", Grouping::Aggregated).await,
+    if state.options().metrics_per_object {
+        per_object(state).await
+    } else {
+        all_metrics(state.0, "aggregated", Grouping::Aggregated).await
     }
 }
 

@@ -149,9 +149,10 @@ pub(crate) async fn measure(
     progress: &mut Progress,
 ) -> Result<Vec<DiskRecord>, ScenarioError> {
     let all = PROGRAMS.iter().map(|name| (*name).to_owned());
-    let names = match options.programs.is_empty() {
-        true => all.collect(),
-        false => options.programs.clone(),
+    let names = if options.programs.is_empty() {
+        all.collect()
+    } else {
+        options.programs.clone()
     };
     let scenarios: Vec<Scenario> = names
         .iter()

@@ -55,9 +55,10 @@ fn visit_tree(
             }
         }
     }
-    match kind.is_dir() || kind.is_file() {
-        true => visit(path),
-        false => Ok(()),
+    if kind.is_dir() || kind.is_file() {
+        visit(path)
+    } else {
+        Ok(())
     }
 }
 
@@ -131,9 +132,12 @@ mod tests {
     fn a_failed_sync_of_one_file_fails_the_tree() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("file"), "data").unwrap();
-        let mut fail_files = |path: &Path| match path.is_file() {
-            true => Err(io::Error::other("bad sector")),
-            false => Ok(()),
+        let mut fail_files = |path: &Path| {
+            if path.is_file() {
+                Err(io::Error::other("bad sector"))
+            } else {
+                Ok(())
+            }
         };
         assert!(visit_tree(dir.path(), SYNC_DEPTH_MAX, &mut fail_files).is_err());
     }

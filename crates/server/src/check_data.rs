@@ -20,9 +20,10 @@ pub(crate) fn run(dir: &Path, salvage: Option<&Path>) -> ExitCode {
         Ok(report) => {
             // If standard output is closed, there is nowhere to report that.
             let _ = std::io::stdout().write_all(format_report(&report).as_bytes());
-            match report.is_intact() {
-                true => ExitCode::SUCCESS,
-                false => ExitCode::from(EXIT_DAMAGED),
+            if report.is_intact() {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::from(EXIT_DAMAGED)
             }
         }
         Err(error) => {

@@ -256,9 +256,10 @@ impl<'a> Reloader<'a> {
             self.read_policies().await;
         } else if let Some((files, version)) = self.pending_policies.take() {
             let now = self.components.broker.metadata().version();
-            match now == version {
-                true => self.pending_policies = Some((files, version)),
-                false => self.apply_policies(files).await,
+            if now == version {
+                self.pending_policies = Some((files, version))
+            } else {
+                self.apply_policies(files).await
             }
         } else {
             self.detect_policy_conflict();

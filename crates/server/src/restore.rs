@@ -34,14 +34,15 @@ pub(crate) fn run(
             "restore the other nodes with the same options, then start all of them",
         ),
     };
-    let input: Box<dyn Read> = match backup == Path::new("-") {
-        true => Box::new(std::io::stdin()),
-        false => Box::new(
+    let input: Box<dyn Read> = if backup == Path::new("-") {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(
             File::open(backup).map_err(|error| Failure::BackupUnreadable {
                 path: backup.to_path_buf(),
                 error,
             })?,
-        ),
+        )
     };
     let data_dir = wiring::broker_options(&settings).data_dir;
     let input = BufReader::with_capacity(1 << 20, input);

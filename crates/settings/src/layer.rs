@@ -417,9 +417,10 @@ fn masked(value: &Value) -> Value {
         Value::Sequence(items) => Value::Sequence(items.iter().map(masked).collect()),
         Value::Mapping(entries) => {
             let entries = entries.iter().map(|(key, inner)| {
-                let shown = match key.as_str().is_some_and(is_secret_setting) {
-                    true => Value::from(HIDDEN),
-                    false => masked(inner),
+                let shown = if key.as_str().is_some_and(is_secret_setting) {
+                    Value::from(HIDDEN)
+                } else {
+                    masked(inner)
                 };
                 (key.clone(), shown)
             });
@@ -431,9 +432,10 @@ fn masked(value: &Value) -> Value {
 
 /// Formats a value for an error message. Passwords and secrets are hidden.
 pub(crate) fn format_for_error(path: &KeyPath, value: &Value) -> String {
-    match is_secret_setting(&path.to_string()) {
-        true => HIDDEN.to_owned(),
-        false => yaml::format_value(&masked(value)),
+    if is_secret_setting(&path.to_string()) {
+        HIDDEN.to_owned()
+    } else {
+        yaml::format_value(&masked(value))
     }
 }
 
@@ -463,12 +465,11 @@ fn reword_expected(expected: &str) -> &str {
 fn yaml_type_hint(value: &Value, shown: &str, expected: &str) -> Option<String> {
     match value {
         Value::Null => Some("set a value, or remove the key to use its default".to_owned()),
-        Value::Bool(_) | Value::Number(_) if expected == "a string" => {
-            Some(match shown == HIDDEN {
-                true => "put it in quotes".to_owned(),
-                false => format!("put it in quotes: \"{shown}\""),
-            })
-        }
+        Value::Bool(_) | Value::Number(_) if expected == "a string" => Some(if shown == HIDDEN {
+            "put it in quotes".to_owned()
+        } else {
+            format!("put it in quotes: \"{shown}\"")
+        }),
         Value::String(text) => string_hint(text, expected),
         _ => None,
     }

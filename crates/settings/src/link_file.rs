@@ -89,9 +89,10 @@ pub fn load_links(
             problem: Problem::Refused { why },
         });
     }
-    match errors.is_empty() {
-        true => Ok(Some(links)),
-        false => Err(SettingsError { errors }),
+    if errors.is_empty() {
+        Ok(Some(links))
+    } else {
+        Err(SettingsError { errors })
     }
 }
 

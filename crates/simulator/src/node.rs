@@ -215,9 +215,10 @@ impl Node {
         if let Some(process) = &mut self.process {
             process.is_paused = is_paused;
             process.id.set_paused(is_paused);
-            let state = match is_paused {
-                true => HostState::Paused,
-                false => HostState::Listening,
+            let state = if is_paused {
+                HostState::Paused
+            } else {
+                HostState::Listening
             };
             self.network.set_host(self.number, state);
         }

@@ -114,9 +114,12 @@ impl BackupFile {
                 file.and_then(|file| read_full_at(&*file, into, offset))
             }
         };
-        let complete = read.and_then(|read| match read == into.len() {
-            true => Ok(()),
-            false => Err(ErrorKind::UnexpectedEof.into()),
+        let complete = read.and_then(|read| {
+            if read == into.len() {
+                Ok(())
+            } else {
+                Err(ErrorKind::UnexpectedEof.into())
+            }
         });
         complete.during("read", Path::new(&self.name))
     }
@@ -189,9 +192,12 @@ impl CaptureSource<'_> {
         while let Some((key, listed)) = segments.next() {
             let is_newest = segments.peek().is_none_or(|(next, _)| next.0 != key.0);
             let name = Path::new(SEGMENTS).join(segment::file_name(*key));
-            files.push_back(self.linked(&name, |file, path| match is_newest {
-                true => Ok(listed.bytes),
-                false => file.len().during("stat", path),
+            files.push_back(self.linked(&name, |file, path| {
+                if is_newest {
+                    Ok(listed.bytes)
+                } else {
+                    file.len().during("stat", path)
+                }
             })?);
         }
         Ok(())

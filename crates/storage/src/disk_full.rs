@@ -68,21 +68,21 @@ impl ShortageRetry {
             first => return first,
         };
         if self.waiting.fetch_add(1, Ordering::AcqRel) == 0 {
-            match is_disk_full {
-                true => {
-                    tracing::error!("the disk is full; writes are paused until disk space is freed")
-                }
-                false => tracing::error!(
+            if is_disk_full {
+                tracing::error!("the disk is full; writes are paused until disk space is freed")
+            } else {
+                tracing::error!(
                     "out of file descriptors; the storage waits for one and publishers are blocked. \
-                     Close connections or raise the open files limit"
-                ),
+                 Close connections or raise the open files limit"
+                )
             }
         }
         let done = self.retry(is_shortage, &mut call);
         if self.waiting.fetch_sub(1, Ordering::AcqRel) == 1 && done.is_ok() {
-            match is_disk_full {
-                true => tracing::info!("disk space is available again; writes resumed"),
-                false => tracing::info!("file descriptors are available again"),
+            if is_disk_full {
+                tracing::info!("disk space is available again; writes resumed")
+            } else {
+                tracing::info!("file descriptors are available again")
             }
         }
         done

@@ -132,9 +132,10 @@ impl Recovery {
             .fold(last_released, FileId::max);
         replayed.next = FileId(last.0 + 1);
         for id in used {
-            let age = match Some(id) == used.last() {
-                true => FileAge::Newest,
-                false => FileAge::Older,
+            let age = if Some(id) == used.last() {
+                FileAge::Newest
+            } else {
+                FileAge::Older
             };
             self.read_file(*id, age, &mut replayed, &mut ahead)?;
         }
@@ -199,9 +200,10 @@ impl Recovery {
             write_end(&*file, &path, id, scan.capacity, scan.end)?;
         }
         // A file without space for an end mark is listed with its first record.
-        let last_record = match scan.end + record::RECORD_HEADER_BYTES <= scan.capacity {
-            true => scan.end,
-            false => record::FILE_HEADER_BYTES,
+        let last_record = if scan.end + record::RECORD_HEADER_BYTES <= scan.capacity {
+            scan.end
+        } else {
+            record::FILE_HEADER_BYTES
         };
         self.manifest.note_journal(id, last_record);
         replayed.records += scan.records;
@@ -240,9 +242,10 @@ impl ReplaySender {
     fn push(&mut self, record: ReplayedRecord) -> Result<()> {
         self.bytes += size_of::<ReplayedRecord>() + record.payload.len();
         self.batch.push(record);
-        match self.bytes < REPLAY_BATCH_BYTES {
-            true => Ok(()),
-            false => self.send(),
+        if self.bytes < REPLAY_BATCH_BYTES {
+            Ok(())
+        } else {
+            self.send()
         }
     }
 

@@ -47,9 +47,10 @@ impl OutgoingTls {
     /// Those of [`OutgoingTls::load`].
     pub fn load_with(options: &OutgoingTlsOptions, checks: ServerChecks) -> Result<Self, TlsError> {
         let provider = Arc::new(default_provider());
-        let trusted = match checks.accept_any {
-            true => Vec::new(),
-            false => trusted(options)?,
+        let trusted = if checks.accept_any {
+            Vec::new()
+        } else {
+            trusted(options)?
         };
         let verifier = AdjustedVerifier::new(trusted, checks, provider.clone()).map_err(|_| {
             let why = "this system has no CA certificates to verify the server with; install \

@@ -43,9 +43,10 @@ impl AdjustedVerifier {
         checks: ServerChecks,
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, Error> {
-        let verifier = match checks.accept_any {
-            true => None,
-            false => Some(ServerVerifier::new(trusted, provider.clone())?),
+        let verifier = if checks.accept_any {
+            None
+        } else {
+            Some(ServerVerifier::new(trusted, provider.clone())?)
         };
         Ok(Self {
             verifier,

@@ -55,9 +55,10 @@ impl Figures {
     }
 
     pub(crate) fn growth_max(&self) -> f64 {
-        match self.is_of_here() {
-            true => GROWTH_MAX,
-            false => GROWTH_MAX_ELSEWHERE,
+        if self.is_of_here() {
+            GROWTH_MAX
+        } else {
+            GROWTH_MAX_ELSEWHERE
         }
     }
 

@@ -18,10 +18,7 @@ pub(super) async fn basic(
     match method {
         Basic::Qos(qos) => {
             let (size, count) = (prefetch_size(payload), qos.prefetch_count);
-            match qos.global {
-                true => on.open.channel.qos_global(size, count).await?,
-                false => on.open.channel.qos(size, count)?,
-            }
+            if qos.global { on.open.channel.qos_global(size, count).await? } else { on.open.channel.qos(size, count)? }
             on.reply(&reply::qos_ok());
             Ok(())
         }

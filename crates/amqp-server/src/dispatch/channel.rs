@@ -80,10 +80,13 @@ impl FrameHandler {
             }
             // The closes have crossed, and the client still waits for the server's reply.
             Some(ChannelSlot::Storing) => Ok(()),
-            Some(ChannelSlot::Open(open)) => match std::mem::take(&mut open.late_close_ok) {
-                true => Ok(()),
-                false => Err(ProtocolError::UnimplementedMethod.into()),
-            },
+            Some(ChannelSlot::Open(open)) => {
+                if std::mem::take(&mut open.late_close_ok) {
+                    Ok(())
+                } else {
+                    Err(ProtocolError::UnimplementedMethod.into())
+                }
+            }
         }
     }
 
@@ -117,9 +120,10 @@ impl FrameHandler {
         let Some(open) = self.channels.get_open(number) else {
             return Err(ProtocolError::ChannelNotOpen.into());
         };
-        match open.pending_flows.record_reply(active) {
-            true => Ok(()),
-            false => Err(ProtocolError::UnimplementedMethod.into()),
+        if open.pending_flows.record_reply(active) {
+            Ok(())
+        } else {
+            Err(ProtocolError::UnimplementedMethod.into())
         }
     }
 }

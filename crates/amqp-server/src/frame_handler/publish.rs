@@ -300,9 +300,10 @@ fn pending_or_refused<'a>(
     refusal: Refusal,
     taken: usize,
 ) -> Result<FrameOutcome<'a>, FrameFailure> {
-    match channel.has_pending_publish() {
-        true => Ok(FrameOutcome::PendingPublish { taken }),
-        false => Err(refused_publish(refusal)),
+    if channel.has_pending_publish() {
+        Ok(FrameOutcome::PendingPublish { taken })
+    } else {
+        Err(refused_publish(refusal))
     }
 }
 

@@ -82,9 +82,10 @@ impl HttpUrl {
     }
 
     fn target(&self) -> String {
-        match self.query.is_empty() {
-            true => self.path.clone(),
-            false => format!("{}?{}", self.path, self.query),
+        if self.query.is_empty() {
+            self.path.clone()
+        } else {
+            format!("{}?{}", self.path, self.query)
         }
     }
 }

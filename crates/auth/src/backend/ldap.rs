@@ -150,12 +150,11 @@ impl LdapBackend {
             return Ok(self.look_up(connection, user).await?.unwrap_or(name));
         }
         self.bind_service_account(connection).await?;
-        let found = match has_lookup {
-            true => self.look_up(connection, user).await?,
-            false => {
-                let exists = connection.entry_matches(&name, "(objectClass=*)").await?;
-                (exists == Some(true)).then_some(name)
-            }
+        let found = if has_lookup {
+            self.look_up(connection, user).await?
+        } else {
+            let exists = connection.entry_matches(&name, "(objectClass=*)").await?;
+            (exists == Some(true)).then_some(name)
         };
         let Some(dn) = found else {
             let why = format!("{} has no entry for user {user:?}", connection.url());

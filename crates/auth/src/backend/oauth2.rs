@@ -159,9 +159,10 @@ impl Backend for OAuth2Backend {
         let results = checks.join_all().await;
         let mut failures: Vec<String> = results.into_iter().filter_map(Result::err).collect();
         failures.sort();
-        match failures.is_empty() {
-            true => Ok(()),
-            false => Err(failures.join("; ")),
+        if failures.is_empty() {
+            Ok(())
+        } else {
+            Err(failures.join("; "))
         }
     }
 }

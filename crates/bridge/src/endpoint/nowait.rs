@@ -48,9 +48,10 @@ impl Endpoint {
 
     /// Adds or removes a binding between two exchanges.
     pub(crate) async fn change_binding(&mut self, change: BindingChange) -> Result<(), LinkError> {
-        let request = match change.is_removal {
-            true => Request::UnbindExchange(change.binding),
-            false => Request::BindExchange(change.binding),
+        let request = if change.is_removal {
+            Request::UnbindExchange(change.binding)
+        } else {
+            Request::BindExchange(change.binding)
         };
         self.send(request, change.nowait, change.uses_message_channel)
             .await

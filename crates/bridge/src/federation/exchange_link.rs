@@ -374,10 +374,7 @@ impl<'a> Attempt<'a> {
                 () = sleep_until(check_at) => {
                     check_at = Instant::now() + REBIND_INTERVAL;
                     // The reply could wait behind the deliveries of a backlog.
-                    match self.forwarder.is_idle() {
-                        true => self.buffer.check(self.forwarder.source()).await,
-                        false => Ok(()),
-                    }
+                    if self.forwarder.is_idle() { self.buffer.check(self.forwarder.source()).await } else { Ok(()) }
                 }
             };
             updated

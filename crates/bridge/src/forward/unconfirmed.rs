@@ -382,11 +382,12 @@ impl Unconfirmed {
                 (entry.is_returned, is_found) = (true, true);
             }
         }
-        match is_found {
-            true => Ok(()),
-            false => Err(LinkError::new(
+        if is_found {
+            Ok(())
+        } else {
+            Err(LinkError::new(
                 "the broker returned a message that is not in flight",
-            )),
+            ))
         }
     }
 }

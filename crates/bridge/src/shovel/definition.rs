@@ -195,9 +195,12 @@ impl End {
     fn read(keys: &mut ParameterReader<'_>, side: &'static str, is_from_file: bool) -> Self {
         let key = |name: &str| format!("{side}-{name}");
         let protocol = keys.one_of(&key("protocol"), &[AMQP_091, AMQP_10, LOCAL]);
-        let mut secret = |name: &str| match is_from_file {
-            true => Secret::read(keys, &key(name)),
-            false => None,
+        let mut secret = |name: &str| {
+            if is_from_file {
+                Secret::read(keys, &key(name))
+            } else {
+                None
+            }
         };
         let (secret_uri, secret_password) = (secret("uri"), secret("password"));
         let mut end = Self {

@@ -75,9 +75,12 @@ pub fn queue_policy_actions(
 
 fn of_topology(change: &MetadataChange, event: &MetadataEvent) -> Option<Action> {
     use MetadataEvent as E;
-    let category = |is_routine: bool| match is_routine {
-        true => Category::Routine,
-        false => Category::Deletion,
+    let category = |is_routine: bool| {
+        if is_routine {
+            Category::Routine
+        } else {
+            Category::Deletion
+        }
     };
     Some(match event {
         E::QueueDeclared {
@@ -226,9 +229,12 @@ fn of_user(
     let named = |name: &'static str| Action::named(name, None, user);
     let mut actions = Vec::new();
     actions.extend(created.then(|| named("user.created")));
-    actions.extend(hash.map(|hash| match hash.is_empty() {
-        true => named("user.password.cleared"),
-        false => named("user.password.changed"),
+    actions.extend(hash.map(|hash| {
+        if hash.is_empty() {
+            named("user.password.cleared")
+        } else {
+            named("user.password.changed")
+        }
     }));
     actions.extend(tags.map(|tags| named("user.tags.set").value("tags", &list_of(tags))));
     actions

@@ -38,9 +38,10 @@ impl LoginAttempt<'_> {
         let (actor, action) = self.describe("user.authentication.failure");
         // The reason quotes the user name, and names the back ends by URLs without credentials.
         // Treating it as one URI would remove the text between such a URL and an email address.
-        let error = match without_secrets(self.user) == self.user {
-            true => without_tokens(error),
-            false => without_secrets(error).into_owned(),
+        let error = if without_secrets(self.user) == self.user {
+            without_tokens(error)
+        } else {
+            without_secrets(error).into_owned()
         };
         (actor, action.text("error", error))
     }

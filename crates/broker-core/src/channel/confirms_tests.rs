@@ -133,12 +133,13 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// Interprets a confirm frame as a client would.
 fn receive(unconfirmed: &mut BTreeMap<u64, ()>, run: ConfirmRun) -> Vec<(u64, Confirm)> {
-    let numbers: Vec<u64> = match run.multiple {
-        true => unconfirmed
+    let numbers: Vec<u64> = if run.multiple {
+        unconfirmed
             .range(..=run.up_to)
             .map(|(number, ())| *number)
-            .collect(),
-        false => vec![run.up_to],
+            .collect()
+    } else {
+        vec![run.up_to]
     };
     for number in &numbers {
         assert!(

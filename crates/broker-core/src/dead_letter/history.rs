@@ -146,9 +146,10 @@ fn write_death_summary(headers: &mut Table, which: &str, death: &Death<'_>, agai
 /// Removes the `x-death` entry for this queue and reason, and returns it with its count
 /// incremented. Returns a new entry if there is none.
 fn take_event(headers: &mut Table, death: &Death<'_>, expiration: Option<&[u8]>) -> Table {
-    let copies = match death.include_cc {
-        true => carbon_copies(headers),
-        false => Vec::new(),
+    let copies = if death.include_cc {
+        carbon_copies(headers)
+    } else {
+        Vec::new()
     };
     if let Some(Value::Array(mut events)) = headers.remove(HISTORY) {
         let known = events.iter().position(|event| is_same_death(event, death));

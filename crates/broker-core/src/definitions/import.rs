@@ -415,9 +415,10 @@ impl<'a> ImportPlanner<'a> {
             let name = exchange.name.as_str();
             let object = ImportedObject::new("exchange", Some(&vhost), name);
             if is_predeclared(name) {
-                match self.will_exist(&vhost, ResourceKind::Exchange, name) {
-                    true => self.report.unchanged += 1,
-                    false => self.report.skip(object, RESERVED_NAME),
+                if self.will_exist(&vhost, ResourceKind::Exchange, name) {
+                    self.report.unchanged += 1
+                } else {
+                    self.report.skip(object, RESERVED_NAME)
                 }
                 continue;
             }
@@ -436,9 +437,10 @@ impl<'a> ImportPlanner<'a> {
                     arguments,
                 }
             });
-            match exists {
-                true => self.keep_existing(object, declaration),
-                false => self.changes.push(declaration?),
+            if exists {
+                self.keep_existing(object, declaration)
+            } else {
+                self.changes.push(declaration?)
             }
         }
         Ok(())
@@ -452,9 +454,10 @@ impl<'a> ImportPlanner<'a> {
             let found = self.existing_vhost(&vhost);
             let exists = found.is_some_and(|found| found.queue(name).is_some());
             if is_predeclared(name) {
-                match exists {
-                    true => self.report.unchanged += 1,
-                    false => self.report.skip(object, RESERVED_NAME),
+                if exists {
+                    self.report.unchanged += 1
+                } else {
+                    self.report.skip(object, RESERVED_NAME)
                 }
                 continue;
             }

@@ -189,9 +189,10 @@ impl Fullness {
             .reported_at
             .is_none_or(|at| now.since(at) >= Millis(REPORT_INTERVAL_MS));
         let moved = !self.overfull && limits.is_one_message_under(bytes, messages);
-        match limits.has_hysteresis() || waited || moved {
-            true => self.report(now),
-            false => None,
+        if limits.has_hysteresis() || waited || moved {
+            self.report(now)
+        } else {
+            None
         }
     }
 
@@ -214,9 +215,10 @@ impl Fullness {
         }
         self.reported_overfull = self.overfull;
         self.reported_at = Some(now);
-        Some(match self.overfull {
-            true => FullnessChange::Overfull,
-            false => FullnessChange::Underfull,
+        Some(if self.overfull {
+            FullnessChange::Overfull
+        } else {
+            FullnessChange::Underfull
         })
     }
 }

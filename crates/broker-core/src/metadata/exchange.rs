@@ -324,9 +324,10 @@ pub(super) fn check_not_default(exchange: &ExchangeName) -> Result<()> {
 /// example, gets its own single quotes.
 fn erlang_atom(word: &str) -> Cow<'_, str> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'@');
-    match word.starts_with(|first: char| first.is_ascii_lowercase()) && word.bytes().all(is_plain) {
-        true => Cow::Borrowed(word),
-        false => Cow::Owned(format!("'{word}'")),
+    if word.starts_with(|first: char| first.is_ascii_lowercase()) && word.bytes().all(is_plain) {
+        Cow::Borrowed(word)
+    } else {
+        Cow::Owned(format!("'{word}'"))
     }
 }
 

@@ -161,9 +161,10 @@ impl Metadata {
 
     pub(super) fn check_set_global_parameter(&self, name: &str) -> Result<()> {
         check_name_length("parameter", name)?;
-        match self.global_parameters.contains_key(name) {
-            true => Ok(()),
-            false => check_capacity("parameter", self.global_parameters.len(), PARAMETERS_MAX),
+        if self.global_parameters.contains_key(name) {
+            Ok(())
+        } else {
+            check_capacity("parameter", self.global_parameters.len(), PARAMETERS_MAX)
         }
     }
 

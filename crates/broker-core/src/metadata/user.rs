@@ -30,9 +30,10 @@ impl Metadata {
     }
 
     pub(super) fn check_user(&self, user: &UserName) -> Result<()> {
-        match self.users.contains_key(user) {
-            true => Ok(()),
-            false => Err(Refusal::UserNotFound { user: user.clone() }),
+        if self.users.contains_key(user) {
+            Ok(())
+        } else {
+            Err(Refusal::UserNotFound { user: user.clone() })
         }
     }
 

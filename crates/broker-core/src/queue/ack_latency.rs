@@ -37,9 +37,10 @@ impl AckLatency {
     fn start_period(&mut self, now: Timestamp) {
         let ended = std::mem::take(&mut self.current);
         let elapsed_ms = now.0.wrapping_sub(self.period_start.0);
-        (self.previous, self.period_start) = match elapsed_ms < 2 * PERIOD_MS {
-            true => (ended, self.period_start + Millis(PERIOD_MS)),
-            false => (Period::default(), now),
+        (self.previous, self.period_start) = if elapsed_ms < 2 * PERIOD_MS {
+            (ended, self.period_start + Millis(PERIOD_MS))
+        } else {
+            (Period::default(), now)
         };
     }
 

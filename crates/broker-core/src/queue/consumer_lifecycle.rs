@@ -95,9 +95,10 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Returns the credit of a consumer's slot. Deliveries without acks use none.
     pub(super) fn credit_of(&self, consumer: &Consumer) -> u64 {
-        match consumer.no_ack {
-            true => NO_LIMIT,
-            false => self.effective_prefetch(consumer),
+        if consumer.no_ack {
+            NO_LIMIT
+        } else {
+            self.effective_prefetch(consumer)
         }
     }
 

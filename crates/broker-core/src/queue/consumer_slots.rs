@@ -276,9 +276,10 @@ impl ConsumerSlots {
         if std::mem::replace(&mut slot.is_held_back, is_held_back) != is_held_back
             && let Some(index) = &mut self.index
         {
-            match is_held_back {
-                true => index.held_back += 1,
-                false => index.held_back -= 1,
+            if is_held_back {
+                index.held_back += 1
+            } else {
+                index.held_back -= 1
             }
         }
     }

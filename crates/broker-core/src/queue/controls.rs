@@ -43,9 +43,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.slots.consumer_count() >= limit.get() as usize {
             return Err(QueueError::ConsumerLimit(limit.get()));
         }
-        match is_resyncing {
-            true => Err(QueueError::ConsumersUnknown),
-            false => Ok(()),
+        if is_resyncing {
+            Err(QueueError::ConsumersUnknown)
+        } else {
+            Ok(())
         }
     }
 

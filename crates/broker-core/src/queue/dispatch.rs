@@ -318,9 +318,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.is_next_id_held_back() {
             return Ok(None);
         }
-        let lease = match no_ack {
-            true => None,
-            false => Some(self.fetch_slot(channel)?),
+        let lease = if no_ack {
+            None
+        } else {
+            Some(self.fetch_slot(channel)?)
         };
         self.unlink(head.position);
         let to = (None, channel);

@@ -53,9 +53,10 @@ impl<C: ContentHandle> QueueMachine<C> {
                 return LimitCheck::Refused { dead_letter };
             }
             if self.is_head_held_back() {
-                return match self.exceeds_limits_after_dispatch(1, u64::from(bytes)) {
-                    true => LimitCheck::Refused { dead_letter },
-                    false => LimitCheck::Accepted,
+                return if self.exceeds_limits_after_dispatch(1, u64::from(bytes)) {
+                    LimitCheck::Refused { dead_letter }
+                } else {
+                    LimitCheck::Accepted
                 };
             }
             match self.dispatch_one(now, out, may_take) {

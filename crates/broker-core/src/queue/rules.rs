@@ -141,9 +141,10 @@ impl QueueRules {
 
     /// Returns the pause reason that all consumers of the queue have, if any.
     pub(super) fn pause(&self) -> Pause {
-        match self.is_paused {
-            true => Pause::QUEUE,
-            false => Pause::NONE,
+        if self.is_paused {
+            Pause::QUEUE
+        } else {
+            Pause::NONE
         }
     }
 

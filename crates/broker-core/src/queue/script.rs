@@ -601,9 +601,10 @@ impl ScriptRunner {
             .consumer
             .map(|consumer| self.consumer_name(consumer));
         let who = who.unwrap_or_else(|| self.channel_name(delivery.channel));
-        let again = match delivery.redelivered {
-            true => format!("*({},{})", delivery.delivery_count, delivery.acquired_count),
-            false => String::new(),
+        let again = if delivery.redelivered {
+            format!("*({},{})", delivery.delivery_count, delivery.acquired_count)
+        } else {
+            String::new()
         };
         format!("{who}:{}{again}", delivery.content)
     }

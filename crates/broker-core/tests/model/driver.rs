@@ -304,15 +304,15 @@ impl Play {
             Pause::WINDOW
         };
         let client = self.naive.clients.get_mut(&id).expect("picked");
-        match flow {
-            true => client.flow = on,
-            false => client.window = on,
+        if flow {
+            client.flow = on
+        } else {
+            client.window = on
         }
-        match on {
-            true => self.queue.pause(id, why),
-            false => {
-                self.queue.resume(id, why);
-            }
+        if on {
+            self.queue.pause(id, why)
+        } else {
+            self.queue.resume(id, why);
         }
     }
 
@@ -478,14 +478,13 @@ impl Play {
             return;
         }
         let id = *which.get(&self.naive.sent);
-        match stored {
-            true => self.queue.dead_letter_confirmed(&[id], &mut self.out),
-            false => {
-                self.naive.sent.retain(|sent| *sent != id);
-                self.naive.resting.insert(id, self.naive.now);
-                self.queue
-                    .dead_letter_failed(self.naive.now, &[id], &mut self.out);
-            }
+        if stored {
+            self.queue.dead_letter_confirmed(&[id], &mut self.out)
+        } else {
+            self.naive.sent.retain(|sent| *sent != id);
+            self.naive.resting.insert(id, self.naive.now);
+            self.queue
+                .dead_letter_failed(self.naive.now, &[id], &mut self.out);
         }
         self.judge(&Call::DeadLetterDone(id));
         assert_ne!(stored, self.naive.items.contains_key(&id));

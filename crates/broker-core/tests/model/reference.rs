@@ -667,9 +667,10 @@ impl Naive {
 
     /// What must not be left after the queue was told the time.
     pub(crate) fn assert_nothing_due(&self) {
-        let watched = match self.settings.expire_anywhere {
-            true => self.order(),
-            false => self.heads(),
+        let watched = if self.settings.expire_anywhere {
+            self.order()
+        } else {
+            self.heads()
         };
         for id in watched {
             assert!(!self.expired(id), "{id:?} has expired and is there");

@@ -264,9 +264,10 @@ impl QueueScan {
             seen += 1;
             last = Some(entry.id);
             if let MessageRef::Resident { len, .. } = &*entry.content {
-                self.journal_bytes += match entry.content.is_logged() {
-                    true => u64::from(*len),
-                    false => 0,
+                self.journal_bytes += if entry.content.is_logged() {
+                    u64::from(*len)
+                } else {
+                    0
                 };
             }
             if let Some((tier, location)) = entry.content.segment_location() {

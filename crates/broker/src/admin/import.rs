@@ -81,9 +81,10 @@ fn log(report: &ImportReport, is_finished: bool) {
     for note in &report.warnings {
         tracing::warn!("definitions import: {note}");
     }
-    let message = match is_finished {
-        true => "definitions imported",
-        false => "definitions import stopped at a refused object; earlier changes are kept",
+    let message = if is_finished {
+        "definitions imported"
+    } else {
+        "definitions import stopped at a refused object; earlier changes are kept"
     };
     tracing::info!(
         created = report.created.len(),

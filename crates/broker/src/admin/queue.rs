@@ -181,9 +181,12 @@ impl Broker {
             .deleted_at_prefetch_ms
             .load(Ordering::Relaxed);
         for queue in node.context().all_queues() {
-            total_ms += queue.with_state_unloaded(|state| match state.is_deleted() {
-                true => 0,
-                false => state.clients.at_prefetch.total(now).0,
+            total_ms += queue.with_state_unloaded(|state| {
+                if state.is_deleted() {
+                    0
+                } else {
+                    state.clients.at_prefetch.total(now).0
+                }
             });
         }
         Millis(total_ms)

@@ -53,13 +53,14 @@ impl Broker {
             };
             let stats = self.known_stats(&queue);
             let (counts, traffic) = stats.unwrap_or_default();
-            let (overfull_ms, is_blocking) = match queue.admission.is_unrestricted() {
-                true => (0, false),
-                false => queue.admission.with_state(|state| {
+            let (overfull_ms, is_blocking) = if queue.admission.is_unrestricted() {
+                (0, false)
+            } else {
+                queue.admission.with_state(|state| {
                     let is_limited = state.lacks_memory() || state.disk_limit().is_some();
                     let is_blocking = is_limited || state.held().next().is_some();
                     (state.fullness.overfull_ms(now), is_blocking)
-                }),
+                })
             };
             sample(QueueSample {
                 id: queue.id,

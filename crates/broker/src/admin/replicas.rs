@@ -67,9 +67,10 @@ impl Broker {
         };
         let mut members = Vec::new();
         for node in group.members {
-            let copy = match group.online.contains(&node) {
-                true => replication.replica_status(NodeId(node), &queue).await,
-                false => None,
+            let copy = if group.online.contains(&node) {
+                replication.replica_status(NodeId(node), &queue).await
+            } else {
+                None
             };
             let leads = group.leader == Some(node);
             members.push(MemberView {

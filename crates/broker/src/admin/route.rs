@@ -81,12 +81,13 @@ fn describe_step(exchange: &str, via: &RouteVia) -> String {
         }
         RouteVia::Binding(binding) => {
             let destination = binding.destination.name();
-            match binding.arguments.is_empty() {
-                true => format!("'{exchange}' -> '{destination}' by key '{}'", binding.key),
-                false => format!(
+            if binding.arguments.is_empty() {
+                format!("'{exchange}' -> '{destination}' by key '{}'", binding.key)
+            } else {
+                format!(
                     "'{exchange}' -> '{destination}' by key '{}' and its arguments",
                     binding.key
-                ),
+                )
             }
         }
     }

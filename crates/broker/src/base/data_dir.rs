@@ -99,9 +99,10 @@ pub(crate) fn sync(dir: &Path) -> io::Result<()> {
 
 /// Removes a file or a directory tree, if it exists.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
-    ignore_not_found(match path.is_dir() {
-        true => fs::remove_dir_all(path),
-        false => fs::remove_file(path),
+    ignore_not_found(if path.is_dir() {
+        fs::remove_dir_all(path)
+    } else {
+        fs::remove_file(path)
     })
 }
 

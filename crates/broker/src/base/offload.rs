@@ -12,9 +12,10 @@ pub(crate) const MANY_MESSAGES: u64 = 10_000;
 /// meanwhile.
 pub(crate) fn in_place<T>(messages: u64, work: impl FnOnce() -> T) -> T {
     let has_others = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
-    match messages >= MANY_MESSAGES && Handle::try_current().is_ok_and(has_others) {
-        true => tokio::task::block_in_place(work),
-        false => work(),
+    if messages >= MANY_MESSAGES && Handle::try_current().is_ok_and(has_others) {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
     }
 }
 

@@ -15,12 +15,13 @@ use crate::stats::audit_scope::AuditScope;
 impl ConnectionState {
     fn actor(&self) -> Actor {
         let user = Some(self.options.user.clone());
-        match self.is_internal() {
-            true => Actor {
+        if self.is_internal() {
+            Actor {
                 user,
                 ..Actor::local(Interface::Broker)
-            },
-            false => Actor::client(Interface::Amqp, user, self.options.peer),
+            }
+        } else {
+            Actor::client(Interface::Amqp, user, self.options.peer)
         }
     }
 
@@ -78,20 +79,23 @@ impl ConnectionState {
             self.action(name)
                 .table("client_properties", &options.client_properties)
         };
-        self.publish(stats, || match opened {
-            true => action("connection.created")
-                .text("peer_host", options.peer.ip().to_string())
-                .number("peer_port", options.peer.port())
-                .text("host", options.local.ip().to_string())
-                .number("port", options.local.port())
-                .flag("ssl", options.tls.is_some())
-                .text("auth_mechanism", &options.mechanism)
-                .text("protocol", "AMQP 0-9-1")
-                .number("timeout", options.heartbeat_s)
-                .number("frame_max", options.frame_max)
-                .number("channel_max", options.channel_max)
-                .number("connected_at", self.connected_at_ms),
-            false => action("connection.closed"),
+        self.publish(stats, || {
+            if opened {
+                action("connection.created")
+                    .text("peer_host", options.peer.ip().to_string())
+                    .number("peer_port", options.peer.port())
+                    .text("host", options.local.ip().to_string())
+                    .number("port", options.local.port())
+                    .flag("ssl", options.tls.is_some())
+                    .text("auth_mechanism", &options.mechanism)
+                    .text("protocol", "AMQP 0-9-1")
+                    .number("timeout", options.heartbeat_s)
+                    .number("frame_max", options.frame_max)
+                    .number("channel_max", options.channel_max)
+                    .number("connected_at", self.connected_at_ms)
+            } else {
+                action("connection.closed")
+            }
         });
     }
 }

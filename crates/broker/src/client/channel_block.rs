@@ -228,9 +228,10 @@ impl ChannelState {
             && self.spill.lock().len() + len <= 2 * node_flow.options.bounds.spill_bytes;
         let memory = node_flow.can_park_in_memory(len, backlog.staged_bytes());
         let mut flow = self.flow.lock();
-        let (place, effects) = match is_of_commit {
-            true => flow.hold.park_beyond_bounds(len, memory),
-            false => flow.hold.park(len, memory, can_park),
+        let (place, effects) = if is_of_commit {
+            flow.hold.park_beyond_bounds(len, memory)
+        } else {
+            flow.hold.park(len, memory, can_park)
         };
         self.execute_effects(node_flow, &mut flow, effects);
         place

@@ -275,9 +275,10 @@ impl ConnectionState {
     /// separately whether the client's outbox is full, and lifting one reason must not lift the
     /// other.
     pub(crate) fn outbox_pause(&self) -> Pause {
-        match self.is_remote() {
-            true => Pause::LINK,
-            false => Pause::WINDOW,
+        if self.is_remote() {
+            Pause::LINK
+        } else {
+            Pause::WINDOW
         }
     }
 

@@ -36,9 +36,10 @@ impl ConnectionPatterns {
 
     /// Records that a channel has got its first consumer, or lost its last.
     pub(crate) fn count_consuming_channel(&self, is_consuming: bool) {
-        match is_consuming {
-            true => self.consuming_channels.fetch_add(1, Ordering::Relaxed),
-            false => self.consuming_channels.fetch_sub(1, Ordering::Relaxed),
+        if is_consuming {
+            self.consuming_channels.fetch_add(1, Ordering::Relaxed)
+        } else {
+            self.consuming_channels.fetch_sub(1, Ordering::Relaxed)
         };
     }
 }

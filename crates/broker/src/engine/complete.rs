@@ -71,17 +71,16 @@ fn finish_parked_commit(channel: &ChannelState, receipt: &CommitReceipt) {
         return;
     }
     let session = &channel.connection;
-    match receipt.was_refused() {
-        false => {
-            session
-                .options
-                .outbox
-                .push(channel.number, &[Outgoing::CommitOk]);
-        }
-        true => session.signals.send(Signal::CloseChannel {
+    if !receipt.was_refused() {
+        session
+            .options
+            .outbox
+            .push(channel.number, &[Outgoing::CommitOk]);
+    } else {
+        session.signals.send(Signal::CloseChannel {
             number: channel.number,
             refusal: Refusal::PartialTransaction,
-        }),
+        })
     }
 }
 

@@ -256,9 +256,10 @@ impl DeadLetterRouting<'_> {
     ) -> Result<Route, Unsent> {
         // A dead-letter routing key permanently replaces all keys. Until that happens, the `CC` and
         // `BCC` keys are routed again.
-        let extra_keys = match self.keys_replaced {
-            false => carbon_copy_keys(self.headers).unwrap_or_default(),
-            true => Default::default(),
+        let extra_keys = if !self.keys_replaced {
+            carbon_copy_keys(self.headers).unwrap_or_default()
+        } else {
+            Default::default()
         };
         let request = RouteRequest {
             extra_keys: &extra_keys,

@@ -58,9 +58,10 @@ fn record(exchange: &ExchangeRecord) -> Option<QueueRecord> {
         id: exchange.delay_store?,
         vhost: exchange.vhost.clone(),
         name: QueueName::new(exchange.name.as_str()),
-        kind: match exchange.durable {
-            true => QueueKind::Quorum,
-            false => QueueKind::Classic,
+        kind: if exchange.durable {
+            QueueKind::Quorum
+        } else {
+            QueueKind::Classic
         },
         durable: exchange.durable,
         exclusive_owner: None,
@@ -97,9 +98,10 @@ pub(crate) fn release(
         .ok()
         .flatten()
         .unwrap_or_default();
-    let extra_keys = match blob.keys_replaced {
-        true => Default::default(),
-        false => carbon_copy_keys(&headers).unwrap_or_default(),
+    let extra_keys = if blob.keys_replaced {
+        Default::default()
+    } else {
+        carbon_copy_keys(&headers).unwrap_or_default()
     };
     let key = blob.routing_key.bytes();
     let request = RouteRequest {

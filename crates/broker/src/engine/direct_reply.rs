@@ -93,9 +93,10 @@ impl DirectReplies {
 
     /// Delivers a reply to those of the named requesters that still exist, on any node.
     pub(crate) fn deliver(&self, engine: &Engine, names: &[QueueName], message: &NewMessage<'_>) {
-        let delivered = match message.has_bcc {
-            true => without_bcc(Properties::trusted(message.properties)),
-            false => None,
+        let delivered = if message.has_bcc {
+            without_bcc(Properties::trusted(message.properties))
+        } else {
+            None
         };
         let reply = NewMessage {
             properties: delivered.as_deref().unwrap_or(message.properties),

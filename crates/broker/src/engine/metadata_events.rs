@@ -34,9 +34,10 @@ impl Engine {
                 }
                 MetadataEvent::QueuePauseChanged { record } => {
                     let (vhost, queue) = (record.vhost.as_str(), record.name.as_str());
-                    match record.paused {
-                        true => tracing::info!(vhost, queue, "paused the deliveries of a queue"),
-                        false => tracing::info!(vhost, queue, "resumed the deliveries of a queue"),
+                    if record.paused {
+                        tracing::info!(vhost, queue, "paused the deliveries of a queue")
+                    } else {
+                        tracing::info!(vhost, queue, "resumed the deliveries of a queue")
                     }
                 }
                 MetadataEvent::Bound {

@@ -28,9 +28,10 @@ impl Engine {
         let (groups, group) = groups_for(wanted);
         let is_homeless = wanted.node == NodeId::default();
         Some(variant(QueueDeclaration {
-            node: match is_homeless {
-                true => self.node_id(),
-                false => wanted.node,
+            node: if is_homeless {
+                self.node_id()
+            } else {
+                wanted.node
             },
             groups,
             group,

@@ -51,9 +51,10 @@ impl Engine {
     }
 
     fn quotas_of(&self, channel: &ChannelState) -> Quotas {
-        match self.context.unacked_quotas.any() {
-            true => channel.deliveries.lock().quota_share.quotas.clone(),
-            false => Quotas::new(),
+        if self.context.unacked_quotas.any() {
+            channel.deliveries.lock().quota_share.quotas.clone()
+        } else {
+            Quotas::new()
         }
     }
 

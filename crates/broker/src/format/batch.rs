@@ -638,9 +638,10 @@ pub(crate) struct MessageLengths {
 
 impl MessageLengths {
     fn of(properties: &[u8], body: usize, dead_lettered: bool) -> Self {
-        let history = match dead_lettered {
-            true => dead_letter::history_bytes(Properties::trusted(properties)),
-            false => 0,
+        let history = if dead_lettered {
+            dead_letter::history_bytes(Properties::trusted(properties))
+        } else {
+            0
         };
         Self {
             properties: (properties.len() - history) as u32,

@@ -33,9 +33,10 @@ impl<'a> RoutingKey<'a> {
     #[inline]
     #[must_use]
     pub fn bytes(&self) -> Cow<'a, [u8]> {
-        match self.is_escaped && !self.stored.is_ascii() {
-            false => Cow::Borrowed(self.stored),
-            true => unescape(self.stored),
+        if !self.is_escaped || self.stored.is_ascii() {
+            Cow::Borrowed(self.stored)
+        } else {
+            unescape(self.stored)
         }
     }
 
@@ -43,9 +44,10 @@ impl<'a> RoutingKey<'a> {
     /// stored the message wrote both keys in the same form.
     #[must_use]
     pub fn bytes_of_last_death<'k>(&self, recorded: &'k [u8]) -> Cow<'k, [u8]> {
-        match self.is_escaped {
-            true => unescape(recorded),
-            false => Cow::Borrowed(recorded),
+        if self.is_escaped {
+            unescape(recorded)
+        } else {
+            Cow::Borrowed(recorded)
         }
     }
 

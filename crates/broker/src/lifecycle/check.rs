@@ -298,9 +298,10 @@ impl MessageScanner<'_> {
             // A queue's first message creates its file.
             let begun = self.queues.contains_key(&queue);
             let mut options = OpenOptions::new();
-            let options = match begun {
-                true => options.append(true),
-                false => options.write(true).create_new(true),
+            let options = if begun {
+                options.append(true)
+            } else {
+                options.write(true).create_new(true)
             };
             self.open_files
                 .insert(queue, BufWriter::new(options.open(path)?));

@@ -171,9 +171,10 @@ fn read_description(
         entry.ok_or_else(|| invalid_backup("it is not an archive of `sluicectl backup`"))?;
     let json = entry.take(DESCRIPTION_BYTES_MAX);
     let description: BackupDescription = serde_json::from_reader(json).map_err(invalid_backup)?;
-    match description.format > backup_archive::FORMAT {
-        true => Err(RestoreError::NewerFormat(description.release)),
-        false => Ok(description),
+    if description.format > backup_archive::FORMAT {
+        Err(RestoreError::NewerFormat(description.release))
+    } else {
+        Ok(description)
     }
 }
 

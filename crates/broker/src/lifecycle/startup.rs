@@ -21,13 +21,14 @@ impl Startup {
         };
         let missing = replication.unreachable_nodes().into_iter();
         let missing: Vec<String> = missing.map(|node| format!("node {}", node.0)).collect();
-        match missing.is_empty() {
-            true => "the node is starting: it is catching up with its cluster".to_owned(),
-            false => format!(
+        if missing.is_empty() {
+            "the node is starting: it is catching up with its cluster".to_owned()
+        } else {
+            format!(
                 "the node is starting: it is waiting for a majority of its cluster and is not \
-                 connected to {}; see its log for the reason",
+             connected to {}; see its log for the reason",
                 missing.join(", ")
-            ),
+            )
         }
     }
 }

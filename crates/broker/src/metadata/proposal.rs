@@ -209,15 +209,12 @@ impl Proposal {
     }
 
     fn refusal(&self) -> Refusal {
-        let what = match self.was_sent {
-            false => {
-                "a majority of the cluster's nodes cannot be reached: the change was not applied; \
-                retry when a majority is running"
-            }
-            true => {
-                "this node lost contact with the majority of its cluster during the operation: \
-                 the change may or may not have been applied"
-            }
+        let what = if !self.was_sent {
+            "a majority of the cluster's nodes cannot be reached: the change was not applied; \
+            retry when a majority is running"
+        } else {
+            "this node lost contact with the majority of its cluster during the operation: \
+             the change may or may not have been applied"
         };
         Refusal::NoMajority { what: what.into() }
     }

@@ -807,9 +807,12 @@ impl AdmissionState {
         let is_late = |since: Timestamp| now.since(since.max(over_since)) >= Millis(timeout_ms);
         // An admitted commit is never refused, and a waiting one outlasts a memory alarm.
         let is_for_alarm = alarms.any() && !self.needs_draining();
-        let may_time_out = |head: &ParkedPublish| match head.is_waiting_commit() {
-            true => !is_for_alarm,
-            false => !head.is_commit_part(),
+        let may_time_out = |head: &ParkedPublish| {
+            if head.is_waiting_commit() {
+                !is_for_alarm
+            } else {
+                !head.is_commit_part()
+            }
         };
         let overdue = self
             .wait_list

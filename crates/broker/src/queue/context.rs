@@ -185,9 +185,10 @@ impl QueueContext {
     /// Records whether a queue has dead letters that could not be published yet.
     pub(crate) fn set_dead_letters_held(&self, queue: QueueId, held: bool) {
         let mut holding = self.holding_dead_letters.lock();
-        match held {
-            true => holding.insert(queue),
-            false => holding.remove(&queue),
+        if held {
+            holding.insert(queue)
+        } else {
+            holding.remove(&queue)
         };
     }
 

@@ -111,9 +111,10 @@ impl Queue {
             return DispatchEnd::NoCredit;
         }
         if state.take_uncounted() {
-            match context.leads_by_transfer(self.driver) {
-                true => self.cancel_recovery(context, state),
-                false => state.count_lost_deliveries(now),
+            if context.leads_by_transfer(self.driver) {
+                self.cancel_recovery(context, state)
+            } else {
+                state.count_lost_deliveries(now)
             }
             return DispatchEnd::Budget;
         }

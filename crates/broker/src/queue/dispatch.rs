@@ -61,9 +61,10 @@ impl Queue {
         if self.suspend_if_fenced(context, state) {
             return DispatchEnd::NoCredit;
         }
-        match self.may_hold_back(state) {
-            true => self.dispatch_recorded(context, now, state, budget, deferred),
-            false => self.dispatch_covered(context, now, state, budget, deferred),
+        if self.may_hold_back(state) {
+            self.dispatch_recorded(context, now, state, budget, deferred)
+        } else {
+            self.dispatch_covered(context, now, state, budget, deferred)
         }
     }
 

@@ -94,9 +94,10 @@ impl Queue {
         }
         let is_ending = state.is_deleting(now);
         let (machine, effects) = state.machine_and_effects();
-        let tag = match channel.connection.is_remote() {
-            true => ConsumerTag::new(id.0.to_string()),
-            false => consumer.tag.clone(),
+        let tag = if channel.connection.is_remote() {
+            ConsumerTag::new(id.0.to_string())
+        } else {
+            consumer.tag.clone()
         };
         match machine.unacked_of(id) {
             Some(given) => {

@@ -169,9 +169,10 @@ impl QueueState {
         let next = self.machine.entry(next);
         let is_redelivery = next.is_some_and(|next| next.acquired_count > 0);
         let records = self.unacked_records();
-        records.commits_ahead_left = match is_redelivery {
-            true => records.commits_ahead_left - 1,
-            false => 0,
+        records.commits_ahead_left = if is_redelivery {
+            records.commits_ahead_left - 1
+        } else {
+            0
         };
         is_redelivery
     }

@@ -146,9 +146,10 @@ impl Queue {
         delivery: &Delivery<MessageRef>,
         is_readable: bool,
     ) {
-        match self.driver.is_replicated() {
-            true => self.advance_watermark(context, state, delivery.entry),
-            false => self.log_watermark_if_due(context, &mut state.checkpoint, delivery),
+        if self.driver.is_replicated() {
+            self.advance_watermark(context, state, delivery.entry)
+        } else {
+            self.log_watermark_if_due(context, &mut state.checkpoint, delivery)
         }
         if delivery.no_ack {
             let reason = if is_readable {

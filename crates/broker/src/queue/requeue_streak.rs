@@ -16,9 +16,10 @@ pub(super) struct RequeueStreak {
 
 impl RequeueStreak {
     pub(super) fn add_turn(&mut self, now: Timestamp) {
-        self.turns = match self.is_running(now) {
-            true => self.turns.saturating_add(1),
-            false => 1,
+        self.turns = if self.is_running(now) {
+            self.turns.saturating_add(1)
+        } else {
+            1
         };
         self.last_at = now;
     }

@@ -30,13 +30,15 @@ impl WireKey {
 
 pub(super) fn encode(key: RoutingKey<'_>) -> Cow<'_, [u8]> {
     let stored = key.stored;
-    let is_text = match key.is_escaped {
-        true => stored.first() != Some(&RAW),
-        false => routing_key::needs_no_escape(stored),
+    let is_text = if key.is_escaped {
+        stored.first() != Some(&RAW)
+    } else {
+        routing_key::needs_no_escape(stored)
     };
-    match is_text {
-        true => stored.into(),
-        false => [&[RAW], stored].concat().into(),
+    if is_text {
+        stored.into()
+    } else {
+        [&[RAW], stored].concat().into()
     }
 }
 

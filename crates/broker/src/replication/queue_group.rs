@@ -179,9 +179,10 @@ impl StateMachine for ReplicatedGroup {
         self.complete_as_non_member(&replication, &payload);
         let refused = decode_rejected(&response);
         complete::report_outcomes(&replication.engine, &completions, |publish| {
-            match refused.contains(&publish) {
-                true => PublishOutcome::Rejected,
-                false => PublishOutcome::Stored,
+            if refused.contains(&publish) {
+                PublishOutcome::Rejected
+            } else {
+                PublishOutcome::Stored
             }
         });
     }

@@ -20,10 +20,11 @@ impl Replication {
         self.tick_disk_holds();
         self.tick_lease();
         self.tick_latencies();
-        match self.engine.maintenance.is_drained() {
+        if self.engine.maintenance.is_drained() {
             // A drained node can still win an election.
-            true => drop(self.start_transfers()),
-            false => self.tick_rebalance(),
+            self.start_transfers();
+        } else {
+            self.tick_rebalance()
         }
         self.tick_tenant_usage();
     }

@@ -147,9 +147,10 @@ impl Alarms {
 
     /// Sets or clears one alarm bit. Returns whether it changed.
     fn set(&self, alarm: u8, raised: bool) -> bool {
-        let before = match raised {
-            true => self.raised.fetch_or(alarm, Ordering::Relaxed),
-            false => self.raised.fetch_and(!alarm, Ordering::Relaxed),
+        let before = if raised {
+            self.raised.fetch_or(alarm, Ordering::Relaxed)
+        } else {
+            self.raised.fetch_and(!alarm, Ordering::Relaxed)
         };
         if !raised && before == alarm {
             self.cleared_at_ms.store(clock::now().0, Ordering::Relaxed);
@@ -160,9 +161,10 @@ impl Alarms {
     /// Records the alarms that another node reports. Returns whether they changed.
     pub(crate) fn set_remote(&self, node: u64, memory: bool, disk: bool) -> bool {
         let mut elsewhere = self.remote.lock();
-        let before = match memory || disk {
-            true => elsewhere.insert(node, (memory, disk)),
-            false => elsewhere.remove(&node),
+        let before = if memory || disk {
+            elsewhere.insert(node, (memory, disk))
+        } else {
+            elsewhere.remove(&node)
         };
         let any = |which: fn(&(bool, bool)) -> bool| elsewhere.values().any(which);
         let (any_memory, any_disk) = (any(|short| short.0), any(|short| short.1));

@@ -192,9 +192,10 @@ impl DiskLimits {
     /// Replaces the holds that another node reports.
     pub(crate) fn set_remote(&self, node: u64, holds: DiskHolds) {
         let mut remote = self.remote.lock();
-        match holds == DiskHolds::default() {
-            true => remote.remove(&node),
-            false => remote.insert(node, holds),
+        if holds == DiskHolds::default() {
+            remote.remove(&node)
+        } else {
+            remote.insert(node, holds)
         };
         self.check_due.notify_one();
     }

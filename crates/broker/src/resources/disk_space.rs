@@ -158,9 +158,10 @@ fn forecast(first: UsageSample, last: UsageSample, available_bytes: u64) -> Opti
         i128::from(last.journal_headroom_bytes),
     );
     // The disk fills either while the journal still grows, or after it has reached its cap.
-    let full_in_s = match journal_growth * available <= headroom * total_growth {
-        true => (total_growth > 0).then(|| available / total_growth),
-        false => (growth > 0).then(|| (available - headroom) / growth),
+    let full_in_s = if journal_growth * available <= headroom * total_growth {
+        (total_growth > 0).then(|| available / total_growth)
+    } else {
+        (growth > 0).then(|| (available - headroom) / growth)
     };
     let full_in_s = full_in_s.filter(|seconds| *seconds <= HORIZON_S);
     Some(Forecast {

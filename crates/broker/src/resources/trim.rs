@@ -68,9 +68,10 @@ impl TrimSchedule {
         let freed_bytes = before_bytes.saturating_sub(after_bytes);
         self.last_unexplained_bytes = self.last_unexplained_bytes.saturating_sub(freed_bytes);
         let helped = freed_bytes > before_bytes / EFFECTIVE_DIVISOR;
-        self.interval = match helped {
-            true => INTERVAL_MIN,
-            false => Millis((self.interval.0 * 2).min(INTERVAL_MAX.0)),
+        self.interval = if helped {
+            INTERVAL_MIN
+        } else {
+            Millis((self.interval.0 * 2).min(INTERVAL_MAX.0))
         };
     }
 }

@@ -295,15 +295,17 @@ impl ChannelAccess {
         }
         self.check(node, &Operation::Publish { exchange })?;
         let metadata = node.engine.metadata.read();
-        let has_topic_permission = match self.external.is_some() {
-            true => metadata.is_topic_exchange(&self.vhost, exchange),
-            false => metadata
+        let has_topic_permission = if self.external.is_some() {
+            metadata.is_topic_exchange(&self.vhost, exchange)
+        } else {
+            metadata
                 .topic_permission(&self.user, &self.vhost, exchange)
-                .is_some(),
+                .is_some()
         };
-        let result = match has_topic_permission {
-            true => PublishPermission::KeysChecked,
-            false => PublishPermission::AnyKey,
+        let result = if has_topic_permission {
+            PublishPermission::KeysChecked
+        } else {
+            PublishPermission::AnyKey
         };
         drop(metadata);
         if self.publishable.len() >= ROUTES_CACHED_MAX {

@@ -99,9 +99,10 @@ impl AuditTrail {
         list.push_back((position, record.clone()));
         drop(kept);
         if self.is_exchange_bound() {
-            let reserved = match record.action.category.has_priority() {
-                true => EVENTS_RESERVED,
-                false => 0,
+            let reserved = if record.action.category.has_priority() {
+                EVENTS_RESERVED
+            } else {
+                0
             };
             self.push_event(record, EVENTS_PENDING_MAX + reserved);
         }

@@ -136,17 +136,19 @@ impl AddAssign for QueueTraffic {
 
 impl QueueTraffic {
     pub(crate) fn delivered(&mut self, no_ack: bool, redelivered: bool) {
-        match no_ack {
-            true => self.deliver_no_ack += 1,
-            false => self.deliver += 1,
+        if no_ack {
+            self.deliver_no_ack += 1
+        } else {
+            self.deliver += 1
         }
         self.redeliver += u64::from(redelivered);
     }
 
     pub(crate) fn fetched(&mut self, no_ack: bool, redelivered: bool) {
-        match no_ack {
-            true => self.get_no_ack += 1,
-            false => self.get += 1,
+        if no_ack {
+            self.get_no_ack += 1
+        } else {
+            self.get += 1
         }
         self.redeliver += u64::from(redelivered);
     }

@@ -302,11 +302,14 @@ fn copies_on_disk(dir: &Path, text: &str) -> usize {
     let paths = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let copies = paths.map(|path| match path.is_dir() {
-        true => copies_on_disk(&path, text),
-        false => String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default())
-            .matches(text)
-            .count(),
+    let copies = paths.map(|path| {
+        if path.is_dir() {
+            copies_on_disk(&path, text)
+        } else {
+            String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default())
+                .matches(text)
+                .count()
+        }
     });
     copies.sum()
 }

@@ -192,9 +192,12 @@ async fn a_queue_delivers_correctly_after_many_fills_and_drains() {
 
 fn disk_bytes(dir: &std::path::Path) -> u64 {
     let entries = std::fs::read_dir(dir).unwrap().map(Result::unwrap);
-    let bytes = entries.map(|entry| match entry.file_type().unwrap().is_dir() {
-        true => disk_bytes(&entry.path()),
-        false => entry.metadata().map_or(0, |metadata| metadata.len()),
+    let bytes = entries.map(|entry| {
+        if entry.file_type().unwrap().is_dir() {
+            disk_bytes(&entry.path())
+        } else {
+            entry.metadata().map_or(0, |metadata| metadata.len())
+        }
     });
     bytes.sum()
 }

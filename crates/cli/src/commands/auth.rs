@@ -87,18 +87,22 @@ fn describe(report: &LoginReport) -> String {
         lines.extend(step.details.iter().map(|detail| format!("  {detail}")));
     }
     if let Some(user) = &report.user {
-        let listed = |items: &[String]| match items.is_empty() {
-            true => "none".to_owned(),
-            false => items.join(", "),
+        let listed = |items: &[String]| {
+            if items.is_empty() {
+                "none".to_owned()
+            } else {
+                items.join(", ")
+            }
         };
         lines.push(String::new());
         lines.push(format!("user: {user}"));
         lines.push(format!("tags: {}", listed(&report.tags)));
         lines.extend(report.expires_at.iter().map(|at| format!("expires: {at}")));
         lines.push(format!("virtual hosts: {}", listed(&report.vhosts)));
-        lines.push(match report.permissions.is_empty() {
-            true => "permissions: none".to_owned(),
-            false => "permissions:".to_owned(),
+        lines.push(if report.permissions.is_empty() {
+            "permissions: none".to_owned()
+        } else {
+            "permissions:".to_owned()
         });
         lines.extend(report.permissions.iter().map(|line| format!("  {line}")));
     }

@@ -194,9 +194,10 @@ fn read(file: &str) -> Result<Value> {
         .map_err(|why| Failure::new(EX_DATAERR, format!("cannot read {file}")).why(why))?;
     // JSON is also valid YAML, but the JSON parser is faster and its errors refer to JSON.
     let is_json = text.trim_start().starts_with('{');
-    let parsed: Result<Value, String> = match is_json {
-        true => serde_json::from_str(&text).map_err(settings::parse_error_text),
-        false => settings::parse_yaml(&text),
+    let parsed: Result<Value, String> = if is_json {
+        serde_json::from_str(&text).map_err(settings::parse_error_text)
+    } else {
+        settings::parse_yaml(&text)
     };
     match parsed {
         Ok(definitions) if definitions.is_object() => Ok(definitions),
@@ -218,9 +219,10 @@ pub(super) fn summarize_counts(definitions: &Value) -> String {
             (count > 0).then(|| count_of(count, &list.replace('_', " ")))
         })
         .collect();
-    match counts.is_empty() {
-        true => "nothing".into(),
-        false => counts.join(", "),
+    if counts.is_empty() {
+        "nothing".into()
+    } else {
+        counts.join(", ")
     }
 }
 

@@ -51,9 +51,10 @@ impl Disk {
             "VHOST", "QUEUE", "LIVE", "DEAD", "JOURNAL", "PAGED", "SEGMENTS",
         ]);
         for queue in queues {
-            let segments = match queue.recovered {
-                true => queue.segments.to_string(),
-                false => "not loaded yet".to_owned(),
+            let segments = if queue.recovered {
+                queue.segments.to_string()
+            } else {
+                "not loaded yet".to_owned()
             };
             table.push([
                 queue.vhost.clone(),
@@ -175,9 +176,10 @@ fn summary(disk: &management_api::Disk) -> String {
     line("segments", bytes(disk.segment_bytes));
     line("paged out", bytes(disk.paged_bytes));
     line("checkpoints", bytes(disk.checkpoint_bytes));
-    let blocked = match disk.publishers_held {
-        true => ", PUBLISHERS ARE BLOCKED",
-        false => "",
+    let blocked = if disk.publishers_held {
+        ", PUBLISHERS ARE BLOCKED"
+    } else {
+        ""
     };
     let (free, limit) = (bytes(disk.free_bytes), bytes(disk.free_limit_bytes));
     line("free", format!("{free}, limit {limit}{blocked}"));

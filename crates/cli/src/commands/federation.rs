@@ -47,9 +47,10 @@ impl Federation {
 
 /// Returns the links of one virtual host, or of all.
 pub(crate) fn links(client: &Client, vhost: Option<&str>, only_down: bool) -> Result<Vec<Value>> {
-    let path = match only_down {
-        true => FederationLink::down_path(vhost),
-        false => FederationLink::list_path(vhost),
+    let path = if only_down {
+        FederationLink::down_path(vhost)
+    } else {
+        FederationLink::list_path(vhost)
     };
     Ok(client.get_as(&path)?)
 }

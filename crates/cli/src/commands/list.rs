@@ -100,9 +100,10 @@ impl List {
             fields.push(self.kind.name_field().into());
             query.push(format!("columns={}", encoded(&fields.join(","))));
         }
-        match query.is_empty() {
-            true => path,
-            false => format!("{path}?{}", query.join("&")),
+        if query.is_empty() {
+            path
+        } else {
+            format!("{path}?{}", query.join("&"))
         }
     }
 

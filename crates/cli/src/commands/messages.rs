@@ -313,9 +313,10 @@ fn parse_offset(text: &str) -> std::result::Result<String, &'static str> {
     let number = text
         .strip_suffix(['Y', 'M', 'D', 'h', 'm', 's'])
         .unwrap_or(text);
-    match number.parse::<u64>().is_ok() || matches!(text, "first" | "last") {
-        true => Ok(text.to_owned()),
-        false => Err("expected a number, first, last, or an age such as 15m"),
+    if number.parse::<u64>().is_ok() || matches!(text, "first" | "last") {
+        Ok(text.to_owned())
+    } else {
+        Err("expected a number, first, last, or an age such as 15m")
     }
 }
 

@@ -347,9 +347,10 @@ fn drift(context: &CommandContext, file: &Path) -> Result<()> {
         differences => {
             // `--prune` cannot remove policies that come from the broker's own files.
             let can_be_pruned = |one: &PolicyDrift| one.in_file.is_none() && !one.is_file_managed;
-            let prune = match drifted.iter().any(can_be_pruned) {
-                true => " --prune",
-                false => "",
+            let prune = if drifted.iter().any(can_be_pruned) {
+                " --prune"
+            } else {
+                ""
             };
             let next = format!("sluicectl policy apply {}{prune}", file.display());
             Err(Failure::new(
@@ -406,9 +407,10 @@ fn apply(context: &CommandContext, file: &Path, prune: bool) -> Result<()> {
             done.push_str(&one.text());
         }
     }
-    match done.is_empty() {
-        true => context.print_status("nothing to change"),
-        false => print(&done),
+    if done.is_empty() {
+        context.print_status("nothing to change")
+    } else {
+        print(&done)
     }
     Ok(())
 }

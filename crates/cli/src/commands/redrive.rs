@@ -220,12 +220,13 @@ fn text(report: &MoveReport) -> String {
         moved,
         ..
     } = report;
-    text.push_str(&match report.dry_run {
-        true => format!(
+    text.push_str(&if report.dry_run {
+        format!(
             "{matched} of {} would be moved\n",
             count_of(examined, "messages")
-        ),
-        false => format!("{moved} of {} moved\n", count_of(examined, "messages")),
+        )
+    } else {
+        format!("{moved} of {} moved\n", count_of(examined, "messages"))
     });
     text
 }

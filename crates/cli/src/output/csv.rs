@@ -21,9 +21,10 @@ pub(crate) fn cell(text: &str, value: Option<&Value>, quoting: Quoting) -> Strin
         text.insert(0, '\'');
     }
     // Depending on the locale, spreadsheets also split at semicolons and tabs.
-    match quoting == Quoting::Always || text.contains([',', ';', '\t', '"', '\n', '\r']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text,
+    if quoting == Quoting::Always || text.contains([',', ';', '\t', '"', '\n', '\r']) {
+        format!("\"{}\"", text.replace('"', "\"\""))
+    } else {
+        text
     }
 }
 

@@ -115,9 +115,10 @@ impl fmt::Display for Table {
                     line.push_str(GAP);
                 }
                 let blanks = " ".repeat(width - cell.width());
-                match numeric {
-                    true => line.extend([blanks.as_str(), cell]),
-                    false => line.extend([cell, blanks.as_str()]),
+                if *numeric {
+                    line.extend([blanks.as_str(), cell])
+                } else {
+                    line.extend([cell, blanks.as_str()])
                 }
             }
             writeln!(f, "{}", line.trim_end())?;

@@ -65,10 +65,11 @@ fn set_scheme(settings: &mut Settings, scheme: &str) -> Result<()> {
 
 /// Returns the URL without its final `/api`. The settings must have been expanded.
 pub(super) fn url(settings: &Settings) -> Result<String> {
-    let (scheme, default_host, default_port) = match settings.has(Setting::Tls) {
+    let (scheme, default_host, default_port) = if settings.has(Setting::Tls) {
         // Certificates usually contain the name and not the address.
-        true => ("https", "localhost", HTTPS_PORT),
-        false => ("http", "127.0.0.1", HTTP_PORT),
+        ("https", "localhost", HTTPS_PORT)
+    } else {
+        ("http", "127.0.0.1", HTTP_PORT)
     };
     let host =
         crate::command_context::host_in_url(settings.get(Setting::Host).unwrap_or(default_host));

@@ -121,23 +121,25 @@ pub(super) fn alarms(context: &CommandContext, command_line: &CommandLine) -> Re
     let alarms = node_alarms(context)?;
     let (local, remote): (Vec<_>, Vec<_>) = alarms.iter().partition(|(name, _)| *name == node);
     if command_line.option("formatter") == Some("json") {
-        let report = match alarms.is_empty() {
-            true => json!({"node": node, "result": "ok", "alarms": []}),
-            false => json!({
+        let report = if alarms.is_empty() {
+            json!({"node": node, "result": "ok", "alarms": []})
+        } else {
+            json!({
                 "global": alarm_messages(remote),
                 "local": alarm_messages(local),
                 "message": format!("Node {node} reported alarms"),
                 "result": "ok",
-            }),
+            })
         };
         print(&format!("{report}\n"));
         return Ok(());
     }
-    match alarms.is_empty() {
-        true => print_line(&format!(
+    if alarms.is_empty() {
+        print_line(&format!(
             "Node {node} reported no alarms, local or clusterwide"
-        )),
-        false => print(&(alarm_messages(&alarms).join("\n") + "\n")),
+        ))
+    } else {
+        print(&(alarm_messages(&alarms).join("\n") + "\n"))
     }
     Ok(())
 }
@@ -400,9 +402,10 @@ pub(super) fn check_for_quorum_queues_without_an_elected_leader(
         .map_or(".*", String::as_str);
     let pattern = management_api::encoded(pattern);
     command_line.banner("Checking for quorum queues without an elected leader ...");
-    let scope = match command_line.has("all") || command_line.has("across-all-vhosts") {
-        true => format!("all-vhosts/pattern/{pattern}"),
-        false => format!("vhost/{}/pattern/{pattern}", management_api::encoded(vhost)),
+    let scope = if command_line.has("all") || command_line.has("across-all-vhosts") {
+        format!("all-vhosts/pattern/{pattern}")
+    } else {
+        format!("vhost/{}/pattern/{pattern}", management_api::encoded(vhost))
     };
     let name = format!("quorum-queues-without-elected-leaders/{scope}");
     require(context, &name, "Some quorum queues have no leader")?;
@@ -418,9 +421,10 @@ pub(super) fn check_metadata_store(
     command_line.banner(&format!(
         "Checking if the metadata store on node {node} is initialized ..."
     ));
-    let name = match command_line.verb().ends_with("data") {
-        true => "metadata-store/initialized/with-data",
-        false => "metadata-store/initialized",
+    let name = if command_line.verb().ends_with("data") {
+        "metadata-store/initialized/with-data"
+    } else {
+        "metadata-store/initialized"
     };
     let what = format!("Metadata store on node {node} is not initialized");
     require(context, name, &what)?;

@@ -67,10 +67,7 @@ fn cluster_json(
             "rabbitmq_version": node["rabbitmq_version"],
             "erlang_version": node["erlang_version"],
         })),
-        "maintenance_status": by_node(&|node| match node["being_drained"] == true {
-            true => json!("under maintenance"),
-            false => json!("not under maintenance"),
-        }),
+        "maintenance_status": by_node(&|node| if node["being_drained"] == true { json!("under maintenance") } else { json!("not under maintenance") }),
         "feature_flags": flags,
     })
 }

@@ -33,9 +33,10 @@ pub(super) fn show(command: Option<&str>) -> Result<()> {
         name, usage, about, ..
     } = table::find(command).ok_or_else(|| unknown_command(command))?;
     // Under the name `sluicectl`, the remaining verbs mean something else or do not exist.
-    let program = match is_rabbitmqctl_verb(name) {
-        true => "sluicectl",
-        false => "rabbitmqctl",
+    let program = if is_rabbitmqctl_verb(name) {
+        "sluicectl"
+    } else {
+        "rabbitmqctl"
     };
     let usage = format!("{program} {name} {usage}");
     let usage = usage.trim_end();

@@ -21,9 +21,10 @@ fn purpose(protocol: &str) -> &'static str {
 
 pub(super) fn listener_line(listener: &Value) -> String {
     let address = string(listener, "ip_address");
-    let address = match address.contains(':') {
-        true => format!("[{address}]"),
-        false => address.to_owned(),
+    let address = if address.contains(':') {
+        format!("[{address}]")
+    } else {
+        address.to_owned()
     };
     let protocol = string(listener, "protocol");
     let (port, purpose) = (&listener["port"], purpose(protocol));

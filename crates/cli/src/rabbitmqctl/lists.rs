@@ -230,9 +230,10 @@ pub(super) fn list_deprecated_features(
 ) -> Result<()> {
     let fields = DEPRECATED_FEATURES.select(command_line)?;
     command_line.banner("Listing deprecated features ...");
-    let path = match command_line.has("used") {
-        true => api_path(["deprecated-features", "used"]),
-        false => api_path(["deprecated-features"]),
+    let path = if command_line.has("used") {
+        api_path(["deprecated-features", "used"])
+    } else {
+        api_path(["deprecated-features"])
     };
     rows::show(command_line, &fetch(context, &path)?, &fields)
 }

@@ -57,9 +57,10 @@ pub(super) fn close_connection(context: &CommandContext, command_line: &CommandL
     };
     command_line.banner(&format!("Closing connection {name}, reason: {reason}..."));
     // Accept the full name, or the `pid` of `list_connections`, which has no spaces.
-    let name = match name.contains(' ') {
-        true => name.to_owned(),
-        false => name.replace("->", " -> "),
+    let name = if name.contains(' ') {
+        name.to_owned()
+    } else {
+        name.replace("->", " -> ")
     };
     let client = close::client(context, Some(reason))?;
     optional(client.delete(&api_path(["connections", &name]))).map(drop)

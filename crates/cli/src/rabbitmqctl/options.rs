@@ -100,13 +100,14 @@ pub(super) fn named_node(context: &CommandContext, command_line: &CommandLine) -
     if members.contains(&wanted) {
         return Ok(wanted.to_owned());
     }
-    match is_acceptable(wanted, &serving, &members, true) {
-        true => Ok(serving),
-        false => Err(Failure::new(
+    if is_acceptable(wanted, &serving, &members, true) {
+        Ok(serving)
+    } else {
+        Err(Failure::new(
             EX_USAGE,
             format!("node {wanted} is not a member of the cluster"),
         )
-        .next_step("cluster_status")),
+        .next_step("cluster_status"))
     }
 }
 

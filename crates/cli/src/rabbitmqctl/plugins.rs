@@ -63,9 +63,10 @@ fn execute(words: &[String], file: &Path) -> Result<String> {
         "list" => {
             let enabled = read_enabled(file);
             let known = BUILT_IN_PLUGINS.into_iter();
-            let known: Vec<&str> = match is_set(["-E", "--explicitly-enabled"]) {
-                true => known.filter(|name| enabled.contains(*name)).collect(),
-                false => known.collect(),
+            let known: Vec<&str> = if is_set(["-E", "--explicitly-enabled"]) {
+                known.filter(|name| enabled.contains(*name)).collect()
+            } else {
+                known.collect()
             };
             let pattern = named.first().copied().unwrap_or_default();
             Ok(list(&known, pattern, quiet, is_set(["-m", "--minimal"])))
@@ -99,16 +100,18 @@ fn execute(words: &[String], file: &Path) -> Result<String> {
 }
 
 fn list(known: &[&str], pattern: &str, quiet: bool, minimal: bool) -> String {
-    let mut text = match quiet {
-        true => String::new(),
-        false => format!("Listing plugins with pattern \"{pattern}\" ...\n"),
+    let mut text = if quiet {
+        String::new()
+    } else {
+        format!("Listing plugins with pattern \"{pattern}\" ...\n")
     };
     let wanted = known.iter().filter(|name| name.contains(pattern));
     for name in wanted {
         // Writing to a string cannot fail.
-        let _ = match minimal {
-            true => writeln!(text, "{name}"),
-            false => writeln!(text, "[E*] {name:<33} {RABBITMQ_VERSION}"),
+        let _ = if minimal {
+            writeln!(text, "{name}")
+        } else {
+            writeln!(text, "[E*] {name:<33} {RABBITMQ_VERSION}")
         };
     }
     text
@@ -136,12 +139,13 @@ fn all_built_in(named: &[&str]) -> Result<()> {
 /// Returns the message for `disable`. A built-in plugin stays active; only the configuration can
 /// turn off its listener.
 fn disable_message(name: &str) -> String {
-    match BUILT_IN_PLUGINS.contains(&name) {
-        true => format!(
+    if BUILT_IN_PLUGINS.contains(&name) {
+        format!(
             "Plugin {name} is built in and stays active, but is no longer listed as \
-             explicitly enabled\n"
-        ),
-        false => format!("Plugin {name} is disabled\n"),
+         explicitly enabled\n"
+        )
+    } else {
+        format!("Plugin {name} is disabled\n")
     }
 }
 

@@ -141,9 +141,10 @@ const ACCEPTOR: u8 = 2;
 async fn magic(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), LinkError> {
     let mut magic = [0; 4];
     stream.read_exact(&mut magic).await?;
-    match magic == MAGIC {
-        true => Ok(()),
-        false => Err(LinkError::NotANode),
+    if magic == MAGIC {
+        Ok(())
+    } else {
+        Err(LinkError::NotANode)
     }
 }
 

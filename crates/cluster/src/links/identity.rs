@@ -120,9 +120,10 @@ impl StoredIdentity {
             (Some(_), _) => Ok(self.clone()),
             (None, Some(theirs)) => {
                 let is_known = theirs == self.directory_id || self.linked.contains(&theirs);
-                match is_blank || is_known {
-                    true => Ok(self.with_cluster_id(theirs)),
-                    false => Err(IdentityError::UnknownCluster { theirs }),
+                if is_blank || is_known {
+                    Ok(self.with_cluster_id(theirs))
+                } else {
+                    Err(IdentityError::UnknownCluster { theirs })
                 }
             }
             (None, None) => {

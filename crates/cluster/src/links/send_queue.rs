@@ -106,9 +106,10 @@ impl SendQueue {
             return;
         }
         self.bytes += frame.bytes;
-        match is_urgent {
-            true => self.urgent.push(frame),
-            false => self.waiting.push_back(frame),
+        if is_urgent {
+            self.urgent.push(frame)
+        } else {
+            self.waiting.push_back(frame)
         }
     }
 
@@ -129,9 +130,10 @@ impl SendQueue {
         {
             taken += bytes;
         }
-        match self.round.is_empty() {
-            true => mem::take(&mut self.round_bytes),
-            false => 0,
+        if self.round.is_empty() {
+            mem::take(&mut self.round_bytes)
+        } else {
+            0
         }
     }
 

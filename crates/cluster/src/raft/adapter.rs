@@ -87,9 +87,10 @@ impl<M: SnapshotMachine> GroupState<M> {
         // Set first, so that any thread that sees `leading` as false also sees this.
         self.stepping_down.store(!leads, Ordering::Release);
         self.leading.store(leads, Ordering::Release);
-        match leads {
-            true => self.machine.become_leader(),
-            false => self.machine.become_follower(),
+        if leads {
+            self.machine.become_leader()
+        } else {
+            self.machine.become_follower()
         }
         self.stepping_down.store(false, Ordering::Release);
     }

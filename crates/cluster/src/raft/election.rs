@@ -145,9 +145,10 @@ impl Election {
                 .any(|voters| voters.contains(&replica.node().0));
             if leads || contact.is_some() || !is_voter {
                 since = contact.unwrap_or_else(Instant::now);
-                wait = match leads && contact.is_none() {
-                    true => timeout.after_leading(),
-                    false => timeout.after_leader_contact(),
+                wait = if leads && contact.is_none() {
+                    timeout.after_leading()
+                } else {
+                    timeout.after_leader_contact()
                 };
                 continue;
             }
@@ -162,14 +163,13 @@ impl Election {
                 && election.pre_vote(voter_sets, times).await
                 // It may have voted for another candidate meanwhile, whom an election would depose.
                 && replica.log.vote() == vote;
-            wait = match should_campaign {
-                true => {
-                    if raft.trigger().elect().await.is_err() {
-                        return;
-                    }
-                    timeout.after_election()
+            wait = if should_campaign {
+                if raft.trigger().elect().await.is_err() {
+                    return;
                 }
-                false => timeout.after_pre_vote(),
+                timeout.after_election()
+            } else {
+                timeout.after_pre_vote()
             };
         }
     }

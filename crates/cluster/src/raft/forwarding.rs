@@ -66,9 +66,10 @@ impl<M: SnapshotMachine> GroupState<M> {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
         let mut held = self.held.lock();
         let number = self.replica.links.next_call_id();
-        let routed = match held.is_empty() {
-            true => self.route(number, batch),
-            false => Err(batch),
+        let routed = if held.is_empty() {
+            self.route(number, batch)
+        } else {
+            Err(batch)
         };
         if let Err(batch) = routed {
             held.push_back(HeldBatch { number, batch });

@@ -256,9 +256,10 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     /// is stepping down, because what it does until then is valid and must be reported to the next
     /// leader.
     pub fn leader(&self) -> Option<NodeId> {
-        match self.shared.stepping_down.load(Ordering::Acquire) {
-            true => None,
-            false => self.replica().leader(),
+        if self.shared.stepping_down.load(Ordering::Acquire) {
+            None
+        } else {
+            self.replica().leader()
         }
     }
 

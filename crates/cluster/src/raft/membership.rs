@@ -74,9 +74,10 @@ impl MemberChanges {
     /// change.
     pub(super) fn set_member(self: &Arc<Self>, node: u64, wanted: &BTreeSet<u64>) {
         let mut members = self.replica.members();
-        let changes = match wanted.contains(&node) {
-            true => members.insert(node),
-            false => members.remove(&node),
+        let changes = if wanted.contains(&node) {
+            members.insert(node)
+        } else {
+            members.remove(&node)
         };
         if changes && !members.is_empty() {
             self.set_members(members);

@@ -140,9 +140,10 @@ impl MemberClient {
     /// request cannot be sent.
     fn send_append(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let (links, to, stream) = (&self.links, self.to, self.stream);
-        let slot = match request.entries.is_empty() {
-            true => &mut self.heartbeat,
-            false => &mut self.entries,
+        let slot = if request.entries.is_empty() {
+            &mut self.heartbeat
+        } else {
+            &mut self.entries
         };
         let Ok(mut call) = InflightAppend::resume_or_start(request, slot.take(), links, to) else {
             return false;
@@ -154,9 +155,10 @@ impl MemberClient {
             };
             let parts = frame.into_parts();
             let bytes = parts.iter().map(Bytes::len).sum();
-            let is_sent = match request.entries.is_empty() {
-                true => links.send_urgent_frame(to, parts.concat().into()),
-                false => links.send_parts(to, parts),
+            let is_sent = if request.entries.is_empty() {
+                links.send_urgent_frame(to, parts.concat().into())
+            } else {
+                links.send_parts(to, parts)
             };
             if !is_sent {
                 return false;
@@ -277,9 +279,10 @@ impl RaftNetwork<TypeConfig> for MemberClient {
             let own_writes = self.log.parallel_writes();
             own_writes.wait_until_written(last.index).await;
         }
-        let replied = match request.entries.is_empty() {
-            true => reply_to(&mut self.heartbeat).await,
-            false => self.reply_to_entries(&request).await,
+        let replied = if request.entries.is_empty() {
+            reply_to(&mut self.heartbeat).await
+        } else {
+            self.reply_to_entries(&request).await
         };
         let (call, reply) = replied.ok_or_else(unreachable)?;
         let reply = validation::append_reply(self.read(&reply)?, &request);

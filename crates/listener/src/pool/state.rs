@@ -380,9 +380,10 @@ impl<T: Member> State<T> {
         while self.creating < at_most {
             let total = self.size() + self.creating;
             let (reason, step) = if total < self.limits.min {
-                match self.is_warm {
-                    true => (CreateReason::Replace, 1),
-                    false => (CreateReason::Warm, 1),
+                if self.is_warm {
+                    (CreateReason::Replace, 1)
+                } else {
+                    (CreateReason::Warm, 1)
                 }
             } else if self.demand() > self.creating && total < self.limits.max {
                 let due = self.waiting_since + self.settings.grow_after;

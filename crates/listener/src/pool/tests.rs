@@ -61,12 +61,13 @@ async fn start(limits: Limits, change: impl FnOnce(&mut Settings)) -> (Pool<Thin
         let world = shared.clone();
         let create = async move {
             sleep(SECOND).await;
-            match world.factory_fails.load(Ordering::Relaxed) {
-                true => Err("connection refused".into()),
-                false => Ok(Thing {
+            if world.factory_fails.load(Ordering::Relaxed) {
+                Err("connection refused".into())
+            } else {
+                Ok(Thing {
                     world,
                     is_broken: false,
-                }),
+                })
             }
         };
         create.boxed()

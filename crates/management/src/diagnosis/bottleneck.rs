@@ -206,15 +206,16 @@ impl QueueLoad {
                 .filter(|consumer| !Self::is_full(consumer))
                 .count();
             let consumers = counted(count, "consumer");
-            let text = match self.delivered_per_s > 0.0 {
-                true => format!(
+            let text = if self.delivered_per_s > 0.0 {
+                format!(
                     "messages are being delivered at {:.0}/s; {free} of {consumers} can accept more",
                     self.delivered_per_s
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "{free} of {consumers} can accept more, but nothing is being delivered: the \
-                     client is not reading from its connection, or its channel is paused"
-                ),
+                 client is not reading from its connection, or its channel is paused"
+                )
             };
             return of("consumers_have_room", text, None);
         }
@@ -295,13 +296,12 @@ impl QueueLoad {
         if let Some(ms) = self.processing_time_ms() {
             text.push_str(&format!("; processing takes about {ms} ms per message"));
         }
-        let more = match self.acked_per_s > 0.0 {
+        let more = if self.acked_per_s > 0.0 {
             // Suggest enough additional consumers to match the publish rate, and at least one.
-            true => {
-                let wanted = self.published_per_s / self.acked_per_s * count as f64;
-                (wanted.ceil() as usize).saturating_sub(count).max(1)
-            }
-            false => 1,
+            let wanted = self.published_per_s / self.acked_per_s * count as f64;
+            (wanted.ceil() as usize).saturating_sub(count).max(1)
+        } else {
+            1
         };
         let prerequisite = match self.max_consumers {
             Some(limit) if count.saturating_add(more) as u64 > limit => {

@@ -55,9 +55,10 @@ impl Backlog {
         }
         let is_recent = |(_, last_ms): (u64, u64)| now_ms.saturating_sub(last_ms) < STEADY_MS;
         // After a decrease, something other than a consumer takes the messages.
-        match ready == self.ready && self.increases_ms.is_some_and(is_recent) {
-            true => self,
-            false => Self::steady(ready),
+        if ready == self.ready && self.increases_ms.is_some_and(is_recent) {
+            self
+        } else {
+            Self::steady(ready)
         }
     }
 

@@ -128,9 +128,10 @@ impl ListQuery {
             texts.any(|text| filter.matches(text))
         };
         let no_key = |_: &T, _: &str| -> Option<Value> { None };
-        let paging = match self.is_true("paged") {
-            true => Paging::parse(self),
-            false => Ok(None),
+        let paging = if self.is_true("paged") {
+            Paging::parse(self)
+        } else {
+            Ok(None)
         };
         paging
             .and_then(|paging| self.respond_rows(rows, paging, &has_name, &show, &no_key))

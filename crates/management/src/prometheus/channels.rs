@@ -207,13 +207,12 @@ pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
     let channels = channels(api, scope);
     add_channel_gauges(api, &channels, scope, out);
     add_exchange_traffic(&channels, scope, out);
-    match scope.is_aggregated() {
-        true => scope.write(out, DELIVERIES, &total_traffic(&channels)),
-        false => {
-            let names = QueueNames::in_scope(api, scope);
-            add_queue_traffic(&channels, &names, scope, out);
-            add_routed_traffic(&channels, &names, scope, out);
-        }
+    if scope.is_aggregated() {
+        scope.write(out, DELIVERIES, &total_traffic(&channels))
+    } else {
+        let names = QueueNames::in_scope(api, scope);
+        add_queue_traffic(&channels, &names, scope, out);
+        add_routed_traffic(&channels, &names, scope, out);
     }
     write_connections(api, scope, out);
 }
@@ -244,12 +243,13 @@ fn total_traffic(channels: &[ChannelView]) -> Vec<LabelledTraffic> {
 }
 
 fn add_exchange_traffic(channels: &[ChannelView], scope: &Scope, out: &mut Exposition) {
-    let traffic = match scope.is_aggregated() {
-        true => total_traffic(channels),
-        false => channels
+    let traffic = if scope.is_aggregated() {
+        total_traffic(channels)
+    } else {
+        channels
             .iter()
             .flat_map(LabelledTraffic::by_exchange)
-            .collect(),
+            .collect()
     };
     scope.write(out, PUBLISHES, &traffic);
 }

@@ -57,9 +57,10 @@ fn exchanges(api: &Api, scope: &Scope) -> Vec<ExchangeMetrics> {
         of_vhost.collect()
     };
     // Aggregated metrics need only the exchanges' own totals, not the breakdown by queue.
-    let mut outcomes = match scope.is_aggregated() {
-        true => HashMap::new(),
-        false => api.broker().exchange_outcomes(),
+    let mut outcomes = if scope.is_aggregated() {
+        HashMap::new()
+    } else {
+        api.broker().exchange_outcomes()
     };
     let counted = names.into_iter().filter_map(|(vhost, name)| {
         let (published, routed) = api.broker().exchange_traffic(&vhost, name.as_str())?;

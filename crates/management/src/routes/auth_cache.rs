@@ -34,9 +34,10 @@ async fn clear(State(api): State<Api>) -> Result<StatusCode> {
 
 async fn clear_remote(api: &Api, node: u64) -> Result<()> {
     let rows = peers::query_node(api, node, PeerQuery::ClearAuthCache, &ListQuery::default()).await;
-    match rows.is_empty() {
-        true => Err(peers::unavailable(api, node)),
-        false => Ok(()),
+    if rows.is_empty() {
+        Err(peers::unavailable(api, node))
+    } else {
+        Ok(())
     }
 }
 

@@ -112,9 +112,10 @@ fn export_response(
     let tag = HeaderValue::try_from(format!("\"{:016x}\"", hasher.finish()))
         .map_err(|error| broken(error.to_string()))?;
     let is_known = request_headers.get(header::IF_NONE_MATCH) == Some(&tag);
-    let mut response = match is_known {
-        true => StatusCode::NOT_MODIFIED.into_response(),
-        false => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+    let mut response = if is_known {
+        StatusCode::NOT_MODIFIED.into_response()
+    } else {
+        ([(header::CONTENT_TYPE, "application/json")], json).into_response()
     };
     response.headers_mut().insert(header::ETAG, tag);
     let file = query.get("download").filter(|name| !name.is_empty());
@@ -282,9 +283,10 @@ async fn apply(
     let imported = api.broker().import_plan(plan, author).await;
     let mut report = imported.map_err(|error| definitions_error(error.refusal))?;
     let skipped = std::mem::take(&mut report.unsupported_queues);
-    let mut response = match wants_report || report.is_incomplete {
-        true => Json(render(report)).into_response(),
-        false => StatusCode::NO_CONTENT.into_response(),
+    let mut response = if wants_report || report.is_incomplete {
+        Json(render(report)).into_response()
+    } else {
+        StatusCode::NO_CONTENT.into_response()
     };
     if !skipped.is_empty() {
         let names = skipped.iter().map(|(vhost, queue)| {

@@ -126,9 +126,10 @@ async fn flags(query: ListQuery) -> Response {
 }
 
 async fn enable(Path(name): Path<String>) -> Result<StatusCode> {
-    match FLAGS.iter().any(|(known, _, _)| *known == name) {
-        true => Ok(StatusCode::NO_CONTENT),
-        false => Err(ApiError::bad_request("unsupported")),
+    if FLAGS.iter().any(|(known, _, _)| *known == name) {
+        Ok(StatusCode::NO_CONTENT)
+    } else {
+        Err(ApiError::bad_request("unsupported"))
     }
 }
 

@@ -92,9 +92,10 @@ async fn always_ok() -> Response {
 }
 
 async fn in_service(State(api): State<Api>) -> Response {
-    health_response(match api.broker().is_drained() {
-        true => Health::failed("the node is in maintenance mode"),
-        false => Health::ok(),
+    health_response(if api.broker().is_drained() {
+        Health::failed("the node is in maintenance mode")
+    } else {
+        Health::ok()
     })
 }
 
@@ -104,12 +105,13 @@ async fn node_check(State(api): State<Api>) -> Response {
     let alarms: Vec<String> = alarms
         .map(|Alarm { node, resource }| format!("{{resource_limit,{resource},{node}}}"))
         .collect();
-    health_response(match alarms.is_empty() {
-        true => Health::ok(),
-        false => Health::failed(format!(
+    health_response(if alarms.is_empty() {
+        Health::ok()
+    } else {
+        Health::failed(format!(
             "resource alarm(s) in effect:[{}]",
             alarms.join(",")
-        )),
+        ))
     })
 }
 
@@ -123,12 +125,13 @@ async fn local_alarms(State(api): State<Api>) -> Response {
 }
 
 fn alarms_response(alarms: Vec<Alarm>, reason: &str) -> Response {
-    health_response(match alarms.is_empty() {
-        true => Health::ok(),
-        false => Health {
+    health_response(if alarms.is_empty() {
+        Health::ok()
+    } else {
+        Health {
             alarms: Some(alarms),
             ..Health::failed(reason)
-        },
+        }
     })
 }
 
@@ -143,9 +146,10 @@ async fn cluster_size(State(api): State<Api>) -> Response {
             "target cluster size not reached: {online} of {target} nodes are online"
         )));
     }
-    health_response(match up == nodes.len() {
-        true => Health::ok(),
-        false => Health::failed(format!("reachable nodes: {up} of {}", nodes.len())),
+    health_response(if up == nodes.len() {
+        Health::ok()
+    } else {
+        Health::failed(format!("reachable nodes: {up} of {}", nodes.len()))
     })
 }
 
@@ -159,9 +163,10 @@ async fn initialized(State(api): State<Api>) -> Response {
 
 async fn with_data(State(api): State<Api>) -> Response {
     let has_vhost = api.broker().metadata().vhosts().next().is_some();
-    health_response(match has_vhost {
-        true => Health::ok(),
-        false => Health::failed("the metadata store has no data"),
+    health_response(if has_vhost {
+        Health::ok()
+    } else {
+        Health::failed("the metadata store has no data")
     })
 }
 
@@ -171,9 +176,10 @@ async fn ready(State(api): State<Api>) -> Response {
         .iter()
         .any(|open| matches!(open.protocol, "amqp" | "amqp/ssl"));
     let lets_in = *api.broker().watch_accepting().borrow();
-    health_response(match serves && lets_in {
-        true => Health::ok(),
-        false => Health::failed("no active listeners for AMQP/AMQPS"),
+    health_response(if serves && lets_in {
+        Health::ok()
+    } else {
+        Health::failed("no active listeners for AMQP/AMQPS")
     })
 }
 
@@ -262,16 +268,17 @@ async fn port_listener(Path(port): Path<String>, State(api): State<Api>) -> Resu
         .iter()
         .map(|listener| listener.address.port())
         .collect();
-    Ok(health_response(match ports.contains(&port) {
-        true => Health {
+    Ok(health_response(if ports.contains(&port) {
+        Health {
             port: Some(port),
             ..Health::ok()
-        },
-        false => Health {
+        }
+    } else {
+        Health {
             missing: Some(json!(port)),
             ports: Some(ports),
             ..Health::failed("No active listener")
-        },
+        }
     }))
 }
 
@@ -293,16 +300,17 @@ async fn protocol_listener(Path(wanted): Path<String>, State(api): State<Api>) -
         .map(canonical_protocol)
         .filter(|protocol| !is_open(protocol))
         .collect();
-    health_response(match missing.is_empty() {
-        true => Health {
+    health_response(if missing.is_empty() {
+        Health {
             protocols: Some(protocols),
             ..Health::ok()
-        },
-        false => Health {
+        }
+    } else {
+        Health {
             missing: Some(json!(missing)),
             protocols: Some(protocols),
             ..Health::failed("No active listener")
-        },
+        }
     })
 }
 
@@ -411,12 +419,13 @@ fn leaders_in(
 /// Checks that each selected quorum queue has a leader.
 fn check_leaders(api: &Api, caller: &Caller, wanted: impl Fn(&QueueRecord) -> bool) -> Response {
     let queues = quorum_queues(api, wanted, |group| group.unavailable_reason().is_some());
-    health_response(match queues.is_empty() {
-        true => Health::ok(),
-        false => Health {
+    health_response(if queues.is_empty() {
+        Health::ok()
+    } else {
+        Health {
             queues: Some(visible_queues(api, caller, queues)),
             ..Health::failed("Detected quorum queues without an elected leader")
-        },
+        }
     })
 }
 

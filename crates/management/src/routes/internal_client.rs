@@ -69,9 +69,10 @@ impl ConfirmTrackerState {
     }
 
     fn settle(&mut self, tag: u64, multiple: bool, is_ack: bool) {
-        let settled: Vec<u64> = match multiple {
-            true => self.unconfirmed.range(..=tag).copied().collect(),
-            false => self.unconfirmed.get(&tag).copied().into_iter().collect(),
+        let settled: Vec<u64> = if multiple {
+            self.unconfirmed.range(..=tag).copied().collect()
+        } else {
+            self.unconfirmed.get(&tag).copied().into_iter().collect()
         };
         for tag in settled {
             self.unconfirmed.remove(&tag);
@@ -129,9 +130,10 @@ impl InternalClient {
             channel_max: CHANNEL,
             frame_max: FRAME_BYTES_MAX,
             heartbeat_s: 0,
-            mechanism: match caller.is_operator {
-                true => OPERATOR_MECHANISM.into(),
-                false => INTERNAL_MECHANISM.into(),
+            mechanism: if caller.is_operator {
+                OPERATOR_MECHANISM.into()
+            } else {
+                INTERNAL_MECHANISM.into()
             },
             tls: None,
         };

@@ -99,9 +99,10 @@ fn check_session_access(api: &Api, caller: &Caller, vhost: &str) -> Result<Vhost
     let metadata = api.broker().metadata();
     metadata.vhost(&vhost)?;
     if !caller.is_operator && !caller.has_vhost(&metadata, &vhost) {
-        return Err(match caller.is_administrator() {
-            true => ApiError::NotAuthorised(crate::error::ACCESS_REFUSED),
-            false => ApiError::hidden(),
+        return Err(if caller.is_administrator() {
+            ApiError::NotAuthorised(crate::error::ACCESS_REFUSED)
+        } else {
+            ApiError::hidden()
         });
     }
     Ok(vhost)
@@ -179,13 +180,14 @@ impl GetOptions {
             }
         };
         Ok(Self {
-            count: match is_negative(body.get("count")) {
+            count: if is_negative(body.get("count")) {
                 // rabbitmq: a negative count never reaches zero, so it fetches until the queue is
                 // empty
-                true => GET_COUNT_MAX,
-                false => number(body, "count")?
+                GET_COUNT_MAX
+            } else {
+                number(body, "count")?
                     .unwrap_or_default()
-                    .min(GET_COUNT_MAX),
+                    .min(GET_COUNT_MAX)
             },
             mode: AckMode::parse(body.text("ackmode")?)?,
             as_base64,

@@ -205,9 +205,10 @@ async fn set_topic(
             read: pattern("read")?,
         })
         .await?;
-    match had_any {
-        true => Ok(StatusCode::NO_CONTENT),
-        false => Ok(put_status(&outcome)),
+    if had_any {
+        Ok(StatusCode::NO_CONTENT)
+    } else {
+        Ok(put_status(&outcome))
     }
 }
 

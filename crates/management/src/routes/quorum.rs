@@ -78,18 +78,17 @@ async fn status(
     }
     let members = api.broker().members_of(record.id).await;
     let has_leader = members.iter().any(|member| member.is_leader);
-    let rendered = match members.is_empty() {
-        true => vec![render_standalone_member(
+    let rendered = if members.is_empty() {
+        vec![render_standalone_member(
             &api,
             &record,
             api.broker().log_of(record.id),
-        )],
-        false => {
-            let members = members.iter();
-            members
-                .map(|member| render_member(&api, &record, member, has_leader))
-                .collect()
-        }
+        )]
+    } else {
+        let members = members.iter();
+        members
+            .map(|member| render_member(&api, &record, member, has_leader))
+            .collect()
     };
     Ok(query.respond_unpaged(rendered, Value::clone))
 }
@@ -105,10 +104,7 @@ fn render_member(api: &Api, record: &QueueRecord, member: &MemberView, has_leade
     let mut rendered = json!({
         "Node Name": api.node_name(member.node),
         "Raft State": state,
-        "Membership": match member.replica.is_none_or(|copy| copy.is_voter) {
-            true => "voter",
-            false => "promotable",
-        },
+        "Membership": if member.replica.is_none_or(|copy| copy.is_voter) { "voter" } else { "promotable" },
         "Group": record.group,
     });
     if let Some(copy) = member.replica {

@@ -84,9 +84,10 @@ async fn delete_offset(
     let record = find_stream(&api, &caller, &vhost, &queue)?;
     let operation = Operation::QueueRead { queue: &queue };
     caller.authorize(&api, &vhost, &operation).await?;
-    match api.broker().delete_stream_offset(record.id, &name).await? {
-        true => Ok(StatusCode::NO_CONTENT),
-        false => Err(ApiError::ObjectNotFound),
+    if api.broker().delete_stream_offset(record.id, &name).await? {
+        Ok(StatusCode::NO_CONTENT)
+    } else {
+        Err(ApiError::ObjectNotFound)
     }
 }
 

@@ -155,9 +155,10 @@ async fn acks_are_uncommitted_until_their_transaction_ends() {
             &["rabbitmq_channel_acks_uncommitted 2"],
         )
         .await;
-        match commits {
-            true => assert!(channel.tx_commit().await.expect("a commit")),
-            false => channel.tx_rollback().expect("a rollback"),
+        if commits {
+            assert!(channel.tx_commit().await.expect("a commit"))
+        } else {
+            channel.tx_rollback().expect("a rollback")
         }
         assert_eq!(admin.list("/api/channels").await[0]["acks_uncommitted"], 0);
     }

@@ -30,9 +30,10 @@ fn mechanisms(conf: &mut Translation<'_>) {
     let mut names = Vec::new();
     for index in &listed {
         let name = conf.value(*index).to_ascii_uppercase();
-        match MECHANISMS.contains(&name.as_str()) {
-            true => names.push(name),
-            false => conf.outcomes[*index] = ConfOutcome::Unsupported("it is not offered"),
+        if MECHANISMS.contains(&name.as_str()) {
+            names.push(name)
+        } else {
+            conf.outcomes[*index] = ConfOutcome::Unsupported("it is not offered")
         }
     }
     if let Some(first) = listed.first() {

@@ -68,9 +68,10 @@ fn chain(conf: &mut Translation<'_>) {
         };
         match (first.backend, second.backend) {
             (Ok(authentication), Ok(authorization)) => {
-                chain.push(match authentication == authorization {
-                    true => authentication.to_owned(),
-                    false => format!("{authentication}+{authorization}"),
+                chain.push(if authentication == authorization {
+                    authentication.to_owned()
+                } else {
+                    format!("{authentication}+{authorization}")
                 });
                 first_line = first_line.or(Some(line));
                 is_cached |= first.is_cached || second.is_cached;
@@ -81,9 +82,10 @@ fn chain(conf: &mut Translation<'_>) {
     }
     for (index, why) in dropped {
         // Without any entry, the default chain admits internal users that the file does not.
-        conf.outcomes[index] = match chain.is_empty() {
-            true => ConfOutcome::Unprotected { why, closes: &[] },
-            false => ConfOutcome::Unsupported(why),
+        conf.outcomes[index] = if chain.is_empty() {
+            ConfOutcome::Unprotected { why, closes: &[] }
+        } else {
+            ConfOutcome::Unsupported(why)
         };
     }
     let Some(index) = first_line else {
@@ -144,12 +146,13 @@ fn usable_backend(
                 "auth_oauth2.signing_keys",
                 "auth_oauth2.providers",
             ];
-            match keys.into_iter().any(is_set) && sources.into_iter().any(is_set) {
-                true => Ok("oauth2"),
-                false => Err(
+            if keys.into_iter().any(is_set) && sources.into_iter().any(is_set) {
+                Ok("oauth2")
+            } else {
+                Err(
                     "token logins need auth_oauth2.resource_server_id, and an issuer, a jwks_uri \
-                     or signing_keys",
-                ),
+                 or signing_keys",
+                )
             }
         }
         "ldap" if !is_set("auth_ldap.servers") => Err("LDAP logins need auth_ldap.servers"),
@@ -160,12 +163,13 @@ fn usable_backend(
         "ldap" => Ok("ldap"),
         "http" => {
             let has_checks = is_set("auth_http.vhost_url") && is_set("auth_http.resource_url");
-            match is_set("auth_http.user_url") && (has_checks || !authorizes) {
-                true => Ok("http"),
-                false => Err(
+            if is_set("auth_http.user_url") && (has_checks || !authorizes) {
+                Ok("http")
+            } else {
+                Err(
                     "the HTTP back end needs auth_http.user_path, auth_http.vhost_path and \
-                     auth_http.resource_path",
-                ),
+                 auth_http.resource_path",
+                )
             }
         }
         _ => Err("the users of this back end cannot log in"),

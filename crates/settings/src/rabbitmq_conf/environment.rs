@@ -128,10 +128,11 @@ impl<'a> Environment<'a> {
                     continue;
                 }
             };
-            let value = match name == plain {
-                true => Some(value.to_owned()),
-                false => read_text(Path::new(value), errors)
-                    .map(|text| text.trim_end_matches(['\r', '\n']).to_owned()),
+            let value = if name == plain {
+                Some(value.to_owned())
+            } else {
+                read_text(Path::new(value), errors)
+                    .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
             };
             let Some(mut value) = value else { continue };
             if value.is_empty() && key.starts_with("auth.") {

@@ -92,9 +92,10 @@ impl ConfFileReader<'_> {
 
     /// Returns the `*.conf` files of a directory, or the files that match a pattern.
     fn additional_files(&mut self, path: &Path) -> Vec<PathBuf> {
-        let found = match path.is_dir() {
-            true => files_in(path, "conf"),
-            false => matching_files(path),
+        let found = if path.is_dir() {
+            files_in(path, "conf")
+        } else {
+            matching_files(path)
         };
         found.unwrap_or_else(|why| {
             self.errors.push(unreadable(path, why));

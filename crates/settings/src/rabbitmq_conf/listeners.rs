@@ -51,9 +51,10 @@ fn proxy_protocol(conf: &mut Translation<'_>) {
 /// Joins an IP address, with or without brackets, and a port.
 pub(super) fn address_text(ip: &str, port: &str) -> String {
     let ip = ip.trim_matches(['[', ']']);
-    match ip.contains(':') {
-        true => format!("[{ip}]:{port}"),
-        false => format!("{ip}:{port}"),
+    if ip.contains(':') {
+        format!("[{ip}]:{port}")
+    } else {
+        format!("{ip}:{port}")
     }
 }
 

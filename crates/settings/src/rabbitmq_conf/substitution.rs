@@ -26,9 +26,10 @@ pub(super) fn expand(
             variables,
             remaining: SUBSTITUTIONS_MAX,
         };
-        let value = match entry.is_overridden {
-            true => Ok(String::new()),
-            false => expansion.value_of(entry),
+        let value = if entry.is_overridden {
+            Ok(String::new())
+        } else {
+            expansion.value_of(entry)
         };
         values.push(value);
     }

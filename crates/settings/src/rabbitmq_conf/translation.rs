@@ -160,9 +160,10 @@ impl<'a> Translation<'a> {
             Ok(value) => return Some(value),
             Err(expected) => expected.to_owned(),
         };
-        let found = match is_secret_setting(self.last_segment(index)) {
-            true => HIDDEN.to_owned(),
-            false => format!("{:?}", without_secrets(self.value(index))),
+        let found = if is_secret_setting(self.last_segment(index)) {
+            HIDDEN.to_owned()
+        } else {
+            format!("{:?}", without_secrets(self.value(index)))
         };
         self.errors
             .push(self.entries[index].error(Problem::BadValue {

@@ -14,9 +14,10 @@ pub(super) fn plain(value: &str) -> Converted {
 
 /// Rejects an encrypted value, which would otherwise be used literally as the password.
 pub(super) fn secret(value: &str) -> Converted {
-    match value.starts_with("encrypted:") {
-        true => Err("a value that is not encrypted; use $(VARIABLE) to keep it out of the file"),
-        false => plain(value),
+    if value.starts_with("encrypted:") {
+        Err("a value that is not encrypted; use $(VARIABLE) to keep it out of the file")
+    } else {
+        plain(value)
     }
 }
 
@@ -75,17 +76,19 @@ pub(super) fn seconds(value: &str) -> Converted {
 /// users disable a timeout by setting it to many years.
 pub(super) fn timeout(value: &str) -> Converted {
     let is_beyond_range = value.parse::<u128>().is_ok() && value.parse::<TimeSpan>().is_err();
-    match is_unlimited(value) || is_beyond_range {
-        true => plain("off"),
-        false => plain(value),
+    if is_unlimited(value) || is_beyond_range {
+        plain("off")
+    } else {
+        plain(value)
     }
 }
 
 /// Converts a timeout in milliseconds that cannot be disabled here. No limit becomes a minute.
 pub(super) fn finite_timeout(value: &str) -> Converted {
-    match is_unlimited(value) {
-        true => plain("1m"),
-        false => plain(value),
+    if is_unlimited(value) {
+        plain("1m")
+    } else {
+        plain(value)
     }
 }
 
@@ -98,9 +101,10 @@ fn is_unlimited(value: &str) -> bool {
 }
 
 pub(super) fn count_limit(value: &str) -> Converted {
-    match is_unlimited(value) {
-        true => plain("unlimited"),
-        false => plain(value),
+    if is_unlimited(value) {
+        plain("unlimited")
+    } else {
+        plain(value)
     }
 }
 

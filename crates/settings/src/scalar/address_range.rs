@@ -46,9 +46,10 @@ impl FromStr for AddressRange {
 
 impl fmt::Display for AddressRange {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        match self.0.prefix_len() == self.0.max_prefix_len() {
-            true => write!(f, "{}", self.0.addr()),
-            false => write!(f, "{}", self.0),
+        if self.0.prefix_len() == self.0.max_prefix_len() {
+            write!(f, "{}", self.0.addr())
+        } else {
+            write!(f, "{}", self.0)
         }
     }
 }

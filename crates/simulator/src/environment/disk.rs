@@ -124,9 +124,10 @@ impl State {
     }
 
     fn check_space(&self) -> io::Result<()> {
-        match self.is_full {
-            true => Err(ErrorKind::StorageFull.into()),
-            false => Ok(()),
+        if self.is_full {
+            Err(ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
         }
     }
 

@@ -255,16 +255,18 @@ pub(crate) fn now() -> Duration {
 
 /// Returns the number of the node that the running thread belongs to, or 0 for the simulator.
 pub(crate) fn current_node() -> u64 {
-    match is_simulated() {
-        true => with(|scheduler| scheduler.current_process().node),
-        false => 0,
+    if is_simulated() {
+        with(|scheduler| scheduler.current_process().node)
+    } else {
+        0
     }
 }
 
 pub(super) fn read_monotonic_clock() -> Duration {
-    match READS_FAR_FUTURE.get() {
-        true => FAR_FUTURE,
-        false => MONOTONIC_START + with(Scheduler::read_clock),
+    if READS_FAR_FUTURE.get() {
+        FAR_FUTURE
+    } else {
+        MONOTONIC_START + with(Scheduler::read_clock)
     }
 }
 

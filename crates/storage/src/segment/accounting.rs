@@ -59,9 +59,10 @@ impl StoreAccounting {
             is_adopted: found.is_adopted,
             live_items: found.items,
             live_bytes: found.item_bytes,
-            item_bytes: match found.is_adopted {
-                true => found.file_bytes,
-                false => found.item_bytes,
+            item_bytes: if found.is_adopted {
+                found.file_bytes
+            } else {
+                found.item_bytes
             },
             file_bytes: found.file_bytes,
         };

@@ -88,9 +88,10 @@ impl SegmentStore {
             held.accounting.lock().set_loaded(key.1, found);
             // Only the footer of an adopted file is known to be durable, and only that one is
             // required.
-            let bytes = match found.is_adopted {
-                true => segment.file.len().during("stat", &segment.path)?,
-                false => found.file_bytes,
+            let bytes = if found.is_adopted {
+                segment.file.len().during("stat", &segment.path)?
+            } else {
+                found.file_bytes
             };
             self.files.note_durable(key, &*segment.file, bytes)?;
             if is_newest {

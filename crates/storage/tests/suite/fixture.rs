@@ -128,9 +128,10 @@ fn the_same_work_writes_the_same_bytes() {
 
 /// How often the manifest was saved depends on timing, and so does its checksum.
 fn without_generation(path: &Path, content: &[u8]) -> Vec<u8> {
-    match path.file_stem().is_some_and(|stem| stem == "manifest") {
-        true => [&content[..16], &content[24..content.len() - 4]].concat(),
-        false => content.to_vec(),
+    if path.file_stem().is_some_and(|stem| stem == "manifest") {
+        [&content[..16], &content[24..content.len() - 4]].concat()
+    } else {
+        content.to_vec()
     }
 }
 

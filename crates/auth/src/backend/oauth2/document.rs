@@ -163,9 +163,10 @@ mod tests {
         async fn fetch(&self) -> Result<u32, String> {
             tokio::task::yield_now().await;
             let number = self.fetches.fetch_add(1, Ordering::Relaxed) + 1;
-            match number < self.fails_from {
-                true => Ok(number),
-                false => Err("down".to_owned()),
+            if number < self.fails_from {
+                Ok(number)
+            } else {
+                Err("down".to_owned())
             }
         }
     }

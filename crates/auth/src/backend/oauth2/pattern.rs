@@ -73,9 +73,10 @@ impl Pattern {
 }
 
 fn check_size(bytes: usize) -> Result<(), &'static str> {
-    match bytes > PATTERN_BYTES_MAX {
-        true => Err("a pattern is longer than 1024 bytes"),
-        false => Ok(()),
+    if bytes > PATTERN_BYTES_MAX {
+        Err("a pattern is longer than 1024 bytes")
+    } else {
+        Ok(())
     }
 }
 

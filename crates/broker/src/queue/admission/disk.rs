@@ -69,9 +69,10 @@ impl AdmissionControl {
         if is_unchanged || state.closed {
             return false;
         }
-        state.disk_charge = match pools.is_empty() {
-            true => None,
-            false => Some(Box::new(DiskCharge::new(pools, kind))),
+        state.disk_charge = if pools.is_empty() {
+            None
+        } else {
+            Some(Box::new(DiskCharge::new(pools, kind)))
         };
         self.set_flags(&state);
         state.disk_charge.is_some()
@@ -89,9 +90,10 @@ impl AdmissionControl {
         }
         let mut state = self.state();
         // The messages of an abandoned batch never arrive, and must not count forever.
-        let arriving_max = match clock::now().since(state.last_admitted_at) > STAGING_TIME_MAX {
-            true => context.write_backlog.staged_bytes(),
-            false => u64::MAX,
+        let arriving_max = if clock::now().since(state.last_admitted_at) > STAGING_TIME_MAX {
+            context.write_backlog.staged_bytes()
+        } else {
+            u64::MAX
         };
         let charge = state.disk_charge.as_mut();
         charge.map_or(0, |charge| charge.correct(measured, arriving_max))

@@ -277,9 +277,10 @@ impl AdmissionControl {
                 .or_default();
             *granted = grant.up_to_ticket.max(*granted);
         }
-        state.round_robin.contended_until = match leader.is_contended {
-            true => clock::now() + CONTENTION_LIFETIME,
-            false => Timestamp::default(),
+        state.round_robin.contended_until = if leader.is_contended {
+            clock::now() + CONTENTION_LIFETIME
+        } else {
+            Timestamp::default()
         };
     }
 

@@ -288,9 +288,10 @@ impl Replication {
                 _ => continue,
             }
             drop(pending);
-            match leader == self.me() {
-                true => self.on_resync_done(leader, group),
-                false => drop(self.send_to(leader, &Wire::ResyncDone { group })),
+            if leader == self.me() {
+                self.on_resync_done(leader, group)
+            } else {
+                self.send_to(leader, &Wire::ResyncDone { group });
             }
         }
     }
@@ -299,9 +300,10 @@ impl Replication {
     /// has begun to lead.
     pub(in crate::replication) fn group_leader(&self, group: u32) -> Option<NodeId> {
         let own = self.group(group)?;
-        match own.is_leading() {
-            true => Some(self.me()),
-            false => own.leader().filter(|leader| *leader != self.me()),
+        if own.is_leading() {
+            Some(self.me())
+        } else {
+            own.leader().filter(|leader| *leader != self.me())
         }
     }
 

@@ -438,17 +438,17 @@ impl Replication {
         if self.step_downs(group) != step_downs {
             return;
         }
-        match from == self.me() {
-            true => self
-                .settlement_buffer
-                .on_barrier_committed(group, barrier_id),
-            false => drop(self.send_to(
+        if from == self.me() {
+            self.settlement_buffer
+                .on_barrier_committed(group, barrier_id)
+        } else {
+            self.send_to(
                 from,
                 &Wire::BarrierCommitted {
                     group,
                     barrier: barrier_id,
                 },
-            )),
+            );
         }
     }
 }

@@ -254,9 +254,10 @@ impl RemoteStats {
         are_all: bool,
     ) -> Vec<(u64, WireQueueStats)> {
         let mut last_sent = self.last_sent.lock();
-        let mut gone = match are_all {
-            true => std::mem::take(&mut last_sent.stats),
-            false => HashMap::new(),
+        let mut gone = if are_all {
+            std::mem::take(&mut last_sent.stats)
+        } else {
+            HashMap::new()
         };
         let mut to_send = Vec::new();
         for (queue, now) in stats {
@@ -357,9 +358,10 @@ impl Replication {
             are_all
         };
         let changed = std::mem::take(&mut *self.remote_stats.changed.lock());
-        let count = match are_all {
-            true => self.context().queues.len(),
-            false => changed.len(),
+        let count = if are_all {
+            self.context().queues.len()
+        } else {
+            changed.len()
         };
         self.remote_stats.is_scanning.store(true, Ordering::Release);
         let this = Arc::clone(self);
@@ -375,12 +377,13 @@ impl Replication {
     fn send_queue_stats(&self, changed: &[QueueId], are_all: bool) {
         // A node that refuses parked messages lists their queue each time.
         let changed = BTreeSet::from_iter(changed.iter().copied());
-        let queues: Vec<Arc<Queue>> = match are_all {
-            true => self.context().all_queues(),
-            false => changed
+        let queues: Vec<Arc<Queue>> = if are_all {
+            self.context().all_queues()
+        } else {
+            changed
                 .iter()
                 .filter_map(|id| self.context().queue(*id))
-                .collect(),
+                .collect()
         };
         // Any other queue stays marked as changed until the full scan that follows an election.
         let led = queues

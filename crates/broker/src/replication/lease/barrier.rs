@@ -69,9 +69,10 @@ impl Replication {
     /// leader also tells them which nodes hold no lease and need not be waited for.
     pub(crate) fn notify_applied(&self, proposers: BTreeSet<u64>, entry: &CommittedEntry) {
         let index = entry.index;
-        let without_lease = match entry.leading {
-            true => self.nodes_without_lease(),
-            false => Vec::new(),
+        let without_lease = if entry.leading {
+            self.nodes_without_lease()
+        } else {
+            Vec::new()
         };
         for proposer in proposers.into_iter().map(NodeId) {
             if proposer == self.me() {

@@ -84,10 +84,11 @@ impl LeaseState {
         self.pending_grant
             .take_if(|own| own.term != term || now >= own.requested_at + PENDING_GRANT_TIMEOUT);
         let before = self.updated_at.replace(now).unwrap_or(now);
-        self.failing_for = match self.is_younger_than(LEASE_DURATION, now) {
-            true => Duration::ZERO,
+        self.failing_for = if self.is_younger_than(LEASE_DURATION, now) {
+            Duration::ZERO
+        } else {
             // Cap the step, because a paused process was not trying in the meantime.
-            false => self.failing_for + (now - before).min(RENEW_INTERVAL),
+            self.failing_for + (now - before).min(RENEW_INTERVAL)
         };
     }
 

@@ -44,9 +44,10 @@ pub(in crate::replication) type GroupTargets = BTreeMap<u32, GroupTarget>;
 
 /// Returns the zero-based indexes of the reserved groups, given the total number of groups.
 pub(super) fn reserved_groups(groups: u32) -> Range<u32> {
-    match groups >= RESERVE_FROM_GROUPS {
-        true => groups - RESERVED_GROUPS..groups,
-        false => groups..groups,
+    if groups >= RESERVE_FROM_GROUPS {
+        groups - RESERVED_GROUPS..groups
+    } else {
+        groups..groups
     }
 }
 

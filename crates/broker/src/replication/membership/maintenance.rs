@@ -8,9 +8,10 @@ use crate::replication::protocol::Wire;
 impl Replication {
     pub(in crate::replication) fn on_peer_maintenance(&self, from: NodeId, is_drained: bool) {
         let mut drained = self.drained_nodes.lock();
-        match is_drained {
-            true => drained.insert(from),
-            false => drained.remove(&from),
+        if is_drained {
+            drained.insert(from)
+        } else {
+            drained.remove(&from)
         };
     }
 

@@ -95,9 +95,10 @@ impl ClusterNodes {
         if self.addresses.read().contains_key(&node) {
             return PeerStatus::Member;
         }
-        match self.forgotten.read().contains(&node) {
-            true => PeerStatus::Removed,
-            false => PeerStatus::Unknown,
+        if self.forgotten.read().contains(&node) {
+            PeerStatus::Removed
+        } else {
+            PeerStatus::Unknown
         }
     }
 }

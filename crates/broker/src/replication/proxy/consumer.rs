@@ -212,12 +212,11 @@ impl Replication {
         };
         // Register the attachment before its first delivery can arrive.
         self.attachments.insert(id, attachment);
-        let attached = match self.context().is_remote(queue) {
-            true => {
-                self.attach_remote(queue, channel, &consumer, Vec::new(), AttachKind::New)
-                    .await
-            }
-            false => Ok(None),
+        let attached = if self.context().is_remote(queue) {
+            self.attach_remote(queue, channel, &consumer, Vec::new(), AttachKind::New)
+                .await
+        } else {
+            Ok(None)
         };
         let attached = match attached {
             Ok(None) => queue
@@ -373,9 +372,12 @@ impl Replication {
     /// Records that a consumer on a locally led queue was paused or resumed, so that the state
     /// survives a leader change.
     pub(crate) fn record_pause(&self, consumer: ConsumerId, why: Pause, paused: bool) {
-        self.update_attachment(consumer, |attachment, _| match paused {
-            true => attachment.paused |= why,
-            false => attachment.paused = attachment.paused.without(why),
+        self.update_attachment(consumer, |attachment, _| {
+            if paused {
+                attachment.paused |= why
+            } else {
+                attachment.paused = attachment.paused.without(why)
+            }
         });
     }
 
@@ -454,9 +456,10 @@ impl Replication {
         let mut traffic = QueueTraffic::default();
         traffic.delivered(no_ack, redelivered);
         deliveries.stats.add(queue.id, traffic);
-        let delivery_tag = match no_ack {
-            true => deliveries.unacked.next_tag().0,
-            false => deliveries.unacked.push(queue.id, entry, Some(consumer)).0,
+        let delivery_tag = if no_ack {
+            deliveries.unacked.next_tag().0
+        } else {
+            deliveries.unacked.push(queue.id, entry, Some(consumer)).0
         };
         deliveries.update_quotas();
         if redelivered && !no_ack {

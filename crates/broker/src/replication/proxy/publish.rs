@@ -319,9 +319,10 @@ impl Replication {
             }
         }
         complete::report_outcomes(&self.engine, &sent.completions, |place| {
-            match refused.contains(&(place as u32)) {
-                true => PublishOutcome::Rejected,
-                false => PublishOutcome::Stored,
+            if refused.contains(&(place as u32)) {
+                PublishOutcome::Rejected
+            } else {
+                PublishOutcome::Stored
             }
         });
         sent.group.on_batch_completed();

@@ -218,9 +218,10 @@ impl ChunkWriter {
     ) -> Result<bool, SnapshotError> {
         self.bytes += message.blob.len();
         self.messages.push(message);
-        match self.bytes >= CHUNK_BYTES {
-            true => self.flush(chunk),
-            false => Ok(true),
+        if self.bytes >= CHUNK_BYTES {
+            self.flush(chunk)
+        } else {
+            Ok(true)
         }
     }
 

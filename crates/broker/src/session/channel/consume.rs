@@ -82,9 +82,10 @@ impl Channel {
     pub async fn consume(&mut self, consume: Consume) -> Result<ConsumerTag, Refusal> {
         self.flush_and_wait().await;
         let queue = self.resolve_queue_name(consume.queue)?;
-        let tag = match consume.consumer_tag.as_str().is_empty() {
-            true => generated_name::consumer_tag(),
-            false => consume.consumer_tag,
+        let tag = if consume.consumer_tag.as_str().is_empty() {
+            generated_name::consumer_tag()
+        } else {
+            consume.consumer_tag
         };
         if self
             .consumers

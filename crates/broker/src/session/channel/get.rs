@@ -142,12 +142,11 @@ impl Channel {
             .and_then(|blob| delivery_properties(queue.kind, &delivery, &blob));
         let mut deliveries = self.state.deliveries.lock();
         deliveries.record_get(queue.id, no_ack, delivery.redelivered);
-        let delivery_tag = match no_ack {
-            true => deliveries.unacked.next_tag().0,
-            false => {
-                deliveries.record_queue(queue.id, |id| self.node.context().has_queue(id));
-                deliveries.unacked.push(queue.id, delivery.entry, None).0
-            }
+        let delivery_tag = if no_ack {
+            deliveries.unacked.next_tag().0
+        } else {
+            deliveries.record_queue(queue.id, |id| self.node.context().has_queue(id));
+            deliveries.unacked.push(queue.id, delivery.entry, None).0
         };
         drop(deliveries);
         if no_ack {
@@ -187,9 +186,10 @@ impl Channel {
         let mut deliveries = self.state.deliveries.lock();
         deliveries.record_get(queue.id, no_ack, redelivered);
         deliveries.record_queue(queue.id, |id| self.node.context().has_queue(id));
-        let delivery_tag = match no_ack {
-            true => deliveries.unacked.next_tag().0,
-            false => deliveries.unacked.push(queue.id, entry, None).0,
+        let delivery_tag = if no_ack {
+            deliveries.unacked.next_tag().0
+        } else {
+            deliveries.unacked.push(queue.id, entry, None).0
         };
         drop(deliveries);
         if no_ack {

@@ -57,15 +57,16 @@ impl Channel {
                 what: "routing key".into(),
             });
         }
-        let route = match control_exchange.is_some() {
-            true => Ok(Arc::default()),
-            false => self.routes.route(
+        let route = if control_exchange.is_some() {
+            Ok(Arc::default())
+        } else {
+            self.routes.route(
                 &self.node.engine,
                 &self.state.connection.options.vhost,
                 publish.exchange,
                 publish.routing_key,
                 properties,
-            ),
+            )
         };
         // rabbitmq: if there are several errors, the order of precedence is the exchange,
         // `reply_to`, the expiration, the `CC` and `BCC` headers, and `user_id`.
@@ -207,13 +208,12 @@ impl PreparedPublish {
     /// publish shares it.
     pub(super) fn heap_bytes(&self, previous: Option<&Self>) -> usize {
         let is_shared = previous.is_some_and(|previous| Arc::ptr_eq(&previous.route, &self.route));
-        let route_bytes = match is_shared {
-            true => 0,
-            false => {
-                size_of::<Route>()
-                    + self.route.queues().count() * 2 * size_of::<u64>()
-                    + self.route.reply_bytes()
-            }
+        let route_bytes = if is_shared {
+            0
+        } else {
+            size_of::<Route>()
+                + self.route.queues().count() * 2 * size_of::<u64>()
+                + self.route.reply_bytes()
         };
         route_bytes
             + size_of_val(&self.histories[..])

@@ -346,9 +346,10 @@ impl Channel {
     fn return_unroutable(&self, message: &NewMessage<'_>) {
         let owner = bytes::Bytes::copy_from_slice(message.body);
         // rabbitmq: the `BCC` header is removed from a returned message.
-        let edited = match message.has_bcc {
-            true => without_bcc(Properties::trusted(message.properties)),
-            false => None,
+        let edited = if message.has_bcc {
+            without_bcc(Properties::trusted(message.properties))
+        } else {
+            None
         };
         let view = MessageView {
             exchange: message.exchange,

@@ -111,9 +111,10 @@ impl Channel {
     /// Ends the reservation of messages. They are removed if `moved` is true, and otherwise
     /// requeued at their original positions. Takes effect at the end of the turn.
     pub fn settle_reserved(&mut self, queue: QueueId, entries: &[u64], moved: bool) {
-        let how = match moved {
-            true => Settlement::Ack,
-            false => Settlement::Requeue(self.node.engine.broker_cause_or(ReturnCause::NodeDown)),
+        let how = if moved {
+            Settlement::Ack
+        } else {
+            Settlement::Requeue(self.node.engine.broker_cause_or(ReturnCause::NodeDown))
         };
         let entries = entries.iter().map(|id| (queue, EntryId(*id), how));
         self.settles.extend(entries);

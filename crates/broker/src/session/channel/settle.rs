@@ -37,9 +37,10 @@ impl Channel {
     /// # Errors
     /// The tag is unknown or already settled.
     pub fn nack(&mut self, tag: u64, multiple: bool, requeue: bool) -> Result<(), Refusal> {
-        let how = match requeue {
-            true => self.requeue_for(ReturnCause::Nack),
-            false => Settlement::Discard(DiscardCause::Nack),
+        let how = if requeue {
+            self.requeue_for(ReturnCause::Nack)
+        } else {
+            Settlement::Discard(DiscardCause::Nack)
         };
         self.settle(once((tag, multiple)), how)
     }
@@ -49,9 +50,10 @@ impl Channel {
     /// # Errors
     /// The tag is unknown or already settled.
     pub fn reject(&mut self, tag: u64, requeue: bool) -> Result<(), Refusal> {
-        let how = match requeue {
-            true => self.requeue_for(ReturnCause::Reject),
-            false => Settlement::Discard(DiscardCause::Reject),
+        let how = if requeue {
+            self.requeue_for(ReturnCause::Reject)
+        } else {
+            Settlement::Discard(DiscardCause::Reject)
         };
         self.settle(once((tag, false)), how)
     }

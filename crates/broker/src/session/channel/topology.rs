@@ -423,16 +423,17 @@ impl Channel {
             ReplyName::Queue => true,
             ReplyName::Requester => self.is_active_reply_name(queue),
         };
-        Some(match exists {
-            true => Ok(QueueDeclared {
+        Some(if exists {
+            Ok(QueueDeclared {
                 queue: queue.clone(),
                 message_count: 0,
                 consumer_count: 1,
-            }),
-            false => Err(Refusal::QueueNotFound {
+            })
+        } else {
+            Err(Refusal::QueueNotFound {
                 queue: queue.clone(),
                 vhost: self.vhost(),
-            }),
+            })
         })
     }
 
@@ -460,9 +461,10 @@ impl Channel {
     /// Resolves an empty queue name to the last queue declared on this channel.
     // amqp 1.7.2.3: queue name.
     pub(super) fn resolve_queue_name(&self, queue: QueueName) -> Result<QueueName, Refusal> {
-        match queue.as_str().is_empty() {
-            true => self.last_queue.clone().ok_or(Refusal::NoPreviousQueue),
-            false => Ok(queue),
+        if queue.as_str().is_empty() {
+            self.last_queue.clone().ok_or(Refusal::NoPreviousQueue)
+        } else {
+            Ok(queue)
         }
     }
 

@@ -232,9 +232,10 @@ impl Channel {
         }
         self.flush_and_wait().await;
         let done = receipt.complete_part();
-        match done && receipt.was_refused() {
-            true => Err(Refusal::PartialTransaction),
-            false => Ok(done),
+        if done && receipt.was_refused() {
+            Err(Refusal::PartialTransaction)
+        } else {
+            Ok(done)
         }
     }
 

@@ -58,12 +58,11 @@ impl TransactionBuffer {
             let what = "memory for the open transactions of this node (bytes)";
             return Err(limit_reached(what, 2 * share));
         }
-        let kept = match used + bytes <= share || is_small(bytes + overhead_bytes) {
-            true => {
-                self.charge(bytes);
-                UncommittedBytes::Memory(parts.concat().into())
-            }
-            false => UncommittedBytes::Disk(self.spill(parts, bytes)?),
+        let kept = if used + bytes <= share || is_small(bytes + overhead_bytes) {
+            self.charge(bytes);
+            UncommittedBytes::Memory(parts.concat().into())
+        } else {
+            UncommittedBytes::Disk(self.spill(parts, bytes)?)
         };
         self.charge(overhead_bytes);
         self.message_bytes += bytes;

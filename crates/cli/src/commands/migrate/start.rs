@@ -85,12 +85,13 @@ fn await_links(brokers: &Brokers, linked: &BTreeSet<QueueId>) -> Result<()> {
         if waiting.len() < fewest {
             (fewest, progressed_at) = (waiting.len(), Instant::now());
         }
-        let limit = match waiting
+        let limit = if waiting
             .iter()
             .all(|id| has_status(id, FederationLink::ERROR))
         {
-            true => RETRY_TIME.min(context.timeout()),
-            false => context.timeout(),
+            RETRY_TIME.min(context.timeout())
+        } else {
+            context.timeout()
         };
         if progressed_at.elapsed() >= limit {
             bar.finish_and_clear();

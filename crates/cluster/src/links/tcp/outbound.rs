@@ -136,9 +136,10 @@ async fn write_link(
         }
     };
     let direct = async {
-        match is_relayed {
-            true => relay::await_direct(peer, config).await,
-            false => std::future::pending().await,
+        if is_relayed {
+            relay::await_direct(peer, config).await
+        } else {
+            std::future::pending().await
         }
     };
     let next = tokio::select! {

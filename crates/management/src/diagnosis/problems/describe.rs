@@ -138,15 +138,16 @@ impl Audience<'_> {
             } => {
                 let at = iso8601(*expires_at_ms);
                 let left = duration_ms(expires_at_ms.saturating_sub(self.now_ms));
-                let (state, cause) = match *has_expired {
-                    true => (
+                let (state, cause) = if *has_expired {
+                    (
                         "has an expired TLS certificate",
                         format!("it expired at {at}"),
-                    ),
-                    false => (
+                    )
+                } else {
+                    (
                         "has a TLS certificate that expires soon",
                         format!("it expires in {left}, at {at}"),
-                    ),
+                    )
                 };
                 let next = "replace the certificate files, which the node reloads by itself";
                 (state, cause, next, None)
@@ -199,9 +200,10 @@ impl Audience<'_> {
     }
 
     fn node_limit_cause(&self, messages: &str, usage: &Usage) -> String {
-        match self.is_monitor {
-            true => format!("its {messages} use {}", used_of_limit(usage)),
-            false => format!("its {messages} have reached the limit"),
+        if self.is_monitor {
+            format!("its {messages} use {}", used_of_limit(usage))
+        } else {
+            format!("its {messages} have reached the limit")
         }
     }
 

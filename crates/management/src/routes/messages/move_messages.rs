@@ -328,12 +328,13 @@ impl MoveJob {
         let vhost = metadata.vhost(&self.vhost);
         let is_there = vhost.is_ok_and(|vhost| vhost.queue(&death.queue).is_some());
         let queue = QueueName::new(&death.queue);
-        match is_there && queue != self.record.name {
-            true => (String::new(), death.queue.clone().into_bytes()),
-            false => (
+        if is_there && queue != self.record.name {
+            (String::new(), death.queue.clone().into_bytes())
+        } else {
+            (
                 death.exchange.clone(),
                 own_key.bytes_of_last_death(&death.routing_key).into_owned(),
-            ),
+            )
         }
     }
 }
@@ -406,9 +407,10 @@ async fn move_selected(
     let mut moved = Vec::new();
     let mut refused = Vec::new();
     for (chosen, taken) in ours.iter().zip(taken) {
-        match taken {
-            true => moved.push(chosen.entry),
-            false => refused.push(chosen.entry),
+        if taken {
+            moved.push(chosen.entry)
+        } else {
+            refused.push(chosen.entry)
         }
     }
     let channel = client.channel();

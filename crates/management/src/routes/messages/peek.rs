@@ -210,9 +210,10 @@ pub(super) fn read_page(
         messages: Vec::new(),
         bytes: 0,
     };
-    match options.state.is_none() && matches_everything(&options.filter) {
-        true => page.fill(which)?,
-        false => page.fill_filtered(which)?,
+    if options.state.is_none() && matches_everything(&options.filter) {
+        page.fill(which)?
+    } else {
+        page.fill_filtered(which)?
     }
     Ok(page.messages)
 }
