@@ -4,7 +4,7 @@ use integration_tests::{BrokerProcess, ConsumerSpec, QueueSpec, expect_soon, own
 use serde_json::json;
 
 use crate::link_waits::{
-    declare_full_queue, define_shovel, expect_arrival, refused_publishes, texts, uri,
+    declare_full_queue, define_shovel_with_timeout, expect_arrival, refused_publishes, texts, uri,
 };
 
 const STOPPED: &str = "delivery limit of the source";
@@ -101,10 +101,9 @@ fn a_source_does_not_expire_while_its_shovel_takes_nothing() {
         let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
         let source = far.channel();
         declare_full_queue(&near);
-        let queue = QueueSpec::quorum("in").argument("x-consumer-timeout", 2_000);
-        source.declare(&queue.argument("x-expires", 4_000));
+        source.declare(&QueueSpec::quorum("in").argument("x-expires", 4_000));
         source.put_all("in", texts(5, 0));
-        define_shovel(&near, &uri(&far));
+        define_shovel_with_timeout(&near, &uri(&far));
         expect_soon("a shovel that takes nothing", &true, || {
             let status = near.http().shovel_status();
             status["state"] == "starting" && status["reason"].to_string().contains("refuses")

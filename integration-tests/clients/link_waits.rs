@@ -28,6 +28,16 @@ pub(crate) fn define_shovel(broker: &BrokerProcess, source_uri: &str) {
         .add_shovel("s", &json!({"src-uri": source_uri, "reconnect-delay": 0.1}));
 }
 
+/// Defines a shovel whose source times out its deliveries after two seconds, as RabbitMQ would with a
+/// timeout of the queue.
+pub(crate) fn define_shovel_with_timeout(broker: &BrokerProcess, source_uri: &str) {
+    let keys = json!({
+        "src-uri": source_uri, "reconnect-delay": 0.1,
+        "src-consumer-args": {"x-consumer-timeout": 2_000},
+    });
+    broker.http().add_shovel("s", &keys);
+}
+
 fn expect_refusals(broker: &BrokerProcess) {
     expect_soon("a shovel that is refused", &true, || {
         let reason = broker.http().shovel_status()["reason"].to_string();
@@ -138,11 +148,10 @@ fn consumer_timeouts_of_a_remote_source_end_before_its_limit() {
     own_broker(|| {
         let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
         let source = far.channel();
-        let queue = QueueSpec::quorum("in").argument("x-delivery-limit", 2);
-        source.declare(&queue.argument("x-consumer-timeout", 2_000));
+        source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 2));
         source.put_all("in", texts(20, 0));
         declare_full_queue(&near);
-        define_shovel(&near, &uri(&far));
+        define_shovel_with_timeout(&near, &uri(&far));
         expect_soon("a shovel that takes nothing", &true, || {
             let status = near.http().shovel_status();
             status["state"] == "starting" && status["reason"].to_string().contains("refuses")

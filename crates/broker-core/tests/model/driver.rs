@@ -275,7 +275,7 @@ impl Play {
         }
         self.last_consumer += 1;
         let id = ConsumerId(self.last_consumer);
-        // One that comes again under an old tag counts what it left: a story of its own.
+        // Each has a new tag, because a consumer that reuses one inherits its unacked deliveries.
         let tag = ConsumerTag::new(id.0.to_string());
         let mut consumer = Consumer::new(id, client.holder, tag);
         consumer.prefetch = client.prefetch;

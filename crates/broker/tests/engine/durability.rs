@@ -324,7 +324,7 @@ async fn journal_files_that_depend_on_lost_declarations_are_set_aside() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_expires_while_a_node_is_down_is_dead_lettered_after_a_replayed_policy() {
+async fn message_that_expires_during_a_restart_is_dead_lettered_after_a_replayed_policy() {
     let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let broker = open(dir.path()).await;
     let mut client = Client::connect(&broker);
@@ -342,6 +342,7 @@ async fn what_expires_while_a_node_is_down_is_dead_lettered_after_a_replayed_pol
     client.channel.end_turn();
     client.confirmed(1).await;
     copy_files(dir.path(), crashed.path());
+    copy_files(&dir.path().join("journal"), &crashed.path().join("journal"));
     let has_dead_letter = |broker: &Broker| counts(broker, "dead").ready > 0;
     until("the message has expired", || has_dead_letter(&broker)).await;
 

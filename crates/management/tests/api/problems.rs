@@ -205,7 +205,7 @@ async fn a_poison_loop_is_listed_until_its_message_is_gone() {
     let looping = json!([["critical", "poison-loop", "q"]]);
     let list = expect_problems(&admin, "?queue=q&limit=1", looping).await;
     let cause = list["items"][0]["cause"].as_str().expect("a cause");
-    assert!(cause.starts_with("consumer 'worker' of client 'story'"));
+    assert!(cause.starts_with("consumer 'worker' of client 'test-app'"));
     let why = admin.get("/api/queues/%2F/q/why").await.json();
     assert_eq!(why["verdict"], "poison_loop");
     expect_delivery(&server).await;

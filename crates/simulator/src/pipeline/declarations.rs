@@ -185,6 +185,15 @@ impl Pipeline {
                         let arguments = map_of([("x-stream-offset", "first".into())]);
                         keys.push(("src-consumer-args", arguments));
                     }
+                    // RabbitMQ applies the queue's timeout to a link, and closes or cancels.
+                    if source.site == Site::Remote
+                        && source.has_consumer_timeout()
+                        && !source.has(Setting::TimeoutReturn)
+                    {
+                        let arguments =
+                            map_of([("x-consumer-timeout", CONSUMER_TIMEOUT_MS.into())]);
+                        keys.push(("src-consumer-args", arguments));
+                    }
                     changes.push(parameter("shovel", Site::East, keys));
                     continue;
                 }
