@@ -26,6 +26,8 @@ fn a_stated_limit_outlasts_restarts_of_the_node_and_an_early_resume() {
             near.http().expect_problem(STOPPED);
         }
         source.expect_ready("in", 5);
+        // A refused message is in its queue after all if the crash came before its removal was logged.
+        near.channel().purge("out");
 
         // The first message has no return left, so the shovel must keep it.
         near.http()
@@ -80,6 +82,7 @@ fn a_federated_queue_stays_stopped_until_its_link_is_restarted() {
         near.restart();
         near.http().expect_problem(STOPPED);
         source.expect_ready("out", 3);
+        near.channel().purge("out");
 
         let api = near.http();
         api.add_policy("out", &json!({"federation-upstream": "up"}));
