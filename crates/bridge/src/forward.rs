@@ -240,7 +240,8 @@ impl<'a> Forwarder<'a> {
             self.source.cancel().await?;
             self.acks.lift_budget();
         }
-        self.send_acks()
+        self.send_acks()?;
+        self.check_replacement()
     }
 
     async fn drain(&mut self) -> Result<(), LinkError> {

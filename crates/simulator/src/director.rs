@@ -172,10 +172,14 @@ fn declare(cluster: &mut Cluster, machine: Machine) -> Result<(), Unmet> {
 fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
     let healed_at = now();
     cluster.workload.set_healed();
+    if cluster.plan.finale == Finale::RestoreAll {
+        // A node keeps a backup whose coordinator has failed for a minute, and refuses others.
+        wait_up_to(2 * TIMEOUT, cluster, |cluster| {
+            let backup = cluster.workload.latest_backup();
+            backup.ok_or_else(|| not_live("no backup succeeds".to_owned()))
+        })?;
+    }
     wait_for(cluster, |cluster| {
-        if cluster.plan.finale == Finale::RestoreAll && cluster.workload.latest_backup().is_none() {
-            return Err(not_live("no backup succeeds".to_owned()));
-        }
         let mut queues = cluster
             .plan
             .queues

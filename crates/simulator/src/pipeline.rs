@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-pub(crate) use self::declarations::{DELAY, LINK_PASSWORD, map_of};
+pub(crate) use self::declarations::{CONSUMER_TIMEOUT, DELAY, LINK_PASSWORD, map_of};
 use crate::queues::Queue;
 pub(crate) use crate::queues::Site;
 

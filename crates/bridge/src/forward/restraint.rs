@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::source_acks::PROBE_TAG;
 use super::{AckMode, Forwarder, Turn};
+use crate::context::StopReason;
 use crate::delivery_limit::Margin;
 use crate::error::LinkError;
 use crate::message::{Delivery, Message, Verdict};
@@ -170,6 +171,19 @@ impl Forwarder<'_> {
             Margin::Exhausted if !self.source.has_free_nacks() => None,
             Margin::Narrow | Margin::Exhausted => Some(since + HOLD_NEAR_LIMIT_MAX),
         }
+    }
+
+    /// Fails if a link that is held back near the limit is being replaced. A series of replacements
+    /// would otherwise use up the limit before any of them had waited long enough to stop.
+    pub(super) fn check_replacement(&self) -> Result<(), LinkError> {
+        let is_replaced = matches!(
+            self.context.stop_reason(),
+            Some(StopReason::Replaced | StopReason::Restart)
+        );
+        if is_replaced && self.at_risk_since().is_some() && self.source.margin() != Margin::Wide {
+            return Err(LinkError::near_delivery_limit());
+        }
+        Ok(())
     }
 
     /// Returns since when the link has been held back with messages that have a delivery limit.

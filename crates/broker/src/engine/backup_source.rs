@@ -20,8 +20,9 @@ use super::Engine;
 use crate::base::data_dir::{IDENTITY, PEERS, RESTORED};
 use crate::format::backup_archive;
 
-/// The longest time that the journal stays paused.
-const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The longest time that the journal stays paused, as it does while another node does not answer.
+/// Confirms must resume within 3 s of that node's fault.
+const PAUSE_MAX: Duration = Duration::from_millis(2_500);
 /// The longest time between two steps while the files are read.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The longest wait for the queues to be indexed after a start.

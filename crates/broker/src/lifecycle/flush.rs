@@ -113,8 +113,7 @@ fn live_item(entry: &EntryView<'_, MessageRef>) -> Option<LiveItem> {
     })
 }
 
-/// Like [`live_item`], for a message whose removal is not committed yet. The item has no expiry
-/// time, because the queue no longer knows it.
+/// Like [`live_item`], for a message whose removal is not committed yet.
 fn pending_removal_item(queue: &Queue, id: EntryId, content: &MessageRef) -> Option<LiveItem> {
     let MessageRef::Resident { batch, at, len } = content else {
         return None;
@@ -122,7 +121,7 @@ fn pending_removal_item(queue: &Queue, id: EntryId, content: &MessageRef) -> Opt
     let bytes = LoadedBlob::resident(batch, *at, *len).bytes();
     let blob = Blob::parse(&bytes)?;
     let attributes = Attributes {
-        expires_at: None,
+        expires_at: queue.expiry_of_removed(),
         priority: Properties::trusted(blob.properties).scan().priority,
         uncounted_bytes: uncounted(bytes.len(), queue.logical_bytes(blob.lengths())),
     };
@@ -434,6 +433,22 @@ impl Owner for StoreOwner {
 mod tests {
     use super::*;
     use crate::engine::testing;
+
+    #[test]
+    fn a_delayed_message_whose_removal_is_lost_is_due() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let engine = testing::engine(dir.path());
+        let mut queue = engine.new_queue(&testing::transient_queue());
+        assert_eq!(queue.expiry_of_removed(), None);
+        queue.role = crate::queue::QueueRole::DelayStore(Box::new("delayed".into()));
+        let attributes = Attributes {
+            expires_at: queue.expiry_of_removed(),
+            priority: None,
+            uncounted_bytes: None,
+        };
+        let restored = Attributes::unpack(attributes.pack()).expires_at;
+        assert!(restored.is_some_and(|at| at < clock::now()));
+    }
 
     #[test]
     fn a_message_that_is_stored_again_survives_although_its_earlier_copy_was_dead() {

@@ -72,7 +72,8 @@ impl MetricValue for usize {
 
 impl MetricValue for f64 {
     fn sample(self) -> Option<SampleValue> {
-        Some(SampleValue::Float(self))
+        // An empty sum is -0.0, and adding zero removes its sign.
+        Some(SampleValue::Float(self + 0.0))
     }
 }
 

@@ -8,7 +8,9 @@ use broker_core::queue::RemovalReason;
 use super::Violation;
 use super::timeline::{Entry, NEVER, Timeline};
 use crate::history::{Check, Step};
-use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, Site, Stage, StageKind};
+use crate::pipeline::{
+    Action, CONSUMER_TIMEOUT, DELAY, Entrance, Hop, Pipeline, Setting, Site, Stage, StageKind,
+};
 use crate::queues::Queue;
 
 /// Clocks are read in whole milliseconds, once for each delay.
@@ -254,8 +256,24 @@ impl Message<'_> {
                 _ => None,
             });
             for ((first, before), (second, after)) in counts.clone().zip(counts.skip(1)) {
+                // Redeliveries pile up behind each other, and then time out although nothing blocks.
+                let is_behind = stage.has(Setting::TimeoutReturn)
+                    && matches!(
+                        first.step,
+                        Step::Delivered {
+                            redelivered: true,
+                            ..
+                        }
+                    );
+                // A worker that a timeout has cancelled closes with its newer deliveries.
+                let has_closed = stage.has(Setting::TimeoutCancel)
+                    && self.timeline.connection(first).closing < first.at + CONSUMER_TIMEOUT;
                 // Another copy of the message has a count of its own.
-                if after > before && !self.timeline.has_restart(self.published.at..second.at) {
+                if after > before
+                    && !is_behind
+                    && !has_closed
+                    && !self.timeline.has_restart(self.published.at..second.at)
+                {
                     let text = format!("has counted c{}'s wait as a delivery", first.connection);
                     violations.push(Violation::of_message(Check::WaitCount, second, &text));
                 }

@@ -105,23 +105,33 @@ impl Contents {
     pub(crate) fn of(broker: &Broker, plan: &Plan) -> Self {
         accounting::check(broker, plan);
         let me = broker.cluster_node().unwrap_or_default();
-        let records = Vec::from_iter(broker.metadata().queues().cloned());
-        let replicas = records
-            .iter()
-            .filter(|queue| match broker.group_of(queue.id) {
-                _ if broker.cluster_node().is_none() => true,
-                Some(group) => group.members.contains(&me),
-                None => queue.home.0 == me,
-            });
-        let (mut queues, mut unacked) = (BTreeMap::new(), Vec::new());
-        let mut head_states = BTreeMap::new();
-        for queue in replicas {
+        let mut stores = Vec::new();
+        for vhost in broker.metadata().vhosts() {
+            let records = vhost.exchanges().map(|exchange| exchange.record());
+            stores.extend(records.filter_map(|own| {
+                let name = format!("{}/{} (delayed)", own.vhost, own.name);
+                Some((own.delay_store?, name, None))
+            }));
+        }
+        stores.extend(broker.metadata().queues().map(|queue| {
             let name = match queue.vhost.as_str() {
                 VHOST => queue.name.to_string(),
                 vhost => format!("{vhost}/{}", queue.name),
             };
+            (queue.id, name, Some(queue.home.0))
+        }));
+        let replicas = stores
+            .into_iter()
+            .filter(|(id, _, home)| match broker.group_of(*id) {
+                _ if broker.cluster_node().is_none() => true,
+                Some(group) => group.members.contains(&me),
+                None => *home == Some(me),
+            });
+        let (mut queues, mut unacked) = (BTreeMap::new(), Vec::new());
+        let mut head_states = BTreeMap::new();
+        for (id, name, _) in replicas {
             let mut ids = Vec::new();
-            for message in broker.messages(queue.id, MessageStateFilter::All, 0, usize::MAX) {
+            for message in broker.messages(id, MessageStateFilter::All, 0, usize::MAX) {
                 let id = message.with_view(|view| message_of(view.body));
                 if let (MessageState::Unacked { .. }, Some(id)) = (&message.state, id) {
                     unacked.push((name.clone(), id));

@@ -3,6 +3,7 @@
 use super::{Unmet, not_live};
 use crate::cluster::{Cluster, Contents, StreamContents};
 use crate::history::Check;
+use crate::pipeline::REMOTE_NODE;
 use crate::queues::Queue;
 
 /// Succeeds if all members have the same data, and the selected queues are empty.
@@ -63,18 +64,18 @@ pub(super) fn compare_members(
 pub(super) fn is_pipeline_empty(cluster: &Cluster) -> Result<(), Unmet> {
     let mut contents = cluster.query(Contents::of).map_err(not_live)?;
     contents.extend(cluster.query_remote(Contents::of).map_err(not_live)?);
-    if contents.iter().any(|own| own.delayed > 0) {
-        return Err(not_live(
-            "the delayed exchange still holds messages".to_owned(),
-        ));
-    }
-    for own in &contents {
+    let nodes = cluster.numbers().into_iter().chain([REMOTE_NODE]);
+    for (node, own) in nodes.zip(&contents) {
         if let Some((name, state)) = own.head_states.iter().find(|(name, _)| name.contains('/')) {
             let left = difference(&own.queues[name], &[]);
             return Err(not_live(format!(
-                "{name} still holds {left}; the first is {state}"
+                "{name} still holds {left} on node {node}; the first is {state}"
             )));
         }
+    }
+    if let Some(node) = contents.iter().position(|own| own.delayed > 0) {
+        let text = format!("the node at position {node} still counts delayed messages");
+        return Err(not_live(text));
     }
     Ok(())
 }

@@ -18,7 +18,8 @@ pub(crate) const LINK_PASSWORD: &str = "guest";
 pub(crate) const DELAY: Duration = Duration::from_millis(400);
 const HOLD_TIMEOUT_MS: i64 = 700;
 /// Consumers sometimes take longer than this.
-const CONSUMER_TIMEOUT_MS: i64 = 1_000;
+pub(crate) const CONSUMER_TIMEOUT: Duration = Duration::from_secs(1);
+const CONSUMER_TIMEOUT_MS: i64 = CONSUMER_TIMEOUT.as_millis() as i64;
 
 impl Stage {
     /// Returns the exchange and the routing key by which messages enter it.

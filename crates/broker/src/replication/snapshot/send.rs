@@ -328,7 +328,7 @@ fn load_message(
         entry: id.0,
         priority: priority.unwrap_or(QUORUM_PRIORITY_DEFAULT),
         persistent: true,
-        expires_at: None,
+        expires_at: queue.expiry_of_removed().map(|at| at.0),
         delivery_state: Vec::new(),
         blob,
     })
