@@ -227,7 +227,7 @@ fn a_link_refuses_a_large_tls_file() {
 }
 
 #[test]
-#[ignore = "takes about a minute"]
+#[ignore = "needs a release build"]
 fn all_loads_at_once_stay_within_the_documented_peak() {
     let mut broker = start();
     let channel = broker.channel();

@@ -17,6 +17,10 @@ use crate::write_buffer::WriteBuffer;
 
 /// The idle time after which buffers are freed if heartbeats are off.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Buffers that have held this much are freed after a shorter time. No budget covers an empty buffer,
+/// and a client that does not read still lets its socket take megabytes.
+const LARGE_BUFFER_BYTES: usize = 32 << 10;
+const LARGE_BUFFER_IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Writes until the outbox has ended and is empty, or the socket fails. Calls `on_drained` when a
 /// full outbox has dropped below half of `OUTBOX_HIGH_WATER`, so that deliveries resume, and when
@@ -52,13 +56,22 @@ where
     let silence = silence_max.unwrap_or(IDLE_TIMEOUT);
     let mut turn = WriteBuffer::default();
     let mut last_write = Instant::now();
+    let mut has_large_buffers = false;
     loop {
+        let idle_time = if has_large_buffers {
+            LARGE_BUFFER_IDLE_TIMEOUT
+        } else {
+            silence
+        };
         let Ok(more) =
-            tokio::time::timeout_at(last_write + silence, outbox.wait_for_output()).await
+            tokio::time::timeout_at(last_write + idle_time, outbox.wait_for_output()).await
         else {
             // Idle connections hold no buffers.
             turn.release();
             outbox.release_memory();
+            if std::mem::take(&mut has_large_buffers) {
+                continue;
+            }
             if silence_max.is_some() {
                 outbox.push_heartbeat();
             }
@@ -69,6 +82,7 @@ where
             return socket.flush().await;
         }
         outbox.swap(&mut turn);
+        has_large_buffers |= turn.remaining() >= LARGE_BUFFER_BYTES;
         while turn.has_remaining() {
             let count = socket.write_buf(&mut turn).await?;
             if count == 0 {
