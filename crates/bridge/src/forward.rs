@@ -25,7 +25,7 @@ use self::reconnect::{DESTINATION_FAILED, Reconnect};
 use self::restraint::Restraint;
 use self::source_acks::SourceAcks;
 use self::unconfirmed::Unconfirmed;
-use crate::context::LinkContext;
+use crate::context::{LinkContext, StopReason};
 use crate::endpoint::Endpoint;
 use crate::error::LinkError;
 use crate::message::{Delivery, Message, Outcome, Verdict};
@@ -241,7 +241,10 @@ impl<'a> Forwarder<'a> {
             self.acks.lift_budget();
         }
         self.send_acks()?;
-        self.check_replacement()
+        match self.context.stop_reason() {
+            Some(StopReason::Replaced | StopReason::Restart) => self.check_early_end(),
+            _ => Ok(()),
+        }
     }
 
     async fn drain(&mut self) -> Result<(), LinkError> {
@@ -294,7 +297,10 @@ impl<'a> Forwarder<'a> {
             self.on_destination_failure(error.context(DESTINATION_FAILED))?;
         }
         let checked = acked.and_then(|()| self.source.check());
-        checked.map_err(|error| error.context(SOURCE_FAILED))?;
+        if let Err(error) = checked {
+            self.check_early_end()?;
+            return Err(error.context(SOURCE_FAILED));
+        }
         restrained?;
         Ok(turn)
     }

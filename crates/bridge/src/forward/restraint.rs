@@ -22,7 +22,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::source_acks::PROBE_TAG;
 use super::{AckMode, Forwarder, Turn};
-use crate::context::StopReason;
 use crate::delivery_limit::Margin;
 use crate::error::LinkError;
 use crate::message::{Delivery, Message, Verdict};
@@ -173,14 +172,10 @@ impl Forwarder<'_> {
         }
     }
 
-    /// Fails if a link that is held back near the limit is being replaced. A series of replacements
+    /// Fails if the attempt ends while it is held back near the limit. A series of short attempts
     /// would otherwise use up the limit before any of them had waited long enough to stop.
-    pub(super) fn check_replacement(&self) -> Result<(), LinkError> {
-        let is_replaced = matches!(
-            self.context.stop_reason(),
-            Some(StopReason::Replaced | StopReason::Restart)
-        );
-        if is_replaced && self.at_risk_since().is_some() && self.source.margin() != Margin::Wide {
+    pub(super) fn check_early_end(&self) -> Result<(), LinkError> {
+        if self.at_risk_since().is_some() && self.source.margin() != Margin::Wide {
             return Err(LinkError::near_delivery_limit());
         }
         Ok(())

@@ -294,6 +294,10 @@ impl Message<'_> {
             Some(Hop::Rejection) => true,
             // Only flow control stops a delivery's timeout from counting.
             Some(Hop::ConfirmThenAck) if is_refused && stage.has_consumer_timeout() => true,
+            // Redeliveries pile up at a worker, and then time out although nothing blocks it.
+            Some(Hop::ConfirmThenAck | Hop::Transaction) if stage.has(Setting::TimeoutReturn) => {
+                true
+            }
             // A link stops before it reaches the limit of another broker.
             _ if stage.site == Site::Remote => false,
             // "Unless a node crashes or becomes unreachable" (`docs/reference/shovels.md`).
