@@ -49,20 +49,26 @@ fn small_entries_are_applied_where_they_were_written_large_ones_are_not_and_all_
     let appliers = Arc::new(Mutex::new(BTreeSet::new()));
     let seen = Arc::clone(&appliers);
     *member.machine.on_apply.lock() = Some(Box::new(move |applied| {
-        let has_large = applied.numbers.iter().any(|number| number % 2 == 1);
+        let has_large = applied.numbers.iter().any(|number| number % 3 == 1);
         let thread = thread::current().name().unwrap_or_default().to_owned();
         seen.lock().insert((has_large, thread == "journal"));
     }));
+    let wait_for_all = |staged: u64| {
+        wait_until("all is applied", || {
+            member.machine.numbers().len() == staged as usize
+        });
+    };
     let mut staged = 0;
     wait_until("both threads have applied", || {
+        // An idle group gives this command an entry and a sync of its own, however slow the disk is.
         member.stage(staged);
+        wait_for_all(staged + 1);
         member.stage_filled(staged + 1, 70_000, true);
-        staged += 2;
+        member.stage(staged + 2);
+        staged += 3;
+        wait_for_all(staged);
         let appliers = appliers.lock();
         appliers.contains(&(false, true)) && appliers.contains(&(true, false))
-    });
-    wait_until("all is applied", || {
-        member.machine.numbers().len() == staged as usize
     });
     assert_eq!(member.machine.numbers(), (0..staged).collect::<Vec<_>>());
     assert!(!appliers.lock().contains(&(true, true)), "a large one");
