@@ -10,7 +10,7 @@ use integration_tests::request::{queue_declare, queue_declare_nowait};
 use integration_tests::stream::{offset_of, reader, start_reading, stream};
 use integration_tests::{
     BrokerProcess, Channel, Connection, ConsumerSpec, Login, Publication, QueueSpec, expect_after,
-    expect_soon,
+    expect_soon, poll_for,
 };
 use serde_json::{Value, json};
 
@@ -256,17 +256,18 @@ fn all_loads_at_once_stay_within_the_documented_peak() {
     let consumer = start_reading(consumer, 1, &ConsumerSpec::of("bystander"));
     let small = start_reading(broker.channel(), 1, &ConsumerSpec::of("small"));
     expect_message(&small, 1_000);
-    let http = broker.http();
-    let connections = || {
-        let all = http.get("/api/connections?columns=name");
-        all.as_array().map_or(0, Vec::len)
-    };
-    let before = connections();
-    expect_after(3 * STALL_TIME, "clients are disconnected", &true, || {
+    // The list is sampled, so at first it lacks the newest connections.
+    let (http, mut most) = (broker.http(), 0);
+    let count_disconnected = || {
         publish(&bystander, "bystander", 1, MIB);
         expect_message(&consumer, MIB);
-        connections() + 2 <= before
-    });
+        let listed = http.get("/api/connections?columns=name");
+        let listed = listed.as_array().map_or(0, Vec::len);
+        most = most.max(listed);
+        most - listed
+    };
+    let what = "two clients are disconnected";
+    poll_for(5 * STALL_TIME, what, count_disconnected, |count| *count >= 2);
     let peak = peak_bytes(&broker).unwrap_or(0);
     println!("peak: {} MiB", peak / MIB);
     assert!(peak <= WATERMARK * 3 / 2, "{} MiB", peak / MIB);
