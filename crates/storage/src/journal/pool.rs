@@ -368,7 +368,10 @@ impl Pool {
         // covered by the checkpoints.
         let free = release_file(&*self.disk, &self.dir, sealed.id)?;
         files.used_bytes -= sealed.capacity;
-        files.allowed_bytes = files.allowed_bytes.saturating_sub(sealed.capacity);
+        // The wait is over, so the unused rest of an increment lapses. Other nodes' entries could
+        // otherwise keep the journal over its cap, and this node's publishers blocked.
+        let allowed_bytes = files.allowed_bytes.saturating_sub(sealed.capacity);
+        files.allowed_bytes = allowed_bytes.min(files.taken_bytes() + self.file_bytes);
         if let Some(free) = free {
             self.keep_or_remove(&mut files, free)?;
         }
@@ -542,6 +545,33 @@ mod tests {
         assert_eq!(pool.status().free_bytes, 2 * FILE_BYTES);
         let left = std::fs::read_dir(dir.path()).expect("it is there").count();
         assert_eq!(left, 2);
+    }
+
+    #[test]
+    fn an_exceeded_cap_is_restored_although_records_keep_coming() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let pool = pool(dir.path(), &[]);
+        let fill = |fresh: FreshFile| {
+            pool.seal(SealedFile {
+                id: fresh.id,
+                capacity: fresh.capacity,
+                end: fresh.capacity,
+                sparse_index: SparseIndex::default(),
+                last_indexes: Vec::new(),
+            });
+        };
+        // A stopped pool returns `None` instead of waiting for a file.
+        pool.files.lock().stopped = true;
+        let take = || pool.take(0).expect("it can be created");
+        pool.exceed_cap();
+        (0..6).for_each(|_| fill(take().expect("the increment has space")));
+        let is_restored = (0..6).any(|_| {
+            pool.release_oldest().expect("it can be renamed");
+            let is_within = pool.restore_cap();
+            take().into_iter().for_each(fill);
+            is_within
+        });
+        assert!(is_restored, "{:?}", pool.status());
     }
 
     #[test]
