@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::{
-    Abandoned, Batch, CommittedEntry, Links, NodeId, RaftGroup, RaftTimeouts, ReplayedLog,
-    ReplicaGroup, Scratch, SnapshotMachine, StartMode, StateMachine, Transport,
+    Abandoned, Batch, CommittedEntry, Links, MemberChange, NodeId, RaftGroup, RaftTimeouts,
+    ReplayedLog, ReplicaGroup, Scratch, SnapshotMachine, StartMode, StateMachine, Transport,
 };
 use parking_lot::Mutex;
 use storage::LogStreamId;
@@ -39,6 +39,8 @@ enum Third {
     Down,
     /// They are up, but the node handles nothing.
     Hanging,
+    /// Those from the node are down too.
+    Isolated,
 }
 
 struct TestTransport {
@@ -50,10 +52,10 @@ struct TestTransport {
 
 impl TestTransport {
     fn state(&self, to: NodeId) -> Third {
-        if to == NODES[2] {
-            *self.third.lock()
-        } else {
-            Third::Up
+        match *self.third.lock() {
+            Third::Isolated if [self.from, to].contains(&NODES[2]) => Third::Down,
+            state if to == NODES[2] => state,
+            _ => Third::Up,
         }
     }
 
@@ -340,4 +342,29 @@ async fn the_entries_take_at_most_half_of_the_disk_space() {
     const DISK_BYTES: u64 = 16 << 20;
     let group = Group::with_third_behind(DISK_BYTES).await;
     assert!(group.hang((LARGE_BATCH_BYTES, 10)).await <= DISK_BYTES / 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_of_members_that_a_snapshot_has_replaced_does_not_block_the_next() {
+    let group = Group::with_third_behind(u64::MAX).await;
+    group.catch_up().await;
+    let (third, load) = (&group.members[2], (SMALL_BATCH_BYTES, 20));
+    let let_third_lead = async || {
+        third.transfer_leader(NODES[2]).unwrap();
+        let leads = || third.has_quorum_lease();
+        group.load_until("the third leads", load, leads).await;
+    };
+    let_third_lead().await;
+    group.set_third(Third::Isolated);
+    let removal = MemberChange::Remove(NODES[1]);
+    third.change_members(removal).unwrap();
+    let is_purged = || group.applied_index(0) > group.applied_index(2) + 10 * UNCOVERED_ENTRIES;
+    group.load_until("it is behind", load, is_purged).await;
+    third.machine().installed.lock().clear();
+    group.catch_up().await;
+
+    let_third_lead().await;
+    third.change_members(removal).unwrap();
+    let is_removed = || third.committed_members() == Some(vec![NODES[0], NODES[2]]);
+    group.load_until("it is removed", load, is_removed).await;
 }

@@ -63,11 +63,25 @@ impl MemberChanges {
         }
         self.removal_waits.store(false, Ordering::Release);
         self.replica.links.runtime().spawn(async move {
-            if let Err(error) = this.replace_members(&raft, members).await {
+            // openraft never answers for an entry that a snapshot of a later leader replaces.
+            let changed = tokio::select! {
+                biased;
+                changed = this.replace_members(&raft, members) => changed,
+                () = this.leadership_changed(&raft) => Err("its leader has changed".to_owned()),
+            };
+            if let Err(error) = changed {
                 tracing::warn!(stream = %this.replica.stream, error, "failed to change the members of a replica group");
             }
             this.in_progress.store(false, Ordering::Release);
         });
+    }
+
+    /// Waits until this node has started or stopped leading, or leads in another term.
+    async fn leadership_changed(&self, raft: &Raft) {
+        let mut metrics = raft.server_metrics();
+        metrics.mark_unchanged();
+        let term = self.replica.leading_term();
+        while metrics.changed().await.is_ok() && self.replica.leading_term() == term {}
     }
 
     /// Adds or removes one node, depending on whether it is in `wanted`. The other members do not
