@@ -219,8 +219,8 @@ impl Links {
         self.transport.get().is_some_and(|to| to.is_up(node))
     }
 
-    /// See [`Transport::is_responsive`].
-    pub(crate) fn is_responsive(&self, node: NodeId) -> bool {
+    /// Returns whether the link to the node is up and the node has recently read from it.
+    pub fn is_responsive(&self, node: NodeId) -> bool {
         let transport = self.transport.get();
         transport.is_some_and(|transport| transport.is_responsive(node))
     }

@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -20,9 +20,10 @@ use super::Engine;
 use crate::base::data_dir::{IDENTITY, PEERS, RESTORED};
 use crate::format::backup_archive;
 
-/// The longest time that the journal stays paused, as it does while another node does not answer.
-/// Confirms must resume within 3 s of that node's fault.
+/// The longest time that the journal stays paused, as it does while another node's disk is slow.
 const PAUSE_MAX: Duration = Duration::from_millis(2_500);
+/// How often a paused node checks that the other nodes still respond.
+const PEER_POLL: Duration = Duration::from_millis(50);
 /// The longest time between two steps while the files are read.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The longest wait for the queues to be indexed after a start.
@@ -102,6 +103,26 @@ impl BackupSource {
     }
 }
 
+/// Waits for the request that ends the pause. Gives up if another node falls silent, because the
+/// election that follows must write to the journal.
+fn next_while_paused(
+    engine: &Engine,
+    requests: &mpsc::Receiver<BackupRequest>,
+) -> Option<BackupRequest> {
+    let responsive = || engine.cluster().map(|cluster| cluster.responsive_peers());
+    let (deadline, peers) = (Instant::now() + PAUSE_MAX, responsive().unwrap_or_default());
+    loop {
+        match requests.recv_timeout(PEER_POLL) {
+            Err(mpsc::RecvTimeoutError::Timeout) => {}
+            received => return received.ok(),
+        }
+        let now = responsive().unwrap_or_default();
+        if Instant::now() >= deadline || peers.iter().any(|peer| !now.contains(peer)) {
+            return None;
+        }
+    }
+}
+
 /// Serves one backup and returns its last reply, which the caller sends. Failing to send a reply is
 /// not an error: the coordinator has given up, and this thread will time out too.
 fn serve(
@@ -118,7 +139,7 @@ fn serve(
         if let Some(paused) = paused.take() {
             let _ = paused.send(Ok(BackupReply::Done));
         }
-        next = requests.recv_timeout(PAUSE_MAX).ok();
+        next = next_while_paused(engine, requests);
     });
     let resumed = match next {
         Some((BackupStep::Resume, reply_to)) => reply_to,

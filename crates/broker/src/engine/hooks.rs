@@ -86,6 +86,10 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Returns whether `node` is another node whose link to this one is up.
     fn is_linked_peer(&self, node: NodeId) -> bool;
 
+    /// Returns the other nodes that have recently read from their links. A node that falls silent
+    /// leaves this list before its groups elect other leaders.
+    fn responsive_peers(&self) -> Vec<NodeId>;
+
     /// Sends a direct reply to the node of its requester.
     fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>);
 

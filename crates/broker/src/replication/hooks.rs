@@ -93,6 +93,12 @@ impl ClusterHooks for Replication {
         node != self.me() && self.links.is_up(node)
     }
 
+    fn responsive_peers(&self) -> Vec<NodeId> {
+        let mut peers = self.other_nodes();
+        peers.retain(|node| self.links.is_responsive(*node));
+        peers
+    }
+
     fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
         Self::forward_reply(self, to, name, reply);
     }
