@@ -268,10 +268,15 @@ impl Message<'_> {
                 // A worker that a timeout has cancelled closes with its newer deliveries.
                 let has_closed = stage.has(Setting::TimeoutCancel)
                     && self.timeline.connection(first).closing < first.at + CONSUMER_TIMEOUT;
+                // A worker that keeps finishing earlier deliveries is slow, and not blocked.
+                let until_timeout = first.at..first.at + CONSUMER_TIMEOUT;
+                let is_slow = stage.has_consumer_timeout()
+                    && self.timeline.finished_by(first, until_timeout) >= 3;
                 // Another copy of the message has a count of its own.
                 if after > before
                     && !is_behind
                     && !has_closed
+                    && !is_slow
                     && !self.timeline.has_restart(self.published.at..second.at)
                 {
                     let text = format!("has counted c{}'s wait as a delivery", first.connection);

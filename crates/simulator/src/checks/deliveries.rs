@@ -45,7 +45,10 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
         }
         // "A crash or a failover publishes pending dead letters again" (`docs/reference/quorum-queues.md`), and
         // a target's failover nacks what it may have stored.
-        let has_failover = |queue| timeline.has_failover(queue, entries[0].at..next.entry.at);
+        let time = entries[0].at..next.entry.at;
+        let has_failover = |queue| {
+            timeline.has_failover(queue, time.clone()) || timeline.may_lack_majority(time.clone())
+        };
         if queue.is_dead_letter_target() && (has_failover(entries[0].queue) || has_failover(queue))
         {
             continue;

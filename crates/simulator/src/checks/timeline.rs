@@ -298,6 +298,20 @@ impl Timeline {
                 .any(|own| overlap(&own.time, &time))
     }
 
+    /// Returns whether enough members were disturbed in this time for a leader to lose its majority.
+    /// It then steps down as in a failover, even if it leads again in the same term.
+    pub(super) fn may_lack_majority(&self, time: Range<Duration>) -> bool {
+        self.group_size > 1 && self.disturbed(&time).len() >= self.group_size.div_ceil(2)
+    }
+
+    /// Returns how many messages the entry's worker has finished in this time.
+    pub(super) fn finished_by(&self, entry: &Entry, time: Range<Duration>) -> usize {
+        let steps = self.in_pipeline.values().flatten();
+        let own = steps.filter(|own| own.connection == entry.connection && time.contains(&own.at));
+        own.filter(|own| matches!(own.step, Step::Acked | Step::Committed))
+            .count()
+    }
+
     /// Returns whether a fault may have kept a request of the entry's client from being committed in
     /// the queue in this time. That takes its own node, the leader, or enough other members.
     pub(super) fn is_impaired(&self, entry: &Entry, queue: Queue, time: Range<Duration>) -> bool {
@@ -353,13 +367,15 @@ impl Timeline {
     }
 
     /// Returns whether a fault may have separated the entry's client from its queue in this time. A
-    /// queue that is on one node does not survive a fault of that node.
+    /// queue that is on one node does not survive a fault of that node, and one whose leader and
+    /// majority are disturbed may stay on their side of a partition.
     pub(super) fn is_disturbed(&self, entry: &Entry, time: Range<Duration>) -> bool {
         let disturbed = self.disturbed(&time);
         let is_on_one_node = self.group_size == 1 || entry.queue == Queue::Classic;
         let mut homes = self.leaders_of(entry.queue, &time).into_iter();
         disturbed.contains(&self.connection(entry).node)
-            || is_on_one_node && homes.any(|home| disturbed.contains(&home))
+            || (is_on_one_node || self.may_lack_majority(time.clone()))
+                && homes.any(|home| disturbed.contains(&home))
             || self.has_isolated_winner(entry.queue, &time)
     }
 

@@ -8,7 +8,7 @@ use broker::admin::{LossConsent, NodeMembershipError, ReplicaChangeError};
 use cluster::MemberError;
 
 use crate::environment::scheduler::now;
-use crate::history;
+use crate::history::{self, Event};
 use crate::node::{Node, Task};
 
 const RETRY_AFTER: Duration = Duration::from_millis(300);
@@ -28,12 +28,20 @@ impl Command {
                 let added = broker.add_member(group, node).await;
                 added.map_err(|error| error.to_string())
             }
-            Self::RemoveMember { group, node } => match broker.remove_member(group, node).await {
-                Err(ReplicaChangeError::Refused(MemberError::NotAMember(own))) if own.0 == node => {
-                    Ok(())
+            Self::RemoveMember { group, node } => {
+                let mut groups = broker.queue_groups().into_iter();
+                if groups.any(|own| (own.group, own.leader) == (group, Some(node))) {
+                    history::record(Event::TransferRequested(group));
                 }
-                removed => removed.map_err(|error| error.to_string()),
-            },
+                match broker.remove_member(group, node).await {
+                    Err(ReplicaChangeError::Refused(MemberError::NotAMember(own)))
+                        if own.0 == node =>
+                    {
+                        Ok(())
+                    }
+                    removed => removed.map_err(|error| error.to_string()),
+                }
+            }
             Self::Forget { node, consent } => match broker.forget_node(node, consent).await {
                 Err(NodeMembershipError::Unknown(_)) => Ok(()),
                 forgotten => forgotten.map_err(|error| error.to_string()),
