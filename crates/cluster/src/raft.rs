@@ -16,7 +16,7 @@
 //! | `non_member`, `survey`, `membership` | Nodes that are not members; finding a lost majority; changes of membership |
 //! | `bootstrap`, `log_retention` | Members with an empty log; purging the log |
 //! | `replica` | `Replica`: the log, the links and openraft, which all modules above share |
-//! | `transfer_state`, `lease`, `announcement`, `pending`, `former_leaders`, `latest` | State that needs no other part of the group |
+//! | `transfer_state`, `lease`, `announcement`, `pending`, `pacing`, `former_leaders`, `latest` | State that needs no other part of the group |
 //! | `validation` | Protection against invalid messages |
 //! | `force_new_cluster`, `conversion` | Making one node the only member |
 //! | `replay`, `log` | The log in memory and in the journal, and its recovery |
@@ -49,6 +49,7 @@ mod membership;
 mod network;
 mod non_member;
 mod options;
+mod pacing;
 mod pending;
 mod replay;
 mod replica;

@@ -248,12 +248,12 @@ impl<C> StagingState<C> {
         {
             self.propose_batch(group, batch);
         }
-        let in_flight_max = if self.buffer.len() >= BATCH_LARGE_BYTES {
-            IN_FLIGHT_LARGE
-        } else {
-            group.in_flight_when_busy()
-        };
-        if self.commands > 0 && self.full.is_empty() && group.in_flight() < in_flight_max {
+        if self.commands == 0 || !self.full.is_empty() {
+            return;
+        }
+        let in_flight = group.in_flight();
+        let is_large = self.buffer.len() >= BATCH_LARGE_BYTES;
+        if is_large && in_flight < IN_FLIGHT_LARGE || in_flight < group.in_flight_when_busy() {
             let batch = self.cut();
             self.propose_batch(group, batch);
         }

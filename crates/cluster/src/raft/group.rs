@@ -17,6 +17,7 @@ use super::log::{LogDisk, LogObserver, RaftLog};
 use super::log_retention::LogRetention;
 use super::membership::MemberChanges;
 use super::options::{RaftTimeouts, StartMode};
+use super::pacing::ForwardPacing;
 use super::pending::HeldBatch;
 use super::replay::ReplayedLog;
 use super::replica::Replica;
@@ -115,6 +116,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             in_flight: AtomicUsize::new(0),
             held: Mutex::default(),
             forwarded: Mutex::default(),
+            pacing: ForwardPacing::default(),
             former_leaders: Mutex::default(),
             incoming_snapshots: IncomingSnapshots::default(),
             retention: LogRetention::default(),
@@ -313,7 +315,12 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
     }
 
     fn in_flight_when_busy(&self) -> usize {
-        IN_FLIGHT_WHEN_BUSY
+        let last_age = || {
+            let forwarded = self.shared.forwarded.lock();
+            Some(forwarded.last_key_value()?.1.since.elapsed())
+        };
+        let paced = self.shared.pacing.in_flight_max(last_age);
+        paced.unwrap_or(IN_FLIGHT_WHEN_BUSY)
     }
 
     fn has_capacity(&self) -> bool {

@@ -248,6 +248,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         };
         match outcome {
             ProposalOutcome::Committed(result) => {
+                self.pacing.on_outcome(forwarded.since.elapsed());
                 self.in_flight.fetch_sub(1, Ordering::AcqRel);
                 let ForwardedBatch {
                     payload, contexts, ..

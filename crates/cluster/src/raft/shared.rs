@@ -16,6 +16,7 @@ use super::latest::Latest;
 use super::log_retention::LogRetention;
 use super::membership::MemberChanges;
 use super::options::RaftTimeouts;
+use super::pacing::ForwardPacing;
 use super::pending::{ForwardedBatch, HeldBatch, ProposerRequest};
 use super::replica::Replica;
 use super::snapshot_receive::IncomingSnapshots;
@@ -44,6 +45,7 @@ pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) held: Mutex<VecDeque<HeldBatch<M::Context>>>,
     /// Batches that were forwarded to the leader, by number.
     pub(super) forwarded: Mutex<BTreeMap<u64, ForwardedBatch<M::Context>>>,
+    pub(super) pacing: ForwardPacing,
     pub(super) former_leaders: Mutex<FormerLeaders>,
     pub(super) incoming_snapshots: IncomingSnapshots,
     pub(super) retention: LogRetention,
