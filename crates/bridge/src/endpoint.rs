@@ -20,7 +20,6 @@ use std::sync::Arc;
 
 use amqp::{Table, Value};
 use broker::{BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
-use broker_core::arguments::QUORUM_CONSUMER_TIMEOUT;
 use broker_core::metadata::ParameterAuthor;
 use broker_core::{ConsumerTag, ExchangeName, QueueName, VhostName};
 
@@ -226,14 +225,10 @@ impl Endpoint {
     /// 0 means no limit. If the broker cancels the consumer, the forwarder fails.
     pub async fn consume(
         &mut self,
-        mut consume: Consume,
+        consume: Consume,
         prefetch: u16,
     ) -> Result<ConsumerTag, LinkError> {
-        // A timeout would count against the messages that wait for the destination.
-        if self.is_remote_queue() && !consume.arguments.contains_key(QUORUM_CONSUMER_TIMEOUT) {
-            let longest = broker_core::settings::TIME_MS_MAX.cast_signed();
-            consume.arguments.push(QUORUM_CONSUMER_TIMEOUT, longest);
-        }
+        let consume = self.without_timeout(consume);
         self.set_prefetch(prefetch).await?;
         let mut started = consume.clone();
         let Reply::Consumer(tag) = self.call(Request::Consume(consume)).await? else {

@@ -5,6 +5,8 @@
 
 use broker::{Consume, DeclareQueue};
 use broker_core::ConsumerTag;
+use broker_core::arguments::QUORUM_CONSUMER_TIMEOUT;
+use broker_core::settings::TIME_MS_MAX;
 
 use super::overflow::Overflow;
 use super::request::Request;
@@ -53,6 +55,16 @@ impl Endpoint {
     /// Returns whether the other methods of this module apply.
     pub(crate) fn is_remote_queue(&self) -> bool {
         self.intake.is_remote_queue
+    }
+
+    /// Exempts a consumer of a remote queue from that queue's timeout, which would count against the
+    /// messages that wait for the destination.
+    pub(super) fn without_timeout(&self, mut consume: Consume) -> Consume {
+        if self.is_remote_queue() && !consume.arguments.contains_key(QUORUM_CONSUMER_TIMEOUT) {
+            let longest = TIME_MS_MAX.cast_signed();
+            consume.arguments.push(QUORUM_CONSUMER_TIMEOUT, longest);
+        }
+        consume
     }
 
     /// Makes the next prefetch count 1, until [`Endpoint::take_many`]. The queue must be neither a

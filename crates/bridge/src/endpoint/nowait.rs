@@ -28,6 +28,7 @@ impl Endpoint {
 
     /// Starts a consumer, which must have a tag.
     pub(crate) async fn consume_nowait(&mut self, consume: Consume) -> Result<(), LinkError> {
+        let consume = self.without_timeout(consume);
         self.consumers.push(consume.consumer_tag.clone());
         self.intake.consume = Some(consume.clone());
         self.send(Request::Consume(consume), true, true).await
