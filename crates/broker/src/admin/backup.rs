@@ -18,13 +18,17 @@ use tokio::time::Instant;
 
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::engine::backup_source::{BackupReply, BackupStep};
+use crate::engine::backup_source::{BackupReply, BackupStep, STILL_INDEXING};
 use crate::format::backup_archive::{self, BackupDescription};
 use crate::session::node::Node;
 
 /// How long a backup that skips nodes waits for the remaining ones to elect leaders.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(15);
 const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a backup waits for a node that has just started to index its queues.
+const INDEXING_WAIT_MAX: Duration = Duration::from_secs(1);
+const INDEXING_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval of the keep-alives to the nodes whose files are still to be read.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -110,7 +114,7 @@ impl Broker {
             tail: Some(Bytes::from_static(&backup_archive::END)),
             kept_alive_at: Instant::now(),
         };
-        backup.run_on_all(BackupStep::Pause).await?;
+        backup.pause_all().await?;
         for reply in backup.run_on_all(BackupStep::Resume).await? {
             if let BackupReply::Size(bytes) = reply {
                 backup.total_bytes = backup.total_bytes.saturating_add(bytes);
@@ -174,6 +178,23 @@ impl Backup {
             };
         }
         Ok(self.tail.take())
+    }
+
+    /// Pauses all journals. While a node is still indexing, the others resume, because leaders that
+    /// wait for it with a paused journal would step down.
+    async fn pause_all(&mut self) -> Result<(), BackupError> {
+        let deadline = Instant::now() + INDEXING_WAIT_MAX;
+        loop {
+            match self.run_on_all(BackupStep::Pause).await {
+                Err(BackupError::Failed { why, .. })
+                    if why == STILL_INDEXING && Instant::now() < deadline => {}
+                paused => return paused.map(drop),
+            }
+            // This fails on the nodes that have not paused.
+            let _ = self.run_on_all(BackupStep::Cancel).await;
+            self.id = rand::random();
+            tokio::time::sleep(INDEXING_POLL_INTERVAL).await;
+        }
     }
 
     async fn run_on_all(&self, step: BackupStep) -> Result<Vec<BackupReply>, BackupError> {

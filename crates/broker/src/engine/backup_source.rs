@@ -26,9 +26,10 @@ const PAUSE_MAX: Duration = Duration::from_millis(2_500);
 const PEER_POLL: Duration = Duration::from_millis(50);
 /// The longest time between two steps while the files are read.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// The longest wait for the queues to be indexed after a start.
-const RECOVERY_WAIT_MAX: Duration = Duration::from_secs(1);
-const RECOVERY_POLL: Duration = Duration::from_millis(10);
+/// The reply to `Pause` until the queues are loaded. The storage does not know where a segment ends
+/// until it has been indexed. The coordinator recognises the text, which all releases use.
+pub(crate) const STILL_INDEXING: &str =
+    "it is still indexing its queues after a start; try again shortly";
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// A request from the backup's coordinator to a node. Part of the link protocol.
@@ -130,9 +131,8 @@ fn serve(
     paused: ReplyTo,
     requests: &mpsc::Receiver<BackupRequest>,
 ) -> Option<(ReplyTo, Result<BackupReply, String>)> {
-    if !await_recovery(engine) {
-        let why = "it is still indexing its queues after a start; try again shortly";
-        return Some((paused, Err(why.to_owned())));
+    if !engine.context.preload.is_finished() {
+        return Some((paused, Err(STILL_INDEXING.to_owned())));
     }
     let (mut paused, mut next) = (Some(paused), None);
     let image = engine.context.storage.capture_backup(|| {
@@ -168,16 +168,6 @@ fn serve(
         };
         let _ = reply_to.send(Ok(reply));
     }
-}
-
-/// Waits briefly for all queues to be loaded, and returns whether they are. The storage does not
-/// know where a segment ends until it has been indexed.
-fn await_recovery(engine: &Engine) -> bool {
-    let deadline = std::time::Instant::now() + RECOVERY_WAIT_MAX;
-    while !engine.context.preload.is_finished() && std::time::Instant::now() < deadline {
-        std::thread::sleep(RECOVERY_POLL);
-    }
-    engine.context.preload.is_finished()
 }
 
 /// Encodes a node's files as a stream of tar entries.
