@@ -242,6 +242,16 @@ impl Pipeline {
         self.stages.iter().any(|stage| stage.drops_by(setting))
     }
 
+    /// Returns whether a purge can remove a message whose copy still arrives: a pending dead letter,
+    /// or a message that a link has returned because the other target refuses it.
+    pub(crate) fn may_purge_original(&self) -> bool {
+        let mut pairs = self.stages.iter().zip(self.stages.iter().skip(1));
+        self.actions.contains(&Action::Purge)
+            && pairs.any(|(stage, next)| {
+                stage.hop.is_some_and(Hop::dead_letters) || next.entrance.has_sibling()
+            })
+    }
+
     /// Returns whether the manual allows a second copy of a message although nothing fails.
     pub(crate) fn may_duplicate(&self) -> bool {
         let mut pairs = self.stages.iter().zip(self.stages.iter().skip(1));

@@ -355,7 +355,9 @@ fn check_counts(
         ));
     }
     // A drop of a second copy is counted too.
-    let is_exact = !pipeline.may_duplicate() && !timeline.has_restart(Duration::ZERO..NEVER);
+    let is_exact = !pipeline.may_duplicate()
+        && !pipeline.may_purge_original()
+        && !timeline.has_restart(Duration::ZERO..NEVER);
     if is_exact && counted > missing {
         report(format!(
             "the brokers count {counted} drops, but only {missing} messages are gone"

@@ -326,8 +326,14 @@ impl Timeline {
         let is_own = |group| self.places.get(&queue) == Some(&Place::Group(group));
         let mut transfers = self.transfers.iter();
         let (leaders, mut handovers) = (self.leaders_of(queue, &time), self.handovers.iter());
+        // A node that is stopping can win an election and hand over before it is seen to lead.
+        let may_lead = |own: &Period| {
+            let mut elections = self.elections_of(queue);
+            leaders.contains(&own.nodes[0])
+                || elections.any(|won| overlap(&won.time, &time) && own.overlaps(&won.time))
+        };
         transfers.any(|(at, group)| time.contains(at) && is_own(*group))
-            || handovers.any(|own| own.overlaps(&time) && leaders.contains(&own.nodes[0]))
+            || handovers.any(|own| own.overlaps(&time) && may_lead(own))
     }
 
     /// Returns whether a node, a leader or a link may have been restarted or moved in this time.
