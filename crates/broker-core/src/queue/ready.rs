@@ -260,6 +260,8 @@ impl ReadyQueue {
                 fifo: Fifo::default(),
                 requeued: BTreeSet::new(),
             };
+            // Most queues have a single level.
+            self.levels.reserve_exact(1);
             self.levels.insert(at, level);
         }
         &mut self.levels[at]

@@ -231,9 +231,13 @@ impl<C: ContentHandle> MessageTable<C> {
         }
         match self.chunks.back_mut() {
             Some(kept) => kept.reuse(number, first_id),
-            None => self
-                .chunks
-                .push_back(Chunk::new(number, first_id, self.burst.into())),
+            None => {
+                // Most queues never have a second chunk, and many never have a second message.
+                self.chunks.reserve_exact(1);
+                let capacity = self.burst.max(1).into();
+                self.chunks
+                    .push_back(Chunk::new(number, first_id, capacity));
+            }
         }
         self.front_changed();
     }
