@@ -2,9 +2,12 @@
 
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use integration_tests::programs::built;
-use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, expect_soon};
+use integration_tests::{
+    ConsumerSpec, Properties, Publication, QueueSpec, expect_after, expect_soon,
+};
 use serde_json::json;
 
 use crate::local_cluster::TestCluster;
@@ -64,6 +67,28 @@ fn the_exclusive_queue_of_a_dead_node_does_not_spoil_publishes_for_good() {
     cluster.kill(1);
     expect_soon("a confirm", &true, || {
         publisher.publish_confirmed(&Publication::new("amq.fanout", "", "m"))
+    });
+}
+
+#[test]
+fn an_exclusive_queue_whose_connection_ends_without_a_majority_is_deleted_later() {
+    let mut cluster = TestCluster::start();
+    let owner = cluster.channel(1);
+    owner.declare(&QueueSpec::durable("own").exclusive());
+    cluster.kill(2);
+    cluster.kill(3);
+    let has_logged = |text| cluster.node(1).stderr_tail().contains(text);
+    expect_soon("it is cut off", &true, || {
+        has_logged("metadata lease expired")
+    });
+    drop(owner);
+    let proposal_time = Duration::from_secs(20);
+    expect_after(proposal_time, "the deletion fails", &true, || {
+        has_logged("failed to delete the exclusive queues")
+    });
+    cluster.restart(&[2, 3]);
+    expect_soon("its status", &404, || {
+        cluster.http(2).status("/api/queues/%2F/own")
     });
 }
 

@@ -24,6 +24,7 @@ mod exchange;
 mod exchange_bindings;
 mod features;
 mod file_policies;
+mod group_demand;
 mod group_recovery;
 mod groups;
 mod initial;
@@ -59,6 +60,7 @@ pub use exchange::CONTROL_EXCHANGE_NAMES;
 pub use exchange_bindings::Exchange;
 pub use features::Feature;
 pub use file_policies::{ObjectPlan, PolicyDifference, PolicyPlan, ValuePlan};
+pub use group_demand::GroupDemand;
 pub use group_recovery::{GroupRecovery, RecoveryStep};
 pub use groups::{GROUPS_MAX, GroupChange, ReplicaGroups};
 pub use initial::initial_changes;
@@ -72,12 +74,13 @@ pub use record::{
 pub use size_limits::{
     BINDINGS_MAX, EXCHANGES_MAX, PARAMETERS_MAX, QUEUES_MAX, USERS_MAX, VHOSTS_MAX,
 };
-pub use snapshot::MetadataSnapshot;
+pub use snapshot::{MetadataSnapshot, UnsortedSnapshot};
 pub use vhost::Vhost;
 pub(crate) use vhost_lifecycle::is_standard_exchange;
 
 pub use crate::ids::{ConnectionId, NodeId, QueueId};
 
+use self::group_demand::QueuesByGroup;
 use self::rule_upgrade::UpgradedRules;
 use crate::dead_letter::DefaultQueueLimits;
 use crate::names::{ExchangeName, NAME_BYTES_MAX, UserName, VhostName};
@@ -126,6 +129,7 @@ pub struct Metadata {
     replica_groups: ReplicaGroups,
     /// The queues of all vhosts, by id.
     queues: FxHashMap<QueueId, Arc<QueueRecord>>,
+    queues_by_group: QueuesByGroup,
     /// The exclusive queues of each connection.
     exclusive_queues: FxHashMap<ConnectionId, BTreeSet<QueueId>>,
     /// The number of existing queues that each user has declared. Users with none have no entry.

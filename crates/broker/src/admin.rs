@@ -46,7 +46,7 @@ pub use self::flow::{
 pub use self::journal::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView, SyncTimes};
 pub use self::messages::{MessageState, MessageStateFilter, QueuedMessage};
 pub use self::nodes::{LossConsent, NodeMembershipError};
-pub use self::queue::{QueueIdRange, QueueView, persistent};
+pub use self::queue::{LocalQueue, QueueIdRange, QueueView, persistent};
 pub use self::queue_sample::{QueueLeader, QueueSample};
 pub use self::readiness::NotReady;
 pub use self::replicas::{MemberView, ReplicaChangeError};

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use broker_core::audit::Actor;
-use broker_core::metadata::{Metadata, MetadataChange, MetadataOutcome};
+use broker_core::metadata::{Metadata, MetadataChange, MetadataOutcome, MetadataSnapshot};
 use broker_core::{Refusal, UserName, pattern, value_checks};
 use cluster::Staging;
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
@@ -84,7 +84,7 @@ struct AppliedMetadata {
 struct SnapshotRef<'a> {
     format: u32,
     applied: u64,
-    metadata: &'a Metadata,
+    metadata: &'a MetadataSnapshot,
 }
 
 #[derive(Deserialize)]
@@ -284,16 +284,21 @@ impl MetadataStore {
         index <= self.state.read().applied
     }
 
+    /// Encodes the metadata, and returns the index that it covers. That takes seconds with a million
+    /// queues, so changes go on meanwhile.
     pub(crate) fn checkpoint(&self, out: &mut Vec<u8>) -> Option<u64> {
-        let _whole = self.applying.lock();
-        let state = self.state.read();
+        let (applied, unsorted) = {
+            let _whole = self.applying.lock();
+            let state = self.state.read();
+            (state.applied, state.metadata.unsorted_snapshot())
+        };
         let snapshot = SnapshotRef {
             format: SNAPSHOT_FORMAT,
-            applied: state.applied,
-            metadata: &state.metadata,
+            applied,
+            metadata: &unsorted.sort(),
         };
         match serde_json::to_writer(out, &snapshot) {
-            Ok(()) => Some(state.applied),
+            Ok(()) => Some(applied),
             Err(error) => {
                 tracing::error!(%error, "failed to encode the metadata checkpoint");
                 None

@@ -38,6 +38,7 @@ mod lazy_load;
 mod leadership;
 mod log_throttle;
 mod lost_deliveries;
+mod map;
 mod memory_limit;
 pub(crate) mod parked;
 pub(crate) mod peer_events;
@@ -95,7 +96,7 @@ pub(crate) use self::enqueue::IncomingRun;
 pub(crate) use self::unreadable::UnreadableDelivery;
 
 /// How commands reach a queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum QueueDriver {
     /// Commands take effect at once, and nothing is logged.
     Transient,

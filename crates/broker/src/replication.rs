@@ -58,7 +58,7 @@ use self::gossip::shared_settings::SharedSettings;
 use self::gossip::tenant_usage::RemoteUsage;
 use self::gossip::{alarms, disk_holds, queue_balance, queue_depth, queue_stats};
 use self::lease::{barrier, grant, renew};
-use self::membership::{address_book, group_count, group_recovery, group_size, nodes, rebalance};
+use self::membership::{address_book, group_count, group_recovery, nodes, rebalance};
 use self::metadata_group::ReplicatedMetadata;
 use self::proxy::remote_channel::RemoteChannels;
 use self::proxy::settle::UnsentSettlements;
@@ -91,9 +91,6 @@ pub(crate) struct Replication {
     pub(crate) remote_usage: RemoteUsage,
     pub(crate) attachments: registry::Attachments,
     pending_calls: rpc::PendingCalls,
-    /// The cached target sizes of the groups, with the metadata version that they were computed
-    /// from.
-    cached_group_targets: Mutex<(u64, group_size::GroupTargets)>,
     failover_cleanup: cleanup::FailoverCleanup,
     unsent_settlements: UnsentSettlements,
     remote_channels: RemoteChannels,
@@ -163,7 +160,6 @@ impl Replication {
             remote_usage: RemoteUsage::default(),
             attachments: registry::Attachments::default(),
             pending_calls: rpc::PendingCalls::default(),
-            cached_group_targets: Mutex::default(),
             failover_cleanup: cleanup::FailoverCleanup::default(),
             unsent_settlements: UnsentSettlements::default(),
             remote_channels: RemoteChannels::default(),

@@ -111,7 +111,8 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
 async fn all_metrics(api: Api, endpoint: &'static str, grouping: Grouping) -> Result<Response> {
     render_metrics(api, endpoint, move |api, out| {
         let scope = Scope::everything(grouping);
-        totals::write(api, out);
+        let queue_totals = totals::QueueTotals::read(api);
+        totals::write(api, &queue_totals, out);
         node::write(api, out);
         reload::write(api, out);
         problems::write(api, &scope, out);
@@ -121,7 +122,7 @@ async fn all_metrics(api: Api, endpoint: &'static str, grouping: Grouping) -> Re
         }
         channels::write_all(api, &scope, out);
         exchanges::write_all(api, &scope, out);
-        totals::write_global(api, out);
+        totals::write_global(api, &queue_totals, out);
         extensions::write_ages(api, &scope, out);
         extensions::write_flow(api, out);
         storage::write(api, out);
@@ -161,7 +162,7 @@ const DETAILED_FAMILIES: &[(&[&str], WriteFn)] = &[
         queues::write_info,
     ),
     (&["queue_balance_metrics"], |api, scope, out| {
-        removals::write_queues(&queues::views(api, scope), out);
+        removals::write_queues(queues::views(api, scope), out);
     }),
     (&["stream_metrics"], streams::write),
     (&["queue_metrics"], streams::write_segments),

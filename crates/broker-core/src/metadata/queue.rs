@@ -212,7 +212,8 @@ impl Metadata {
         if record.is_default_dead_letter_queue {
             self.default_dead_letter_queues.insert(record.id);
         }
-        self.queues.insert(record.id, record.clone());
+        let earlier = self.queues.insert(record.id, record.clone());
+        self.queues_by_group.put(&record, earlier.as_deref());
         if let Some(vhost) = self.vhosts.get_mut(&record.vhost) {
             vhost.put_queue(record);
         }
@@ -221,10 +222,11 @@ impl Metadata {
     /// Removes a queue from every index except those of its vhost.
     pub(super) fn unindex_queue(&mut self, record: &QueueRecord) {
         self.default_dead_letter_queues.remove(&record.id);
-        if self.queues.remove(&record.id).is_some()
-            && let Some(user) = &record.declared_by
-        {
-            self.decrement_queue_count(user);
+        if let Some(removed) = self.queues.remove(&record.id) {
+            self.queues_by_group.remove(&removed);
+            if let Some(user) = &record.declared_by {
+                self.decrement_queue_count(user);
+            }
         }
         let Some(owner) = record.exclusive_owner else {
             return;
@@ -326,6 +328,14 @@ impl Metadata {
         }
     }
 
+    /// Returns the connections of a node that own exclusive queues.
+    pub fn exclusive_owners(&self, node: NodeId) -> impl Iterator<Item = ConnectionId> {
+        let owners = self.exclusive_queues.iter();
+        owners.filter_map(move |(owner, queues)| {
+            (self.queue_by_id(*queues.first()?)?.home == node).then_some(*owner)
+        })
+    }
+
     pub(super) fn end_connection(
         &mut self,
         connection: ConnectionId,
@@ -372,7 +382,8 @@ impl Metadata {
             paused,
             ..QueueRecord::clone(current)
         }));
-        self.queues.insert(queue, record.clone());
+        let earlier = self.queues.insert(queue, record.clone());
+        self.queues_by_group.put(&record, earlier.as_deref());
         if let Some(vhost) = self.vhosts.get_mut(&record.vhost) {
             vhost.update_queue(record.clone());
         }

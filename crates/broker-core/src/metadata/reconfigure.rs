@@ -106,7 +106,8 @@ impl Metadata {
             return;
         };
         for record in queues {
-            self.queues.insert(record.id, record.clone());
+            let earlier = self.queues.insert(record.id, record.clone());
+            self.queues_by_group.put(&record, earlier.as_deref());
             found.update_queue(record.clone());
             events.push(MetadataEvent::QueueReconfigured { record });
         }

@@ -16,8 +16,7 @@ use super::record::{
 use super::rule_upgrade::UpgradedRules;
 use super::vhost::Vhost;
 use super::{
-    ClusterDefaults, ClusterMembership, DefaultQueueSettings, Metadata, QueueId, ReplicaGroups,
-    UserEntry,
+    ClusterDefaults, ClusterMembership, DefaultQueueSettings, Metadata, ReplicaGroups, UserEntry,
 };
 use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::{Definition, Policy, PolicyForm, PolicyOrigin, PolicyScope};
@@ -103,10 +102,36 @@ struct StoredTopicPermission {
     read: Box<str>,
 }
 
+/// A snapshot whose lists are not in order yet. Taking it only copies pointers, and sorting them
+/// takes far longer, so a caller with a lock on the metadata can release that in between.
+#[derive(Debug)]
+pub struct UnsortedSnapshot(MetadataSnapshot);
+
+impl UnsortedSnapshot {
+    /// Completes the snapshot.
+    pub fn sort(mut self) -> MetadataSnapshot {
+        for vhost in &mut self.0.vhosts {
+            vhost.queues.sort_by_cached_key(|record| record.id);
+            vhost
+                .exchanges
+                .sort_unstable_by(|one, other| one.name.cmp(&other.name));
+            vhost
+                .bindings
+                .sort_unstable_by_key(|(sequence, _)| *sequence);
+        }
+        self.0
+    }
+}
+
 impl Metadata {
     /// Returns a snapshot of the metadata.
     pub fn snapshot(&self) -> MetadataSnapshot {
-        MetadataSnapshot {
+        self.unsorted_snapshot().sort()
+    }
+
+    /// Returns the first step of [`Metadata::snapshot`].
+    pub fn unsorted_snapshot(&self) -> UnsortedSnapshot {
+        UnsortedSnapshot(MetadataSnapshot {
             defaults: self.defaults,
             users: self
                 .users
@@ -151,7 +176,7 @@ impl Metadata {
             last_user_deleted: self.last_user_deleted,
             upgraded_rules: self.upgraded_rules.clone(),
             features: self.features.clone(),
-        }
+        })
     }
 
     /// Rebuilds the metadata from a snapshot.
@@ -274,19 +299,16 @@ impl Metadata {
 }
 
 fn store_vhost(vhost: &Vhost) -> StoredVhost {
-    let mut queues: Vec<_> = vhost.queues().cloned().collect();
-    queues.sort_unstable_by_key(|record: &Arc<QueueRecord>| -> QueueId { record.id });
-    let mut exchanges: Vec<_> = vhost
+    let queues = vhost.queues().cloned().collect();
+    let exchanges = vhost
         .exchanges()
         .map(|exchange| exchange.record().clone())
         .collect();
-    exchanges.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-    let mut bindings: Vec<_> = vhost
+    let bindings = vhost
         .exchanges()
         .flat_map(|exchange| exchange.outgoing())
         .map(|(sequence, binding)| (sequence, binding.clone()))
         .collect();
-    bindings.sort_unstable_by_key(|(sequence, _)| *sequence);
     let stored_policies = |scope| {
         vhost
             .policies(scope)

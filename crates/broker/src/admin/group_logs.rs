@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use broker_core::metadata::QueueId;
-
 use super::LogView;
 use crate::broker::Broker;
 use crate::format::ids::METADATA_STORE;
@@ -29,28 +27,29 @@ impl Broker {
     /// Returns the log of each group that has a quorum queue or a stream on this node, by group
     /// number. It has the newest checkpoint of the group's queues, and the sum of their segments.
     pub fn queue_group_logs(&self) -> BTreeMap<u32, LogView> {
-        let queues: Vec<QueueId> = {
-            let metadata = self.metadata();
-            let replicated = metadata
-                .queues()
-                .filter(|record| record.kind.is_replicated());
-            replicated.map(|record| record.id).collect()
-        };
-        let mut logs: BTreeMap<u32, LogView> = BTreeMap::new();
-        for id in queues {
-            let queue = self.node().context().queue(id);
-            let local = queue.filter(|queue| self.node().has_local_replica(queue));
-            let group = local.and_then(|queue| queue.driver.group());
-            let Some((group, log)) = group.zip(self.log_of(id)) else {
+        let (node, storage) = (self.node(), &self.node().context().storage);
+        let queues = node.context().queues.iter();
+        let queues = queues.filter(|queue| queue.kind.is_replicated() && !queue.is_delay_store());
+        let mut logs: BTreeMap<u32, Option<LogView>> = BTreeMap::new();
+        for queue in queues {
+            let Some(group) = queue.driver.group() else {
                 continue;
             };
             logs.entry(group)
                 .and_modify(|known| {
-                    known.checkpoint_index = known.checkpoint_index.max(log.checkpoint_index);
-                    known.segments += log.segments;
+                    if let Some(known) = known {
+                        let covered = storage.checkpoints().covered(queue.store());
+                        known.checkpoint_index = known.checkpoint_index.max(covered.unwrap_or(0));
+                        known.segments += storage.segments().usage(queue.store()).segments;
+                    }
                 })
-                .or_insert(log);
+                .or_insert_with(|| {
+                    let log = self.log_of(queue.id);
+                    log.filter(|_| node.has_local_replica(&queue))
+                });
         }
-        logs
+        let logs = logs.into_iter();
+        logs.filter_map(|(group, log)| Some((group, log?)))
+            .collect()
     }
 }

@@ -85,4 +85,10 @@ impl Broker {
             segments: storage.segments().usage(store).segments,
         })
     }
+
+    /// Returns the number of a queue's segment files on this node.
+    pub fn segment_count(&self, queue: QueueId) -> u64 {
+        let segments = self.node().context().storage.segments();
+        segments.usage(storage::StoreId(queue.0)).segments
+    }
 }

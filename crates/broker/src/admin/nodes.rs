@@ -163,7 +163,7 @@ async fn groups_without_majority(replication: &Replication, node: NodeId) -> Vec
 /// Names the queues of these groups and what they may lose. Returns `None` if there is no queue.
 fn describe_losses(replication: &Replication, lost: &[(u32, Survey)]) -> Option<String> {
     let (mut with_replica, mut without_replica) = (Vec::new(), Vec::new());
-    for queue in replication.context().all_queues() {
+    for queue in replication.context().queues.iter() {
         let is_own = |(group, _): &&(u32, Survey)| queue.driver == QueueDriver::Replicated(*group);
         let Some((_, survey)) = lost.iter().find(is_own) else {
             continue;

@@ -131,15 +131,46 @@ pub struct QueueIdRange {
     pub newest: u64,
 }
 
+impl QueueIdRange {
+    pub(super) fn of(queue: &Queue) -> Option<Self> {
+        queue.with_state(|state| {
+            let oldest = state.machine.live_from(EntryId(0)).next()?.id.0;
+            let newest = state.machine.last_id()?.0;
+            Some(Self { oldest, newest })
+        })
+    }
+}
+
+/// Where the statistics of a queue come from. It is the same for all queues with the same driver.
+#[derive(Clone, Copy)]
+pub(super) struct StatsSource {
+    pub(super) leader: Leader,
+    /// Whether the leader is known, can be reached, and has a majority.
+    is_available: bool,
+    /// Whether the leader's first report may still be to come.
+    is_report_awaited: bool,
+}
+
+/// The values of one queue on this node.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalQueue {
+    /// The queue.
+    pub id: QueueId,
+    /// Its type.
+    pub kind: QueueKind,
+    /// Whether this node leads it.
+    pub is_led: bool,
+    /// Its messages and consumers.
+    pub counts: QueueCounts,
+    /// What has passed through it.
+    pub traffic: QueueTraffic,
+}
+
 impl Broker {
     /// Returns the ids of a queue's oldest and newest message, or `None` if the queue is empty or
     /// no longer exists.
     pub fn queue_id_range(&self, queue: QueueId) -> Option<QueueIdRange> {
-        self.node().context().queue(queue)?.with_state(|state| {
-            let oldest = state.machine.live_from(EntryId(0)).next()?.id.0;
-            let newest = state.machine.last_id()?.0;
-            Some(QueueIdRange { oldest, newest })
-        })
+        QueueIdRange::of(&*self.node().context().queue(queue)?)
     }
 
     /// Returns how many publishes a queue has rejected because it was full, and the time of the
@@ -180,7 +211,7 @@ impl Broker {
             .stats
             .deleted_at_prefetch_ms
             .load(Ordering::Relaxed);
-        for queue in node.context().all_queues() {
+        for queue in node.context().queues.iter() {
             total_ms += queue.with_state_unloaded(|state| {
                 if state.is_deleted() {
                     0
@@ -197,36 +228,55 @@ impl Broker {
     /// a leader on another node arrives.
     pub fn known_queue_counts(&self, queue: QueueId) -> Option<QueueCounts> {
         let queue = self.node().context().queue(queue)?;
-        self.known_stats(&queue).map(|(counts, _)| counts)
+        let stats = self.known_stats(&queue, self.stats_source(&queue));
+        stats.map(|(counts, _)| counts)
     }
 
     /// Like [`Broker::known_queue_counts`], with the queue's traffic.
-    pub(super) fn known_stats(&self, queue: &Queue) -> Option<(QueueCounts, QueueTraffic)> {
+    pub(super) fn known_stats(
+        &self,
+        queue: &Queue,
+        source: StatsSource,
+    ) -> Option<(QueueCounts, QueueTraffic)> {
         let Some(replication) = &self.node().replication else {
             return Some(queue.local_stats());
         };
-        let group = self.group_of(queue.id);
-        if group.is_some_and(|group| group.leader.is_none() || !group.has_majority()) {
+        if !source.is_available {
             return None;
         }
-        let leader = replication.queue_leader(queue);
-        match leader {
-            Leader::Unknown => return None,
-            Leader::Remote(node) if replication.is_unreachable(node) => return None,
-            Leader::Local | Leader::Remote(_) => {}
-        }
-        if let Some((counts, traffic, _)) = replication.stats_from_leader(queue) {
+        if let Some((counts, traffic, _)) = replication.stats_from(source.leader, queue) {
             return Some((counts, traffic));
         }
-        if matches!(leader, Leader::Remote(node) if replication.remote_stats.awaits_stats_from(node))
-        {
+        if source.is_report_awaited {
             return None;
         }
         let (counts, traffic) = queue.local_stats();
         // A leader does not report an unused queue. If this node's replica has messages, a report
         // is still to come.
-        let is_known = leader == Leader::Local || counts.messages() == 0;
+        let is_known = source.leader == Leader::Local || counts.messages() == 0;
         is_known.then_some((counts, traffic))
+    }
+
+    pub(super) fn stats_source(&self, queue: &Queue) -> StatsSource {
+        let replication = self.node().replication.as_ref();
+        let leader = replication.map_or(Leader::Local, |own| own.queue_leader(queue));
+        let group = self.group_of(queue.id);
+        let (is_reachable, is_report_awaited) = match (leader, replication) {
+            (Leader::Remote(node), Some(own)) => {
+                let is_reachable = !own.is_unreachable(node);
+                (
+                    is_reachable,
+                    is_reachable && own.remote_stats.awaits_stats_from(node),
+                )
+            }
+            _ => (leader == Leader::Local, false),
+        };
+        StatsSource {
+            leader,
+            is_available: is_reachable
+                && group.is_none_or(|group| group.leader.is_some() && group.has_majority()),
+            is_report_awaited,
+        }
     }
 
     /// Returns a queue's counts, or `None` if the queue no longer exists. Without a report from the
@@ -302,11 +352,18 @@ impl Broker {
 
     /// Calls `visit` with the counts of every queue, locking each queue briefly. The stores of
     /// delayed exchanges are skipped.
-    pub fn for_each_queue(&self, mut visit: impl FnMut(QueueId, &QueueCounts, &QueueTraffic)) {
-        let queues = self.node().context().all_queues().into_iter();
+    pub fn for_each_queue(&self, mut visit: impl FnMut(&LocalQueue)) {
+        let context = self.node().context();
+        let queues = context.queues.iter();
         for queue in queues.filter(|queue| !queue.is_delay_store()) {
             let (counts, traffic) = queue.local_stats();
-            visit(queue.id, &counts, &traffic);
+            visit(&LocalQueue {
+                id: queue.id,
+                kind: queue.kind,
+                is_led: !context.is_remote(&queue),
+                counts,
+                traffic,
+            });
         }
     }
 

@@ -1,8 +1,11 @@
 //! The values of every queue of the cluster that are sampled for rates and history.
 
+use broker_core::VhostName;
 use broker_core::metadata::QueueId;
 use broker_core::queue::QueueCounts;
+use rustc_hash::FxHashMap;
 
+use super::queue::QueueIdRange;
 use crate::base::clock;
 use crate::broker::Broker;
 use crate::replication::rpc::Leader;
@@ -33,6 +36,8 @@ pub struct QueueSample {
     pub counts: QueueCounts,
     /// The message counters, as the leader last reported them.
     pub traffic: QueueTraffic,
+    /// See [`Broker::queue_id_range`].
+    pub id_range: Option<QueueIdRange>,
     /// The total time for which this node has found the queue overfull, or 0 if it has no limit.
     pub overfull_ms: u64,
     /// Whether the queue holds a channel of this node, or a memory or disk limit blocks it.
@@ -42,16 +47,18 @@ pub struct QueueSample {
 impl Broker {
     /// Calls `sample` for every queue, locking each queue briefly. Unlike
     /// [`Broker::for_each_queue`], it also has the counts of the queues that other nodes lead.
-    pub fn sample_queues(&self, mut sample: impl FnMut(QueueSample)) {
-        let (replication, now) = (self.node().replication.as_ref(), clock::now());
-        let queues = self.node().context().all_queues().into_iter();
+    pub fn sample_queues(&self, mut sample: impl FnMut(&VhostName, QueueSample)) {
+        let (mut sources, now) = (FxHashMap::default(), clock::now());
+        let queues = self.node().context().queues.iter();
         for queue in queues.filter(|queue| !queue.is_delay_store()) {
-            let leader = match replication.map(|own| own.queue_leader(&queue)) {
-                None | Some(Leader::Local) => QueueLeader::Local,
-                Some(Leader::Remote(node)) => QueueLeader::Remote(node.0),
-                Some(Leader::Unknown) => QueueLeader::Unknown,
+            let source = sources.entry(queue.driver);
+            let source = *source.or_insert_with(|| self.stats_source(&queue));
+            let leader = match source.leader {
+                Leader::Local => QueueLeader::Local,
+                Leader::Remote(node) => QueueLeader::Remote(node.0),
+                Leader::Unknown => QueueLeader::Unknown,
             };
-            let stats = self.known_stats(&queue);
+            let stats = self.known_stats(&queue, source);
             let (counts, traffic) = stats.unwrap_or_default();
             let (overfull_ms, is_blocking) = if queue.admission.is_unrestricted() {
                 (0, false)
@@ -62,15 +69,20 @@ impl Broker {
                     (state.fullness.overfull_ms(now), is_blocking)
                 })
             };
-            sample(QueueSample {
-                id: queue.id,
-                leader,
-                is_known: stats.is_some(),
-                counts,
-                traffic,
-                overfull_ms,
-                is_blocking,
-            });
+            let has_messages = counts.messages() > 0;
+            sample(
+                &queue.vhost,
+                QueueSample {
+                    id: queue.id,
+                    leader,
+                    is_known: stats.is_some(),
+                    counts,
+                    traffic,
+                    id_range: has_messages.then(|| QueueIdRange::of(&queue)).flatten(),
+                    overfull_ms,
+                    is_blocking,
+                },
+            );
         }
     }
 }

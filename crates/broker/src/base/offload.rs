@@ -1,11 +1,11 @@
-//! Moves work on very many messages off the shared threads.
+//! Moves work on very many messages or queues off the shared threads.
 //!
 //! A queue runs on whichever thread has work for it. That thread also serves others: it may be the
 //! one that polls all sockets, or the one that applies log entries for all queues.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// The number of messages from which an operation takes milliseconds.
+/// The number of messages or queues from which an operation takes milliseconds.
 pub(crate) const MANY_MESSAGES: u64 = 10_000;
 
 /// Runs `work` on this thread. If it is long, another thread takes over this thread's other tasks

@@ -74,7 +74,7 @@ impl Engine {
     /// Discards and logs the messages that closed channels have left parked. Call it when the node
     /// stops, after all connections have ended.
     pub(crate) fn discard_parked_at_stop(&self) {
-        for queue in self.context.all_queues() {
+        for queue in self.context.queues.iter() {
             queue.admission.discard_at_stop(&self.context, &queue);
         }
     }

@@ -24,11 +24,11 @@ pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
                 "the system clock changed: restarted consumer timeouts and queue expiry timers; \
                  message TTLs follow the new time"
             );
-            alive
-                .context
-                .all_queues()
-                .iter()
-                .for_each(|queue| queue.on_clock_jump(&alive.context));
+            let context = &alive.context;
+            context.over_all_queues(|| {
+                let queues = context.all_queues();
+                queues.iter().for_each(|queue| queue.on_clock_jump(context));
+            });
         }
         for id in timers.take_due(now) {
             if let Some(queue) = alive.context.queue(id) {

@@ -134,7 +134,7 @@ impl Engine {
         measure: impl Fn(&Queue) -> QueueDiskBytes,
     ) -> MeasuredQueues {
         let (groups, mut measured) = (self.own_groups(), MeasuredQueues::new());
-        for queue in self.context.all_queues() {
+        for queue in self.context.queues.iter() {
             if is_stored_here(&queue, &groups) {
                 let bytes = measure(&queue);
                 let of_vhost = measured.entry(queue.vhost.clone()).or_default();
@@ -233,7 +233,7 @@ impl Engine {
         limit: DiskLimit,
         status: &mut DiskStatus,
     ) {
-        for queue in self.context.all_queues() {
+        for queue in self.context.queues.iter() {
             if vhosts.contains(&queue.vhost)
                 && !queue.is_default_dead_letter_queue
                 && !status.holds.queues.contains_key(&queue.id)
@@ -251,7 +251,7 @@ impl Engine {
 
     /// Makes every queue report to exactly the pools that count it.
     fn update_disk_pools(&self, status: &DiskStatus) {
-        for queue in self.context.all_queues() {
+        for queue in self.context.queues.iter() {
             let pools = pools_for(&queue, status);
             if queue.admission.set_disk_pools(queue.kind, pools) {
                 queue.refresh_disk_charge(&self.context);

@@ -55,13 +55,19 @@ pub(crate) async fn run(engine: Weak<Engine>) {
         match wakeup {
             Wakeup::Tick => {
                 engine.check_resources();
-                engine.tick_flow_control();
+                engine
+                    .context
+                    .over_all_queues(|| engine.tick_flow_control());
             }
             Wakeup::StepStored => {
                 engine.context.flow.alarms.check_memory();
-                engine.page_out_near_watermark(0);
+                engine
+                    .context
+                    .over_all_queues(|| engine.page_out_near_watermark(0));
             }
-            Wakeup::DiskCheckDue => engine.enforce_disk_limits(),
+            Wakeup::DiskCheckDue => engine
+                .context
+                .over_all_queues(|| engine.enforce_disk_limits()),
             Wakeup::MemoryWaitAdded => engine.serve_memory_waits(),
         }
     }

@@ -237,7 +237,7 @@ impl Engine {
         vhost: Option<&VhostName>,
         taken: impl Fn(&QueueMemory) -> u64,
     ) -> (Vec<(Arc<Queue>, u64)>, u64) {
-        let queues = self.context.all_queues().into_iter();
+        let queues = self.context.queues.iter();
         let queues = queues.filter(|queue| vhost.is_none_or(|vhost| queue.vhost == *vhost));
         let queues: Vec<_> = queues
             .map(|queue| {

@@ -91,7 +91,7 @@ impl Engine {
     /// Inserts a queue into the node's queue map.
     pub(crate) fn register_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
-        self.context.queues.insert(id, queue.clone());
+        self.context.queues.insert(queue.clone());
         if let Some(stream) = queue.as_stream() {
             self.register_stream(stream);
         }
@@ -108,7 +108,7 @@ impl Engine {
     }
 
     pub(crate) fn remove_queue(&self, id: QueueId) {
-        let Some((_, queue)) = self.context.queues.remove(&id) else {
+        let Some(queue) = self.context.queues.remove(id) else {
             return;
         };
         if queue.with_state(|state| state.is_deleting_if_empty()) {
@@ -173,8 +173,7 @@ impl Engine {
 
     /// Returns the queues of a replica group.
     pub(crate) fn queues_of(&self, stream: LogStreamId) -> Vec<Arc<Queue>> {
-        let mut queues = self.context.all_queues();
-        queues.retain(|queue| queue.driver.group().map(stream_of) == Some(stream));
-        queues
+        let is_in_group = |queue: &Arc<Queue>| queue.driver.group().map(stream_of) == Some(stream);
+        self.context.queues.iter().filter(is_in_group).collect()
     }
 }

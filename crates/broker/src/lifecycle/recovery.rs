@@ -276,12 +276,12 @@ fn replay_metadata(
             }
             MetadataEvent::ExchangeDeleted { record, .. } => {
                 if let Some(id) = record.delay_store {
-                    node.context().queues.remove(&id);
+                    node.context().queues.remove(id);
                 }
             }
             // The queue's segments are dropped at the end of recovery.
             MetadataEvent::QueueDeleted { record, .. } => {
-                node.context().queues.remove(&record.id);
+                node.context().queues.remove(record.id);
             }
             MetadataEvent::QueueReconfigured { record } => {
                 if let Some(queue) = node.context().queue(record.id) {

@@ -17,6 +17,7 @@ use storage::{Location, SegmentBuffer, Storage, StoreId, Tier};
 use tokio::runtime::Handle;
 
 use super::dead_letter::DeadLettersInFlight;
+use super::map::QueueMap;
 use super::peer_events::PeerEvents;
 use super::preload_progress::PreloadProgress;
 use super::redeliveries::Redeliveries;
@@ -24,6 +25,7 @@ use super::timers::Timers;
 use super::{Queue, QueueDriver};
 use crate::base::data_dir::DataDir;
 use crate::base::fatal::NodeFailure;
+use crate::base::offload;
 use crate::client::connection_state::ConnectionState;
 use crate::client::flow::FlowControl;
 use crate::client::trace::Firehose;
@@ -44,7 +46,7 @@ pub(crate) struct QueueContext {
     pub(crate) storage: Storage,
     pub(crate) groups: GroupLogs,
     pub(crate) leaders: GroupLeadership,
-    pub(crate) queues: DashMap<QueueId, Arc<Queue>>,
+    pub(crate) queues: QueueMap,
     pub(crate) connections: DashMap<ConnectionId, Arc<ConnectionState>>,
     pub(crate) unacked_quotas: UnackedQuotas,
     pub(crate) redeliveries: Redeliveries,
@@ -84,7 +86,7 @@ impl QueueContext {
             storage,
             groups: GroupLogs::default(),
             leaders: GroupLeadership::default(),
-            queues: DashMap::new(),
+            queues: QueueMap::default(),
             connections: DashMap::new(),
             unacked_quotas: UnackedQuotas::default(),
             redeliveries: Redeliveries::default(),
@@ -167,19 +169,22 @@ impl QueueContext {
     }
 
     pub(crate) fn has_queue(&self, id: QueueId) -> bool {
-        self.queues.contains_key(&id)
+        self.queues.contains(id)
     }
 
     pub(crate) fn queue(&self, id: QueueId) -> Option<Arc<Queue>> {
-        self.queues.get(&id).map(|queue| queue.value().clone())
+        self.queues.get(id)
     }
 
     /// Returns all queues as a vector, so that no shard of the map stays locked.
     pub(crate) fn all_queues(&self) -> Vec<Arc<Queue>> {
-        self.queues
-            .iter()
-            .map(|queue| queue.value().clone())
-            .collect()
+        self.queues.iter().collect()
+    }
+
+    /// Runs work that may pass over all queues. If they are many, another thread takes over this
+    /// thread's other tasks meanwhile, among which are a cluster's heartbeats.
+    pub(crate) fn over_all_queues<T>(&self, work: impl FnOnce() -> T) -> T {
+        offload::in_place(self.queues.len() as u64, work)
     }
 
     /// Records whether a queue has dead letters that could not be published yet.

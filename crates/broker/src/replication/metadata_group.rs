@@ -71,12 +71,14 @@ impl StateMachine for ReplicatedMetadata {
         if replication.engine.metadata.covers(entry.index) {
             return Bytes::new();
         }
-        let reconfigures = replication.engine.apply_metadata_entry(&entry, waiting);
+        // A policy is matched against all queues, and any change can wait for a reader of all.
+        let (engine, context) = (&replication.engine, replication.context());
+        let reconfigures = context.over_all_queues(|| engine.apply_metadata_entry(&entry, waiting));
         replication.require_enabled_features();
         replication.end_deliveries_of_recovering_groups();
         let has_new_groups = replication.group_counts.adopt(&replication.engine);
         if reconfigures || has_new_groups {
-            checkpoint_now(&replication);
+            context.over_all_queues(|| checkpoint_now(&replication));
         }
         replication.notify_applied(proposing_nodes(&entry.payload), &entry);
         Bytes::new()

@@ -230,12 +230,12 @@ impl StateMachine for ReplicatedGroup {
             return;
         };
         self.resync.step_down();
-        for queue in replication.engine.queues_of(self.stream()) {
-            queue.step_down(
-                replication.context(),
-                &replication.engine.settings_of(&queue),
-            );
-        }
+        let engine = &replication.engine;
+        engine.context.over_all_queues(|| {
+            for queue in engine.queues_of(self.stream()) {
+                queue.step_down(&engine.context, &engine.settings_of(&queue));
+            }
+        });
         replication
             .attachments
             .invalidate_group(self.stream(), replication.me());

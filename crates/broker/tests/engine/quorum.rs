@@ -233,7 +233,7 @@ async fn a_delayed_exchange_holds_confirmed_messages_over_a_restart() {
         .await
         .unwrap();
     let mut traffic = 0;
-    broker.for_each_queue(|_, _, _| traffic += 1);
+    broker.for_each_queue(|_| traffic += 1);
     assert_eq!(traffic, 1, "the store is no queue");
 }
 

@@ -101,7 +101,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         command: Option<Command>,
         applied: &watch::Sender<Option<LogId>>,
     ) {
-        let mut role = self.machine_role.lock();
+        let mut role = self.lock_role();
         if NodeId(id.leader_id.node_id) == self.replica.node() {
             role.own_term = id.leader_id.term;
         }

@@ -164,6 +164,7 @@ impl Election {
                 // It may have voted for another candidate meanwhile, whom an election would depose.
                 && replica.log.vote() == vote;
             wait = if should_campaign {
+                tracing::info!(stream = %replica.stream, "starting an election: no leader has been heard from");
                 if raft.trigger().elect().await.is_err() {
                     return;
                 }

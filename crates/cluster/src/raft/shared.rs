@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -24,6 +26,9 @@ use super::transfer_state::TransferState;
 use super::types::LogId;
 use crate::group::AppliedObserver;
 use crate::machine::SnapshotMachine;
+
+/// How long a task waits for the machine's role before its thread hands its other tasks over.
+const ROLE_WAIT_MAX: Duration = Duration::from_millis(10);
 
 pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) this: Weak<Self>,
@@ -74,6 +79,19 @@ pub(super) struct Instance {
 }
 
 impl<M: SnapshotMachine> GroupState<M> {
+    /// Locks the machine's role. The machine can hold the lock for long while it steps down or
+    /// applies an entry, and the heartbeats of all groups need this thread's other tasks to run.
+    pub(super) fn lock_role(&self) -> MutexGuard<'_, MachineRole> {
+        let has_others = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+        match self.machine_role.try_lock_for(ROLE_WAIT_MAX) {
+            Some(role) => role,
+            None if Handle::try_current().is_ok_and(has_others) => {
+                tokio::task::block_in_place(|| self.machine_role.lock())
+            }
+            None => self.machine_role.lock(),
+        }
+    }
+
     pub(super) fn send_to_raft(&self, request: ProposerRequest) {
         if let Some(proposals) = self.proposals.get()
             && let Err(unsent) = proposals.send(request)

@@ -127,7 +127,7 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
         };
         let leader = shared.replica.leader();
         non_member::announce(&shared.replica);
-        shared.update_machine_role(&mut shared.machine_role.lock());
+        shared.update_machine_role(&mut shared.lock_role());
         if leader != last_leader {
             tracing::info!(stream = %shared.replica.stream, leader = leader.map(|node| node.0), "leader");
             shared

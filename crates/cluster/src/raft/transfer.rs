@@ -129,7 +129,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             tokio::time::sleep(POLL_EVERY).await;
         }
         // The state machine must step down however soon the election ends.
-        self.update_machine_role(&mut self.machine_role.lock());
+        self.update_machine_role(&mut self.lock_role());
         if is_unused && may_campaign {
             self.campaign(raft, Permit::for_leader(term)).await;
         }

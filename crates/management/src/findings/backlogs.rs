@@ -1,8 +1,7 @@
 //! Decides which of the queues without consumers are growing.
 
-use std::collections::HashMap;
-
 use broker_core::metadata::QueueId;
+use rustc_hash::FxHashMap;
 
 /// A backlog is reported once it has been growing for this long.
 const GROWING_MS: u64 = 60_000;
@@ -15,8 +14,8 @@ const STEADY_MS: u64 = 300_000;
 #[derive(Debug, Default)]
 pub(crate) struct Backlogs {
     /// `None` during the first check.
-    previous: Option<HashMap<QueueId, Backlog>>,
-    current: HashMap<QueueId, Backlog>,
+    previous: Option<FxHashMap<QueueId, Backlog>>,
+    current: FxHashMap<QueueId, Backlog>,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -128,9 +128,9 @@ fn metered(
 fn largest_queues(api: &Api) -> Vec<QueueMemory> {
     let broker = api.broker();
     let mut with_messages = Vec::new();
-    broker.for_each_queue(|queue, counts, _| {
-        if counts.messages() > 0 {
-            with_messages.push(queue);
+    broker.for_each_queue(|queue| {
+        if queue.counts.messages() > 0 {
+            with_messages.push(queue.id);
         }
     });
     let sizes = with_messages

@@ -14,15 +14,15 @@ use crate::state::Api;
 pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = queues::views(api, scope);
     let now = Timestamp(now_ms());
-    write_at_prefetch(api, &views, scope, out);
+    write_at_prefetch(api, views, scope, out);
     let name = "sluicemq_queue_oldest_unacked_age_seconds";
     let help = "Age of the oldest unacknowledged delivery to a consumer, in seconds.";
-    write_highest(&views, scope, (name, help), out, |view| {
+    write_highest(views, scope, (name, help), out, |view| {
         view.oldest_unacked.map(|since| now.since(since))
     });
     let name = "sluicemq_queue_ack_latency_seconds";
     let help = "Recent mean time from delivery to acknowledgement of the slowest consumer.";
-    write_highest(&views, scope, (name, help), out, |view| {
+    write_highest(views, scope, (name, help), out, |view| {
         view.highest_ack_latency
     });
 }

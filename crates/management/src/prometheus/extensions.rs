@@ -1,10 +1,9 @@
 //! Metric families that RabbitMQ does not have: message ages and node-wide flow control.
 
-use std::collections::HashMap;
-
 use broker::Broker;
 use broker::admin::FlowCounts;
 use broker_core::metadata::QueueId;
+use rustc_hash::FxHashMap;
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::{Counter, Gauge};
@@ -40,22 +39,17 @@ const FLOW_COUNTS: &[Metric<FlowCounts>] = &[
 
 /// Writes the age of the oldest message: for each queue, or the maximum over all queues.
 pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
-    let mut oldest: HashMap<QueueId, u64> = HashMap::new();
-    api.broker().for_each_queue(|queue, counts, _| {
-        if counts.messages() > 0 {
-            oldest.insert(queue, 0);
+    let mut oldest: Vec<(QueueId, u64)> = Vec::new();
+    api.broker().for_each_queue(|queue| {
+        if queue.counts.messages() > 0 {
+            let ends = api.broker().queue_id_range(queue.id);
+            oldest.push((queue.id, ends.map_or(0, |ends| ends.oldest)));
         }
     });
-    for (queue, entry) in &mut oldest {
-        *entry = api
-            .broker()
-            .queue_id_range(*queue)
-            .map_or(0, |ends| ends.oldest);
-    }
     let now_ms = now_ms();
-    let ages: HashMap<QueueId, f64> = {
+    let ages: FxHashMap<QueueId, f64> = {
         let statistics = api.statistics().lock();
-        let age = |(queue, entry): (&QueueId, &u64)| {
+        let age = |(queue, entry): &(QueueId, u64)| {
             let since_ms = statistics.ages().since_ms(*queue, *entry);
             let age_ms = since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
             (*queue, age_ms as f64 / MS_PER_S)

@@ -65,13 +65,7 @@ impl Labelled for QueueFlow {
 /// Writes the flow control metrics of each queue, or their sums.
 pub(super) fn write_queues(api: &Api, scope: &Scope, out: &mut Exposition) {
     let broker = api.broker();
-    let records: Vec<Arc<QueueRecord>> = {
-        let metadata = broker.metadata();
-        let queues = metadata.queues().filter(|record| {
-            scope.has_vhost(&record.vhost) && scope.has_queue(record.name.as_str())
-        });
-        queues.cloned().collect()
-    };
+    let records = queues::records(api, scope, |_| true);
     let flows = records.into_iter().filter_map(|record| {
         let flow = broker.queue_flow(record.id)?;
         Some(QueueFlow { record, flow })

@@ -36,10 +36,10 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
         out.add(Counter, name, help, &[("output", output)], count);
     }
     let views = queues::views(api, scope);
-    scope.write_with_prefix(out, "sluicemq_queue_", QUEUES, &views);
+    scope.write_with_prefix(out, "sluicemq_queue_", QUEUES, views);
     if !scope.is_aggregated() {
-        write_deaths(&views, out);
-        removals::write_queues(&views, out);
+        write_deaths(views, out);
+        removals::write_queues(views, out);
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use broker::admin::{QueueTraffic, QueueView};
+use broker::admin::{QueueLeader, QueueTraffic, QueueView};
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::QueueKind;
+use rustc_hash::FxHashSet;
 
 use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, Labels};
@@ -87,16 +88,22 @@ pub(super) fn labels(record: &QueueRecord) -> [(&str, &str); 2] {
     ]
 }
 
-/// Returns a snapshot of every queue in the scope that this node leads, sorted by vhost and name.
-pub(super) fn views(api: &Api, scope: &Scope) -> Vec<QueueView> {
-    led_records(api, scope, |_| true)
-        .iter()
-        .filter_map(|record| api.broker().queue_view(record))
-        .collect()
+/// Returns a snapshot of each of the [`led_records`].
+pub(super) fn views<'a>(api: &Api, scope: &'a Scope) -> &'a [QueueView] {
+    scope.views.get_or_init(|| {
+        let mut led = FxHashSet::default();
+        api.broker().sample_queues(|_, queue| {
+            if queue.leader == QueueLeader::Local && queue.is_known {
+                led.insert(queue.id);
+            }
+        });
+        let records = records(api, scope, |record| led.contains(&record.id));
+        let views = records.iter().map(|record| api.broker().queue_view(record));
+        views.flatten().collect()
+    })
 }
 
-/// Returns the wanted queues in the scope that this node leads with a majority, sorted by vhost and
-/// name.
+/// Returns the wanted queues in the scope that this node leads with a majority.
 pub(super) fn led_records(
     api: &Api,
     scope: &Scope,
@@ -110,7 +117,7 @@ pub(super) fn led_records(
     })
 }
 
-/// Returns the wanted queues in the scope, sorted by vhost and name.
+/// Returns the wanted queues in the scope, sorted by vhost and name unless they are only added up.
 pub(super) fn records(
     api: &Api,
     scope: &Scope,
@@ -124,20 +131,26 @@ pub(super) fn records(
         vhosts.flat_map(|vhost| vhost.queues().cloned()).collect()
     };
     records.retain(|record| scope.has_queue(record.name.as_str()) && is_wanted(record));
-    records
-        .sort_unstable_by(|one, other| (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name)));
+    if scope.is_aggregated() {
+        // This is about their order in memory.
+        records.sort_by_cached_key(|record| record.id);
+    } else {
+        records.sort_unstable_by(|one, other| {
+            (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name))
+        });
+    }
     records
 }
 
 pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = views(api, scope);
-    scope.write(out, COARSE, &views);
-    scope.write(out, CONSUMERS, &views);
-    scope.write(out, DETAILS, &views);
+    scope.write(out, COARSE, views);
+    scope.write(out, CONSUMERS, views);
+    scope.write(out, DETAILS, views);
     if !scope.is_aggregated() {
-        add_head_timestamps(api, &views, scope, out);
+        add_head_timestamps(api, views, scope, out);
     }
-    add_deliveries(api, &views, scope, out);
+    add_deliveries(api, views, scope, out);
 }
 
 /// Writes the `timestamp` property of each queue's first message.
@@ -155,21 +168,21 @@ fn add_head_timestamps(api: &Api, views: &[QueueView], scope: &Scope, out: &mut 
 }
 
 pub(super) fn write_coarse(api: &Api, scope: &Scope, out: &mut Exposition) {
-    scope.write(out, COARSE, &views(api, scope));
+    scope.write(out, COARSE, views(api, scope));
 }
 
 pub(super) fn write_consumers(api: &Api, scope: &Scope, out: &mut Exposition) {
-    scope.write(out, CONSUMERS, &views(api, scope));
+    scope.write(out, CONSUMERS, views(api, scope));
 }
 
 pub(super) fn write_details(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = views(api, scope);
-    scope.write(out, DETAILS, &views);
-    add_head_timestamps(api, &views, scope, out);
+    scope.write(out, DETAILS, views);
+    add_head_timestamps(api, views, scope, out);
 }
 
 pub(super) fn write_deliveries(api: &Api, scope: &Scope, out: &mut Exposition) {
-    add_deliveries(api, &views(api, scope), scope, out);
+    add_deliveries(api, views(api, scope), scope, out);
 }
 
 fn add_deliveries(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Exposition) {

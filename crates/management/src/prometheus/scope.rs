@@ -1,8 +1,10 @@
 //! The scope of a scrape: which objects it covers, and whether their values are summed or reported
 //! individually.
 
+use std::cell::OnceCell;
 use std::iter::Sum;
 
+use broker::admin::QueueView;
 use broker_core::VhostName;
 
 use super::exposition::{Exposition, Labels, MetricValue};
@@ -25,6 +27,8 @@ pub(super) struct Scope {
     grouping: Grouping,
     vhosts: Vec<String>,
     queue: Option<NameFilter>,
+    /// The result of `queues::views`, which many families need.
+    pub(super) views: OnceCell<Vec<QueueView>>,
 }
 
 impl Scope {
@@ -33,6 +37,7 @@ impl Scope {
             grouping,
             vhosts,
             queue,
+            views: OnceCell::new(),
         }
     }
 

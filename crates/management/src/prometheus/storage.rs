@@ -65,22 +65,24 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
 pub(super) fn write_logs(api: &Api, scope: &Scope, out: &mut Exposition) {
     let system = ("ra_system", "quorum_queues");
     let latency_s = api.broker().journal().sync_times.last_us as f64 / US_PER_S;
-    let logs: Vec<_> = queues::led_records(api, scope, |record| record.kind == QueueKind::Quorum)
-        .into_iter()
-        .filter_map(|record| api.broker().log_of(record.id).map(|log| (record, log)))
-        .collect();
+    let records = queues::views(api, scope).iter().map(|view| &view.record);
+    let records = records.filter(|record| record.kind == QueueKind::Quorum);
     if scope.is_aggregated() {
         let name = "rabbitmq_raft_max_commit_latency_seconds";
         out.add(Gauge, name, LATENCY_HELP, &[system], latency_s);
-        let segments = logs.iter().map(|(_, log)| log.segments).max();
+        let segments = records
+            .map(|record| api.broker().segment_count(record.id))
+            .max();
         let name = "rabbitmq_raft_max_num_segments";
         let help = "Highest number of segment files of any quorum queue.";
         out.add(Gauge, name, help, &[system], segments.unwrap_or(0));
         write_groups(api, scope, latency_s, out);
         return;
     }
-    for (record, log) in &logs {
-        write_log(scope, &queues::labels(record), log, latency_s, out);
+    for record in records {
+        if let Some(log) = api.broker().log_of(record.id) {
+            write_log(scope, &queues::labels(record), &log, latency_s, out);
+        }
     }
 }
 

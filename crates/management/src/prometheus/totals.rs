@@ -54,20 +54,42 @@ const DELIVERIES: &[Metric<QueueTraffic>] = &[
     counter("messages_acknowledged_total", |t| t.ack, "Messages acknowledged."),
 ];
 
+/// The sums over this node's queues.
+#[derive(Default)]
+pub(super) struct QueueTotals {
+    queues: u64,
+    consumers: u64,
+    /// In the order of [`QueueKind::ALL`], including deleted queues.
+    traffic: [QueueTraffic; QueueKind::ALL.len()],
+}
+
+impl QueueTotals {
+    pub(super) fn read(api: &Api) -> Self {
+        let mut totals = Self {
+            traffic: QueueKind::ALL.map(|kind| api.broker().traffic_of_deleted_queues(kind)),
+            ..Self::default()
+        };
+        api.broker().for_each_queue(|queue| {
+            totals.queues += 1;
+            totals.consumers += queue.counts.consumers;
+            let mut sums = QueueKind::ALL.iter().zip(&mut totals.traffic);
+            if let Some((_, sum)) = sums.find(|(kind, _)| **kind == queue.kind) {
+                *sum += queue.traffic;
+            }
+        });
+        totals
+    }
+}
+
 /// Writes object counts and churn.
-pub(super) fn write(api: &Api, out: &mut Exposition) {
+pub(super) fn write(api: &Api, totals: &QueueTotals, out: &mut Exposition) {
     write_churn(api, "rabbitmq_", out);
     let connections = api.broker().connections();
     let channels: usize = connections
         .iter()
         .map(|connection| connection.channel_count())
         .sum();
-    let mut consumers = 0;
-    let mut queues = 0_u64;
-    api.broker().for_each_queue(|_, counts, _| {
-        consumers += counts.consumers;
-        queues += 1;
-    });
+    let (consumers, queues) = (totals.consumers, totals.queues);
     let help = "Open connections.";
     out.add(Gauge, "rabbitmq_connections", help, &[], connections.len());
     out.add(Gauge, "rabbitmq_channels", "Open channels.", &[], channels);
@@ -80,14 +102,13 @@ pub(super) fn write_churn(api: &Api, prefix: &str, out: &mut Exposition) {
 }
 
 /// Writes message counters by protocol and queue type, since the node started.
-pub(super) fn write_global(api: &Api, out: &mut Exposition) {
+pub(super) fn write_global(api: &Api, totals: &QueueTotals, out: &mut Exposition) {
     let (_, traffic) = api.broker().traffic();
     out.add_table("rabbitmq_global_", PUBLISHES, &[PROTOCOL], &traffic);
-    write_clients(api, out);
+    write_clients(api, totals.consumers, out);
     let mut routed = 0;
     let mut without_streams = QueueTraffic::default();
-    for kind in QueueKind::ALL {
-        let queues = by_kind(api, kind);
+    for (kind, queues) in QueueKind::ALL.into_iter().zip(totals.traffic) {
         routed += queues.publish;
         let labels = [PROTOCOL, ("queue_type", kind.module_name())];
         out.add_table("rabbitmq_global_", DELIVERIES, &labels, &queues);
@@ -103,37 +124,18 @@ pub(super) fn write_global(api: &Api, out: &mut Exposition) {
     write_sizes(api, out);
 }
 
-fn write_clients(api: &Api, out: &mut Exposition) {
+fn write_clients(api: &Api, consumers: u64, out: &mut Exposition) {
     let connections = api.broker().connections();
     let channels = connections
         .iter()
         .flat_map(|connection| connection.channels());
     let publishers = channels.filter(|channel| channel.traffic().publish > 0);
     let publishers = publishers.count() as u64;
-    let mut consumers = 0;
-    api.broker()
-        .for_each_queue(|_, counts, _| consumers += counts.consumers);
     let name = "rabbitmq_global_publishers";
     let help = "Channels that have published.";
     out.add(Gauge, name, help, &[PROTOCOL], publishers);
     let name = "rabbitmq_global_consumers";
     out.add(Gauge, name, "Consumers.", &[PROTOCOL], consumers);
-}
-
-/// Returns the total traffic of all queues of one type, including deleted queues.
-fn by_kind(api: &Api, kind: QueueKind) -> QueueTraffic {
-    let of_kind: std::collections::HashSet<_> = {
-        let metadata = api.broker().metadata();
-        let queues = metadata.queues().filter(|record| record.kind == kind);
-        queues.map(|record| record.id).collect()
-    };
-    let mut sum = api.broker().traffic_of_deleted_queues(kind);
-    api.broker().for_each_queue(|queue, _, traffic| {
-        if of_kind.contains(&queue) {
-            sum += *traffic;
-        }
-    });
-    sum
 }
 
 /// The names and help texts of dead-letter reasons, in the order of `DeathReason`.

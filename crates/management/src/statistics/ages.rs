@@ -5,10 +5,11 @@
 //! least that old, and at most one pass older. When a queue has too many points, the older ones are
 //! thinned out. That widens the error for old messages and keeps recent ages precise.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 
 use broker::admin::QueueIdRange;
 use broker_core::metadata::QueueId;
+use rustc_hash::FxHashMap;
 
 /// The maximum number of points per queue. Each takes 16 bytes.
 const POINTS_MAX: usize = 64;
@@ -16,7 +17,7 @@ const POINTS_MAX: usize = 64;
 /// The timelines of all queues that have messages.
 #[derive(Debug, Default)]
 pub(crate) struct MessageAges {
-    queues: HashMap<QueueId, AgeTimeline>,
+    queues: FxHashMap<QueueId, AgeTimeline>,
     pass: u64,
 }
 

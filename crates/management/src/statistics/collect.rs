@@ -27,6 +27,9 @@ pub(crate) fn sample(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statis
     statistics.lock().record(at_ms, snapshot);
 }
 
+/// The sums of [`message_values`].
+type MessagesByVhost = HashMap<VhostName, [u64; 4]>;
+
 /// The values of one pass.
 #[derive(Default)]
 pub(super) struct CounterSnapshot {
@@ -54,22 +57,22 @@ impl CounterSnapshot {
         // successor.
         let generations = broker.vhost_generations();
         let mut snapshot = Self::default();
-        let mut with_messages: HashMap<QueueId, [u64; 4]> = HashMap::new();
-        broker.sample_queues(|queue| {
-            if queue.counts.messages() > 0 {
-                with_messages.insert(queue.id, message_values(&queue.counts));
+        let mut messages = MessagesByVhost::default();
+        broker.sample_queues(|vhost, queue| {
+            let values = if queue.is_known {
+                message_values(&queue.counts)
+            } else {
+                // In the sums it keeps its last known counts, so that it does not seem to be drained.
+                let [.., messages, ready, unacked, bytes] = statistics.lock().last_values(queue.id);
+                [messages, ready, unacked, bytes]
+            };
+            match messages.get_mut(vhost) {
+                Some(sums) => add(sums, &values),
+                None => drop(messages.insert(vhost.clone(), values)),
             }
             snapshot.add_queue(&queue);
         });
-        let ranges = with_messages.keys();
-        let ranges = ranges.filter_map(|queue| Some((*queue, broker.queue_id_range(*queue)?)));
-        snapshot.entry_ranges = ranges.collect();
-        // In the sums, a queue keeps its last known counts, so that it does not seem to be drained.
-        for queue in &snapshot.unknown_queues {
-            let [.., messages, ready, unacked, bytes] = statistics.lock().last_values(*queue);
-            with_messages.insert(*queue, [messages, ready, unacked, bytes]);
-        }
-        snapshot.read_vhosts(broker, &generations, &with_messages);
+        snapshot.read_vhosts(broker, &generations, &messages);
         snapshot.read_clients(broker);
         snapshot.churn = churn_values(&broker.churn());
         let process = ProcessStats::read(data_dir);
@@ -88,6 +91,8 @@ impl CounterSnapshot {
             let blocking = (queue.overfull_ms, queue.is_blocking);
             self.blocking.insert(queue.id, blocking);
         }
+        self.entry_ranges
+            .extend(queue.id_range.map(|range| (queue.id, range)));
         match traffic_values(&queue.traffic.into(), &queue.counts) {
             _ if !queue.is_known => self.unknown_queues.push(queue.id),
             values if values == [0; 15] => self.unused_queues.push((queue.id, queue.leader)),
@@ -100,7 +105,7 @@ impl CounterSnapshot {
         &mut self,
         broker: &Broker,
         generations: &HashMap<VhostName, u64>,
-        with_messages: &HashMap<QueueId, [u64; 4]>,
+        messages: &MessagesByVhost,
     ) {
         let (by_vhost, total) = broker.traffic();
         self.node = traffic_values(&total, &QueueCounts::default());
@@ -109,8 +114,7 @@ impl CounterSnapshot {
             let name = vhost.name();
             let traffic = by_vhost.get(name).copied().unwrap_or_default();
             let mut values = traffic_values(&traffic, &QueueCounts::default());
-            let counts = vhost.queues().map(|queue| with_messages.get(&queue.id));
-            for counts in counts.flatten() {
+            if let Some(counts) = messages.get(name) {
                 add(&mut values[TRAFFIC_COUNTERS..], counts);
                 add(&mut self.node[TRAFFIC_COUNTERS..], counts);
             }

@@ -1,7 +1,8 @@
 //! The series of all objects of one kind.
 
-use std::collections::HashMap;
 use std::hash::Hash;
+
+use rustc_hash::FxHashMap;
 
 use super::series::Series;
 use super::timeline::Timeline;
@@ -9,7 +10,7 @@ use super::timeline::Timeline;
 /// One row for each object that the last pass found.
 #[derive(Debug)]
 pub(super) struct SeriesTable<K, const N: usize> {
-    rows: HashMap<K, Row<N>>,
+    rows: FxHashMap<K, Row<N>>,
 }
 
 #[derive(Debug)]
@@ -43,7 +44,7 @@ impl<const N: usize> Row<N> {
 impl<K, const N: usize> Default for SeriesTable<K, N> {
     fn default() -> Self {
         Self {
-            rows: HashMap::new(),
+            rows: FxHashMap::default(),
         }
     }
 }

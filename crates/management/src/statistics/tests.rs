@@ -20,6 +20,7 @@ fn queue(published: u64, ready: u64) -> QueueSample {
             publish: published,
             ..QueueTraffic::default()
         },
+        id_range: None,
         overfull_ms: 0,
         is_blocking: false,
     }

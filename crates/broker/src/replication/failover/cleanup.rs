@@ -45,6 +45,7 @@ impl Replication {
             self.engine.retry_dead_letters_of(|_| true);
         }
         self.delete_orphaned_queues();
+        self.end_closed_connections();
         self.broadcast_depths();
     }
 
@@ -83,6 +84,24 @@ impl Replication {
                     why: QueueDeleteReason::OwnerGone,
                 }));
             }
+        }
+    }
+
+    /// Deletes the exclusive queues that have outlived their connections. The deletion at the close
+    /// fails without a majority, and a declaration that is retried can be committed after it.
+    fn end_closed_connections(&self) {
+        if !self.metadata_lease.is_up_to_date() {
+            return;
+        }
+        let metadata = self.engine.metadata.read();
+        let mut owners = Vec::from_iter(metadata.exclusive_owners(self.engine.node_id()));
+        drop(metadata);
+        owners.retain(|owner| !self.context().connections.contains_key(owner));
+        for connection in owners {
+            drop(
+                self.engine
+                    .propose(&MetadataChange::EndConnection { connection }),
+            );
         }
     }
 }

@@ -6,7 +6,6 @@
 //!
 //! `log::leadership` makes the check. This module runs the queues again once the check passes.
 
-use crate::format::ids::stream_of;
 use crate::queue::QueueDriver;
 use crate::replication::Replication;
 
@@ -18,9 +17,13 @@ impl Replication {
         let free = waiting
             .into_iter()
             .filter(|group| !self.context().is_fenced(QueueDriver::Replicated(*group)));
-        for queue in free.flat_map(|group| self.engine.queues_of(stream_of(group))) {
-            self.engine.with_queue(&queue, |deferred| {
-                queue.enforce_rules(self.context(), deferred)
+        for group in free {
+            self.with_queues_in_background(group, |engine, queues| {
+                for queue in queues {
+                    engine.with_queue(queue, |deferred| {
+                        queue.enforce_rules(&engine.context, deferred)
+                    });
+                }
             });
         }
     }

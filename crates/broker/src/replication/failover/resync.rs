@@ -421,25 +421,30 @@ impl Replication {
         else {
             return;
         };
-        let queues = self.engine.queues_of(stream_of(group));
-        if !unresponsive.is_empty() && !queues.is_empty() {
-            let nodes: Vec<u64> = unresponsive.iter().map(|node| node.0).collect();
-            tracing::warn!(
-                group,
-                ?nodes,
-                "resuming deliveries after failover: some nodes did not report their \
-                 unacknowledged messages, which may be redelivered"
-            );
-        }
-        // The caller is the tick or a link, and the node loses its leases if either stalls.
-        let Some(this) = self.weak_self.upgrade() else {
-            return;
-        };
-        let (runtime, count) = (Handle::try_current().ok(), queues.len() as u64);
-        offload::in_background(runtime.as_ref(), count, move || {
-            queues
-                .iter()
-                .for_each(|queue| this.engine.activate_queue(queue));
+        self.with_queues_in_background(group, move |engine, queues| {
+            if !unresponsive.is_empty() && !queues.is_empty() {
+                let nodes: Vec<u64> = unresponsive.iter().map(|node| node.0).collect();
+                tracing::warn!(
+                    group,
+                    ?nodes,
+                    "resuming deliveries after failover: some nodes did not report their \
+                     unacknowledged messages, which may be redelivered"
+                );
+            }
+            queues.iter().for_each(|queue| engine.activate_queue(queue));
+        });
+    }
+
+    /// Runs `work` on the queues of a group, in the background if the node has many queues. The
+    /// caller is the tick or a link, and the node loses its leases if either stalls.
+    pub(super) fn with_queues_in_background(
+        &self,
+        group: u32,
+        work: impl FnOnce(&Engine, &[Arc<Queue>]) + Send + 'static,
+    ) {
+        let (engine, count) = (self.engine.clone(), self.context().queues.len() as u64);
+        offload::in_background(Handle::try_current().ok().as_ref(), count, move || {
+            work(&engine, &engine.queues_of(stream_of(group)));
         });
     }
 

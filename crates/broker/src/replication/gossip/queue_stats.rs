@@ -13,6 +13,7 @@ use broker_core::{Millis, Timestamp};
 use cluster::NodeId;
 use dashmap::DashMap;
 use parking_lot::Mutex;
+use rustc_hash::FxBuildHasher;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -152,7 +153,7 @@ impl WireQueueStats {
 /// entry per queue.
 #[derive(Default)]
 pub(crate) struct RemoteStats {
-    received: DashMap<QueueId, (NodeId, WireQueueStats)>,
+    received: DashMap<QueueId, (NodeId, WireQueueStats), FxBuildHasher>,
     /// When the link to each reachable node came up.
     linked_at: DashMap<NodeId, Instant>,
     last_sent: Mutex<LastSent>,
@@ -318,11 +319,20 @@ impl Replication {
         &self,
         queue: &Queue,
     ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
+        self.stats_from(self.queue_leader(queue), queue)
+    }
+
+    /// Like `stats_from_leader`, for a caller that knows the leader.
+    pub(crate) fn stats_from(
+        &self,
+        leader: Leader,
+        queue: &Queue,
+    ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
         if let Some(stream) = queue.as_stream() {
             let (counts, traffic) = stream.cluster_stats();
             return Some((counts, traffic, ResidentCounts::default()));
         }
-        let Leader::Remote(node) = self.queue_leader(queue) else {
+        let Leader::Remote(node) = leader else {
             return None;
         };
         let received = self.remote_stats.received.get(&queue.id)?;

@@ -76,37 +76,15 @@ impl Replication {
     /// changed since the last call.
     pub(in crate::replication) fn group_targets(&self) -> GroupTargets {
         let metadata = self.engine.metadata.read();
-        let mut known = self.cached_group_targets.lock();
-        if known.0 != metadata.version() {
-            let mut most = BTreeMap::new();
-            for record in metadata
-                .queues()
-                .filter(|record| record.kind.is_replicated())
-            {
-                let requested = record
-                    .settings
-                    .initial_group_size
-                    .unwrap_or(self.options.group_size as u32);
-                let own = (record.id, record.home);
-                let (size, oldest) = most.entry(record.group).or_insert((requested, own));
-                (*size, *oldest) = (requested.max(*size), own.min(*oldest));
-            }
-            let demands = most.into_iter().map(|(group, (size, (_, home)))| {
-                (
-                    group,
-                    GroupTarget {
-                        size: size as usize,
-                        home: NodeId(home.0),
-                    },
-                )
-            });
-            *known = (metadata.version(), demands.collect());
-        }
-        let (mut demands, nodes) = (known.1.clone(), self.nodes.ids().len());
-        demands
-            .values_mut()
-            .for_each(|demand| demand.size = demand.size.min(nodes));
-        demands
+        let demands = Vec::from_iter(metadata.group_demands());
+        drop(metadata);
+        let targets = demands.into_iter().map(|demand| {
+            let sizes = demand.sizes.iter();
+            let sizes = sizes.map(|size| self.effective_group_size(*size));
+            let (size, home) = (sizes.fold(0, usize::max), NodeId(demand.home.0));
+            (demand.group, GroupTarget { size, home })
+        });
+        targets.collect()
     }
 
     /// Returns the number of groups that ordinary queues are spread over, and the group for this
@@ -191,11 +169,10 @@ impl Replication {
             return false;
         }
         let metadata = self.engine.metadata.read();
-        let mut queues = metadata.queues();
-        queues.any(|other| {
-            let requested = other.settings.initial_group_size;
-            other.group == record.group && requested.is_some_and(|size| (size as usize) < usual)
-        })
+        let demands = metadata.group_demands();
+        let own = demands.filter(|demand| demand.group == record.group);
+        let mut sizes = own.flat_map(|demand| demand.sizes).flatten();
+        sizes.any(|size| (size as usize) < usual)
     }
 
     /// After a queue was created with another size than its group may have, waits until the group

@@ -162,17 +162,19 @@ impl RemoteChannels {
         if gone.is_empty() {
             return;
         }
-        for queue in engine.context.all_queues() {
-            let own: BTreeSet<ChannelId> = queue.with_state(|state| {
-                let channel_ids = state.clients.channels.keys().copied();
-                channel_ids
-                    .filter(|channel| gone.contains(channel))
-                    .collect()
-            });
-            for channel in own {
-                detach_remote_channel(engine, &queue, channel, ReturnCause::NodeDown);
+        engine.context.over_all_queues(|| {
+            for queue in engine.context.queues.iter() {
+                let own: BTreeSet<ChannelId> = queue.with_state(|state| {
+                    let channel_ids = state.clients.channels.keys().copied();
+                    channel_ids
+                        .filter(|channel| gone.contains(channel))
+                        .collect()
+                });
+                for channel in own {
+                    detach_remote_channel(engine, &queue, channel, ReturnCause::NodeDown);
+                }
             }
-        }
+        });
         for channel in gone {
             self.channels.remove(&channel);
         }

@@ -59,7 +59,7 @@ pub(super) fn install_metadata(
     let next = engine.metadata.read().next_queue_id();
     engine.mark_queues_known_below(next.0);
     replication.early_batches.discard_below(next);
-    for queue in context.all_queues() {
+    for queue in context.queues.iter() {
         if !left.contains(&queue.id) {
             engine.remove_queue(queue.id);
         }

@@ -31,11 +31,12 @@ pub(super) fn run(check: &mut Check<'_>) {
     let broker = check.api.broker();
     let blocking = check_blocked_channels(check);
     let mut with_old_deliveries = Vec::new();
-    broker.for_each_queue(|id, counts, traffic| {
+    broker.for_each_queue(|queue| {
+        let (id, counts, traffic) = (queue.id, &queue.counts, &queue.traffic);
         if counts.messages() == 0 {
             return;
         }
-        if !broker.leads_queue(id) {
+        if !queue.is_led {
             check.backlogs.observe_follower(id, counts.ready);
             return;
         }

@@ -1,0 +1,119 @@
+//! What the replicated queues of each replica group ask of it. Every declaration and every
+//! reconciliation needs that, so it is kept up to date instead of being computed from all queues.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Metadata, NodeId, QueueId, QueueRecord};
+
+/// What the queues of one replica group ask of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupDemand {
+    /// The group, as in [`QueueRecord::group`].
+    pub group: u32,
+    /// The node on which its oldest queue was declared.
+    pub home: NodeId,
+    /// The distinct sizes that its queues ask for, in ascending order. `None` is the default size.
+    pub sizes: Vec<Option<u32>>,
+}
+
+/// The groups that have replicated queues.
+#[derive(Clone, Debug, Default)]
+pub(super) struct QueuesByGroup(BTreeMap<u32, GroupQueues>);
+
+#[derive(Clone, Debug, Default)]
+struct GroupQueues {
+    ids: BTreeSet<QueueId>,
+    counts_by_size: BTreeMap<Option<u32>, usize>,
+}
+
+impl QueuesByGroup {
+    /// Adds a record, in place of the queue's earlier one if there is any.
+    pub(super) fn put(&mut self, record: &QueueRecord, earlier: Option<&QueueRecord>) {
+        earlier.inspect(|earlier| self.remove(earlier));
+        if record.kind.is_replicated() {
+            let queues = self.0.entry(record.group).or_default();
+            queues.ids.insert(record.id);
+            let size = record.settings.initial_group_size;
+            *queues.counts_by_size.entry(size).or_default() += 1;
+        }
+    }
+
+    /// Removes a record as it was last put.
+    pub(super) fn remove(&mut self, record: &QueueRecord) {
+        let Some(queues) = self.0.get_mut(&record.group) else {
+            return;
+        };
+        if queues.ids.remove(&record.id) {
+            queues.counts_by_size.retain(|size, count| {
+                *count -= usize::from(*size == record.settings.initial_group_size);
+                *count > 0
+            });
+        }
+        if queues.ids.is_empty() {
+            self.0.remove(&record.group);
+        }
+    }
+}
+
+impl Metadata {
+    /// Returns the demand on each group that has a replicated queue, in the order of the groups.
+    pub fn group_demands(&self) -> impl Iterator<Item = GroupDemand> {
+        let groups = self.queues_by_group.0.iter();
+        groups.filter_map(|(group, queues)| {
+            Some(GroupDemand {
+                group: *group,
+                home: self.queue_by_id(*queues.ids.first()?)?.home,
+                sizes: queues.counts_by_size.keys().copied().collect(),
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::settings::QueueSettings;
+
+    fn record(id: u64, kind: &str, size: Option<u32>) -> Arc<QueueRecord> {
+        let stored = json!({
+            "id": id, "vhost": "/", "name": id.to_string(), "kind": kind, "durable": true,
+            "auto_delete": false, "arguments": amqp::Table::default(), "group": 4, "home": 10 + id,
+        });
+        let settings = QueueSettings {
+            initial_group_size: size,
+            ..QueueSettings::default()
+        };
+        Arc::new(QueueRecord {
+            settings: Arc::new(settings),
+            ..serde_json::from_value(stored).expect("a record")
+        })
+    }
+
+    #[test]
+    fn the_demand_follows_the_replicated_queues_that_exist() {
+        let demands = |metadata: &Metadata| {
+            let all = metadata.group_demands();
+            Vec::from_iter(all.map(|own| (own.group, own.home.0, own.sizes)))
+        };
+        let mut metadata = Metadata::default();
+        let records = [
+            record(1, "classic", Some(7)),
+            record(2, "quorum", Some(5)),
+            record(3, "stream", None),
+            record(4, "quorum", None),
+        ];
+        for record in &records {
+            metadata.put_queue(record.clone());
+        }
+        assert_eq!(demands(&metadata), [(4, 12, vec![None, Some(5)])]);
+        metadata.put_queue(record(3, "stream", Some(1)));
+        metadata.unindex_queue(&records[1]);
+        assert_eq!(demands(&metadata), [(4, 13, vec![None, Some(1)])]);
+        records.iter().for_each(|own| metadata.unindex_queue(own));
+        assert_eq!(demands(&metadata), []);
+    }
+}
