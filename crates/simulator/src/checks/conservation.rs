@@ -159,6 +159,9 @@ impl Message<'_> {
             .iter()
             .any(|stage| stage.drops_by(Setting::MessageTtl) || stage.has(Setting::DropHead));
         drops
+            || self
+                .find(Step::Acked, Queue::is_default_dead_letter_queue)
+                .is_some()
             || stages.len() > 1 && self.timeline.follows(Action::Purge, self.published.at)
             || self.is_in_partial_commit()
     }

@@ -9,7 +9,7 @@ use super::{Workload, around};
 use crate::history::Step;
 use crate::queues::{PUBLISH_WINDOW, Queue};
 
-/// The longest average time after which a publisher follows a nack with another message.
+/// A publisher follows a nack with another message within about this time.
 const RETRY_AFTER: Duration = Duration::from_millis(400);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -41,8 +41,9 @@ pub(super) async fn publish(
             connection.wait(RETRY_AFTER).await?;
         }
         if queue.always_confirms() && !connection.take_refused().is_empty() {
+            // The wait for a confirm goes on meanwhile, so a longer pause would count as the broker's.
             connection
-                .pause(around(RETRY_AFTER.min(workload.publish_interval())))
+                .pause(around((RETRY_AFTER / 8).min(workload.publish_interval())))
                 .await?;
         } else {
             pause(connection, workload).await?;
