@@ -36,6 +36,7 @@ mod permission;
 mod policy;
 mod queue;
 mod queue_checks;
+mod queues_by_name;
 mod reconfigure;
 mod record;
 mod rule_upgrade;

@@ -10,12 +10,13 @@ use amqp::Table;
 use rustc_hash::FxHashMap;
 
 use super::exchange_bindings::{Exchange, IncomingBinding};
+use super::queues_by_name::QueuesByName;
 use super::record::{
     Binding, Destination, ExchangeRecord, Limits, Parameter, QueueRecord, VhostRecord,
 };
 use crate::exchange::table::{BindingTarget, ExchangeSlot};
 use crate::ids::QueueId;
-use crate::names::{ExchangeName, QueueName, VhostName};
+use crate::names::{ExchangeName, VhostName};
 use crate::policy::{Definition, PolicyList, PolicyOrigin, PolicyScope};
 
 /// A virtual host.
@@ -34,7 +35,7 @@ pub struct Vhost {
     exchanges: Vec<Option<Exchange>>,
     free_slots: Vec<ExchangeSlot>,
     slots: FxHashMap<ExchangeName, ExchangeSlot>,
-    queues: FxHashMap<QueueName, Arc<QueueRecord>>,
+    queues: QueuesByName,
     /// The incoming bindings of each queue.
     queue_bindings: FxHashMap<QueueId, Vec<IncomingBinding>>,
     routing_version: u64,
@@ -54,7 +55,7 @@ impl Vhost {
             exchanges: Vec::new(),
             free_slots: Vec::new(),
             slots: FxHashMap::default(),
-            queues: FxHashMap::default(),
+            queues: QueuesByName::default(),
             queue_bindings: FxHashMap::default(),
             routing_version: 0,
         }
@@ -254,12 +255,12 @@ impl Vhost {
 
     pub(super) fn put_queue(&mut self, record: Arc<QueueRecord>) {
         self.routing_version += 1;
-        self.queues.insert(record.name.clone(), record);
+        self.queues.put(record);
     }
 
     /// Replaces the record of a queue. Routing is not affected.
     pub(super) fn update_queue(&mut self, record: Arc<QueueRecord>) {
-        self.queues.insert(record.name.clone(), record);
+        self.queues.put(record);
     }
 
     /// Removes a queue and its bindings. Returns the bindings, oldest first.

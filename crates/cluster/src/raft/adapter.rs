@@ -30,6 +30,10 @@ use super::types::{
 use crate::group::NodeId;
 use crate::machine::{CommittedEntry, SnapshotMachine};
 
+/// A long run of entries, as after a start, yields this often. Otherwise a few groups would take
+/// all worker threads, and the node would miss its heartbeats.
+const APPLY_TURN: Duration = Duration::from_millis(2);
+
 /// How long a committed entry waits for the local write. If the disk fails, the node stops.
 const LOCAL_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 const LOCAL_WRITE_POLL: Duration = Duration::from_millis(1);
@@ -300,7 +304,16 @@ impl RaftStateMachine<TypeConfig> for Adapter {
     {
         let mut results = Vec::new();
         self.await_dependencies().await;
+        let mut turn_end = None;
         for entry in entries {
+            // The first entry needs no clock, and usually is the only one.
+            if !results.is_empty() {
+                let now = Instant::now();
+                if now >= *turn_end.get_or_insert(now + APPLY_TURN) {
+                    tokio::task::yield_now().await;
+                    turn_end = None;
+                }
+            }
             let is_batch = matches!(entry.payload, EntryPayload::Normal(_));
             if is_batch {
                 self.await_local_write(entry.log_id.index).await;
