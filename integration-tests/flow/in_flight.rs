@@ -267,7 +267,9 @@ fn all_loads_at_once_stay_within_the_documented_peak() {
         most - listed
     };
     let what = "two clients are disconnected";
-    poll_for(5 * STALL_TIME, what, count_disconnected, |count| *count >= 2);
+    poll_for(5 * STALL_TIME, what, count_disconnected, |count| {
+        *count >= 2
+    });
     let peak = peak_bytes(&broker).unwrap_or(0);
     println!("peak: {} MiB", peak / MIB);
     assert!(peak <= WATERMARK * 3 / 2, "{} MiB", peak / MIB);
