@@ -1,0 +1,123 @@
+"""Three broker processes on loopback. CPU time and memory are read from Linux's /proc."""
+
+import asyncio
+import base64
+import contextlib
+import os
+import random
+import re
+import shlex
+import socket
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+
+from . import RETRY_SECONDS, BenchmarkError
+
+NODES = 3
+# Below the ports that the system gives to outgoing connections, so they stay free between rounds.
+CLUSTER_PORTS = range(12_000, 32_000)
+
+
+class Node:
+    """A running broker process."""
+
+    def __init__(self, process: asyncio.subprocess.Process, log: Path) -> None:
+        self.process, self.log = process, log
+        self.listeners: dict[str, int] = {}
+
+    async def wait_until_ready(self) -> int:
+        """Return the AMQP port, and record the ports of all listeners."""
+        while True:
+            text = self.log.read_text(errors="replace")
+            if ready := re.search(r"^ready (.*)\n", text, re.MULTILINE):
+                found = re.findall(r"(\w+)=127\.0\.0\.1:(\d+)", ready[1])
+                self.listeners = {name: int(port) for name, port in found}
+                return self.listeners["amqp"]
+            if self.process.returncode is not None:
+                ending = "\n".join(text.splitlines()[-5:])
+                raise BenchmarkError(f"a node exited with {self.process.returncode}:\n{ending}")
+            await asyncio.sleep(RETRY_SECONDS)
+
+    async def get(self, listener: str, path: str) -> bytes:
+        """Return the body of an HTTP response."""
+        reader, writer = await asyncio.open_connection("127.0.0.1", self.listeners[listener])
+        with contextlib.closing(writer):
+            login = base64.b64encode(b"guest:guest").decode()
+            writer.write(f"GET {path} HTTP/1.0\r\nAuthorization: Basic {login}\r\n\r\n".encode())
+            head, _, body = (await reader.read()).partition(b"\r\n\r\n")
+        if head.split()[1:2] != [b"200"]:
+            raise BenchmarkError(f"GET {path} failed: {body[:200].decode(errors='replace')}")
+        return body
+
+    def cpu_seconds(self) -> float:
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
+        user_ticks, system_ticks = int(fields[11]), int(fields[12])
+        return (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
+
+    def memory_mib(self, field: str) -> float:
+        """Return `VmRSS`, the resident memory, or `VmHWM`, its peak."""
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(status.partition(f"{field}:")[2].split()[0]) / 1024
+
+
+def is_free(port: int) -> bool:
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+        return True
+
+
+def free_ports(count: int) -> list[int]:
+    free = filter(is_free, random.sample(CLUSTER_PORTS, len(CLUSTER_PORTS)))
+    return [next(free) for _ in range(count)]
+
+
+def node_command(
+    program: Path, directory: Path, number: int, port: int, addresses: Sequence[int]
+) -> list[str]:
+    members = (f"{node}@127.0.0.1:{address}" for node, address in enumerate(addresses, 1))
+    settings = [
+        *(f"listeners.{name}=127.0.0.1:0" for name in ("amqp", "management", "metrics")),
+        f"listeners.cluster=127.0.0.1:{port}",
+        f"cluster.node={number}",
+        f"cluster.nodes={','.join(members)}",
+        "cluster.secret=the secret of a benchmark on loopback",
+    ]
+    data = directory / f"node-{number}"
+    return [str(program), f"--data-dir={data}", *(f"--set={each}" for each in settings)]
+
+
+@contextlib.asynccontextmanager
+async def running(
+    program: Path, directory: Path, ports: Sequence[int], proxies: Sequence[int] = ()
+) -> AsyncIterator[list[Node]]:
+    """Start a node for each port, and kill all with SIGKILL at the end of the block.
+
+    With `proxies`, the nodes reach each other through those ports.
+    """
+    if taken := [port for port in ports if not is_free(port)]:
+        raise BenchmarkError(f"the ports {taken} of {directory} are in use; free them")
+    nodes: list[Node] = []
+    try:
+        for number, port in enumerate(ports, 1):
+            command = node_command(program, directory, number, port, proxies or ports)
+            log = directory / f"node-{number}.log"
+            log.with_suffix(".command").write_text(shlex.join(command) + "\n")
+            with log.open("wb") as out:
+                process = await asyncio.create_subprocess_exec(*command, stdout=out, stderr=out)
+            nodes.append(Node(process, log))
+        yield nodes
+    finally:
+        for node in nodes:
+            with contextlib.suppress(ProcessLookupError):
+                node.process.kill()
+        for node in nodes:
+            await node.process.wait()
+
+
+async def amqp_ports(nodes: Sequence[Node]) -> list[int]:
+    """Wait until all nodes are ready."""
+    return await asyncio.gather(*(node.wait_until_ready() for node in nodes))
