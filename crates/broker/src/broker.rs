@@ -439,7 +439,7 @@ impl Broker {
         let broker = self.clone();
         let stopping = tokio::task::spawn_blocking(move || {
             broker.preloader.stop();
-            for queue in broker.node.context().queues.iter() {
+            for queue in broker.node.context().all_queues() {
                 queue.clear_watermark(broker.node.context());
             }
             broker.node.context().groups.flush_all();
@@ -505,7 +505,7 @@ async fn tick(node: WeakNode) {
         tokio::time::sleep(TICK * ticks).await;
         let Some(node) = node.upgrade() else { return };
         node.engine.publish_events(EVENTS_PER_TICK_MAX);
-        still = if node.context().groups.flush_on_tick() {
+        still = if node.context().groups.flush_all() {
             0
         } else {
             still.saturating_add(ticks)

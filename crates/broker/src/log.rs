@@ -66,8 +66,6 @@ struct GroupLog {
 #[derive(Default)]
 struct CommandBuffer {
     commands: Vec<BufferedCommand>,
-    /// Whether a tick has left these commands to the next batch.
-    is_deferred: bool,
     /// The uncommitted removals. `None` if the group is not replicated.
     pending_removals: Option<PendingRemovals>,
 }
@@ -121,7 +119,6 @@ impl CommandBuffer {
 
     /// Moves all buffered commands to the end of `batch`.
     fn drain_into(&mut self, batch: &mut Vec<u8>) {
-        self.is_deferred = false;
         for command in self.commands.drain(..) {
             match command {
                 BufferedCommand::Remove { queue, entries } => {
@@ -192,7 +189,6 @@ impl GroupLogs {
                 staging,
                 buffer: Mutex::new(CommandBuffer {
                     commands: Vec::new(),
-                    is_deferred: false,
                     pending_removals: is_replicated(number).then(PendingRemovals::default),
                 }),
             })
@@ -482,24 +478,14 @@ impl GroupLogs {
         self.with_group(group, GroupLog::flush);
     }
 
-    /// Stages the buffered commands of all groups.
-    pub(crate) fn flush_all(&self) {
-        self.flush_each(GroupLog::flush);
-    }
-
-    /// Stages the buffered commands that no publish has carried. Returns whether any group had
-    /// commands.
-    pub(crate) fn flush_on_tick(&self) -> bool {
-        self.flush_each(|group| group.defer_once() || group.flush())
-    }
-
-    fn flush_each(&self, flush: impl Fn(&GroupLog) -> bool) -> bool {
+    /// Stages the buffered commands of all groups. Returns whether there were any.
+    pub(crate) fn flush_all(&self) -> bool {
         let mut waited = false;
         for group in self.groups.get().into_iter().flatten() {
-            waited |= flush(group);
+            waited |= group.flush();
         }
         for driver in &self.remote {
-            waited |= flush(&driver);
+            waited |= driver.flush();
         }
         waited
     }
@@ -514,16 +500,6 @@ impl GroupLog {
         if full {
             self.flush();
         }
-    }
-
-    /// Returns whether the commands of a replicated group wait for one more tick. A publish may carry
-    /// them by then, which would otherwise wait a round trip behind an entry with only these.
-    fn defer_once(&self) -> bool {
-        let mut buffer = self.buffer.lock();
-        let defers =
-            !buffer.commands.is_empty() && !buffer.is_deferred && buffer.pending_removals.is_some();
-        buffer.is_deferred |= defers;
-        defers
     }
 
     fn flush(&self) -> bool {

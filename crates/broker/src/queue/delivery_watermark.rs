@@ -155,17 +155,12 @@ impl Queue {
             .live_from(entry)
             .take(WATERMARK_AHEAD_MESSAGES)
             .last();
-        let last = ahead.map_or(entry, |last| last.id);
-        // If nothing waits for it, the next publish carries it and need not wait behind it.
-        let is_awaited = last != entry || index_of(entry) >= own.committed_watermark;
-        own.staged_watermark = index_of(last) + WATERMARK_AHEAD;
+        own.staged_watermark = index_of(ahead.map_or(entry, |last| last.id)) + WATERMARK_AHEAD;
         state.checkpoint.raise_watermark(own.staged_watermark);
         context
             .groups
             .log_delivery_watermark(group, self.id, own.staged_watermark);
-        if is_awaited {
-            context.groups.flush_group(group);
-        }
+        context.groups.flush_group(group);
     }
 
     /// Stages a watermark for the head of the queue if one is due, before a client takes messages.

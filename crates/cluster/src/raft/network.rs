@@ -280,13 +280,7 @@ impl RaftNetwork<TypeConfig> for MemberClient {
             own_writes.wait_until_written(last.index).await;
         }
         let replied = if request.entries.is_empty() {
-            tokio::select! {
-                biased;
-                replied = reply_to(&mut self.heartbeat) => replied,
-                () = self.commit_notices.until_superseded(&request, &self.log) => {
-                    return Ok(AppendEntriesResponse::Success);
-                }
-            }
+            reply_to(&mut self.heartbeat).await
         } else {
             self.reply_to_entries(&request).await
         };

@@ -165,14 +165,7 @@ async fn a_commit_notice_is_left_out_only_for_entries_that_follow_a_recent_ackno
     assert!(!notices.is_superseded(&probe, &log).await);
     let entries = request(Some(0), vec![blank(1)]);
     assert!(!notices.is_superseded(&entries, &log).await);
-    let stops_waiting = async |request| {
-        let waiting = notices.until_superseded(request, &log);
-        let waited = tokio::time::timeout(Duration::from_secs(1), waiting).await;
-        waited.is_ok()
-    };
-    assert!(stops_waiting(&notice).await);
-    assert!(!stops_waiting(&probe).await);
-    assert!(!stops_waiting(&notice).await, "it is a second old");
+    tokio::time::advance(Duration::from_secs(1)).await;
     assert!(!notices.is_superseded(&notice, &log).await);
 }
 
