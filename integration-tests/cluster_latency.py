@@ -87,7 +87,9 @@ async def network(options: argparse.Namespace, program: Path, directory: Path) -
                 "through the leader": await run_load(options, nodes, STEADY),
                 "through a follower": await run_load(options, nodes, STEADY, is_leader=False),
                 "one at a time, leader": await run_load(options, nodes, ONE_AT_A_TIME),
-                "one at a time, follower": await run_load(options, nodes, ONE_AT_A_TIME, is_leader=False),
+                "one at a time, follower": await run_load(
+                    options, nodes, ONE_AT_A_TIME, is_leader=False
+                ),
             }
         )
 
