@@ -30,26 +30,19 @@ impl Broker {
         let (node, storage) = (self.node(), &self.node().context().storage);
         let queues = node.context().queues.iter();
         let queues = queues.filter(|queue| queue.kind.is_replicated() && !queue.is_delay_store());
-        let mut logs: BTreeMap<u32, Option<LogView>> = BTreeMap::new();
+        let mut logs: BTreeMap<u32, LogView> = BTreeMap::new();
         for queue in queues {
             let Some(group) = queue.driver.group() else {
                 continue;
             };
-            logs.entry(group)
-                .and_modify(|known| {
-                    if let Some(known) = known {
-                        let covered = storage.checkpoints().covered(queue.store());
-                        known.checkpoint_index = known.checkpoint_index.max(covered.unwrap_or(0));
-                        known.segments += storage.segments().usage(queue.store()).segments;
-                    }
-                })
-                .or_insert_with(|| {
-                    let log = self.log_of(queue.id);
-                    log.filter(|_| node.has_local_replica(&queue))
-                });
+            if let Some(log) = logs.get_mut(&group) {
+                let covered = storage.checkpoints().covered(queue.store());
+                log.checkpoint_index = log.checkpoint_index.max(covered.unwrap_or(0));
+                log.segments += self.segment_count(queue.id);
+            } else if node.has_local_replica(&queue) {
+                logs.extend(self.log_of(queue.id).map(|log| (group, log)));
+            }
         }
-        let logs = logs.into_iter();
-        logs.filter_map(|(group, log)| Some((group, log?)))
-            .collect()
+        logs
     }
 }

@@ -82,7 +82,7 @@ impl Broker {
                 .min(status.last_index),
             applied_index: status.applied_index,
             checkpoint_index: storage.checkpoints().covered(store).unwrap_or(0),
-            segments: storage.segments().usage(store).segments,
+            segments: self.segment_count(queue.id),
         })
     }
 

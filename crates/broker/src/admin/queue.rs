@@ -257,6 +257,7 @@ impl Broker {
         is_known.then_some((counts, traffic))
     }
 
+    /// Returns the source of this queue's statistics, which a pass can reuse for other queues.
     pub(super) fn stats_source(&self, queue: &Queue) -> StatsSource {
         let replication = self.node().replication.as_ref();
         let leader = replication.map_or(Leader::Local, |own| own.queue_leader(queue));

@@ -26,8 +26,8 @@ pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
             );
             let context = &alive.context;
             context.over_all_queues(|| {
-                let queues = context.all_queues();
-                queues.iter().for_each(|queue| queue.on_clock_jump(context));
+                let queues = context.queues.iter();
+                queues.for_each(|queue| queue.on_clock_jump(context));
             });
         }
         for id in timers.take_due(now) {

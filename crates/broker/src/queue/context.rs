@@ -176,7 +176,7 @@ impl QueueContext {
         self.queues.get(id)
     }
 
-    /// Returns all queues as a vector, so that no shard of the map stays locked.
+    /// Returns all queues as a vector. A single pass needs only `QueueMap::iter`.
     pub(crate) fn all_queues(&self) -> Vec<Arc<Queue>> {
         self.queues.iter().collect()
     }

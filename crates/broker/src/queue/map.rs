@@ -19,7 +19,7 @@ const QUEUES_PER_STEP: usize = 256;
 #[derive(Default)]
 pub(crate) struct QueueMap {
     by_hash: DashMap<QueueId, Arc<Queue>, FxBuildHasher>,
-    /// The order of the ids is about that of the queues in memory.
+    /// Queues are allocated roughly in the order of their ids, so a pass in that order is faster.
     in_order: RwLock<BTreeMap<QueueId, Arc<Queue>>>,
 }
 

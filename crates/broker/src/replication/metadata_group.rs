@@ -71,7 +71,8 @@ impl StateMachine for ReplicatedMetadata {
         if replication.engine.metadata.covers(entry.index) {
             return Bytes::new();
         }
-        // A policy is matched against all queues, and any change can wait for a reader of all.
+        // A policy is matched against all queues, and any change may have to wait for a reader
+        // that passes over them.
         let (engine, context) = (&replication.engine, replication.context());
         let reconfigures = context.over_all_queues(|| engine.apply_metadata_entry(&entry, waiting));
         replication.require_enabled_features();

@@ -132,7 +132,7 @@ pub(super) fn records(
     };
     records.retain(|record| scope.has_queue(record.name.as_str()) && is_wanted(record));
     if scope.is_aggregated() {
-        // This is about their order in memory.
+        // Queues are allocated roughly in this order, which makes reading them faster.
         records.sort_by_cached_key(|record| record.id);
     } else {
         records.sort_unstable_by(|one, other| {
