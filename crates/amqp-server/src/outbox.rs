@@ -245,6 +245,11 @@ impl FrameOutbox {
         }
     }
 
+    /// Frees the capacity that the buffer does not use.
+    pub(crate) fn shrink_to_fit(&self) {
+        self.state.lock().buffer.shrink_to_fit();
+    }
+
     /// Exchanges the filled buffer for an empty one.
     pub(crate) fn swap(&self, empty: &mut WriteBuffer) {
         let mut state = self.state.lock();

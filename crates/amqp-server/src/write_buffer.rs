@@ -61,6 +61,12 @@ impl WriteBuffer {
         self.shared_bytes = 0;
     }
 
+    /// Frees the capacity that the content does not use.
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.inline.shrink_to_fit();
+        self.shared.shrink_to_fit();
+    }
+
     /// Empties the buffer and frees all its memory, as for an idle connection.
     pub(crate) fn release(&mut self) {
         *self = Self::default();

@@ -21,6 +21,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// and a client that does not read still lets its socket take megabytes.
 const LARGE_BUFFER_BYTES: usize = 32 << 10;
 const LARGE_BUFFER_IDLE_TIMEOUT: Duration = Duration::from_millis(50);
+/// When the socket has taken nothing for this long, the buffers give up their unused capacity, which
+/// no budget covers either.
+const STALLED_WRITE_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// Writes until the outbox has ended and is empty, or the socket fails. Calls `on_drained` when a
 /// full outbox has dropped below half of `OUTBOX_HIGH_WATER`, so that deliveries resume, and when
@@ -84,7 +87,11 @@ where
         outbox.swap(&mut turn);
         has_large_buffers |= turn.remaining() >= LARGE_BUFFER_BYTES;
         while turn.has_remaining() {
-            let count = socket.write_buf(&mut turn).await?;
+            let count = if has_large_buffers {
+                write_or_shrink(socket, outbox, &mut turn).await?
+            } else {
+                socket.write_buf(&mut turn).await?
+            };
             if count == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
@@ -99,4 +106,19 @@ where
         }
         last_write = Instant::now();
     }
+}
+
+/// Writes a part of `turn`. Shrinks both buffers if the client makes that wait.
+async fn write_or_shrink<W: AsyncWrite + Unpin>(
+    socket: &mut W,
+    outbox: &FrameOutbox,
+    turn: &mut WriteBuffer,
+) -> io::Result<usize> {
+    // `write_buf` is cancel safe.
+    if let Ok(written) = tokio::time::timeout(STALLED_WRITE_TIMEOUT, socket.write_buf(turn)).await {
+        return written;
+    }
+    turn.shrink_to_fit();
+    outbox.shrink_to_fit();
+    socket.write_buf(turn).await
 }
