@@ -40,6 +40,28 @@ fn a_stated_limit_outlasts_restarts_of_the_node_and_an_early_resume() {
 }
 
 #[test]
+fn another_sluicemq_counts_no_requeue_of_a_link() {
+    own_broker(|| {
+        let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());
+        let source = far.channel();
+        source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 1));
+        source.put_all("in", texts(5, 0));
+        declare_full_queue(&near);
+        let uri = format!("amqp://guest:guest@{}", far.address());
+        near.http().add_shovel("s", &json!({"src-uri": uri}));
+        for _ in 0..4 {
+            near.http().expect_problem("refuses messages");
+            near.kill9();
+            source.expect_ready("in", 5);
+            near.restart();
+        }
+        // A refused message is in its queue after all if the crash came before its removal was logged.
+        near.channel().purge("out");
+        expect_arrival(&near, &texts(5, 0));
+    });
+}
+
+#[test]
 fn the_consumer_timeout_of_a_remote_quorum_queue_does_not_apply_to_a_shovel() {
     own_broker(|| {
         let (far, near) = (BrokerProcess::start(), BrokerProcess::start());

@@ -5,8 +5,12 @@ use integration_tests::{
 };
 use serde_json::json;
 
+/// Returns a URI with which the broker counts a link's requeues, as RabbitMQ does.
 pub(crate) fn uri(broker: &BrokerProcess) -> String {
-    format!("amqp://guest:guest@{}", broker.address())
+    format!(
+        "amqp://guest:guest@{}?count_requeues=true",
+        broker.address()
+    )
 }
 
 /// Returns numbered texts of one size.

@@ -182,6 +182,11 @@ fn client_properties(options: &ClientOptions) -> Table {
     ]
     .into_iter()
     .chain(options.is_never_local.then_some("sluicemq_never_local"))
+    .chain(
+        options
+            .has_uncounted_requeues
+            .then_some("sluicemq_uncounted_requeues"),
+    )
     .map(|name| (name, true))
     .collect();
     let mut properties: Table = [

@@ -32,6 +32,8 @@ pub struct ClientOptions {
     pub allowed_addresses: Option<Vec<RangeInclusive<IpAddr>>>,
     /// Asks a SluiceMQ broker not to treat the client as local, even on the same machine.
     pub is_never_local: bool,
+    /// Asks a SluiceMQ broker not to count the client's requeues towards delivery limits.
+    pub has_uncounted_requeues: bool,
 }
 
 impl ClientOptions {
@@ -48,6 +50,7 @@ impl ClientOptions {
             connection_name: product.to_owned(),
             allowed_addresses: None,
             is_never_local: false,
+            has_uncounted_requeues: false,
         }
     }
 }

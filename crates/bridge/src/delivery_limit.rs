@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use amqp::Table;
+use amqp::{Table, Value};
 use broker_core::federation::ASSUMED_DELIVERY_LIMIT;
 
 /// The first release of RabbitMQ that does not count a nack towards the limit.
@@ -32,6 +32,14 @@ impl DeliveryLimit {
     /// Reads a limit like `x-delivery-limit`, where a negative number is no limit.
     pub(crate) fn of(number: i64) -> Self {
         u64::try_from(number).map_or(Self::Unlimited, Self::Stated)
+    }
+
+    /// Takes an unknown limit from the arguments with which the link would declare the queue. An
+    /// existing queue may have others, so they can only lower the assumed limit.
+    pub(crate) fn or_declared(self, arguments: &Table) -> Self {
+        let declared = arguments.get("x-delivery-limit").and_then(Value::as_i64);
+        let declared = declared.map(Self::of).filter(|limit| limit.is_low());
+        declared.filter(|_| self == Self::Unknown).unwrap_or(self)
     }
 
     /// Returns whether it is below the usual limit.
@@ -109,6 +117,17 @@ mod tests {
         assert_eq!(DeliveryLimit::Unknown.margin(14), Margin::Wide);
         assert_eq!(DeliveryLimit::Unknown.margin(15), Margin::Narrow);
         assert_eq!(DeliveryLimit::of(-1).margin(20), Margin::Wide);
+    }
+
+    #[test]
+    fn a_declared_limit_only_lowers_an_unknown_one() {
+        let with = |own: DeliveryLimit, declared: i64| {
+            own.or_declared(&Table::from_iter([("x-delivery-limit", declared)]))
+        };
+        assert_eq!(with(DeliveryLimit::Unknown, 3), DeliveryLimit::Stated(3));
+        assert_eq!(with(DeliveryLimit::Unknown, 50), DeliveryLimit::Unknown);
+        assert_eq!(with(DeliveryLimit::Unknown, -1), DeliveryLimit::Unknown);
+        assert_eq!(with(DeliveryLimit::Stated(9), 3), DeliveryLimit::Stated(9));
     }
 
     #[test]

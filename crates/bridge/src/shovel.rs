@@ -235,7 +235,8 @@ impl Shovel {
         if trusts_user_ids {
             destination.trust_user_ids();
         }
-        source.set_delivery_limit(definition.delivery_limit);
+        let arguments = &definition.source.queue_arguments;
+        source.set_delivery_limit(definition.delivery_limit.or_declared(arguments));
         let adds_properties = definition.adds_forward_headers
             || definition.adds_timestamp_header
             || !definition.properties.is_empty();

@@ -101,6 +101,7 @@ pub(crate) fn may_be_remote(uris: &[LinkUri]) -> bool {
 // rabbitmq: unknown keys are ignored, and files are not read until the link connects
 fn options_of(query: &[(String, String)]) -> Result<ClientOptions, String> {
     let mut options = ClientOptions::new(PRODUCT);
+    options.has_uncounted_requeues = true;
     let (mut certificate, mut private_key) = (None, None);
     let mut mechanisms = Vec::new();
     for (key, value) in query {
@@ -127,6 +128,9 @@ fn options_of(query: &[(String, String)]) -> Result<ClientOptions, String> {
             ("server_name_indication", "disable") => options.tls.without_server_name = true,
             ("server_name_indication", _) => options.tls.server_name = Some(value.clone()),
             ("depth", _) => options.tls.intermediates_max = Some(number(key, value)?),
+            ("count_requeues", "true") => options.has_uncounted_requeues = false,
+            ("count_requeues", "false") => options.has_uncounted_requeues = true,
+            ("count_requeues", _) => return Err(invalid("true or false")),
             _ => {}
         }
     }
@@ -174,6 +178,7 @@ mod tests {
             "amqp://h/a/secret",
             "amqp://h?heartbeat=secret",
             "amqp://h?verify=secret",
+            "amqp://h?count_requeues=secret",
         ] {
             let error = text.parse::<LinkUri>().unwrap_err();
             assert!(

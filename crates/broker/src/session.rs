@@ -77,13 +77,6 @@ impl Session {
         reads.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Keeps all requeues of this session from counting towards a delivery limit, and its consumers
-    /// from timing out. This is for links, which hold a message for as long as its destination
-    /// makes them wait.
-    pub fn exempt_from_delivery_limit(&self) {
-        self.state.back_pressure.exempt();
-    }
-
     /// Opens a channel.
     ///
     /// # Errors

@@ -68,7 +68,6 @@ impl LocalEnd {
             mechanism: mechanism.into(),
             tls: None,
         })?;
-        session.exempt_from_delivery_limit();
         let mut end = Self {
             session: Arc::new(session),
             channel: None,
@@ -252,6 +251,7 @@ fn client_properties(name: &str) -> Table {
         ("consumer_cancel_notify", true),
         ("connection.blocked", true),
         ("channel_flow_aware", true),
+        ("sluicemq_uncounted_requeues", true),
     ];
     let mut properties = Table::new();
     properties.insert("product", PRODUCT);

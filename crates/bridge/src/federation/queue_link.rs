@@ -148,7 +148,8 @@ async fn prepare(
         arguments: queue.arguments.clone(),
     };
     source.ensure_queue(declare).await?;
-    source.set_delivery_limit(upstream.delivery_limit_of(remote.as_str()));
+    let limit = upstream.delivery_limit_of(remote.as_str());
+    source.set_delivery_limit(limit.or_declared(&queue.arguments));
     // The first message shows its size, and whether the local queue accepts messages.
     source.start_with_one();
     source.set_prefetch(upstream.prefetch_count).await

@@ -164,6 +164,11 @@ impl ConnectionState {
         options.peer = unmapped(options.peer);
         options.local = unmapped(options.local);
         let cancel_notify = capability(&options.client_properties, "consumer_cancel_notify");
+        let back_pressure = BackPressure::default();
+        // Links ask for it, because they hold a message for as long as its destination is blocked.
+        if capability(&options.client_properties, "sluicemq_uncounted_requeues") {
+            back_pressure.exempt();
+        }
         Self {
             id,
             options,
@@ -182,7 +187,7 @@ impl ConnectionState {
             throttle: Mutex::default(),
             is_throttled: AtomicBool::new(false),
             received: Default::default(),
-            back_pressure: BackPressure::default(),
+            back_pressure,
             is_closing: AtomicBool::new(false),
             patterns: ConnectionPatterns::default(),
         }

@@ -161,6 +161,8 @@ impl Pipeline {
                 }
             };
             let (source_exchange, target_exchange) = (source.route(from).0, target.route(to).0);
+            let counts_requeues = source.has_low_remote_limit() || !source.has(Setting::Priorities);
+            let uri = |site| uri(site, counts_requeues);
             let mut keys = vec![
                 ("uri", uri(source.site)),
                 ("prefetch-count", prefetch.into()),
@@ -228,12 +230,16 @@ impl Pipeline {
     }
 }
 
-fn uri(site: Site) -> PolicyValue {
+/// With `counts_requeues`, the other broker counts a link's requeues, as RabbitMQ does.
+fn uri(site: Site, counts_requeues: bool) -> PolicyValue {
     let host = match site {
         Site::Remote => format!("guest:{LINK_PASSWORD}@{}", address_of(REMOTE_NODE)),
         _ => String::new(),
     };
-    PolicyValue::text(format!("amqp://{host}/{}", site.vhost()))
+    let vhost = site.vhost();
+    PolicyValue::text(format!(
+        "amqp://{host}/{vhost}?count_requeues={counts_requeues}"
+    ))
 }
 
 pub(crate) fn map_of<'a>(entries: impl IntoIterator<Item = (&'a str, PolicyValue)>) -> PolicyValue {
