@@ -66,6 +66,7 @@ use broker_core::queue::{
 };
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
+use parking_lot::MutexGuard;
 use storage::{Location, SegmentBuffer, StoreId, Tier};
 
 use self::admission::{AdmissionControl, Load, QueueSize};
@@ -73,7 +74,7 @@ use self::consumers::LazyClients;
 use self::context::QueueContext;
 use self::dead_letter::OutgoingDeadLetters;
 use self::delivery_watermark::UncommittedState;
-use self::lazy_load::{StateLock, Unloaded};
+use self::lazy_load::Unloaded;
 use self::log_throttle::LogThrottles;
 use self::removal::QueueRemovals;
 use self::scratch::ScratchLists;
@@ -86,13 +87,14 @@ use crate::client::unacked_quota::Quotas;
 use crate::format::batch::MessageLengths;
 use crate::format::checkpoint::CheckpointState;
 use crate::format::message_ref::{MessageRef, ResidentBatch};
-use crate::resources::memory::QueueMemory;
+use crate::resources::memory::{MemoryTree, QueueMemory};
 use crate::stats::incidents::IncidentKind;
 use crate::stats::traffic::QueueTraffic;
 use crate::stream::Stream;
 
 pub(crate) use self::consumers::AttachKind;
 pub(crate) use self::enqueue::IncomingRun;
+pub(crate) use self::lazy_load::StateLock;
 pub(crate) use self::unreadable::UnreadableDelivery;
 
 /// How commands reach a queue.
@@ -124,29 +126,61 @@ impl QueueDriver {
     }
 }
 
-/// What a [`Queue`] is used as, with the state that only this use has.
+/// What a [`Queue`] is, with the state that holds its messages and consumers.
 pub(crate) enum QueueRole {
     /// A classic or quorum queue.
-    Queue,
+    Queue(StateLock),
     /// The store of this delayed exchange. It runs like a classic or quorum queue, but clients
-    /// cannot see it. Boxed, so that other queues spend one word on it.
-    DelayStore(Box<ExchangeName>),
-    /// A stream, which has its own messages and consumers. Of the queue's locked state it uses the
-    /// parts for admission, statistics and deletion.
+    /// cannot see it. The name is boxed, so that other queues spend one word on it.
+    DelayStore(StateLock, Box<ExchangeName>),
+    /// A stream. It has no state machine.
     Stream(Arc<Stream>),
 }
 
 impl QueueRole {
     /// Returns the role of a queue that a client has declared.
-    pub(crate) fn of(record: &QueueRecord) -> Self {
+    pub(crate) fn of(record: &QueueRecord, memory: &MemoryTree) -> Self {
         match record.kind {
-            QueueKind::Classic | QueueKind::Quorum => Self::Queue,
+            QueueKind::Classic | QueueKind::Quorum => Self::Queue(empty_state(record, memory)),
             QueueKind::Stream => Self::Stream(Arc::new(Stream::new(record.id, &record.settings))),
         }
     }
+
+    /// Returns the role of the store of a delayed exchange.
+    pub(crate) fn delay_store(
+        record: &QueueRecord,
+        memory: &MemoryTree,
+        exchange: ExchangeName,
+    ) -> Self {
+        Self::DelayStore(empty_state(record, memory), Box::new(exchange))
+    }
 }
 
-/// A queue on this node: its fixed attributes, its admission control and its locked state.
+fn empty_state(record: &QueueRecord, memory: &MemoryTree) -> StateLock {
+    StateLock::new(QueueState {
+        machine: QueueMachine::new(record.kind, &record.settings, clock::now()),
+        clients: LazyClients::default(),
+        checkpoint: CheckpointState::default(),
+        read_ahead: None,
+        throttles: None,
+        removals: None,
+        dead_letters: None,
+        scratch: ScratchLists::default(),
+        uncommitted: None,
+        next_transient_id: 1,
+        deadline: None,
+        arrived: Load::default(),
+        memory: QueueMemory::new(memory, &record.vhost),
+        deleted: false,
+        deleting_until: Timestamp::default(),
+        is_deleting_if_empty: false,
+        stats_dirty: false,
+        has_marked: false,
+        unloaded: None,
+    })
+}
+
+/// A queue on this node: its fixed attributes, its admission control and its role.
 pub(crate) struct Queue {
     pub(crate) id: QueueId,
     pub(crate) vhost: VhostName,
@@ -160,10 +194,9 @@ pub(crate) struct Queue {
     /// Decides whether a publish is enqueued or parked.
     pub(crate) admission: AdmissionControl,
     pub(crate) role: QueueRole,
-    state: StateLock,
 }
 
-/// The state that the queue's lock guards.
+/// The state that the lock of a classic queue, a quorum queue or a delay store guards.
 pub(crate) struct QueueState {
     pub(crate) machine: QueueMachine<MessageRef>,
     pub(crate) clients: LazyClients,
@@ -246,33 +279,7 @@ const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
 const YIELD_DELAY: Millis = Millis(10);
 
 impl Queue {
-    pub(crate) fn new(
-        record: &QueueRecord,
-        role: QueueRole,
-        driver: QueueDriver,
-        memory: QueueMemory,
-    ) -> Self {
-        let state = QueueState {
-            machine: QueueMachine::new(record.kind, &record.settings, clock::now()),
-            clients: LazyClients::default(),
-            checkpoint: CheckpointState::default(),
-            read_ahead: None,
-            throttles: None,
-            removals: None,
-            dead_letters: None,
-            scratch: ScratchLists::default(),
-            uncommitted: None,
-            next_transient_id: 1,
-            deadline: None,
-            arrived: Load::default(),
-            memory,
-            deleted: false,
-            deleting_until: Timestamp::default(),
-            is_deleting_if_empty: false,
-            stats_dirty: false,
-            has_marked: false,
-            unloaded: None,
-        };
+    pub(crate) fn new(record: &QueueRecord, role: QueueRole, driver: QueueDriver) -> Self {
         Self {
             id: record.id,
             vhost: record.vhost.clone(),
@@ -284,7 +291,6 @@ impl Queue {
             is_default_dead_letter_queue: record.is_default_dead_letter_queue,
             admission: AdmissionControl::new(&record.settings),
             role,
-            state: StateLock::new(state),
         }
     }
 
@@ -292,7 +298,7 @@ impl Queue {
     pub(crate) fn as_stream(&self) -> Option<&Arc<Stream>> {
         match &self.role {
             QueueRole::Stream(stream) => Some(stream),
-            QueueRole::Queue | QueueRole::DelayStore(_) => None,
+            QueueRole::Queue(_) | QueueRole::DelayStore(..) => None,
         }
     }
 
@@ -302,7 +308,7 @@ impl Queue {
     }
 
     pub(crate) fn is_delay_store(&self) -> bool {
-        matches!(self.role, QueueRole::DelayStore(_))
+        matches!(self.role, QueueRole::DelayStore(..))
     }
 
     /// Returns the expiry time to store with a message whose removal is not committed yet. The queue
@@ -319,7 +325,9 @@ impl Queue {
     pub(crate) fn counts(&self) -> QueueCounts {
         match &self.role {
             QueueRole::Stream(stream) => stream.local_stats().0,
-            QueueRole::Queue | QueueRole::DelayStore(_) => self.state.lock().machine.counts(),
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                state.lock().machine.counts()
+            }
         }
     }
 
@@ -327,8 +335,9 @@ impl Queue {
     pub(crate) fn local_stats(&self) -> (QueueCounts, QueueTraffic) {
         match &self.role {
             QueueRole::Stream(stream) => stream.local_stats(),
-            QueueRole::Queue | QueueRole::DelayStore(_) => {
-                self.with_state(|state| (state.machine.counts(), state.clients.traffic))
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                let state = state.lock();
+                (state.machine.counts(), state.clients.traffic)
             }
         }
     }
@@ -340,22 +349,41 @@ impl Queue {
                 let (counts, _) = stream.cluster_stats();
                 (counts.ready, counts.consumers)
             }
-            QueueRole::Queue | QueueRole::DelayStore(_) => {
-                self.state.lock().machine.declare_ok_counts()
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                state.lock().machine.declare_ok_counts()
             }
         }
     }
 
+    #[inline]
+    fn state_lock(&self) -> Option<&StateLock> {
+        match &self.role {
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => Some(state),
+            QueueRole::Stream(_) => None,
+        }
+    }
+
+    /// Locks the state, and loads it if necessary. Returns `None` for a stream.
+    #[inline]
+    fn lock(&self) -> Option<MutexGuard<'_, QueueState>> {
+        self.state_lock().map(StateLock::lock)
+    }
+
+    /// Like `lock`, but does not load the queue's segments.
+    fn lock_unloaded(&self) -> Option<MutexGuard<'_, QueueState>> {
+        self.state_lock().map(StateLock::lock_unloaded)
+    }
+
     /// Gives access to the state without running any rule. Used for recovery, checkpoints,
-    /// relocation and listings.
-    pub(crate) fn with_state<R>(&self, f: impl FnOnce(&mut QueueState) -> R) -> R {
-        f(&mut self.state.lock())
+    /// relocation and listings. Returns `None` for a stream.
+    pub(crate) fn with_state<R>(&self, f: impl FnOnce(&mut QueueState) -> R) -> Option<R> {
+        self.lock().map(|mut state| f(&mut state))
     }
 
     /// Like `with_state`, but does not load the queue's segments first. Recovery uses it so that
     /// unused queues stay unloaded.
-    pub(crate) fn with_state_unloaded<R>(&self, f: impl FnOnce(&mut QueueState) -> R) -> R {
-        f(&mut self.state.lock_unloaded())
+    pub(crate) fn with_state_unloaded<R>(&self, f: impl FnOnce(&mut QueueState) -> R) -> Option<R> {
+        self.lock_unloaded().map(|mut state| f(&mut state))
     }
 
     /// Returns the bytes of a message that the length limits of this queue type count.
@@ -426,7 +454,7 @@ impl Queue {
     }
 
     /// Locks the queue, runs one call on its state machine, then dispatches and executes the
-    /// effects. Does nothing on a follower or if the queue is deleted.
+    /// effects. Does nothing on a follower, for a stream, or if the queue is deleted.
     fn with_machine(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -438,7 +466,9 @@ impl Queue {
             return;
         }
         let now = clock::now();
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return;
+        };
         if state.deleted {
             return;
         }
@@ -451,9 +481,14 @@ impl Queue {
     /// Marks the queue as used, after a redeclare or a `basic.get`. Returns false if it is being
     /// deleted.
     pub(crate) fn touch(&self) -> bool {
-        let (now, mut state) = (clock::now(), self.state.lock());
-        state.machine.touch(now);
-        !state.is_deleting(now)
+        match &self.role {
+            QueueRole::Stream(stream) => !stream.is_closed(),
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                let (now, mut state) = (clock::now(), state.lock());
+                state.machine.touch(now);
+                !state.is_deleting(now)
+            }
+        }
     }
 
     /// Removes the messages that exceed the queue's limits, and starts its deadlines. A node that
@@ -472,16 +507,23 @@ impl Queue {
 
     /// Sets the settings that apply to messages enqueued from now on.
     pub(crate) fn set_rules(&self, settings: &QueueSettings) {
-        if let Some(stream) = self.as_stream() {
-            stream.set_settings(settings);
+        match &self.role {
+            QueueRole::Stream(stream) => stream.set_settings(settings),
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                state
+                    .lock_unloaded()
+                    .machine
+                    .set_rules(clock::now(), settings);
+            }
         }
-        self.with_state_unloaded(|state| state.machine.set_rules(clock::now(), settings));
     }
 
     /// Handles a jump of the wall clock, so that it neither times out a delivery nor expires the
     /// queue.
     pub(crate) fn on_clock_jump(self: &Arc<Self>, context: &QueueContext) {
-        let mut state = self.state.lock_unloaded();
+        let Some(mut state) = self.lock_unloaded() else {
+            return;
+        };
         let now = clock::now();
         state.machine.on_clock_jump(now);
         state.clients.on_clock_jump(now);
@@ -490,7 +532,7 @@ impl Queue {
 
     /// Handles the deadlines that are due.
     pub(crate) fn on_deadline(self: &Arc<Self>, context: &QueueContext, deferred: &mut Deferred) {
-        self.state.lock().deadline = None;
+        self.with_state(|state| state.deadline = None);
         self.with_machine(context, deferred, |machine, now, effects| {
             // Repeat while a deadline is due, but bound the work of one call.
             while machine.next_deadline().is_some_and(|at| at <= now) {
@@ -567,6 +609,16 @@ impl Queue {
         };
         self.admission
             .size_changed(context, self, now, size, arrived)
+    }
+
+    /// Like `report_size`, after a change that this node's state machine did not make.
+    pub(crate) fn report_current_size(&self, context: &QueueContext) -> bool {
+        match &self.role {
+            QueueRole::Stream(_) => self.report_stream_size(context, Load::default()),
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                self.report_size(context, clock::now(), &mut state.lock())
+            }
+        }
     }
 
     /// Has the queue's statistics sent to the other nodes.

@@ -5,8 +5,8 @@
 //! messages, from the local replica if there is one. `docs/internals/streams.md` explains why that
 //! is safe.
 //!
-//! A stream is reached through a `Queue` without messages, which gives it routing, admission and a
-//! replica group. The lock order is reader, channel, outbox.
+//! A stream is the role of a `Queue`, which gives it routing, admission and a replica group.
+//! The lock order is reader, channel, outbox.
 //! No other lock is taken while the activity or the pending offsets are locked.
 //!
 //! | Subject | Modules |

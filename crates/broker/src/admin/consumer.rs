@@ -189,27 +189,25 @@ fn local_consumers(
     queue: &Queue,
     record: &Arc<QueueRecord>,
 ) -> Vec<ConsumerSnapshot> {
-    match &queue.role {
-        QueueRole::Queue | QueueRole::DelayStore(_) => {}
+    let state = &match &queue.role {
+        QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => state.lock(),
         QueueRole::Stream(stream) => {
             let readers = stream.readers().into_iter();
             return readers
                 .map(|reader| stream_consumer(engine, &reader, record))
                 .collect();
         }
-    }
-    queue.with_state(|state| {
-        let views = state.machine.consumers();
-        let seen = views.filter_map(|view| {
-            let channel = state.clients.channels.get(&view.consumer.channel)?;
-            let is_own = !channel.connection.is_remote();
-            Some(ConsumerSnapshot {
-                id: view.consumer.id.0,
-                queue: record.clone(),
-                info: is_own.then(|| ConsumerInfo::of(engine, state, view.consumer, channel)),
-                status: Some(ConsumerStatus::of(&view, channel)),
-            })
-        });
-        seen.collect()
-    })
+    };
+    let views = state.machine.consumers();
+    let seen = views.filter_map(|view| {
+        let channel = state.clients.channels.get(&view.consumer.channel)?;
+        let is_own = !channel.connection.is_remote();
+        Some(ConsumerSnapshot {
+            id: view.consumer.id.0,
+            queue: record.clone(),
+            info: is_own.then(|| ConsumerInfo::of(engine, state, view.consumer, channel)),
+            status: Some(ConsumerStatus::of(&view, channel)),
+        })
+    });
+    seen.collect()
 }

@@ -18,7 +18,7 @@ use crate::base::clock;
 use crate::broker::Broker;
 use crate::format::ids::{index_of, stream_of};
 use crate::format::message_ref::MessageRef;
-use crate::queue::{Queue, QueueState};
+use crate::queue::{Queue, QueueRole, QueueState};
 use crate::resources::disk_space::Forecast;
 use crate::session::node::Node;
 
@@ -154,7 +154,7 @@ impl Broker {
             let entry = state.machine.live_from(EntryId(0)).next()?;
             let (tier, _) = entry.content.segment_location()?;
             Some((tier, entry.id.0, state_of(&node.engine, state, &entry)))
-        })?;
+        })??;
         let dead_bytes = node
             .context()
             .storage
@@ -189,7 +189,9 @@ impl QueueDiskUsage {
         let mut walk = QueueScan::default();
         let mut from = Some(EntryId(0));
         while let Some(first) = from {
-            from = queue.with_state(|state| walk.scan_slice(node, state, first));
+            from = queue
+                .with_state(|state| walk.scan_slice(node, state, first))
+                .flatten();
         }
         if let Some(stream) = queue.as_stream() {
             walk.journal_bytes = stream.tail_bytes();
@@ -241,7 +243,10 @@ fn forecast_of(node: &Node, queue: &Queue) -> Option<QueueForecast> {
         return None;
     }
     let settings = node.engine.settings_of(queue);
-    let arrivals = queue.with_state(|state| state.clients.arrivals);
+    let arrivals = match &queue.role {
+        QueueRole::Stream(stream) => stream.arrivals(),
+        QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => state.lock().clients.arrivals,
+    };
     let counts = queue.counts();
     Some(arrivals.forecast(clock::now(), queue.kind, &settings, &counts))
 }
@@ -336,7 +341,10 @@ mod tests {
 
         let broker = reopen_unloaded(broker, options).await;
         let queue = broker.node().context().all_queues().remove(0);
-        assert!(queue.with_state_unloaded(|state| state.is_unloaded()));
+        assert_eq!(
+            queue.with_state_unloaded(|state| state.is_unloaded()),
+            Some(true)
+        );
         let report = broker.disk_report();
         assert_eq!(report.queues[0].live_bytes, 500);
         assert!(report.segment_bytes >= 500, "{report:?}");

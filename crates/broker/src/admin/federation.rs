@@ -41,6 +41,6 @@ impl Broker {
     /// Returns a receiver that says whether a queue wants messages from its upstreams: this node
     /// runs it, it is empty, and a consumer on any node could receive a message.
     pub fn watch_queue_demand(&self, queue: QueueId) -> Option<watch::Receiver<bool>> {
-        Some(self.node().context().queue(queue)?.watch_demand())
+        self.node().context().queue(queue)?.watch_demand()
     }
 }

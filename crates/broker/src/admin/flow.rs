@@ -249,11 +249,13 @@ impl Broker {
     pub fn queue_flow(&self, queue: QueueId) -> Option<QueueFlowView> {
         let queue = self.node().context().queue(queue)?;
         let now = clock::now();
-        let (resident_bytes, paged_messages) = queue.with_state(|state| {
-            let messages = state.machine.counts().messages();
-            let paged = messages.saturating_sub(state.memory.resident_messages());
-            (state.memory.resident_bytes(), paged)
-        });
+        let (resident_bytes, paged_messages) = queue
+            .with_state(|state| {
+                let messages = state.machine.counts().messages();
+                let paged = messages.saturating_sub(state.memory.resident_messages());
+                (state.memory.resident_bytes(), paged)
+            })
+            .unwrap_or_default();
         Some(queue.admission.with_state(|state| {
             let held = state.held().map(|(channel, messages, bytes)| HeldChannel {
                 channel: ChannelView::new(&self.node().engine, channel.clone()),

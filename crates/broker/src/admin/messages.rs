@@ -92,7 +92,7 @@ impl Broker {
             let first = state.machine.live_from(EntryId(0)).next()?;
             let content = first.content.into_owned();
             matches!(content, MessageRef::Resident { .. }).then_some(content)
-        })?;
+        })??;
         let loaded = self.node().context().load_blob(queue.store(), &first)?;
         let blob = loaded.blob()?;
         Properties::trusted(blob.view(loaded.owner()).properties).timestamp()
@@ -137,7 +137,7 @@ impl Broker {
                 let entry = state.machine.entry(EntryId(message.entry))?;
                 Some(entry.content.into_owned())
             });
-            self.node().context().load_blob(queue.store(), &content?)
+            self.node().context().load_blob(queue.store(), &content??)
         });
         QueuedMessage { loaded, ..message }
     }
@@ -178,7 +178,7 @@ impl Broker {
                 }
                 last.filter(|_| seen == SLICE).map(|id| EntryId(id.0 + 1))
             });
-            match next {
+            match next.flatten() {
                 Some(next) if found.len() < count => from = next,
                 _ => break,
             }

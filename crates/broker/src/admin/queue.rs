@@ -15,13 +15,14 @@ use broker_core::{ConsumerTag, Millis, Timestamp};
 
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::queue::Queue;
 use crate::queue::resident::ResidentCounts;
+use crate::queue::{Queue, QueueRole, QueueState};
 use crate::replication::rpc::Leader;
 use crate::stats::deaths::QueueDeaths;
 use crate::stats::incidents::DeadLetterFailure;
 use crate::stats::removals::DroppedMessages;
 use crate::stats::traffic::QueueTraffic;
+use crate::stream::Stream;
 
 /// A snapshot of a queue's state.
 #[derive(Clone, Debug)]
@@ -80,45 +81,73 @@ impl QueueView {
     }
 
     pub(super) fn of(queue: &Queue, record: Arc<QueueRecord>) -> Self {
-        queue.with_state(|state| {
-            let machine = &state.machine;
-            let tag_where = |wanted: fn(&broker_core::queue::ConsumerView<'_>) -> bool| {
-                let found = machine.consumers().find(wanted);
-                found.map(|view| view.consumer.tag.clone())
-            };
-            Self {
-                counts: machine.counts(),
-                resident: ResidentCounts::of(state),
-                memory_bytes: machine.memory_bytes(),
-                ready_by_priority: match record.kind {
-                    QueueKind::Quorum => machine.ready_by_priority().collect(),
-                    QueueKind::Classic | QueueKind::Stream => Vec::new(),
-                },
-                active_consumer: tag_where(|view| view.state == ConsumerState::SingleActive),
-                exclusive_consumer: tag_where(|view| view.consumer.exclusive),
-                traffic: state.clients.traffic,
-                deaths: state
-                    .removals
-                    .as_ref()
-                    .map(|own| own.deaths)
-                    .unwrap_or_default(),
-                balance: state.balance(),
-                dead_letters_held: state.dead_letters.as_ref().and_then(|letters| letters.held),
-                delayed_until_ms: machine
-                    .delayed_until()
-                    .map(|(first, last)| (first.0, last.0)),
-                at_prefetch: state.clients.at_prefetch,
-                oldest_unacked: machine
-                    .consumers()
-                    .filter_map(|view| view.oldest_unacked)
-                    .min(),
-                highest_ack_latency: machine
-                    .consumers()
-                    .filter_map(|view| view.ack_latency)
-                    .max(),
-                record,
+        match &queue.role {
+            QueueRole::Stream(stream) => Self::of_stream(stream, record),
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                Self::of_state(&state.lock(), record)
             }
-        })
+        }
+    }
+
+    fn of_stream(stream: &Stream, record: Arc<QueueRecord>) -> Self {
+        let (counts, traffic) = stream.local_stats();
+        Self {
+            record,
+            counts,
+            traffic,
+            resident: ResidentCounts::default(),
+            memory_bytes: size_of::<Stream>(),
+            ready_by_priority: Vec::new(),
+            active_consumer: None,
+            exclusive_consumer: None,
+            deaths: QueueDeaths::default(),
+            balance: MessageBalance::default(),
+            dead_letters_held: None,
+            delayed_until_ms: None,
+            at_prefetch: Stopwatch::default(),
+            oldest_unacked: None,
+            highest_ack_latency: None,
+        }
+    }
+
+    fn of_state(state: &QueueState, record: Arc<QueueRecord>) -> Self {
+        let machine = &state.machine;
+        let tag_where = |wanted: fn(&broker_core::queue::ConsumerView<'_>) -> bool| {
+            let found = machine.consumers().find(wanted);
+            found.map(|view| view.consumer.tag.clone())
+        };
+        Self {
+            counts: machine.counts(),
+            resident: ResidentCounts::of(state),
+            memory_bytes: machine.memory_bytes(),
+            ready_by_priority: match record.kind {
+                QueueKind::Quorum => machine.ready_by_priority().collect(),
+                QueueKind::Classic | QueueKind::Stream => Vec::new(),
+            },
+            active_consumer: tag_where(|view| view.state == ConsumerState::SingleActive),
+            exclusive_consumer: tag_where(|view| view.consumer.exclusive),
+            traffic: state.clients.traffic,
+            deaths: state
+                .removals
+                .as_ref()
+                .map(|own| own.deaths)
+                .unwrap_or_default(),
+            balance: state.balance(),
+            dead_letters_held: state.dead_letters.as_ref().and_then(|letters| letters.held),
+            delayed_until_ms: machine
+                .delayed_until()
+                .map(|(first, last)| (first.0, last.0)),
+            at_prefetch: state.clients.at_prefetch,
+            oldest_unacked: machine
+                .consumers()
+                .filter_map(|view| view.oldest_unacked)
+                .min(),
+            highest_ack_latency: machine
+                .consumers()
+                .filter_map(|view| view.ack_latency)
+                .max(),
+            record,
+        }
     }
 }
 
@@ -137,7 +166,7 @@ impl QueueIdRange {
             let oldest = state.machine.live_from(EntryId(0)).next()?.id.0;
             let newest = state.machine.last_id()?.0;
             Some(Self { oldest, newest })
-        })
+        })?
     }
 }
 
@@ -177,7 +206,7 @@ impl Broker {
     /// last one. Returns `None` if there were none or the queue no longer exists.
     pub fn refused_publishes(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
         let queue = self.node().context().queue(queue)?;
-        queue.with_state(|state| state.throttles.as_ref()?.refusals.total_and_last())
+        queue.with_state(|state| state.throttles.as_ref()?.refusals.total_and_last())?
     }
 
     /// Returns how often a queue failed to read a message from this node's disk when it was needed,
@@ -185,7 +214,7 @@ impl Broker {
     /// exists.
     pub fn unreadable_messages(&self, queue: QueueId) -> Option<(u64, Timestamp)> {
         let queue = self.node().context().queue(queue)?;
-        queue.with_state(|state| state.throttles.as_ref()?.unreadable.total_and_last())
+        queue.with_state(|state| state.throttles.as_ref()?.unreadable.total_and_last())?
     }
 
     /// Returns the number of unreadable messages that are waiting for a retry. Messages delayed for
@@ -195,11 +224,13 @@ impl Broker {
             return 0;
         };
         let now = clock::now();
-        queue.with_state(|state| {
-            let throttles = state.throttles.as_ref();
-            let waiting = throttles.map_or(0, |throttles| throttles.retries.waiting(now));
-            waiting.min(state.machine.counts().delayed)
-        })
+        queue
+            .with_state(|state| {
+                let throttles = state.throttles.as_ref();
+                let waiting = throttles.map_or(0, |throttles| throttles.retries.waiting(now));
+                waiting.min(state.machine.counts().delayed)
+            })
+            .unwrap_or(0)
     }
 
     /// Returns the sum of the times that queues have spent at prefetch while this node led them.
@@ -212,13 +243,15 @@ impl Broker {
             .deleted_at_prefetch_ms
             .load(Ordering::Relaxed);
         for queue in node.context().queues.iter() {
-            total_ms += queue.with_state_unloaded(|state| {
-                if state.is_deleted() {
-                    0
-                } else {
-                    state.clients.at_prefetch.total(now).0
-                }
-            });
+            total_ms += queue
+                .with_state_unloaded(|state| {
+                    if state.is_deleted() {
+                        0
+                    } else {
+                        state.clients.at_prefetch.total(now).0
+                    }
+                })
+                .unwrap_or(0);
         }
         Millis(total_ms)
     }
@@ -292,9 +325,6 @@ impl Broker {
     pub fn queue_view(&self, record: &Arc<QueueRecord>) -> Option<QueueView> {
         let queue = self.node().context().queue(record.id)?;
         let mut view = QueueView::of(&queue, record.clone());
-        if let Some(stream) = queue.as_stream() {
-            (view.counts, view.traffic) = stream.local_stats();
-        }
         if let Some(stats) = self.remote_stats(&queue) {
             (view.counts, view.traffic, view.resident) = stats;
         }

@@ -257,7 +257,7 @@ impl Engine {
                 continue;
             };
             match &queue.role {
-                QueueRole::Queue | QueueRole::DelayStore(_) => {}
+                QueueRole::Queue(_) | QueueRole::DelayStore(..) => {}
                 QueueRole::Stream(own) => {
                     // A stream is ahead of its log only after entries were lost, and then
                     // skips these.

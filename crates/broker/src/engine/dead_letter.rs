@@ -61,7 +61,7 @@ fn publish_all(engine: &Engine, queue: &Arc<Queue>) {
         queue.with_state(|state| {
             let letters = state.dead_letters.as_deref_mut();
             letters.and_then(|letters| letters.take_batch(is_at_it))
-        })
+        })?
     };
     let mut jobs = next(false);
     while let Some(batch) = jobs {
@@ -98,13 +98,13 @@ pub(super) fn attempt_of(job: &DeadLetterJob) -> DeadLetterAttempt {
 
 fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
     let sent = match &queue.role {
-        QueueRole::DelayStore(exchange) => {
+        QueueRole::DelayStore(_, exchange) => {
             delayed::release(engine, queue, exchange, job).map_err(Unsent::from)
         }
         _ if job.retention == DeadLetterRetention::UntilStored && job.progress.is_refused => {
             Err(DeadLetterFailure::Refused.into())
         }
-        QueueRole::Queue | QueueRole::Stream(_) => try_publish(engine, queue, job),
+        QueueRole::Queue(_) | QueueRole::Stream(_) => try_publish(engine, queue, job),
     };
     let Err(unsent) = sent else { return };
     let (failure, if_dropped) = match unsent {

@@ -87,7 +87,7 @@ impl Engine {
                 let blob = loaded.blob()?;
                 let weight = message_weight(blob.properties.len() as u64, blob.body.len() as u64);
                 Some((weight, view.persistent))
-            });
+            })?;
             // A follower may not have applied the message yet.
             if found.is_some() || !self.context.is_remote(queue) {
                 return found;

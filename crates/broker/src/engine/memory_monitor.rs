@@ -200,7 +200,7 @@ impl Engine {
 
     /// Limits each consumer of these queues to an equal share of `bytes`.
     fn set_byte_limits(&self, queues: &[(Arc<Queue>, u64)], bytes: u64) {
-        let consumers = queues.iter().map(|(queue, _)| {
+        let consumers = queues.iter().filter_map(|(queue, _)| {
             queue.with_state_unloaded(|state| {
                 let consumers = state.machine.consumers();
                 consumers.filter(|view| view.unacked > 0).count() as u64
@@ -242,7 +242,7 @@ impl Engine {
         let queues: Vec<_> = queues
             .map(|queue| {
                 let bytes = queue.with_state_unloaded(|state| taken(&state.memory));
-                (queue, bytes)
+                (queue, bytes.unwrap_or(0))
             })
             .collect();
         let holding = queues.iter().filter(|(_, bytes)| *bytes > 0).count();

@@ -8,7 +8,7 @@ use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause, Set
 use broker_core::settings::QueueSettings;
 
 use super::Engine;
-use crate::base::{clock, offload};
+use crate::base::offload;
 use crate::client::connection_state::ConnectionState;
 use crate::queue::{Deferred, Queue, QueueRole};
 
@@ -44,7 +44,7 @@ impl Engine {
     /// Pauses a consumer, wherever its queue is led.
     pub(crate) fn pause(&self, queue: &Queue, consumer: ConsumerId, pause: Pause) {
         match &queue.role {
-            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Queue(_) | QueueRole::DelayStore(..) => {}
             QueueRole::Stream(stream) => {
                 if let Some(reader) = stream.reader(consumer) {
                     reader.pause(pause);
@@ -64,7 +64,7 @@ impl Engine {
     /// Clears one reason for a consumer's pause, wherever its queue is led.
     pub(crate) fn resume(&self, queue: &Arc<Queue>, consumer: ConsumerId, pause: Pause) {
         match &queue.role {
-            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Queue(_) | QueueRole::DelayStore(..) => {}
             QueueRole::Stream(stream) => {
                 if let Some(reader) = stream.reader(consumer) {
                     reader.resume(pause);
@@ -104,7 +104,7 @@ impl Engine {
         deferred: &mut Deferred,
     ) {
         match &queue.role {
-            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Queue(_) | QueueRole::DelayStore(..) => {}
             QueueRole::Stream(stream) => {
                 stream.cancel(consumer);
                 return;
@@ -128,7 +128,7 @@ impl Engine {
         deferred: &mut Deferred,
     ) {
         match &queue.role {
-            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Queue(_) | QueueRole::DelayStore(..) => {}
             QueueRole::Stream(stream) => return stream.detach(channel),
         }
         if let Some(cluster) = self.cluster() {
@@ -183,7 +183,7 @@ impl Engine {
     /// Updates the memory accounting and the admission control of a queue whose contents were changed
     /// by another node's decisions, and releases the parked messages that fit now.
     pub(crate) fn refresh_size(&self, queue: &Arc<Queue>) {
-        if queue.with_state(|state| queue.report_size(&self.context, clock::now(), state)) {
+        if queue.report_current_size(&self.context) {
             self.release_parked(queue);
         }
     }

@@ -17,7 +17,6 @@ use crate::base::error::too_few_groups;
 use crate::format::ids::stream_of;
 use crate::log::LOCAL_GROUP;
 use crate::queue::{Queue, QueueDriver, QueueRole};
-use crate::resources::memory::QueueMemory;
 
 impl Engine {
     /// Registers a newly declared queue. In a cluster, messages for it may have arrived already and
@@ -32,18 +31,15 @@ impl Engine {
     }
 
     /// Creates the store of a delayed exchange, without registering it.
-    pub(super) fn new_delay_store(&self, record: &QueueRecord, exchange: ExchangeName) -> Queue {
-        self.new_queue_as(record, QueueRole::DelayStore(Box::new(exchange)))
+    pub(crate) fn new_delay_store(&self, record: &QueueRecord, exchange: ExchangeName) -> Queue {
+        let role = QueueRole::delay_store(record, &self.context.flow.memory, exchange);
+        Queue::new(record, role, self.driver_of(record))
     }
 
     /// Creates the live queue for a record, without registering it.
     pub(crate) fn new_queue(&self, record: &QueueRecord) -> Queue {
-        self.new_queue_as(record, QueueRole::of(record))
-    }
-
-    fn new_queue_as(&self, record: &QueueRecord, role: QueueRole) -> Queue {
-        let memory = QueueMemory::new(&self.context.flow.memory, &record.vhost);
-        Queue::new(record, role, self.driver_of(record), memory)
+        let role = QueueRole::of(record, &self.context.flow.memory);
+        Queue::new(record, role, self.driver_of(record))
     }
 
     fn driver_of(&self, record: &QueueRecord) -> QueueDriver {
@@ -111,7 +107,7 @@ impl Engine {
         let Some(queue) = self.context.queues.remove(id) else {
             return;
         };
-        if queue.with_state(|state| state.is_deleting_if_empty()) {
+        if queue.with_state(|state| state.is_deleting_if_empty()) == Some(true) {
             self.tombstones.add(id);
         }
         self.context.set_dead_letters_held(id, false);
@@ -123,9 +119,6 @@ impl Engine {
                 .queue_deleted(queue.kind, traffic);
         }
         queue.close(&self.context);
-        if let Some(stream) = queue.as_stream() {
-            stream.close();
-        }
         if let Some(cluster) = self.cluster() {
             cluster.cancel_attached(id);
             self.context.redeliveries.forget_queue(id);
@@ -161,7 +154,7 @@ impl Engine {
 
     /// Returns the current settings of a queue, or the defaults if it has just been deleted.
     pub(crate) fn settings_of(&self, queue: &Queue) -> Arc<QueueSettings> {
-        if let QueueRole::DelayStore(exchange) = &queue.role {
+        if let QueueRole::DelayStore(_, exchange) = &queue.role {
             return Arc::new(delayed::settings(exchange));
         }
         let metadata = self.metadata.read();

@@ -60,9 +60,10 @@ impl Engine {
         let cluster = self.cluster();
         let reported = cluster.and_then(|cluster| cluster.readers_at_leader(queue));
         reported.unwrap_or_else(|| {
-            queue.with_state_unloaded(|state| {
+            let local = queue.with_state_unloaded(|state| {
                 Readers::of(&state.machine.counts(), &state.clients.traffic)
-            })
+            });
+            local.unwrap_or_default()
         })
     }
 

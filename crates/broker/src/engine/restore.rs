@@ -24,17 +24,19 @@ pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: QueueChe
         return;
     }
     match &queue.role {
-        QueueRole::Queue | QueueRole::DelayStore(_) => {}
+        QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+            state
+                .lock_unloaded()
+                .set_unloaded(&engine.context, queue, checkpoint);
+        }
         QueueRole::Stream(stream) => {
             // A stream has a checkpoint of its own kind, and its index is small enough to load now.
             if let Err(error) = stream.load(&engine.context.storage) {
                 tracing::error!(queue = %queue.name, %error, "failed to read the files of a stream");
                 engine.context.fail(&error.to_string());
             }
-            return;
         }
     }
-    queue.with_state_unloaded(|state| state.set_unloaded(&engine.context, queue, checkpoint));
 }
 
 fn restore_entry(queue: &Queue, state: &mut QueueState, entry: Entry<MessageRef>) {
@@ -103,7 +105,7 @@ pub(crate) fn restore_batch(
                         continue;
                     };
                     match queue.role {
-                        QueueRole::Queue | QueueRole::DelayStore(_) => {}
+                        QueueRole::Queue(_) | QueueRole::DelayStore(..) => {}
                         QueueRole::Stream(_) => {
                             streams.add(&queue);
                             continue;
@@ -125,16 +127,18 @@ pub(crate) fn restore_batch(
                         delivery_count: meta.delivery_count,
                         acquired_count: meta.acquired_count,
                     };
-                    queue.with_state_unloaded(|state| {
-                        entry.expires_at = state.machine.expiry(meta.published_at, expiration);
-                        // Load up to and including this id: if the message was paged out, it is in
-                        // a segment too.
-                        state.load_below(id.0 + 1)?;
-                        let load = Load::of(entry.bytes, blob_len.into());
-                        queue.record_stored_arrivals(state, meta.published_at, load);
-                        restore_entry(&queue, state, entry);
-                        Ok::<_, StorageError>(())
-                    })?;
+                    queue
+                        .with_state_unloaded(|state| {
+                            entry.expires_at = state.machine.expiry(meta.published_at, expiration);
+                            // Load up to and including this id: if the message was paged out, it is in
+                            // a segment too.
+                            state.load_below(id.0 + 1)?;
+                            let load = Load::of(entry.bytes, blob_len.into());
+                            queue.record_stored_arrivals(state, meta.published_at, load);
+                            restore_entry(&queue, state, entry);
+                            Ok::<_, StorageError>(())
+                        })
+                        .transpose()?;
                 }
             }
             BatchCommand::Stream { queue, .. } => {
@@ -162,19 +166,21 @@ pub(crate) fn restore_batch(
                 let Some(queue) = live(queue) else {
                     continue;
                 };
-                queue.with_state_unloaded(|state| {
-                    let id = EntryId(entry);
-                    state.load_below(entry.saturating_add(1))?;
-                    let known = state.checkpoint.delivery_state_of(entry);
-                    let counted = counted.or_newer(known);
-                    if counted.is_first_return_after(known) {
-                        state.machine.move_behind_returned(id);
-                    }
-                    if counted.restore(&mut state.machine, id) {
-                        state.checkpoint.record_return(id, counted);
-                    }
-                    Ok::<_, StorageError>(())
-                })?;
+                queue
+                    .with_state_unloaded(|state| {
+                        let id = EntryId(entry);
+                        state.load_below(entry.saturating_add(1))?;
+                        let known = state.checkpoint.delivery_state_of(entry);
+                        let counted = counted.or_newer(known);
+                        if counted.is_first_return_after(known) {
+                            state.machine.move_behind_returned(id);
+                        }
+                        if counted.restore(&mut state.machine, id) {
+                            state.checkpoint.record_return(id, counted);
+                        }
+                        Ok::<_, StorageError>(())
+                    })
+                    .transpose()?;
             }
         }
     }
@@ -189,23 +195,25 @@ fn restore_removals(
     queue: &Queue,
     entries: impl Iterator<Item = u64>,
 ) -> Result<(), StorageError> {
-    queue.with_state_unloaded(|state| {
-        for id in entries.map(EntryId) {
-            state.load_below(id.0.saturating_add(1))?;
-            let mut gone = Vec::new();
-            state.machine.remove_entries(&[id], &mut gone);
-            let Some(content) = gone.pop() else { continue };
-            state.memory.remove(&content);
-            let stored = matches!(content, MessageRef::Stored(_));
-            state.checkpoint.record_removal(id, stored);
-            if let Some((tier, location)) = content.segment_location() {
-                engine
-                    .context
-                    .storage
-                    .tier(tier)
-                    .release(queue.store(), &[*location]);
+    queue
+        .with_state_unloaded(|state| {
+            for id in entries.map(EntryId) {
+                state.load_below(id.0.saturating_add(1))?;
+                let mut gone = Vec::new();
+                state.machine.remove_entries(&[id], &mut gone);
+                let Some(content) = gone.pop() else { continue };
+                state.memory.remove(&content);
+                let stored = matches!(content, MessageRef::Stored(_));
+                state.checkpoint.record_removal(id, stored);
+                if let Some((tier, location)) = content.segment_location() {
+                    engine
+                        .context
+                        .storage
+                        .tier(tier)
+                        .release(queue.store(), &[*location]);
+                }
             }
-        }
-        Ok(())
-    })
+            Ok(())
+        })
+        .unwrap_or(Ok(()))
 }

@@ -8,6 +8,7 @@ use broker_core::Timestamp;
 use broker_core::channel::PublishOutcome;
 use broker_core::flow::InFlightKind;
 use broker_core::metadata::QueueId;
+use broker_core::queue_forecast::MessageVolume;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
@@ -102,10 +103,11 @@ impl<'a> StreamBatch<'a> {
             if is_leading {
                 stream.count_published(part.published);
             }
-            if part
-                .queue
-                .report_stream_arrivals(&engine.context, part.load)
-            {
+            stream.record_arrivals(MessageVolume {
+                messages: part.load.messages,
+                bytes: part.load.bytes,
+            });
+            if part.queue.report_stream_size(&engine.context, part.load) {
                 engine.release_parked(&part.queue);
             }
         }

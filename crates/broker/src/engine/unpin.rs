@@ -109,7 +109,7 @@ impl PinnedBatch {
                 }
             }
             false
-        })
+        }) == Some(true)
     }
 
     fn survivors(&self, state: &QueueState, batch: &Arc<ResidentBatch>) -> Vec<(EntryId, usize)> {
@@ -189,7 +189,7 @@ mod tests {
                 .map(|entry| entry.content.into_owned());
             kept.expect("the last one lives")
         });
-        let MessageRef::Resident { batch, at: 0, len } = kept else {
+        let Some(MessageRef::Resident { batch, at: 0, len }) = kept else {
             panic!("it has bytes of its own: {kept:?}");
         };
         assert_eq!(batch.bytes[..len as usize], [63; BODY_BYTES as usize]);

@@ -278,26 +278,29 @@ impl Owner for StoreOwner {
         if let Some(stream) = self.stream(store) {
             return stream.relocate(moved);
         }
+        let all = || moved.iter().map(|(_, location)| *location).collect();
         let Some(queue) = self.queue(store) else {
-            return moved.iter().map(|(_, location)| *location).collect();
+            return all();
         };
         let Some(node) = self.node.upgrade() else {
             return Vec::new();
         };
-        let (unwanted, capacity) = queue.with_state(|state| {
-            let mut unwanted = Vec::new();
-            for (id, location) in moved {
-                if state.relocate(tier, EntryId(*id), *location) {
-                    continue;
+        let (unwanted, capacity) = queue
+            .with_state(|state| {
+                let mut unwanted = Vec::new();
+                for (id, location) in moved {
+                    if state.relocate(tier, EntryId(*id), *location) {
+                        continue;
+                    }
+                    if tier == Tier::Durable {
+                        state.checkpoint.mark_removed(EntryId(*id));
+                    }
+                    unwanted.push(*location);
                 }
-                if tier == Tier::Durable {
-                    state.checkpoint.mark_removed(EntryId(*id));
-                }
-                unwanted.push(*location);
-            }
-            let capacity = queue.report_size(node.context(), clock::now(), state);
-            (unwanted, capacity)
-        });
+                let capacity = queue.report_size(node.context(), clock::now(), state);
+                (unwanted, capacity)
+            })
+            .unwrap_or_else(|| (all(), false));
         if capacity {
             node.engine.release_parked(&queue);
         }
@@ -326,22 +329,24 @@ impl Owner for StoreOwner {
             return 0;
         };
         let is_replicated = queue.driver.is_replicated();
-        queue.with_state(|state| {
-            let mut kept_bytes = 0;
-            let first = state.machine.live_from(EntryId(0)).find(|entry| {
-                if let MessageRef::Resident { len, .. } = &*entry.content {
-                    kept_bytes += u64::from(*len) + ENTRY_BYTES;
+        queue
+            .with_state(|state| {
+                let mut kept_bytes = 0;
+                let first = state.machine.live_from(EntryId(0)).find(|entry| {
+                    if let MessageRef::Resident { len, .. } = &*entry.content {
+                        kept_bytes += u64::from(*len) + ENTRY_BYTES;
+                    }
+                    kept_bytes > keep_bytes
+                });
+                match first {
+                    None => u64::MAX,
+                    // The segments of a replicated queue must hold every live message that is older
+                    // than their newest one (see `queue::lazy_load`).
+                    Some(_) if is_replicated => 0,
+                    Some(entry) => entry.id.0,
                 }
-                kept_bytes > keep_bytes
-            });
-            match first {
-                None => u64::MAX,
-                // The segments of a replicated queue must hold every live message that is older
-                // than their newest one (see `queue::lazy_load`).
-                Some(_) if is_replicated => 0,
-                Some(entry) => entry.id.0,
-            }
-        })
+            })
+            .unwrap_or(u64::MAX)
     }
 
     fn pageable(&self, tier: Tier, store: StoreId, from: u64, out: &mut Vec<LiveItem>) {
@@ -416,7 +421,7 @@ impl Owner for StoreOwner {
                 .for_each_pending_removal(group, queue.id, |ended| open.extend(&ended.ranges));
             state.checkpoint.write_with_pending(floor, open, out);
             Some(covered)
-        })
+        })?
     }
 
     fn released(&self, file: FileId) {
@@ -438,9 +443,9 @@ mod tests {
     fn a_delayed_message_whose_removal_is_lost_is_due() {
         let dir = tempfile::tempdir().expect("a directory");
         let engine = testing::engine(dir.path());
-        let mut queue = engine.new_queue(&testing::transient_queue());
-        assert_eq!(queue.expiry_of_removed(), None);
-        queue.role = crate::queue::QueueRole::DelayStore(Box::new("delayed".into()));
+        let record = testing::transient_queue();
+        assert_eq!(engine.new_queue(&record).expiry_of_removed(), None);
+        let queue = engine.new_delay_store(&record, "delayed".into());
         let attributes = Attributes {
             expires_at: queue.expiry_of_removed(),
             priority: None,

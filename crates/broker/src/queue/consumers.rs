@@ -149,7 +149,9 @@ impl Queue {
         deferred: &mut Deferred,
     ) -> Result<(), QueueError> {
         let now = clock::now();
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return Err(QueueError::BeingDeleted);
+        };
         if state.is_deleting(now) {
             return Err(QueueError::BeingDeleted);
         }
@@ -169,7 +171,9 @@ impl Queue {
 
     /// Stores a consumer's arguments for listings.
     pub(crate) fn set_consumer_arguments(&self, consumer: ConsumerId, arguments: Table) {
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return;
+        };
         if state.clients.tags.contains_key(&consumer) {
             state.clients.arguments.insert(consumer, arguments);
         }
@@ -179,8 +183,8 @@ impl Queue {
     pub(crate) fn has_consumer(&self, consumer: ConsumerId) -> bool {
         match &self.role {
             QueueRole::Stream(stream) => stream.reader(consumer).is_some(),
-            QueueRole::Queue | QueueRole::DelayStore(_) => {
-                self.state.lock().clients.tags.contains_key(&consumer)
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                state.lock().clients.tags.contains_key(&consumer)
             }
         }
     }
@@ -200,7 +204,7 @@ impl Queue {
 
     /// Pauses a consumer for this reason.
     pub(crate) fn pause(&self, consumer: ConsumerId, pause: Pause) {
-        self.state.lock().machine.pause(consumer, pause);
+        self.with_state(|state| state.machine.pause(consumer, pause));
     }
 
     /// Changes the prefetch of a consumer, and dispatches. Does nothing if another node leads the
@@ -225,7 +229,9 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         let now = clock::now();
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return;
+        };
         if state.machine.set_byte_credit(bytes) {
             self.run(context, now, &mut state, deferred);
         }
@@ -239,7 +245,9 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         let now = clock::now();
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return;
+        };
         let (machine, effects) = state.machine_and_effects();
         let removed = machine.remove_consumer(now, consumer, effects);
         state.clients.remove_consumer(consumer);
@@ -259,7 +267,9 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         let now = clock::now();
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return;
+        };
         if state.deleted {
             return;
         }
@@ -279,12 +289,16 @@ impl Queue {
 
     /// Stops all deliveries to a channel that is about to be detached.
     pub(crate) fn stop_deliveries(&self, channel: ChannelId) {
-        if let Some(stream) = self.as_stream() {
-            for consumer in stream.consumers_of(channel) {
-                stream.cancel(consumer);
+        match &self.role {
+            QueueRole::Stream(stream) => {
+                for consumer in stream.consumers_of(channel) {
+                    stream.cancel(consumer);
+                }
+            }
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                state.lock().machine.stop_deliveries(channel);
             }
         }
-        self.state.lock().machine.stop_deliveries(channel);
     }
 
     fn should_auto_delete(&self, state: &QueueState) -> bool {

@@ -99,7 +99,7 @@ impl Queue {
             letters.is_some_and(|letters| letters.held.is_some())
                 && !state.machine.has_failed_dead_letters()
         });
-        if is_released {
+        if is_released == Some(true) {
             self.report_held(context, None);
         }
     }
@@ -153,12 +153,13 @@ impl Queue {
         });
     }
 
-    /// Returns the progress of earlier attempts to republish a message to this destination.
+    /// Returns the progress of earlier attempts to republish a message to this destination, or
+    /// `None` for a stream.
     pub(crate) fn progress_of(
         &self,
         entry: EntryId,
         destination: RepublishDestination,
-    ) -> RepublishProgress {
+    ) -> Option<RepublishProgress> {
         self.with_state(|state| {
             let letters = state.dead_letters.get_or_insert_default();
             letters.progress.get_or_new(entry, destination)
@@ -175,7 +176,9 @@ impl Queue {
         taken: &[QueueId],
     ) {
         progress.add(taken, |target| context.queue(target).is_some());
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return;
+        };
         // Record it only for a live entry on the leader, because nothing else would remove the
         // record.
         if !self.has_stepped_down(context, &state) && state.machine.entry(entry).is_some() {
@@ -224,7 +227,7 @@ impl Queue {
             }
             before
         });
-        if before == why {
+        if before.is_none_or(|before| before == why) {
             return;
         }
         context.set_dead_letters_held(self.id, why.is_some());
@@ -243,7 +246,8 @@ impl Queue {
         entry: EntryId,
         reason: &str,
     ) -> bool {
-        self.with_state(|state| state.machine.set_application_reason(channel, entry, reason))
+        self.lock()
+            .is_some_and(|mut state| state.machine.set_application_reason(channel, entry, reason))
     }
 }
 

@@ -165,7 +165,8 @@ impl Queue {
         if self.kind != QueueKind::Quorum {
             return watermark_group;
         }
-        let (now, mut state) = (clock::now(), self.state.lock());
+        let now = clock::now();
+        let mut state = self.lock()?;
         if state.deleted
             || self.has_stepped_down(context, &state)
             || self.suspend_if_fenced(context, &mut state)
@@ -202,7 +203,9 @@ impl Queue {
         committed: impl Iterator<Item = (EntryId, DeliveryState)>,
         deferred: &mut Deferred,
     ) {
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return;
+        };
         let Some(records) = &mut state.clients.records else {
             return;
         };
@@ -250,7 +253,10 @@ impl Queue {
 
     /// Runs the periodic check of a queue that was taken from `QueueContext::queues_to_check`.
     pub(crate) fn check_records(self: &Arc<Self>, context: &QueueContext, deferred: &mut Deferred) {
-        let (now, mut state) = (clock::now(), self.state.lock());
+        let now = clock::now();
+        let Some(mut state) = self.lock() else {
+            return;
+        };
         if state.deleted || self.has_stepped_down(context, &state) {
             // The records are discarded with the queue's other clients.
             return;

@@ -170,7 +170,9 @@ impl Queue {
             .groups
             .status(group)
             .map_or(0, |status| first_id_after(status.last_index));
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return false;
+        };
         let head = state.machine.next_ready().unwrap_or(EntryId(next));
         self.advance_watermark(context, &mut state, head);
         head >= state.first_uncovered()

@@ -24,8 +24,8 @@ impl DemandSignal {
 
 impl Queue {
     /// Returns a receiver that says whether the queue is empty while a consumer waits. On a node
-    /// that does not lead the queue, that is never so.
-    pub(crate) fn watch_demand(&self) -> watch::Receiver<bool> {
+    /// that does not lead the queue, that is never so. Returns `None` for a stream.
+    pub(crate) fn watch_demand(&self) -> Option<watch::Receiver<bool>> {
         self.with_state_unloaded(|state| {
             let signal = state.clients.demand.get_or_insert_with(|| {
                 Box::new(DemandSignal {

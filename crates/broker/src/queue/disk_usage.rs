@@ -32,30 +32,38 @@ pub(crate) struct QueueDiskBytes {
 impl Queue {
     /// Measures the queue. Messages that have not been loaded since the start do not count yet.
     pub(crate) fn disk_bytes(&self, context: &QueueContext) -> QueueDiskBytes {
-        self.with_state_unloaded(|state| self.measure_disk(context, state))
+        self.with_disk_bytes(context, |bytes| bytes)
     }
 
     /// Like [`Queue::disk_bytes`], but corrects the queue's [`DiskCharge`] with the result, and
     /// adds the persistent messages that are admitted and not stored yet.
     pub(crate) fn refresh_disk_charge(&self, context: &QueueContext) -> QueueDiskBytes {
-        self.with_state_unloaded(|state| {
-            let mut bytes = self.measure_disk(context, state);
+        self.with_disk_bytes(context, |mut bytes| {
             bytes.store += self.admission.correct_disk_charge(context, bytes);
             bytes
         })
     }
 
-    fn measure_disk(&self, context: &QueueContext, state: &QueueState) -> QueueDiskBytes {
+    /// Calls `then` with a measurement, under the lock of a queue that has one.
+    fn with_disk_bytes<R>(
+        &self,
+        context: &QueueContext,
+        then: impl FnOnce(QueueDiskBytes) -> R,
+    ) -> R {
         match &self.role {
-            QueueRole::Queue | QueueRole::DelayStore(_) => {}
-            QueueRole::Stream(stream) => {
-                return QueueDiskBytes {
-                    store: stream.stored_bytes(),
-                    temp: 0,
-                    overhead: 0,
-                };
+            QueueRole::Stream(stream) => then(QueueDiskBytes {
+                store: stream.stored_bytes(),
+                temp: 0,
+                overhead: 0,
+            }),
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                let state = state.lock_unloaded();
+                then(self.measure_disk(context, &state))
             }
         }
+    }
+
+    fn measure_disk(&self, context: &QueueContext, state: &QueueState) -> QueueDiskBytes {
         let counts = state.machine.counts();
         let mut copies = state.memory.resident_messages();
         let mut copy_bytes = state.memory.resident_bytes();

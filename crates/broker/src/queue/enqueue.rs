@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use broker_core::queue::{EnqueueRun, EntryId};
+use broker_core::queue::{EnqueueRun, EntryId, QueueCounts};
 use broker_core::queue_forecast::MessageVolume;
 use broker_core::settings::QueueKind;
 use broker_core::{Millis, Timestamp};
 
-use super::admission::Load;
+use super::admission::{Load, QueueSize};
 use super::context::QueueContext;
 use super::{Deferred, Queue, QueueState, resident};
 use crate::base::clock;
@@ -54,7 +54,9 @@ impl Queue {
         rows: impl Iterator<Item = IncomingRun<'a>>,
         deferred: &mut Deferred,
     ) -> u64 {
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return 0;
+        };
         let first_inline_id = state.next_transient_id;
         if !state.deleted {
             self.suspend_if_fenced(context, &mut state);
@@ -121,19 +123,17 @@ impl Queue {
         self.enqueue_run(context, now, state, (row, messages), deferred);
     }
 
-    /// Reports the messages that a stream has appended to admission control and to the disk
-    /// forecast. Returns whether parked messages may be admitted.
-    pub(crate) fn report_stream_arrivals(&self, context: &QueueContext, load: Load) -> bool {
-        let (now, counts) = (clock::now(), self.counts());
-        let arrived = MessageVolume {
-            messages: load.messages,
-            bytes: load.bytes,
+    /// Reports the messages that a stream has appended to admission control. Returns whether parked
+    /// messages may be admitted.
+    pub(crate) fn report_stream_size(&self, context: &QueueContext, arrived: Load) -> bool {
+        // A stream has no capacity, and its memory is not that of a queue.
+        let size = QueueSize {
+            counts: &QueueCounts::default(),
+            resident_bytes: 0,
         };
-        let stored = || MessageVolume::stored(self.kind, &counts);
-        let mut state = self.state.lock();
-        state.clients.arrivals.record(now, arrived, stored);
-        state.arrived.add(load);
-        self.report_size(context, now, &mut state)
+        let admission = &self.admission;
+        !admission.is_unrestricted()
+            && admission.size_changed(context, self, clock::now(), size, arrived)
     }
 
     /// Counts messages that are written to disk, for the queue's disk forecast. Call it before they

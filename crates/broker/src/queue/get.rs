@@ -28,7 +28,9 @@ impl Queue {
         deferred: &mut Deferred,
     ) -> Result<Option<Fetched>, QueueError> {
         let now = clock::now();
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return Ok(None);
+        };
         if state.is_deleting(now) {
             return Err(QueueError::BeingDeleted);
         }
@@ -91,7 +93,7 @@ impl Queue {
 
     /// Exempts the channel's reservations from the consumer timeout.
     pub(crate) fn mark_reserved(&self, channel: &ChannelState) {
-        self.state.lock().machine.mark_reserved(channel.id);
+        self.with_state(|state| state.machine.mark_reserved(channel.id));
     }
 
     /// Assigns those of `entries` that are ready to this channel as unacked. Returns the entries
@@ -102,7 +104,9 @@ impl Queue {
         channel: &Arc<ChannelState>,
         entries: &[EntryId],
     ) -> Vec<EntryId> {
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return Vec::new();
+        };
         if state.deleted || self.has_stepped_down(context, &state) {
             return Vec::new();
         }

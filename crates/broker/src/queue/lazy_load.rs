@@ -13,7 +13,6 @@
 //! after all segments were loaded, and no entry can then be inserted before theirs. Code that
 //! writes a message to such a queue's segments must therefore also write all older live messages.
 
-use std::ops::DerefMut;
 use std::sync::{Arc, Weak};
 
 use broker_core::queue::{Entry, EntryId};
@@ -45,7 +44,7 @@ impl StateLock {
     }
 
     /// Takes the lock without loading the segments, for a queue that may not be needed yet.
-    pub(crate) fn lock_unloaded(&self) -> impl DerefMut<Target = QueueState> + '_ {
+    pub(crate) fn lock_unloaded(&self) -> MutexGuard<'_, QueueState> {
         self.0.lock()
     }
 }

@@ -88,7 +88,9 @@ impl Queue {
     ) -> Result<(), QueueError> {
         let now = clock::now();
         let id = consumer.id;
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return Err(QueueError::BeingDeleted);
+        };
         if self.has_stepped_down(context, &state) {
             return Ok(());
         }
@@ -137,7 +139,7 @@ impl Queue {
                 machine.restore_active_consumer(consumer, effects);
             }
         });
-        self.announce_active_consumer(context, &self.state.lock());
+        self.with_state(|state| self.announce_active_consumer(context, state));
     }
 
     /// Tells the nodes which consumer of a replicated queue is the single active one, if any is.

@@ -42,7 +42,7 @@ impl Queue {
             return (context.leads(self.driver) && self.cover_head(context, group))
                 .then_some(group);
         }
-        let mut state = self.state.lock();
+        let mut state = self.lock()?;
         if state.checkpoint.has_logged_watermark() {
             return None;
         }
@@ -58,8 +58,8 @@ impl Queue {
     /// Logs the current watermark again, for a member that receives a snapshot and so misses the
     /// original entry.
     pub(crate) fn log_watermark_again(&self, context: &QueueContext) {
-        let up_to_index = self.state.lock().checkpoint.watermark();
-        if let (Some(group), 1..) = (self.driver.group(), up_to_index) {
+        let watermark = self.with_state(|state| state.checkpoint.watermark());
+        if let (Some(group), Some(up_to_index @ 1..)) = (self.driver.group(), watermark) {
             context
                 .groups
                 .log_delivery_watermark(group, self.id, up_to_index);
@@ -75,7 +75,9 @@ impl Queue {
         if !context.leads(self.driver) {
             return;
         }
-        let mut state = self.state.lock_unloaded();
+        let Some(mut state) = self.lock_unloaded() else {
+            return;
+        };
         self.withdraw_unused(context, &mut state, |_, _| true);
         // An unloaded queue keeps the watermark of the previous run. A queue with remote channels
         // keeps its watermark too, and so does one whose `redelivered` flags depend on it.
@@ -95,7 +97,8 @@ impl Queue {
     /// Loads about one segment. Returns whether there may be more. A read error is left to
     /// `finish_loading`, which logs it and fails the node.
     pub(crate) fn load_some(&self) -> bool {
-        self.state.lock_unloaded().load_some().unwrap_or(false)
+        let state = self.lock_unloaded();
+        state.is_some_and(|mut state| state.load_some().unwrap_or(false))
     }
 
     /// Loads the remaining segments, and starts the deadlines of the restored messages.
@@ -104,7 +107,7 @@ impl Queue {
         context: &QueueContext,
         deferred: &mut Deferred,
     ) {
-        drop(self.state.lock());
+        drop(self.lock());
         // The settings may have changed while the node was down, or in the journal that was replayed.
         let is_unenforced = context.unenforced_queues.lock().remove(&self.id);
         if is_unenforced || context.is_clustered() {
@@ -119,7 +122,9 @@ impl Queue {
         if !context.leads(self.driver) {
             return;
         }
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return;
+        };
         // After a step-down, a take-over would count for this node's next leadership.
         if self.has_stepped_down(context, &state) {
             return;

@@ -9,7 +9,7 @@ use broker_core::settings::QueueSettings;
 use broker_core::{ConsumerTag, Timestamp};
 
 use super::context::QueueContext;
-use super::{Deferred, Queue};
+use super::{Deferred, Queue, QueueRole};
 use crate::base::limits::DISPATCH_SLICE;
 use crate::base::{clock, offload};
 use crate::format::message_ref::MessageRef;
@@ -47,7 +47,11 @@ impl Queue {
 
     /// Marks the queue as deleted, drops its messages and cancels its consumers.
     pub(crate) fn close(self: &Arc<Self>, context: &QueueContext) {
-        let mut state = self.state.lock();
+        context.stats.removals.parked.lock().remove(&self.id);
+        let mut state = match &self.role {
+            QueueRole::Stream(stream) => return stream.close(),
+            QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => state.lock(),
+        };
         state.deleted = true;
         state.clear_republish_progress();
         let consumers: Vec<(ChannelId, ConsumerTag)> = state
@@ -78,7 +82,6 @@ impl Queue {
             tracing::info!(vhost = %self.vhost, queue = %self.name, messages,
                 "dropped the messages of a deleted queue");
         }
-        context.stats.removals.parked.lock().remove(&self.id);
         offload::in_background(context.runtime.as_ref(), messages, move || {
             this.release_memory(&machine)
         });
@@ -93,15 +96,17 @@ impl Queue {
     fn release_memory(&self, machine: &QueueMachine<MessageRef>) {
         let contents = machine.live_from(EntryId(0)).map(|entry| entry.content);
         for resident in contents.filter(|content| content.segment_location().is_none()) {
-            self.state.lock().memory.remove(&resident);
+            self.with_state(|state| state.memory.remove(&resident));
         }
-        self.state.lock().memory.report(&Default::default());
+        self.with_state(|state| state.memory.report(&Default::default()));
     }
 
     /// Starts a deletion if the `if-unused` and `if-empty` conditions are met. The queue then
     /// accepts no new consumers. Returns the ready messages and the consumers.
     pub(crate) fn begin_deletion_if(&self, unused: bool, empty: bool) -> (u64, u64) {
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return self.declare_ok_counts();
+        };
         let counts = state.machine.counts();
         if (!unused || counts.consumers == 0) && (!empty || counts.ready == 0) {
             state.mark_deleting(clock::now());
@@ -112,7 +117,9 @@ impl Queue {
 
     /// Cancels a pending deletion, so that the queue accepts consumers again.
     pub(crate) fn cancel_deletion(&self) {
-        let mut state = self.state.lock();
+        let Some(mut state) = self.lock() else {
+            return;
+        };
         state.deleting_until = Timestamp::default();
         state.is_deleting_if_empty = false;
     }

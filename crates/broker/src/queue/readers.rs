@@ -6,7 +6,7 @@ use broker_core::queue::QueueCounts;
 use crate::stats::traffic::QueueTraffic;
 
 /// A queue's consumers and its `basic.get` calls, at one moment.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Readers {
     has_consumers: bool,
     gets: u64,

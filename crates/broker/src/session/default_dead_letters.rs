@@ -66,7 +66,7 @@ impl Node {
             let reported = replication.and_then(|own| own.stats_from_leader(queue));
             let reported = reported.map_or(0, |(counts, ..)| counts.ready_bytes);
             let local = queue.with_state_unloaded(|state| state.machine.counts().ready_bytes);
-            reported.max(local)
+            reported.max(local.unwrap_or(0))
         });
     }
 }

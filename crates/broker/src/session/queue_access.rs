@@ -61,7 +61,7 @@ impl Node {
         prefetch: u16,
     ) -> Option<NodeId> {
         match &queue.role {
-            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Queue(_) | QueueRole::DelayStore(..) => {}
             QueueRole::Stream(stream) => {
                 stream.reader(consumer)?.set_prefetch(prefetch);
                 return None;
@@ -125,7 +125,7 @@ impl Node {
         last: &mut LastSettlements,
     ) {
         match &queue.role {
-            QueueRole::Queue | QueueRole::DelayStore(_) => {}
+            QueueRole::Queue(_) | QueueRole::DelayStore(..) => {}
             QueueRole::Stream(stream) => {
                 let acked = stream.settle(channel, entries, how);
                 return self.context().stats.counters.acked(acked);

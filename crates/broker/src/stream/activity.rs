@@ -6,10 +6,13 @@
 use std::collections::BTreeMap;
 
 use broker_core::queue::QueueCounts;
+use broker_core::queue_forecast::{MessageVolume, RecentArrivals};
+use broker_core::settings::QueueKind;
 use broker_core::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Stream;
+use crate::base::clock;
 use crate::stats::traffic::QueueTraffic;
 
 /// The least time between two incidents about the unreadable messages of one stream.
@@ -54,6 +57,7 @@ pub(super) struct Activity {
     /// The activity and the applied index in this node's last report.
     reported: (NodeActivity, u64),
     last_unreadable_incident: Option<Timestamp>,
+    arrivals: RecentArrivals,
 }
 
 fn stats_of(
@@ -78,6 +82,21 @@ fn stats_of(
 }
 
 impl Stream {
+    /// Counts appended messages for the disk forecast.
+    pub(crate) fn record_arrivals(&self, arrived: MessageVolume) {
+        let (counts, _) = self.local_stats();
+        let stored = || MessageVolume::stored(QueueKind::Stream, &counts);
+        self.activity
+            .lock()
+            .arrivals
+            .record(clock::now(), arrived, stored);
+    }
+
+    /// Returns the input of the disk forecast.
+    pub(crate) fn arrivals(&self) -> RecentArrivals {
+        self.activity.lock().arrivals
+    }
+
     pub(crate) fn count_published(&self, messages: u64) {
         self.activity.lock().local.published += messages;
     }

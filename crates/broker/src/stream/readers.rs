@@ -120,6 +120,11 @@ impl Stream {
         }
     }
 
+    /// Returns whether the stream has been deleted.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.readers.lock().is_closed
+    }
+
     /// Settles deliveries of a channel. Returns how many of them were acknowledged.
     pub(crate) fn settle(&self, channel: ChannelId, entries: &[EntryId], how: Settlement) -> u64 {
         let how = match how {

@@ -18,7 +18,6 @@ use crate::client::trace::Firehose;
 use crate::format::message_ref::MessageRef;
 use crate::queue::QueueRole;
 use crate::queue::{Deferred, QueueDriver};
-use crate::resources::memory::QueueMemory;
 
 fn context(dir: &Path) -> Arc<QueueContext> {
     let (storage, _) = Storage::open(dir, storage::Options::default()).unwrap();
@@ -54,8 +53,8 @@ fn queue(context: &QueueContext, settings: QueueSettings, count: u64) -> Arc<Que
         paused: settings.paused,
         settings: Arc::new(settings),
     };
-    let memory = QueueMemory::new(&context.flow.memory, &record.vhost);
-    let queue = Queue::new(&record, QueueRole::Queue, QueueDriver::Logged(1), memory);
+    let role = QueueRole::of(&record, &context.flow.memory);
+    let queue = Queue::new(&record, role, QueueDriver::Logged(1));
     for id in 1..=count {
         let content = MessageRef::Stored(Location {
             segment: 1,
@@ -63,18 +62,20 @@ fn queue(context: &QueueContext, settings: QueueSettings, count: u64) -> Arc<Que
             len: 8,
         });
         let entry = Entry::new(EntryId(id), content, 8);
-        assert!(queue.with_state(|state| state.machine.restore(entry)));
+        assert!(queue.lock().unwrap().machine.restore(entry));
     }
     Arc::new(queue)
 }
 
 /// Returns the messages that a crash would count.
 fn recorded(queue: &Queue) -> Vec<u64> {
-    queue.with_state(|state| {
-        let records = state.checkpoint.delivery_states();
-        let unacked = records.filter(|(_, record)| is_unacked(record));
-        unacked.map(|(id, _)| id.0).collect()
-    })
+    queue
+        .with_state(|state| {
+            let records = state.checkpoint.delivery_states();
+            let unacked = records.filter(|(_, record)| is_unacked(record));
+            unacked.map(|(id, _)| id.0).collect()
+        })
+        .unwrap()
 }
 
 #[test]
@@ -88,7 +89,11 @@ fn deliveries_beyond_the_limit_of_one_check_are_recorded_by_the_next() {
         let machine = &mut state.machine;
         machine.restore_unacked(Timestamp(1_000), ChannelId(1), None, &ids);
     });
-    let check = |at| queue.with_state(|state| queue.check_unacked(&context, Timestamp(at), state));
+    let check = |at| {
+        queue
+            .with_state(|state| queue.check_unacked(&context, Timestamp(at), state))
+            .unwrap()
+    };
     assert!(check(2_000));
     assert_eq!(recorded(&queue), Vec::from_iter(1..=most));
     assert!(!check(2_100));

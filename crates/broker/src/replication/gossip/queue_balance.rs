@@ -109,7 +109,8 @@ impl Replication {
         let mut led = None;
         if self.queue_leader(queue) == Leader::Local {
             led = queue
-                .with_state_unloaded(|state| state.removals.is_some().then(|| state.balance()));
+                .with_state_unloaded(|state| state.removals.is_some().then(|| state.balance()))
+                .flatten();
         }
         let parked = self.context().stats.removals.parked_for(queue.id);
         (led.is_some() || parked.is_some()).then(|| WireBalance {

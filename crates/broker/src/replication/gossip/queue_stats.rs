@@ -413,7 +413,7 @@ impl Replication {
                     ..WireQueueStats::of(&counts, &state.clients.traffic)
                 })
             });
-            Some((queue.id, stats?))
+            Some((queue.id, stats??))
         });
         let to_send = self.remote_stats.take_changed(stats, are_all);
         // After the queues are marked as unchanged, so that no later removal is missed.

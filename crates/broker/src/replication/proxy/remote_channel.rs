@@ -164,13 +164,13 @@ impl RemoteChannels {
         }
         engine.context.over_all_queues(|| {
             for queue in engine.context.queues.iter() {
-                let own: BTreeSet<ChannelId> = queue.with_state(|state| {
+                let own: Option<BTreeSet<ChannelId>> = queue.with_state(|state| {
                     let channel_ids = state.clients.channels.keys().copied();
                     channel_ids
                         .filter(|channel| gone.contains(channel))
                         .collect()
                 });
-                for channel in own {
+                for channel in own.into_iter().flatten() {
                     detach_remote_channel(engine, &queue, channel, ReturnCause::NodeDown);
                 }
             }
@@ -239,7 +239,7 @@ pub(in crate::replication) fn resume_remote_channel_consumer(
         Some(remote_channel.clone())
     });
     engine.resume(queue, consumer, why);
-    if let Some(remote_channel) = remote_channel {
+    if let Some(remote_channel) = remote_channel.flatten() {
         remote_channel
             .connection
             .wait_for_outbox(queue.id, consumer);

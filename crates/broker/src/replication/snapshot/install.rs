@@ -25,7 +25,7 @@ use crate::format::batch;
 use crate::format::delivery_state::DeliveryState;
 use crate::format::ids::{ENTRY_ID_MAX, METADATA_STORE, first_id_after};
 use crate::format::message_ref::MessageRef;
-use crate::queue::{Queue, QueueState};
+use crate::queue::{Queue, QueueRole, QueueState, StateLock};
 use crate::replication::Replication;
 use crate::stats::topology::TopologyChange;
 
@@ -222,20 +222,24 @@ fn install_queue(
 ) -> Result<(), SnapshotError> {
     let engine = &replication.engine;
     let context = replication.context();
-    if let Some(stream) = queue.as_stream() {
-        let pieces = runs.flat_map(|run| match run {
-            Ok(pieces) => pieces.into_iter().map(Ok).collect(),
-            Err(error) => vec![Err(error)],
-        });
-        super::stream::install(replication, stream, pieces)?;
-        // The stream may have been deleted in the meantime.
-        engine.drop_deleted_stores(vec![queue.store()]);
-        return Ok(());
-    }
+    let state = match &queue.role {
+        QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => state,
+        QueueRole::Stream(stream) => {
+            let pieces = runs.flat_map(|run| match run {
+                Ok(pieces) => pieces.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            });
+            super::stream::install(replication, stream, pieces)?;
+            // The stream may have been deleted in the meantime.
+            engine.drop_deleted_stores(vec![queue.store()]);
+            return Ok(());
+        }
+    };
     let (store, segments) = (queue.store(), context.storage.segments());
     let mut successor = QueueBuilder {
         engine,
         queue,
+        state,
         machine: QueueMachine::new(queue.kind, &engine.settings_of(queue), clock::now()),
         delivery_states: Vec::new(),
     };
@@ -244,7 +248,7 @@ fn install_queue(
             successor.add_messages(&run?)?;
         }
         segments.sync(&[store])?;
-        Ok::<_, SnapshotError>(queue.with_state(|state| successor.finish(state, index)))
+        Ok::<_, SnapshotError>(successor.finish(&mut state.lock(), index))
     })?;
     context
         .storage
@@ -264,6 +268,8 @@ fn install_queue(
 struct QueueBuilder<'a> {
     engine: &'a Engine,
     queue: &'a Queue,
+    /// The state that is being replaced.
+    state: &'a StateLock,
     machine: QueueMachine<MessageRef>,
     /// The delivery state of the messages that have been requeued or are being dead-lettered.
     delivery_states: Vec<(EntryId, DeliveryState)>,
@@ -274,12 +280,13 @@ impl QueueBuilder<'_> {
     /// is not enough, because entries before the snapshot are never replayed.
     fn add_messages(&mut self, messages: &[SnapshotMessage]) -> Result<(), StorageError> {
         let queue = self.queue;
-        let found: Vec<_> = queue.with_state(|state| {
+        let found: Vec<_> = {
+            let state = self.state.lock();
             messages
                 .iter()
-                .map(|message| segment_location(state, message))
+                .map(|message| segment_location(&state, message))
                 .collect()
-        });
+        };
         let missing = messages.iter().zip(&found).filter(|(_, at)| at.is_none());
         let missing: Vec<_> = missing
             .map(|(message, _)| (message, [&message.blob[..]]))

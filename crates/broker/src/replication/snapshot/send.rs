@@ -263,30 +263,32 @@ fn pending_removals(
 
 /// Returns the next messages of a queue in id order, starting at id `from`.
 fn next_messages(replication: &Replication, queue: &Queue, from: u64) -> Vec<ListedMessage> {
-    queue.with_state(|state| {
-        let ids = EntryId(from)..=EntryId(u64::MAX);
-        let mut listed = BTreeMap::new();
-        for (id, content) in pending_removals(replication, queue, state, ids) {
-            let live = None;
-            listed.insert(id, ListedMessage { id, content, live });
-        }
-        let entries = state.machine.live_from(EntryId(from));
-        for entry in entries.take(MESSAGES_PER_LOCK) {
-            let live = Some(SnapshotMessage {
-                queue: queue.id.0,
-                entry: entry.id.0,
-                priority: entry.priority,
-                persistent: entry.persistent,
-                expires_at: entry.expires_at.map(|at| at.0),
-                delivery_state: encode_delivery_state(&entry),
-                blob: Bytes::new(),
-            });
-            let (id, content) = (entry.id, entry.content.into_owned());
-            listed.insert(id, ListedMessage { id, content, live });
-        }
-        // Beyond this number, either of the two kinds may be incomplete.
-        listed.into_values().take(MESSAGES_PER_LOCK).collect()
-    })
+    queue
+        .with_state(|state| {
+            let ids = EntryId(from)..=EntryId(u64::MAX);
+            let mut listed = BTreeMap::new();
+            for (id, content) in pending_removals(replication, queue, state, ids) {
+                let live = None;
+                listed.insert(id, ListedMessage { id, content, live });
+            }
+            let entries = state.machine.live_from(EntryId(from));
+            for entry in entries.take(MESSAGES_PER_LOCK) {
+                let live = Some(SnapshotMessage {
+                    queue: queue.id.0,
+                    entry: entry.id.0,
+                    priority: entry.priority,
+                    persistent: entry.persistent,
+                    expires_at: entry.expires_at.map(|at| at.0),
+                    delivery_state: encode_delivery_state(&entry),
+                    blob: Bytes::new(),
+                });
+                let (id, content) = (entry.id, entry.content.into_owned());
+                listed.insert(id, ListedMessage { id, content, live });
+            }
+            // Beyond this number, either of the two kinds may be incomplete.
+            listed.into_values().take(MESSAGES_PER_LOCK).collect()
+        })
+        .unwrap_or_default()
 }
 
 /// Loads the bytes of a message. Returns `None` if its removal has been committed in the meantime,
@@ -305,7 +307,7 @@ fn load_message(
             let entry = state.machine.entry(id);
             let content = entry.map(|entry| entry.content.into_owned()).or(removed)?;
             replication.context().load_blob(queue.store(), &content)
-        })
+        })?
     };
     let read = match &content {
         MessageRef::Stored(place) => {

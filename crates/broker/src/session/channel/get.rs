@@ -49,7 +49,7 @@ impl GetResponse {
 
 /// Waits until the connection may be sent the queue's next message.
 async fn wait_for_memory(connection: &ConnectionState, queue: &Queue) -> Option<Charge> {
-    let bytes = queue.with_state(|state| state.machine.next_ready_bytes())?;
+    let bytes = queue.with_state(|state| state.machine.next_ready_bytes())??;
     connection.wait_for_memory(bytes.into()).await.ok()?
 }
 

@@ -73,7 +73,9 @@ impl Channel {
         };
         let entry = EntryId(entry);
         let destination = RepublishDestination::chosen(publish.exchange, publish.routing_key);
-        let mut progress = source.progress_of(entry, destination);
+        let Some(mut progress) = source.progress_of(entry, destination) else {
+            return Ok(None);
+        };
         let is_cut_off = self.node.is_cut_off();
         let mut prepared = self.prepare(&publish, is_cut_off)?;
         let moved_from = MoveSource {
