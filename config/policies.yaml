@@ -55,6 +55,21 @@
 #           consumer-timeout-action: close # cancel, return
 #           max-consumers: 4               # further consumers are refused
 #
+#           # work queues
+#           message-deduplication: true
+#           deduplication-header: order-id # or, instead of a header:
+#           # deduplication-property: message_id
+#           deduplication-window: 10m      # how long a key is remembered
+#           deduplication-max-keys: 1000000
+#           deduplication-keep: first      # or last, without a window
+#           group-header: account          # in order within an account; or:
+#           # group-property: routing_key
+#           group-max-unacked: 1           # 0: fair turns without order
+#           delivery-rate: 100             # for all consumers together
+#           delivery-rate-period: 1s
+#           delivery-burst: 10
+#           max-unacked: 50
+#
 #           # block publishers instead of dropping messages
 #           capacity: 10MiB
 #           flow-resume-capacity: 8MiB

@@ -62,6 +62,7 @@ mod upgrade;
 mod versions;
 mod vhost_defaults;
 mod via_follower;
+mod work_queues;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -233,6 +233,15 @@ impl<'a> Properties<'a> {
         Table::find(self.headers_raw()?, key).ok().flatten()
     }
 
+    /// Calls `visit` with the name of each header, without decoding any value.
+    #[inline]
+    pub fn for_each_header_name(&self, visit: impl FnMut(&[u8])) {
+        if let Some(block) = self.headers_raw() {
+            // The block has been validated.
+            let _ = Table::for_each_key(block, visit);
+        }
+    }
+
     /// Returns whether there is a headers table, even an empty one.
     #[must_use]
     pub fn has_headers(&self) -> bool {

@@ -122,6 +122,20 @@ impl Table {
         Ok(None)
     }
 
+    /// Calls `visit` with the key of each entry of a table that has been validated.
+    #[inline]
+    pub(crate) fn for_each_key(
+        block: &[u8],
+        mut visit: impl FnMut(&[u8]),
+    ) -> Result<(), TableError> {
+        let mut reader = Reader::new(block);
+        while !reader.is_empty() {
+            visit(reader.short_string().ok_or(TableError::Truncated)?);
+            skip_value(&mut reader, TRUSTED_DEPTH_MAX - 1)?;
+        }
+        Ok(())
+    }
+
     /// Appends the entries without a length prefix.
     pub fn encode(&self, out: &mut Vec<u8>) {
         for (key, value) in self {

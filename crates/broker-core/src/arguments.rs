@@ -12,7 +12,10 @@ use amqp::{Table, Value};
 pub(crate) use equivalence::{compare_flag, compare_text, compare_value, is_same_argument};
 
 use crate::names::{QueueName, VhostName};
-use crate::policy::{policy_key_shapes, retry_multiplier};
+use crate::policy::{
+    QPID_GROUP_HEADER, check_work_arguments, first_work_argument, policy_key_shapes,
+    retry_multiplier,
+};
 use crate::policy_value::{ErlangBinary, PolicyValue};
 use crate::refusal::{ArgumentError, Refusal, Resource, Result, StreamError};
 use crate::setting_shapes::{SettingShape, ValueShape};
@@ -55,6 +58,8 @@ pub const QUORUM_CONSUMER_TIMEOUT: &str = "x-quorum-consumer-timeout";
 enum ArgumentCheck {
     /// Any value.
     Anything,
+    /// A work queue setting. See `check_work_queue_arguments`.
+    Work,
     /// A boolean.
     Bool,
     /// For `x-dead-letter-routing-key`: a long string of any bytes. It requires
@@ -219,7 +224,29 @@ const ARGUMENTS: &[ArgumentSpec] = &[
         QUORUM,
         ArgumentCheck::ExtensionKeyword(is_timeout_action),
     ),
+    argument("x-message-deduplication", BOTH, ArgumentCheck::Work),
+    argument("x-deduplication-header", BOTH, ArgumentCheck::Work),
+    argument("x-deduplication-property", BOTH, ArgumentCheck::Work),
+    argument("x-deduplication-window", BOTH, ArgumentCheck::Work),
+    argument("x-deduplication-max-keys", BOTH, ArgumentCheck::Work),
+    argument("x-deduplication-keep", BOTH, ArgumentCheck::Work),
+    argument("x-group-header", BOTH, ArgumentCheck::Work),
+    argument("x-group-property", BOTH, ArgumentCheck::Work),
+    argument("x-group-max-unacked", BOTH, ArgumentCheck::Work),
+    argument("x-delivery-rate", BOTH, ArgumentCheck::Work),
+    argument("x-delivery-rate-period", BOTH, ArgumentCheck::Work),
+    argument("x-delivery-burst", BOTH, ArgumentCheck::Work),
+    argument("x-max-unacked", BOTH, ArgumentCheck::Work),
+    argument(QPID_GROUP_HEADER, BOTH, ArgumentCheck::Work),
 ];
+
+/// Returns the names of the arguments that a queue of this type accepts.
+pub(crate) fn queue_argument_names(kind: QueueKind) -> impl Iterator<Item = &'static str> + Clone {
+    let own = ARGUMENTS
+        .iter()
+        .filter(move |spec| spec.kinds.contains(&kind));
+    own.map(|spec| spec.key)
+}
 
 /// Returns every queue argument with the values that it accepts.
 pub fn queue_argument_shapes() -> impl Iterator<Item = SettingShape> {
@@ -243,7 +270,7 @@ fn value_shape(spec: &ArgumentSpec) -> ValueShape {
             ValueShape::Integer(Some(FILTER_BYTES_RANGE.0), Some(FILTER_BYTES_RANGE.1))
         }
         // Only the values that the policy key accepts have an effect.
-        ArgumentCheck::Anything => policy_key_shapes()
+        ArgumentCheck::Anything | ArgumentCheck::Work => policy_key_shapes()
             .find(|key| spec.key.strip_prefix("x-") == Some(key.name))
             .map_or(ValueShape::Text, |key| key.values),
         ArgumentCheck::Bool => ValueShape::Bool,
@@ -352,10 +379,32 @@ pub(crate) fn check_queue_arguments(
     }
     let of_others = ARGUMENTS
         .iter()
+        .filter(|argument| !matches!(argument.check, ArgumentCheck::Work))
         .find(|argument| !argument.kinds.contains(&kind) && arguments.contains_key(argument.key));
     match of_others {
         Some(argument) => Err(unsupported_argument(argument.key, kind, queue, vhost)),
         None => check_stream_sizes(arguments).map_err(|why| Refusal::stream(why, queue, vhost)),
+    }
+}
+
+/// Checks the work queue arguments of a new queue. Earlier releases accepted any value for any type
+/// of queue, so call this only for a declaration that was logged after the cluster's upgrade.
+///
+/// # Errors
+/// `InvalidArgument`, and `UnsupportedArgument` for a stream.
+pub(crate) fn check_work_queue_arguments(
+    kind: QueueKind,
+    arguments: &Table,
+    queue: &QueueName,
+    vhost: &VhostName,
+) -> Result<()> {
+    match first_work_argument(arguments) {
+        None => Ok(()),
+        Some(name) if kind == QueueKind::Stream => {
+            Err(unsupported_argument(&name, kind, queue, vhost))
+        }
+        Some(_) => check_work_arguments(arguments)
+            .map_err(|(name, why)| invalid_argument(&name, why, queue, vhost)),
     }
 }
 
@@ -411,7 +460,7 @@ fn check_value(
     arguments: &Table,
 ) -> Result<(), ArgumentError> {
     match check {
-        ArgumentCheck::Anything => Ok(()),
+        ArgumentCheck::Anything | ArgumentCheck::Work => Ok(()),
         ArgumentCheck::Bool => value
             .as_bool()
             .map(|_| ())

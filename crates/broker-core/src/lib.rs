@@ -38,9 +38,12 @@ pub mod setting_shapes;
 pub mod settings;
 mod settlement;
 pub mod shortening;
+pub mod spelling;
 pub mod stream;
 pub mod time;
+pub mod unknown_arguments;
 pub mod value_checks;
+pub mod work_queue;
 
 #[cfg(test)]
 mod tests;

@@ -12,7 +12,8 @@
 //!   the driver where the bytes are.
 //! - A *live* message is one that is still in the queue. It is *ready* (waiting for a consumer),
 //!   *unacked* (delivered and not yet settled), *delayed* (requeued, but not deliverable until a
-//!   retry time) or a *pending dead letter* (kept until its dead-letter targets have confirmed).
+//!   retry time), *scheduled* (not deliverable until the time that its publisher gave) or a *pending
+//!   dead letter* (kept until its dead-letter targets have confirmed).
 //! - To *settle* a delivery is to ack, discard or requeue it. A *return* is a requeue for any
 //!   [`ReturnCause`]; it has nothing to do with `basic.return`.
 //! - The *acquired count* of a message counts all its returns. The *delivery count* counts those
@@ -26,6 +27,7 @@
 //! [`QueueMachine::remove_consumer`] and [`QueueMachine::detach`] manage consumers. The driver
 //! calls [`QueueMachine::on_deadline`] at the time that [`QueueMachine::next_deadline`] returns.
 //! Recovery and followers use [`QueueMachine::restore`] and related methods, which apply no rules.
+//! The module `work` describes scheduled messages, deduplication, groups and delivery rates.
 
 mod ack_latency;
 mod batch_delivery;
@@ -36,6 +38,7 @@ mod controls;
 mod counts;
 mod dead_letters;
 mod deadline;
+mod deduplication;
 mod delayed;
 mod delivery_history;
 mod dispatch;
@@ -43,20 +46,31 @@ mod effect;
 mod enqueue;
 mod entry;
 mod expiry_heap;
+mod groups;
 mod handle;
+mod key_index;
 mod limits;
 mod lost_deliveries;
 mod machine;
 mod message;
+mod position_map;
 mod ready;
 mod recovery;
+mod remembered_keys;
 mod removal;
 mod round_robin;
 mod rules;
+mod scheduled;
 mod settle;
 mod single_active;
 mod table;
+mod token_bucket;
 mod unacked;
+mod work;
+mod work_dispatch;
+mod work_enqueue;
+mod work_records;
+mod work_view;
 
 #[cfg(test)]
 mod batch_tests;
@@ -81,6 +95,8 @@ pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, E
 pub use handle::ContentHandle;
 pub use machine::QueueMachine;
 pub use removal::{MessageBalance, RemovalCounts, RemovalReason};
+pub use work_records::{KeyDecisions, UndecidedKey, WorkRecord};
+pub use work_view::{GroupCounts, WorkCounts};
 
 pub use crate::dead_letter::{
     ATTEMPTS_KEPT_MAX, Attempt, AttemptOutcome, DeliveryHistory, REASON_BYTES_MAX,

@@ -27,6 +27,13 @@ const KEYWORDS: &[&str] = &[
     "balanced",
     "default",
     "lazy",
+    "first",
+    "last",
+    "message_id",
+    "routing_key",
+    "correlation_id",
+    "user_id",
+    "app_id",
 ];
 
 /// A policy key or a queue argument.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::names::ExchangeName;
+use crate::work_queue::WorkSettings;
 
 /// The longest duration that RabbitMQ accepts, in milliseconds: ten years.
 // rabbitmq: MAX_EXPIRY_TIMER
@@ -399,6 +400,9 @@ pub struct QueueSettings {
     pub memory_limit_bytes: Option<u64>,
     /// The percentage of the memory limit above which messages are paged to disk. `None` means 70.
     pub memory_high_water_percent: Option<u64>,
+    /// Deduplication, groups and limits on deliveries. `None` if the queue uses none of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub work: Option<Arc<WorkSettings>>,
 }
 
 /// The settings of quorum queues that apply when neither an argument nor a policy sets them. The

@@ -9,6 +9,8 @@
 mod driver;
 #[path = "model/reference.rs"]
 mod reference;
+#[path = "model/work_queues.rs"]
+mod work_queues;
 
 use broker_core::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DelayedRetry, DelayedRetryKind, DeliveryLimitCounts,

@@ -18,3 +18,4 @@ pub(crate) mod placements;
 pub(crate) mod routing_key;
 pub(crate) mod stream_block;
 pub(crate) mod stream_checkpoint;
+pub(crate) mod work_records;

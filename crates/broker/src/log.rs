@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::EntryId;
+use broker_core::queue::{EntryId, KeyDecisions};
 use cluster::{BATCH_LARGE_BYTES, GroupStatus, Staging, StagingGuard};
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -84,6 +84,10 @@ enum BufferedCommand {
         queue: QueueId,
         up_to_index: u64,
     },
+    Keys {
+        queue: QueueId,
+        decisions: KeyDecisions,
+    },
 }
 
 impl CommandBuffer {
@@ -133,6 +137,9 @@ impl CommandBuffer {
                 }
                 BufferedCommand::DeliveryWatermark { queue, up_to_index } => {
                     batch::put_watermark(batch, queue.0, up_to_index);
+                }
+                BufferedCommand::Keys { queue, decisions } => {
+                    batch::put_keys(batch, queue.0, &decisions)
                 }
             }
         }
@@ -332,6 +339,12 @@ impl GroupLogs {
                             &Vec::from_iter(entries.iter().map(EntryId)),
                         );
                     }
+                    BatchCommand::Keys { queue, keys } => {
+                        settles.commands.push(BufferedCommand::Keys {
+                            queue: QueueId(queue),
+                            decisions: keys.decisions(),
+                        })
+                    }
                     // Deliveries may be waiting for this watermark.
                     BatchCommand::Watermark { queue, up_to_index } => {
                         settles.commands.push(BufferedCommand::DeliveryWatermark {
@@ -423,6 +436,13 @@ impl GroupLogs {
     pub(crate) fn log_delivery_watermark(&self, group: u32, queue: QueueId, up_to_index: u64) {
         self.with_group(group, |group| {
             group.push(BufferedCommand::DeliveryWatermark { queue, up_to_index });
+        });
+    }
+
+    /// Buffers a leader's decisions about deduplication keys.
+    pub(crate) fn log_key_decisions(&self, group: u32, queue: QueueId, decisions: KeyDecisions) {
+        self.with_group(group, |group| {
+            group.push(BufferedCommand::Keys { queue, decisions })
         });
     }
 

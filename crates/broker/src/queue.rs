@@ -18,6 +18,7 @@
 //! | Removing | `effects`, `removal`, `dead_letter`, `purge` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `disk_usage` |
 //! | Replication | `leadership`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
+//! | Work queues | `work`, `late_deliveries` |
 
 mod ack_timeout;
 pub(crate) mod admission;
@@ -34,6 +35,7 @@ mod dispatch;
 mod effects;
 mod enqueue;
 pub(crate) mod get;
+mod late_deliveries;
 mod lazy_load;
 mod leadership;
 mod log_throttle;
@@ -56,6 +58,7 @@ mod size_estimate;
 pub(crate) mod timers;
 mod unreadable;
 mod wait_list;
+mod work;
 
 use std::sync::Arc;
 
@@ -176,6 +179,7 @@ fn empty_state(record: &QueueRecord, memory: &MemoryTree) -> StateLock {
         is_deleting_if_empty: false,
         stats_dirty: false,
         has_marked: false,
+        has_skipped_marks: false,
         unloaded: None,
     })
 }
@@ -230,6 +234,8 @@ pub(crate) struct QueueState {
     pub(crate) stats_dirty: bool,
     /// Whether messages have been marked as redelivered because a watermark covered them.
     has_marked: bool,
+    /// Whether scheduled messages may have been left out of that.
+    has_skipped_marks: bool,
     /// The segments that have not been loaded since the start.
     unloaded: Option<Box<Unloaded>>,
 }
@@ -537,7 +543,8 @@ impl Queue {
             // Repeat while a deadline is due, but bound the work of one call.
             while machine.next_deadline().is_some_and(|at| at <= now) {
                 machine.on_deadline(now, effects);
-                if effects.len() >= DISPATCH_SLICE {
+                // Scheduled messages and tokens produce no effects, and need a dispatch.
+                if effects.len() >= DISPATCH_SLICE || machine.has_work_state() {
                     break;
                 }
             }
@@ -597,6 +604,11 @@ impl Queue {
         self.mark_stats_changed(context, state);
         let arrived = std::mem::take(&mut state.arrived);
         let counts = state.machine.counts();
+        let index_bytes = state.machine.index_bytes();
+        if let Some(growth) = state.memory.set_index_bytes(index_bytes) {
+            // Admission control cannot foresee this, and holds back the next publishes.
+            context.flow.memory.allow_excess(growth);
+        }
         state.memory.report(&counts);
         self.admission
             .set_resident_bytes(state.memory.resident_bytes());

@@ -11,6 +11,7 @@ pub(crate) mod declare;
 pub(crate) mod definitions;
 pub(crate) mod delete;
 pub(crate) mod dev;
+pub(crate) mod discard;
 pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod events;

@@ -10,9 +10,9 @@ use clap::{Parser, Subcommand};
 use crate::arguments::GlobalOptions;
 use crate::command_context::CommandContext;
 use crate::commands::{
-    audit, auth, backup, bind, close, cluster, context, declare, definitions, delete, dev, disk,
-    doctor, events, federation, health, list, messages, migrate, policy, publisher, purge, queue,
-    redrive, route, shovel, show, status, top, wait,
+    audit, auth, backup, bind, close, cluster, context, declare, definitions, delete, dev, discard,
+    disk, doctor, events, federation, health, list, messages, migrate, policy, publisher, purge,
+    queue, redrive, route, shovel, show, status, top, wait,
 };
 use crate::failure::Result;
 use crate::output::Format;
@@ -73,6 +73,8 @@ pub(crate) enum Command {
     Move(redrive::Move),
     /// Send dead-lettered messages back to where they came from.
     Redrive(redrive::Redrive),
+    /// Remove chosen messages for good, including scheduled and delayed ones.
+    Discard(discard::Discard),
     /// Show which queues a message would be routed to, and why.
     Route(route::Route),
     /// Diagnose, pause or resume a queue, or manage a stream's named offsets.
@@ -165,6 +167,7 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
         Command::Peek(peek) => peek.run(context),
         Command::Move(moved) => moved.run(context),
         Command::Redrive(redrive) => redrive.run(context),
+        Command::Discard(discard) => discard.run(context),
         Command::Route(route) => route.run(context),
         Command::Queue(queue) => queue.run(context),
         Command::Policy(policy) => policy.run(context),

@@ -44,6 +44,7 @@ pub mod text;
 mod topology;
 mod usage;
 mod vhost;
+mod work_queue;
 
 pub use access::{Permission, TopicPermission, User, WhoAmI};
 pub use audit::{AUDIT_INCOMPLETE, AuditRecord};
@@ -78,7 +79,9 @@ pub use links::{FederationLink, Remaining, SHOVEL_COMPONENT, Shovel, UPSTREAM_CO
 pub use login_test::{LOGIN_TEST_ROUTE, LoginReport, LoginStep, LoginTest, PermissionCheck};
 pub use memory_tree::{MemoryPart, MemoryTree, QueueMemory};
 pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, QueuedMessage, Routed};
-pub use move_messages::{MessageFilter, MoveReport, MoveRequest, MoveSample, MoveTarget};
+pub use move_messages::{
+    MessageFilter, MessageSelector, MoveBatch, MoveReport, MoveRequest, MoveSample, MoveTarget,
+};
 pub use operator_key::{
     KEY_FILE_NAME, KEY_FILE_ROUTE, KeyFileLocation, OPERATOR, OPERATOR_KEY_HEADER, OperatorKey,
     new_secret, read_api_urls, read_operator_key,
@@ -99,3 +102,6 @@ pub use stream::NamedOffset;
 pub use topology::{Binding, Exchange, Queue, QueueCountsOnly, QueueFigures};
 pub use usage::{NodeUsage, Usage, VhostUsage};
 pub use vhost::{Vhost, VhostMetadata};
+pub use work_queue::{
+    DeduplicationCounts, DiscardReport, DiscardRequest, GroupTotals, MessageGroup,
+};

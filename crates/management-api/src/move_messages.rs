@@ -3,16 +3,20 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+/// Request body for one batch of a move or a redrive, with the conditions of a [`MessageFilter`].
+pub type MoveRequest = MoveBatch<MessageFilter>;
+
 /// Request body for one batch of a move or a redrive.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "MoveRequest"))]
 #[serde(default, deny_unknown_fields)]
-pub struct MoveRequest {
+pub struct MoveBatch<F: Default = MessageSelector> {
     /// The destination. If omitted, a redrive sends each message back to where it came from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<MoveTarget>,
     /// Selects the messages to move.
-    pub filter: MessageFilter,
+    pub filter: F,
     /// Examine only entries after this one: the `last_entry` of the previous batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
@@ -72,6 +76,41 @@ pub struct MessageFilter {
     /// Dead-lettered, or published, at most this many milliseconds ago.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newer_than_ms: Option<u64>,
+}
+
+/// Selects the messages that meet all given conditions. It has those of a [`MessageFilter`], and more.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+#[cfg_attr(feature = "schema", schemars(rename = "MessageFilter"))]
+pub struct MessageSelector {
+    /// Why the message was last dead-lettered: `rejected`, `expired`, `maxlen`, `delivery_limit`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The queue that it was last dead-lettered from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub died_in: Option<String>,
+    /// A part of the reason that the application gave.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub application_reason: Option<String>,
+    /// Headers with these values.
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    pub headers: Map<String, Value>,
+    /// Dead-lettered, or published, at least this many milliseconds ago.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub older_than_ms: Option<u64>,
+    /// Dead-lettered, or published, at most this many milliseconds ago.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newer_than_ms: Option<u64>,
+    /// The `message_id` property.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_id: Option<String>,
+    /// The `correlation_id` property.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub correlation_id: Option<String>,
+    /// The key in a queue with deduplication. Its messages are found without a scan.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deduplication_key: Option<String>,
 }
 
 /// The result of one batch of a move or a redrive.

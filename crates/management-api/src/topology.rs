@@ -32,6 +32,9 @@ pub struct Queue {
     pub exclusive: bool,
     /// Arguments as declared, plus the resolved queue type.
     pub arguments: Value,
+    /// The arguments that begin with `x-` and have no effect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unknown_arguments: Vec<String>,
     /// The node that hosts the queue or its leader.
     pub node: String,
     /// `running`, `paused`, `flow`, `minority`, `down`.
@@ -206,6 +209,15 @@ pub struct QueueFigures {
     pub at_prefetch: bool,
     /// Total time for which that has been the case, in milliseconds.
     pub at_prefetch_ms: u64,
+    /// The counters of a queue with deduplication.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deduplication: Option<crate::DeduplicationCounts>,
+    /// The counters of a queue with groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub groups: Option<crate::GroupTotals>,
+    /// The time for which `delivery-rate` or `max-unacked` has kept a message from a consumer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub throttled_ms: Option<u64>,
     /// Bytes of memory used by the queue, excluding message bodies.
     pub memory: u64,
     /// Message counters and rates; absent until there is activity.
@@ -312,6 +324,9 @@ pub struct Exchange {
     pub internal: bool,
     /// Arguments as declared.
     pub arguments: Value,
+    /// The arguments that begin with `x-` and have no effect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unknown_arguments: Vec<String>,
     /// The user who declared it; `rmq-internal` if the broker did, or if no user is recorded.
     pub user_who_performed_action: String,
     /// The policy that applies.

@@ -18,3 +18,4 @@ pub(crate) mod publisher;
 pub(crate) mod queue;
 pub(crate) mod risks;
 mod stream;
+mod work_queue;

@@ -23,6 +23,7 @@ mod streams;
 mod table;
 mod totals;
 mod usage;
+mod work_queues;
 
 use axum::Router;
 use axum::extract::State;

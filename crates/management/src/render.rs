@@ -12,6 +12,7 @@ pub(crate) mod stats;
 mod stream;
 mod topology;
 mod usage;
+mod work_queue;
 
 pub(crate) use audit::audit_record;
 pub(crate) use balance::{eviction_text, message_balance, removal_reasons, removal_text};

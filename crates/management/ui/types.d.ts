@@ -263,6 +263,10 @@ export interface Queue extends Declared {
   consumers?: number;
   at_prefetch?: boolean;
   at_prefetch_ms?: number;
+  deduplication?: { keys: number; dropped: number; replaced: number };
+  groups?: { count: number; blocked: number };
+  throttled_ms?: number;
+  unknown_arguments?: string[];
   oldest_message_age_ms?: number;
   message_stats?: MessageStats;
   flow?: Flow;
@@ -333,6 +337,15 @@ export interface MessageFilter {
   headers?: Record<string, string>;
   older_than_ms?: number;
   newer_than_ms?: number;
+  message_id?: string;
+}
+export interface DiscardReport {
+  examined: number;
+  matched: number;
+  discarded: number;
+  last_entry?: number;
+  newest_entry?: number;
+  more: boolean;
 }
 export interface MoveReport {
   examined: number;

@@ -3,6 +3,8 @@
 //! The keys are derived from the serialized defaults. Some keys, such as `flow.users`, hold
 //! *entries*: a list or a map whose items are sections with keys of their own.
 
+pub(crate) use broker_core::spelling::nearest_word;
+use broker_core::spelling::{KEY_LETTERS_MAX, LETTERS_PER_EDIT, is_near};
 use serde::Serialize;
 use serde_yaml::Value;
 use strsim::osa_distance;
@@ -49,13 +51,6 @@ pub(crate) enum KeyLookup<'a> {
     Key(&'a Value),
     Unknown,
 }
-
-/// A word counts as a misspelling if it needs at most one edit per this many letters.
-const LETTERS_PER_EDIT: usize = 3;
-
-/// Longer keys get no suggestion. They are not typing errors, and computing the edit distance takes
-/// quadratic time.
-const KEY_LETTERS_MAX: usize = 100;
 
 impl Keys {
     pub(crate) fn new() -> Self {
@@ -166,24 +161,6 @@ fn tree_of(defaults: &impl Serialize) -> Value {
     serde_yaml::to_value(defaults).expect("settings are plain structs of texts, numbers and lists")
 }
 
-/// Returns the item of `words` that a misspelled word was probably meant to be.
-pub(crate) fn nearest_word<'a>(
-    wrong: &str,
-    words: impl Iterator<Item = &'a str>,
-) -> Option<String> {
-    if wrong.len() > KEY_LETTERS_MAX {
-        return None;
-    }
-    words
-        .filter(|right| is_near(wrong, right))
-        .min_by_key(|right| osa_distance(wrong, right))
-        .map(str::to_owned)
-}
-
 fn last_segment(path: &str) -> &str {
     path.rsplit('.').next().unwrap_or(path)
-}
-
-fn is_near(wrong: &str, right: &str) -> bool {
-    osa_distance(wrong, right) <= right.len() / LETTERS_PER_EDIT
 }

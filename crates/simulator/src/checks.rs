@@ -10,6 +10,7 @@ mod streams;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod work_queues;
 
 use std::time::Duration;
 
@@ -86,6 +87,7 @@ pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> V
         deliveries::check(&timeline, entries, &mut violations);
     }
     queues::check(&timeline, &mut violations);
+    work_queues::check(&timeline, &mut violations);
     streams::check(records, &timeline, &mut violations);
     let longest_stall = availability::check(records, &timeline, &mut violations);
     violations.sort_by_key(|violation| violation.at);

@@ -41,6 +41,8 @@ pub(crate) enum Role {
     Poller(Queue),
     /// Takes the messages of a stage to the next one.
     Worker(Queue),
+    /// Discards messages of [`Queue::Scheduled`].
+    Discarder,
     /// Publishes to the pipeline after the faults, until a message has passed through it.
     Prober,
     /// Declares, binds, unbinds and deletes.
@@ -61,6 +63,7 @@ impl Role {
             }
             Self::Prober | Self::Administrator(_) | Self::Caretaker(_) => Queue::Stage(0),
             Self::Topology | Self::Backup => Queue::Routed,
+            Self::Discarder => Queue::Scheduled,
         }
     }
 
@@ -80,6 +83,7 @@ impl fmt::Display for Role {
             Self::Consumer(queue) => write!(f, "consumer of {}", queue.name()),
             Self::Poller(queue) => write!(f, "poller of {}", queue.name()),
             Self::Worker(queue) => write!(f, "worker of {}", queue.name()),
+            Self::Discarder => f.write_str("discards messages"),
             Self::Prober => f.write_str("probes the pipeline"),
             Self::Topology => f.write_str("changes the topology"),
             Self::Administrator(_) => f.write_str("changes the pipeline"),
@@ -99,6 +103,7 @@ pub(crate) fn roles(plan: &Plan) -> Vec<Role> {
             _ => Role::Consumer(queue),
         }));
         roles.extend((queue == Queue::Routed).then_some(Role::Topology));
+        roles.extend((queue == Queue::Scheduled).then_some(Role::Discarder));
     }
     roles.extend(plan.pipeline.iter().flat_map(pipeline_roles));
     roles.extend(plan.takes_backups().then_some(Role::Backup));
@@ -145,6 +150,8 @@ pub(crate) struct Workload {
 #[derive(Debug, Default)]
 struct WorkloadState {
     last_id: u64,
+    /// The messages that were published to [`Queue::Deduplicated`].
+    deduplicated: Vec<u64>,
     /// The key that was last bound or unbound.
     key: u64,
     /// Whether the last fault has ended.
@@ -226,6 +233,7 @@ impl Workload {
         match role {
             Role::Publisher(_) | Role::Topology | Role::Backup => self.is_finishing(),
             Role::Prober => !self.is_probing(),
+            Role::Discarder => self.is_finishing(),
             Role::Caretaker(_) => self.state.with(|state| state.is_pipeline_drained),
             Role::Administrator(_) => self.state.with(|state| state.is_administrator_done),
             Role::Consumer(_) | Role::Poller(_) | Role::Worker(_) => false,
@@ -335,6 +343,7 @@ async fn play(
             _ => worker::confirm_then_ack(connection, workload, pipeline(), queue).await,
         },
         Role::Prober => publisher::probe(connection, workload).await,
+        Role::Discarder => worker::discard_one(connection, broker, workload).await,
         Role::Topology => topology::change(connection, workload).await,
         Role::Administrator(_) => {
             administrator::run(connection, broker, workload, pipeline()).await

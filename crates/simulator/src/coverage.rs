@@ -14,6 +14,7 @@ use crate::environment::shared::Shared;
 use crate::history::{Event, Record};
 use crate::pipeline::{Action, Entrance, Hop, Publishing, Setting, Site, StageKind};
 use crate::plan::{FaultKind, Finale, Load, Plan};
+use crate::queues::WORK_QUEUES;
 
 /// The rare branches, each with a part of the message that the broker logs there.
 const BRANCHES: &[(&str, &str)] = &[
@@ -57,6 +58,8 @@ const REASONS: &[RemovalReason] = &[
     RemovalReason::HoldTimeout,
     RemovalReason::PublisherGone,
     RemovalReason::DroppedWhileBlocked,
+    RemovalReason::Duplicate,
+    RemovalReason::DiscardedByOperator,
 ];
 
 const NODE_COUNTS: [usize; 3] = [1, 3, 5];
@@ -99,6 +102,7 @@ pub(crate) fn all() -> BTreeSet<String> {
     all.extend(names::<Site>("site").chain(names::<StageKind>("stage")));
     all.extend(names::<Entrance>("entrance").chain(names::<Action>("action")));
     all.extend(names::<Publishing>("publishing"));
+    all.extend(WORK_QUEUES.map(|queue| format!("queue:{}", queue.name())));
     all.extend(NODE_COUNTS.map(|count| format!("nodes:{count}")));
     all.extend(GROUP_SIZES.map(|size| format!("group-size:{size}")));
     all.extend(
@@ -115,6 +119,8 @@ pub(crate) fn all() -> BTreeSet<String> {
 pub(crate) fn reached(plan: &Plan, records: &[Record]) -> BTreeSet<String> {
     let mut reached = BTreeSet::from_iter(plan.fault_kinds.iter().map(|own| name("fault", own)));
     reached.extend([name("load", &plan.load), name("finale", &plan.finale)]);
+    let work_queues = plan.queues.iter().filter(|queue| queue.is_work_queue());
+    reached.extend(work_queues.map(|queue| format!("queue:{}", queue.name())));
     reached.insert(format!("nodes:{}", plan.machines));
     reached.extend((plan.machines > 1).then(|| format!("group-size:{}", plan.group_size)));
     if let Some(pipeline) = &plan.pipeline {

@@ -40,7 +40,7 @@ pub(crate) enum Check {
     Counts,
     /// Waiting for a destination does not use up a delivery limit
     WaitCount,
-    /// No message passes a delay or a TTL before its time
+    /// No message passes a delay, a TTL or its delivery time before its time
     TooEarly,
     /// A restored backup has what was confirmed before it, and its links to other brokers are paused
     Restore,
@@ -78,6 +78,14 @@ pub(crate) enum Check {
     LengthLimit,
     /// The active consumer is not replaced without a cause
     SingleActive,
+    /// A message of an ordered group is delivered only after the earlier ones are acknowledged
+    GroupOrder,
+    /// No group and no queue has more messages in progress than its limit
+    InProgress,
+    /// No delivery rate is exceeded
+    DeliveryRate,
+    /// A message that is counted as discarded is never delivered afterwards
+    Discarded,
     /// An acknowledged change of a binding holds on every node
     Topology,
     /// A node that is cut off from all others confirms nothing
@@ -120,6 +128,10 @@ pub(crate) enum Step {
     Acked,
     Requeued,
     Rejected,
+    /// An operator asks to discard it.
+    Discarding,
+    /// The broker has counted it as discarded.
+    Discarded,
 }
 
 /// Where a queue's messages are.

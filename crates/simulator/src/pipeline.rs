@@ -100,6 +100,13 @@ pub(crate) enum Setting {
     StartAtNext,
     /// Its dead letters are not retried.
     AtMostOnce,
+    /// Its publishers give delivery times.
+    Scheduled,
+    /// It drops the second copy of a message that it still has.
+    Deduplication,
+    /// Its groups take turns.
+    Groups,
+    DeliveryRate,
 }
 
 /// How the first stage's publishers learn that a message is accepted.

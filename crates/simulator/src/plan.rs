@@ -6,6 +6,7 @@ mod choices;
 mod episodes;
 mod fault;
 mod pipelines;
+mod work_queues;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -159,7 +160,7 @@ impl Plan {
         let has_same_nodes = !fault_kinds.contains(&FaultKind::Replace);
         let may_forget = may_lose_data && (machines, group_size) == (5, 3);
         let micros = Duration::from_micros;
-        Self {
+        let mut plan = Self {
             machines,
             groups,
             group_size,
@@ -196,7 +197,9 @@ impl Plan {
                 (10 * usize::from(may_forget), Finale::ForgetTwoNodes),
                 (usize::from(has_same_nodes), Finale::RestoreAll),
             ]),
-        }
+        };
+        work_queues::add(&mut plan, choices);
+        plan
     }
 
     pub(crate) fn settings_of(&self, node: u64) -> NodeSettings {

@@ -1,5 +1,7 @@
 //! The queues of a run. Each stands for one workload, and a seed uses some of them.
 
+use std::time::Duration;
+
 use amqp::{Table, Value};
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 
@@ -32,6 +34,22 @@ const UNREACHED_DELIVERY_LIMIT: u32 = 10_000;
 pub(crate) const PUBLISH_WINDOW: usize = 4;
 /// The most unacknowledged deliveries of a consumer.
 pub(crate) const PREFETCH: usize = 4;
+/// A message's group is its id modulo this.
+pub(crate) const GROUP_COUNT: u64 = 3;
+
+/// The header that names a message's group.
+pub(crate) const GROUP_HEADER: &str = "group";
+
+/// The deliveries per second, the burst and the `x-max-unacked` of [`Queue::Throttled`].
+pub(crate) const DELIVERY_RATE: u32 = 10;
+pub(crate) const DELIVERY_BURST: u32 = 2;
+pub(crate) const MAX_UNACKED: usize = 3;
+
+/// Returns how long after its publish a scheduled message is due.
+pub(crate) fn scheduled_delay(message: u64) -> Duration {
+    Duration::from_millis([0, 300, 1_000, 4_000][message as usize % 4])
+}
+
 /// The direct exchange in front of [`Queue::Routed`].
 pub(crate) const EXCHANGE: &str = "routes";
 
@@ -66,6 +84,14 @@ pub(crate) enum Queue {
     SingleActive,
     /// Is reached through bindings that keep changing.
     Routed,
+    /// Its messages have delivery times, and an operator discards some of them.
+    Scheduled,
+    /// Remembers keys for longer than any run, and its publishers send messages again.
+    Deduplicated,
+    /// Has [`GROUP_COUNT`] ordered groups.
+    Grouped,
+    /// Has a delivery rate, and a limit on unacknowledged messages.
+    Throttled,
     /// A stream without retention, whose consumer has a named offset.
     Stream,
     /// A stream that keeps only its newest messages.
@@ -78,12 +104,24 @@ pub(crate) enum Queue {
     SiteDeadLetters(Site),
 }
 
+/// The queues that try the work queue features alone.
+pub(crate) const WORK_QUEUES: [Queue; 4] = [
+    Queue::Scheduled,
+    Queue::Deduplicated,
+    Queue::Grouped,
+    Queue::Throttled,
+];
+
 impl Queue {
     pub(crate) fn is_in_pipeline(self) -> bool {
         matches!(
             self,
             Self::Stage(_) | Self::Sibling | Self::SiteDeadLetters(_)
         )
+    }
+
+    pub(crate) fn is_work_queue(self) -> bool {
+        WORK_QUEUES.contains(&self)
     }
 
     /// Returns whether the broker creates it on first use.
@@ -136,6 +174,10 @@ impl Queue {
             Self::Transactions => "transactions",
             Self::SingleActive => "single-active",
             Self::Routed => "routed",
+            Self::Scheduled => "scheduled",
+            Self::Deduplicated => "deduplicated",
+            Self::Grouped => "grouped",
+            Self::Throttled => "throttled",
             Self::Stream => "stream",
             Self::TrimmedStream => "trimmed-stream",
             Self::Stage(number) => {
@@ -188,6 +230,17 @@ impl Queue {
                 table.push("x-max-length", length_limit);
                 table.push("x-overflow", "reject-publish");
             }
+            Self::Deduplicated => {
+                table.push("x-message-deduplication", Value::Bool(true));
+                table.push("x-deduplication-property", "message_id");
+                table.push("x-deduplication-window", Value::I64(7 * 86_400_000));
+            }
+            Self::Grouped => table.push("x-group-header", GROUP_HEADER),
+            Self::Throttled => {
+                table.push("x-delivery-rate", Value::U32(DELIVERY_RATE));
+                table.push("x-delivery-burst", Value::U32(DELIVERY_BURST));
+                table.push("x-max-unacked", Value::I64(MAX_UNACKED as i64));
+            }
             Self::SingleActive => table.push("x-single-active-consumer", Value::Bool(true)),
             _ => {}
         }
@@ -197,7 +250,11 @@ impl Queue {
     pub(crate) fn publishers(self) -> usize {
         match self {
             Self::DeadLetters | Self::DefaultDeadLetters => 0,
-            Self::Backlog | Self::Capacity | Self::MaxLength | Self::Routed => 2,
+            Self::Backlog
+            | Self::Capacity
+            | Self::MaxLength
+            | Self::Routed
+            | Self::Deduplicated => 2,
             _ => 1,
         }
     }
@@ -206,7 +263,12 @@ impl Queue {
     pub(crate) fn consumers(self) -> usize {
         match self {
             Self::Backlog => 0,
-            Self::Work | Self::Retries | Self::NoExchange | Self::Unroutable => 2,
+            Self::Work
+            | Self::Retries
+            | Self::NoExchange
+            | Self::Unroutable
+            | Self::Grouped
+            | Self::Throttled => 2,
             Self::SingleActive => 3,
             _ => 1,
         }

@@ -22,6 +22,7 @@
 //! already includes.
 
 use std::cell::RefCell;
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -274,6 +275,7 @@ impl Background {
     /// Writes durable checkpoints of the stores, in sets of bounded size.
     fn checkpoint(&self, file: FileId, stores: &[StoreId]) -> Result<()> {
         let mut states: Vec<(StoreId, u64, Vec<u8>)> = Vec::new();
+        let mut updates = HashMap::new();
         let mut bytes = 0;
         for store in stores {
             self.owner.write_own_items(*store)?;
@@ -281,13 +283,20 @@ impl Background {
             if let Some(covered) = self.take_checkpoint(*store, &mut blob) {
                 bytes += blob.len();
                 states.push((*store, covered, blob));
+                if let Some(update) = self
+                    .owner
+                    .appendix(*store, self.checkpoints.appendix_version(*store))
+                {
+                    bytes += update.bytes.len();
+                    updates.insert(*store, update);
+                }
             }
             if bytes >= CHECKPOINT_SET_BYTES {
-                self.put_checkpoints(file, &mut states)?;
+                self.put_checkpoints(file, &mut states, &std::mem::take(&mut updates))?;
                 bytes = 0;
             }
         }
-        self.put_checkpoints(file, &mut states)
+        self.put_checkpoints(file, &mut states, &updates)
     }
 
     /// Asks the owner for a store's checkpoint. Drops the store if it is gone.
@@ -305,6 +314,7 @@ impl Background {
         &self,
         file: FileId,
         states: &mut Vec<(StoreId, u64, Vec<u8>)>,
+        updates: &HashMap<StoreId, crate::AppendixUpdate>,
     ) -> Result<()> {
         // Read after the checkpoints were taken, so that none of them covers a higher index.
         let streams = self.journal.last_indexes();
@@ -312,7 +322,8 @@ impl Background {
             .iter()
             .map(|(store, covered, blob)| (*store, *covered, blob.as_slice()))
             .collect();
-        self.checkpoints.put_before_release(&set, &streams, file)?;
+        self.checkpoints
+            .put_before_release(&set, updates, &streams, file)?;
         states.clear();
         Ok(())
     }

@@ -11,6 +11,8 @@
 //! which is cut off when the file is opened. An invalid frame that is followed by a later set was
 //! durable once, so it is reported as damage.
 //!
+//! A checkpoint can have an `appendix` for state that is too large to be written whole each time.
+//!
 //! The file also holds the highest index of each stream and the id of the last released journal
 //! file. These numbers are therefore never used again, even when the records that carried them are
 //! gone.
@@ -18,6 +20,7 @@
 //! When more than half of the file is superseded, the live entries are written to a new file, which
 //! is synced and then renamed over the old one.
 
+mod appendix;
 mod format;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -29,6 +32,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use self::appendix::Appendices;
+pub use self::appendix::AppendixUpdate;
 use self::format::{BlobLocation, CheckpointEntry, FILE_HEADER_BYTES, SetReader, SetWriter};
 use crate::disk::{Disk, DiskFile, read_full_at, write_all_at};
 use crate::error::{IoContext, Result, StorageError};
@@ -48,6 +53,8 @@ pub struct Checkpoint {
     pub covered: u64,
     /// The state, in the owner's encoding.
     pub blob: Bytes,
+    /// The appendix, which is empty if the owner has written none.
+    pub appendix: Bytes,
 }
 
 /// All checkpoints of a data directory.
@@ -69,6 +76,7 @@ struct CheckpointFile {
     bytes: u64,
     live_bytes: u64,
     blobs: HashMap<StoreId, BlobLocation>,
+    appendices: Appendices,
     last_indexes: HashMap<LogStreamId, u64>,
     last_file: FileId,
     /// The serial number of the last set.
@@ -94,6 +102,7 @@ impl Checkpoints {
             bytes: 0,
             live_bytes: 0,
             blobs: HashMap::new(),
+            appendices: Appendices::default(),
             last_indexes: HashMap::new(),
             last_file: FileId(0),
             serial: 0,
@@ -126,7 +135,21 @@ impl Checkpoints {
     /// Makes a set of checkpoints durable, atomically. Each is (store, covered index, blob). One
     /// that covers less than the stored checkpoint is skipped: a slower writer took it earlier.
     pub fn put(&self, set: &[(StoreId, u64, &[u8])]) -> Result<()> {
-        self.put_all(set, &[], None)
+        self.put_all(set, &HashMap::new(), &[], None)
+    }
+
+    /// As `put`, for one checkpoint with a change of its appendix.
+    pub fn put_with_appendix(
+        &self,
+        checkpoint: (StoreId, u64, &[u8]),
+        update: AppendixUpdate,
+    ) -> Result<()> {
+        self.put_all(
+            &[checkpoint],
+            &HashMap::from([(checkpoint.0, update)]),
+            &[],
+            None,
+        )
     }
 
     /// As `put`, before a journal file is released. Also saves the highest index of each stream and
@@ -134,15 +157,17 @@ impl Checkpoints {
     pub(crate) fn put_before_release(
         &self,
         set: &[(StoreId, u64, &[u8])],
+        updates: &HashMap<StoreId, AppendixUpdate>,
         streams: &[(LogStreamId, u64)],
         file: FileId,
     ) -> Result<()> {
-        self.put_all(set, streams, Some(file))
+        self.put_all(set, updates, streams, Some(file))
     }
 
     fn put_all(
         &self,
         set: &[(StoreId, u64, &[u8])],
+        updates: &HashMap<StoreId, AppendixUpdate>,
         streams: &[(LogStreamId, u64)],
         released: Option<FileId>,
     ) -> Result<()> {
@@ -166,6 +191,7 @@ impl Checkpoints {
         let file = Arc::clone(&state.file);
         let mut writer = SetWriter::new(&*file, &path, state.bytes);
         let mut entries = Vec::with_capacity(set.len() + streams.len() + removed.len());
+        let mut versions = Vec::new();
         for (store, covered, blob) in set {
             let newer = state.blobs.get(store);
             if newer.is_some_and(|newer| newer.covered > *covered) {
@@ -176,6 +202,10 @@ impl Checkpoints {
                 *store,
                 writer.put(*store, *covered, blob)?,
             ));
+            if let Some(update) = updates.get(store) {
+                Appendices::write(&mut writer, *store, update, &mut entries)?;
+                versions.push((*store, update.version));
+            }
         }
         for (stream, index) in streams {
             writer.stream(*stream, *index)?;
@@ -198,8 +228,13 @@ impl Checkpoints {
         write_sync_marker(&*file, &path, end)?;
         state.bytes = end;
         entries.into_iter().for_each(|entry| state.apply(entry));
+        for (store, version) in versions {
+            state.appendices.set_version(store, version);
+        }
         self.manifest.note_checkpoints(state.serial);
-        if state.bytes > 2 * state.live_bytes + self.rewrite_bytes_min {
+        if state.bytes
+            > 2 * (state.live_bytes + state.appendices.file_bytes()) + self.rewrite_bytes_min
+        {
             self.rewrite(&mut state)?;
         }
         Ok(())
@@ -214,11 +249,18 @@ impl Checkpoints {
         let Some(location) = state.blobs.get(&store).copied() else {
             return Ok(None);
         };
-        let blob = read_blob(&*state.file, &self.dir.join(NAME), &location)?;
+        let path = self.dir.join(NAME);
         Ok(Some(Checkpoint {
             covered: location.covered,
-            blob,
+            blob: read_blob(&*state.file, &path, &location)?,
+            appendix: state.appendices.read(store, &*state.file, &path)?,
         }))
+    }
+
+    /// Returns `None` if the store has no appendix. Otherwise returns the version of its last update,
+    /// if that was made since the file was opened.
+    pub fn appendix_version(&self, store: StoreId) -> Option<Option<u64>> {
+        self.state.lock().appendices.version(store)
     }
 
     /// Returns the index that the store's last checkpoint covers, without reading the file.
@@ -274,12 +316,14 @@ impl Checkpoints {
         let old = Arc::clone(&state.file);
         let old_path = self.dir.join(NAME);
         let mut locations = HashMap::with_capacity(state.blobs.len());
+        let mut appendices = Appendices::default();
         let (file, bytes) = create(&*self.disk, &self.dir, |file, path| {
             let mut writer = SetWriter::new(file, path, FILE_HEADER_BYTES);
             for (store, location) in &state.blobs {
                 let blob = read_blob(&*old, &old_path, location)?;
                 locations.insert(*store, writer.put(*store, location.covered, &blob)?);
             }
+            appendices = state.appendices.copy(&*old, &old_path, &mut writer)?;
             for (stream, index) in &state.last_indexes {
                 writer.stream(*stream, *index)?;
             }
@@ -295,6 +339,7 @@ impl Checkpoints {
         state.file = file;
         state.bytes = bytes;
         state.blobs = locations;
+        state.appendices = appendices;
         Ok(())
     }
 }
@@ -306,7 +351,14 @@ impl CheckpointFile {
                 self.live_bytes += location.file_bytes();
                 self.blobs.insert(store, location)
             }
-            CheckpointEntry::Remove(store) => self.blobs.remove(&store),
+            CheckpointEntry::Appendix(store, part, replaces) => {
+                self.appendices.apply(store, part, replaces);
+                None
+            }
+            CheckpointEntry::Remove(store) => {
+                self.appendices.remove(store);
+                self.blobs.remove(&store)
+            }
             CheckpointEntry::Stream(stream, index) => {
                 let last = self.last_indexes.entry(stream).or_default();
                 *last = index.max(*last);
@@ -391,19 +443,30 @@ fn collect_checkpoints(
     reader: SetReader<'_>,
 ) -> Result<Vec<(StoreId, Checkpoint)>> {
     let mut locations = BTreeMap::new();
+    let mut appendices = Appendices::default();
     reader.read(|entry| match entry {
         CheckpointEntry::Put(store, location) => {
             locations.insert(store, location);
         }
         CheckpointEntry::Remove(store) => {
             locations.remove(&store);
+            appendices.remove(store);
         }
+        CheckpointEntry::Appendix(store, part, replaces) => appendices.apply(store, part, replaces),
         CheckpointEntry::Stream(..) | CheckpointEntry::File(_) | CheckpointEntry::Serial(_) => {}
     })?;
     let states = locations.into_iter().map(|(store, location)| {
         let blob = read_blob(file, path, &location)?;
         let covered = location.covered;
-        Ok((store, Checkpoint { covered, blob }))
+        let appendix = appendices.read(store, file, path)?;
+        Ok((
+            store,
+            Checkpoint {
+                covered,
+                blob,
+                appendix,
+            },
+        ))
     });
     states.collect()
 }

@@ -15,7 +15,7 @@ use crate::options::{Options, RECORD_BYTES_MAX};
 use crate::owner::{FlushSink, Flushed};
 use crate::segment::{self, Item};
 use crate::storage::Storage;
-use crate::{checkpoint, manifest};
+use crate::{AppendixUpdate, checkpoint, manifest};
 
 const CAPACITY_POLL: Duration = Duration::from_millis(1);
 
@@ -71,7 +71,7 @@ pub fn extract(from: &Path, to: &Path, selection: &Selection) -> Result<Vec<Dama
     copy.sync_segments()?;
     let last_index = [(selection.stream, copy.last_index)];
     let checkpoints = storage.checkpoints();
-    checkpoints.put_before_release(&[], &last_index, FileId(0))?;
+    checkpoints.put_before_release(&[], &Default::default(), &last_index, FileId(0))?;
     storage.shutdown()?;
     let mut damage = checked.damage;
     damage.retain(|damage| {
@@ -96,8 +96,13 @@ impl Destination<'_> {
         let selection = self.selection;
         let index = match found {
             ScannedData::Checkpoint(store, state) if selection.stores.contains(&store) => {
-                let set = [(store, state.covered, &state.blob[..])];
-                self.storage.checkpoints().put(&set)?;
+                let appendix = AppendixUpdate {
+                    bytes: state.appendix.to_vec(),
+                    ..AppendixUpdate::default()
+                };
+                self.storage
+                    .checkpoints()
+                    .put_with_appendix((store, state.covered, &state.blob), appendix)?;
                 state.covered
             }
             ScannedData::Item {

@@ -65,7 +65,7 @@ pub use owner::{FlushSink, Flushed, LiveItem, Owner, RemovalCommitCheck};
 
 pub use backup::{BackupFile, BackupImage};
 pub use check::{DirectoryReport, ScannedData, check, check_on, check_without_items};
-pub use checkpoint::{Checkpoint, Checkpoints};
+pub use checkpoint::{AppendixUpdate, Checkpoint, Checkpoints};
 pub use damage::Damage;
 pub use extract::{DURABLE_ENTRIES, Selection, extract};
 pub use journal::scan::ReplayedRecord;

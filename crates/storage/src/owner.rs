@@ -134,6 +134,17 @@ pub trait Owner: Send + Sync {
     /// are still the only copy of live items that are not in a segment.
     fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64>;
 
+    /// Returns the change of the store's appendix, if there is one. A flush calls this after
+    /// [`Owner::checkpoint`], and stores both together. `stored` is the result of
+    /// [`Checkpoints::appendix_version`](crate::Checkpoints::appendix_version): an earlier update may have been skipped, or have failed.
+    fn appendix(
+        &self,
+        _store: StoreId,
+        _stored: Option<Option<u64>>,
+    ) -> Option<crate::AppendixUpdate> {
+        None
+    }
+
     /// Reports that the file was recycled. Every `Position` in it is now invalid.
     fn released(&self, file: FileId);
 }

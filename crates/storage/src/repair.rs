@@ -112,7 +112,7 @@ pub fn accept_loss_on(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Resul
     }
     // The number of a lost journal file is not used again either.
     let newest_file = newest_file.unwrap_or(FileId(0));
-    checkpoints.put_before_release(&[], &repair.last_indexes, newest_file)?;
+    checkpoints.put_before_release(&[], &Default::default(), &repair.last_indexes, newest_file)?;
     let mut set_aside = Vec::new();
     for path in &unusable {
         set_aside.push(rename_aside(&*disk, path)?);

@@ -14,7 +14,7 @@ use super::{DefaultQueueSettings, Metadata};
 #[serde(rename_all = "snake_case")]
 pub enum Feature {
     /// Since 0.3.0: default dead-letter queues, requeues that are marked as caused by the broker,
-    /// and classic queues that ignore the consumer timeout.
+    /// classic queues that ignore the consumer timeout, and work queues.
     MessageAccounting,
 }
 

@@ -112,6 +112,7 @@ impl Metadata {
             vhost_defaults: &vhost.defaults,
             precedence: self.defaults_precedence(record.id),
             defaults: &self.default_settings.defaults,
+            has_work_queues: self.has_feature(super::Feature::MessageAccounting),
         }
     }
 

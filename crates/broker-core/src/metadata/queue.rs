@@ -13,7 +13,9 @@ use super::record::QueueRecord;
 use super::size_limits::QUEUES_MAX;
 use super::vhost::Vhost;
 use super::{Metadata, check_capacity, check_name_length, limits};
-use crate::arguments::{check_dead_letter_exchange, check_queue_arguments, queue_kind};
+use crate::arguments::{
+    check_dead_letter_exchange, check_queue_arguments, check_work_queue_arguments, queue_kind,
+};
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{UserName, VhostName};
 use crate::refusal::{Refusal, ResourceKind, Result};
@@ -90,6 +92,9 @@ impl Metadata {
             return Err(Refusal::ServerNamedQueue { kind });
         }
         check_queue_arguments(kind, &wanted.arguments, queue, &wanted.vhost)?;
+        if self.has_feature(super::Feature::MessageAccounting) {
+            check_work_queue_arguments(kind, &wanted.arguments, queue, &wanted.vhost)?;
+        }
         check_properties(kind, wanted)?;
         Ok(kind)
     }

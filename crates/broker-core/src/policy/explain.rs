@@ -6,6 +6,7 @@ use crate::policy_value::PolicyValue;
 use crate::settings::{
     DelayedRetry, QueueKind, QueueSettings, SEGMENT_BYTES_DEFAULT, SettingOrigin,
 };
+use crate::work_queue::{KeySource, WorkSettings};
 
 impl EffectiveSettings {
     /// Returns one entry for each setting that a queue can have, in a fixed order and under its
@@ -101,6 +102,7 @@ fn values(settings: &QueueSettings) -> Vec<(&'static str, PolicyValue)> {
         ("memory-high-water", number(s.memory_high_water_percent)),
     ];
     values.extend(retry_values(s.delayed_retry));
+    values.extend(work_values(&s.work.as_deref().cloned().unwrap_or_default()));
     values
 }
 
@@ -116,6 +118,42 @@ fn stream_defaults() -> Vec<(&'static str, PolicyValue)> {
         ),
         ("initial-cluster-size", PolicyValue::Null),
         ("queue-leader-locator", PolicyValue::text(locator.name())),
+    ]
+}
+
+fn work_values(work: &WorkSettings) -> [(&'static str, PolicyValue); 13] {
+    let (keys, groups, rate) = (work.deduplication.as_ref(), work.groups.as_ref(), work.rate);
+    let source = |source: Option<&KeySource>, is_header: bool| {
+        let source = source.filter(|source| matches!(source, KeySource::Header(_)) == is_header);
+        text(source.map(KeySource::name))
+    };
+    let (key_source, group_source) = (keys.map(|own| &own.source), groups.map(|own| &own.source));
+    [
+        ("message-deduplication", PolicyValue::Bool(keys.is_some())),
+        ("deduplication-header", source(key_source, true)),
+        ("deduplication-property", source(key_source, false)),
+        (
+            "deduplication-window",
+            number(keys.map(|own| own.window_ms)),
+        ),
+        (
+            "deduplication-max-keys",
+            number(keys.map(|own| own.max_keys)),
+        ),
+        ("deduplication-keep", text(keys.map(|own| own.keep.name()))),
+        ("group-header", source(group_source, true)),
+        ("group-property", source(group_source, false)),
+        (
+            "group-max-unacked",
+            number(groups.and_then(|own| own.max_unacked)),
+        ),
+        ("delivery-rate", number(rate.map(|rate| rate.deliveries))),
+        (
+            "delivery-rate-period",
+            number(rate.map(|rate| rate.period_ms)),
+        ),
+        ("delivery-burst", number(rate.map(|rate| rate.burst))),
+        ("max-unacked", number(work.max_unacked)),
     ]
 }
 

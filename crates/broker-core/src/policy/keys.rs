@@ -2,6 +2,7 @@
 //! set it, and the queue types that do not support it.
 
 use super::merge::retry_multiplier;
+use super::work_keys::check_combination;
 use super::{Definition, PolicyScope};
 use crate::policy_value::PolicyValue;
 use crate::refusal::PolicyError;
@@ -9,6 +10,9 @@ use crate::setting_shapes::{SettingShape, ValueShape};
 use crate::settings::{
     ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, FILTER_BYTES_RANGE,
     LeaderLocator, Overflow, QueueKind, SEGMENT_BYTES_MAX,
+};
+use crate::work_queue::{
+    DEDUPLICATION_WINDOW_MAX_MS, DeduplicationKeep, KeySource, RATE_PERIOD_MAX_MS,
 };
 
 /// The values that a key accepts.
@@ -22,6 +26,8 @@ enum ValueRule {
     Between(i64, i64),
     /// A string.
     Text,
+    /// A string that can name a header.
+    HeaderName,
     /// A string that the function accepts.
     Keyword(fn(&str) -> bool),
     /// A boolean.
@@ -386,7 +392,105 @@ const KEYS: &[PolicyKeySpec] = &[
         true,
         NONE,
     ),
+    key(
+        "message-deduplication",
+        "message-deduplication value. Must be true or false",
+        ValueRule::Bool,
+        false,
+        NONE,
+    ),
+    key(
+        "deduplication-header",
+        "deduplication-header value. Must be a header name of 1 to 255 bytes",
+        ValueRule::HeaderName,
+        false,
+        NONE,
+    ),
+    key(
+        "deduplication-property",
+        "deduplication-property value. Must be message_id or correlation_id",
+        ValueRule::Keyword(|word| KeySource::parse_deduplication_property(word).is_some()),
+        false,
+        NONE,
+    ),
+    key(
+        "deduplication-window",
+        "deduplication-window value. Must be 0 to 604800000 milliseconds (7 days)",
+        ValueRule::Between(0, DEDUPLICATION_WINDOW_MAX_MS),
+        false,
+        NONE,
+    ),
+    key(
+        "deduplication-max-keys",
+        "deduplication-max-keys value. Must be 1 to 1000000000",
+        ValueRule::Between(1, REMEMBERED_KEYS_MAX),
+        false,
+        NONE,
+    ),
+    key(
+        "deduplication-keep",
+        "deduplication-keep value. Must be first or last",
+        ValueRule::Keyword(|word| DeduplicationKeep::parse(word).is_some()),
+        false,
+        NONE,
+    ),
+    key(
+        "group-header",
+        "group-header value. Must be a header name of 1 to 255 bytes",
+        ValueRule::HeaderName,
+        false,
+        NONE,
+    ),
+    key(
+        "group-property",
+        "group-property value. Must be routing_key, correlation_id, user_id or app_id",
+        ValueRule::Keyword(|word| KeySource::parse_group_property(word).is_some()),
+        false,
+        NONE,
+    ),
+    key(
+        "group-max-unacked",
+        "group-max-unacked value. Must be an integer of at least 0",
+        ValueRule::AtLeast(0),
+        true,
+        NONE,
+    ),
+    key(
+        "delivery-rate",
+        "delivery-rate value. Must be a positive integer",
+        ValueRule::AtLeast(1),
+        true,
+        NONE,
+    ),
+    key(
+        "delivery-rate-period",
+        "delivery-rate-period value. Must be 1 to 86400000 milliseconds (1 day)",
+        ValueRule::Between(1, RATE_PERIOD_MAX_MS),
+        true,
+        NONE,
+    ),
+    key(
+        "delivery-burst",
+        "delivery-burst value. Must be a positive integer",
+        ValueRule::AtLeast(1),
+        true,
+        NONE,
+    ),
+    key(
+        "max-unacked",
+        "max-unacked value. Must be a positive integer",
+        ValueRule::AtLeast(1),
+        true,
+        NONE,
+    ),
 ];
+
+/// The highest `deduplication-max-keys`.
+const REMEMBERED_KEYS_MAX: i64 = 1_000_000_000;
+
+fn is_header_name(name: &str) -> bool {
+    (1..=amqp::SHORT_STRING_BYTES_MAX).contains(&name.len())
+}
 
 /// The unit of a key's numeric values. It lets operators write them with a unit suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -412,6 +516,8 @@ pub fn policy_key_unit(name: &str) -> Option<PolicyKeyUnit> {
         | "consumer-disconnected-timeout"
         | "delayed-retry-min"
         | "delayed-retry-max"
+        | "deduplication-window"
+        | "delivery-rate-period"
         | "hold-timeout" => Some(PolicyKeyUnit::Milliseconds),
         _ => None,
     }
@@ -436,6 +542,7 @@ pub fn policy_key_shapes() -> impl Iterator<Item = SettingShape> {
                 ValueRule::Integer => ValueShape::Integer(None, None),
                 ValueRule::Between(min, max) => ValueShape::Integer(Some(min), Some(max)),
                 ValueRule::Text => ValueShape::Text,
+                ValueRule::HeaderName => ValueShape::Text,
                 ValueRule::Keyword(accepts) => ValueShape::keyword(accepts),
                 ValueRule::Bool => ValueShape::Bool,
                 ValueRule::Multiplier => ValueShape::multiplier(),
@@ -485,6 +592,9 @@ pub(super) fn parse_definition(
     }
     let parsed: Definition = entries.iter().cloned().collect();
     check_retry(&parsed)?;
+    let is_operator = scope == PolicyScope::Operator;
+    check_combination(|key| parsed.get(key).cloned(), is_operator)
+        .map_err(|conflict| PolicyError::Combination(conflict.describe("").into()))?;
     Ok(parsed)
 }
 
@@ -492,7 +602,7 @@ fn is_settable(name: &str, scope: PolicyScope) -> bool {
     find(name).is_some_and(|key| key.operator_may_set || scope == PolicyScope::User)
 }
 
-fn check_value(name: &str, value: &PolicyValue) -> Result<(), PolicyError> {
+pub(super) fn check_value(name: &str, value: &PolicyValue) -> Result<(), PolicyError> {
     let Some(key) = find(name) else { return Ok(()) };
     if accepts(key.values, value) {
         return Ok(());
@@ -512,6 +622,7 @@ fn accepts(values: ValueRule, value: &PolicyValue) -> bool {
             .as_integer()
             .is_some_and(|number| (min..=max).contains(&number)),
         ValueRule::Text => value.as_text().is_some(),
+        ValueRule::HeaderName => value.as_text().is_some_and(is_header_name),
         ValueRule::Keyword(accepts) => value.as_text().is_some_and(accepts),
         ValueRule::Bool => value.as_bool().is_some(),
         ValueRule::Multiplier => retry_multiplier(value).is_some(),

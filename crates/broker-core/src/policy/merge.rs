@@ -13,6 +13,7 @@ use amqp::{Table, Value};
 
 use super::stream_settings::stream_settings;
 use super::vhost_defaults::{DefaultsPrecedence, applicable_defaults};
+use super::work_settings::{rate_of, work_settings};
 use super::{Definition, Policy};
 use crate::names::ExchangeName;
 use crate::policy_value::PolicyValue;
@@ -75,10 +76,19 @@ fn overlay(merged: &mut EffectiveDefinition, definition: &Definition, origin: &S
 fn apply_operator_policy(merged: &mut EffectiveDefinition, operator: Option<&Policy>) {
     let Some(operator) = operator else { return };
     let origin = SettingOrigin::OperatorPolicy(operator.name.clone());
+    let user_rate = rate_of(|key| merged.get(key).map(|(value, _)| value));
+    let rate_wins = rate_of(|key| operator.definition.get(key))
+        .is_some_and(|rate| user_rate.is_none_or(|user| rate.is_slower_than(&user)));
+    if rate_wins {
+        merged.remove("delivery-rate-period");
+    }
     for (key, value) in &operator.definition {
-        let wins = merged
-            .get(key)
-            .is_none_or(|(user, _)| operator_wins(key, user, value));
+        let wins = match &**key {
+            "delivery-rate" | "delivery-rate-period" => rate_wins,
+            _ => merged
+                .get(key)
+                .is_none_or(|(user, _)| operator_wins(key, user, value)),
+        };
         if wins {
             merged.insert(key.clone(), (value.clone(), origin.clone()));
         }
@@ -95,7 +105,7 @@ fn operator_wins(key: &str, user: &PolicyValue, operator: &PolicyValue) -> bool 
         "delivery-limit" => stricter_delivery_limit(user, operator) != user,
         "target-group-size" | "delayed-retry-min" => operator > user,
         // 0 means unlimited, so any other value wins over it.
-        "capacity" | "capacity-messages" | "memory-limit" => {
+        "capacity" | "capacity-messages" | "memory-limit" | "group-max-unacked" => {
             user == 0 || (operator != 0 && operator < user)
         }
         _ => operator < user,
@@ -122,6 +132,8 @@ pub(crate) struct SettingsInputs<'a> {
     pub(crate) vhost_defaults: &'a Definition,
     pub(crate) precedence: DefaultsPrecedence,
     pub(crate) defaults: &'a QuorumDefaults,
+    /// Whether all nodes of the cluster know the work queue settings.
+    pub(crate) has_work_queues: bool,
 }
 
 /// Computes the settings of a queue.
@@ -153,7 +165,15 @@ pub(crate) fn effective_settings(inputs: SettingsInputs<'_>) -> EffectiveSetting
         definition: &definition,
         sources: Vec::new(),
     };
-    let settings = merge.settings(QueueSettings::of_kind(inputs.kind, inputs.defaults));
+    let mut settings = merge.settings(QueueSettings::of_kind(inputs.kind, inputs.defaults));
+    if inputs.has_work_queues {
+        let policies = [inputs.policy, inputs.operator];
+        let (work, chosen) = work_settings(inputs.arguments, policies, inputs.vhost_defaults);
+        settings.work = work.map(Arc::new);
+        for (key, value, origin) in chosen {
+            merge.record_source(key, value, origin);
+        }
+    }
     EffectiveSettings {
         kind: inputs.kind,
         settings,
@@ -229,6 +249,7 @@ impl SettingsMerger<'_> {
             hold_timeout_ms: self.smaller("hold-timeout"),
             memory_limit_bytes: self.smaller_limit("memory-limit", ""),
             memory_high_water_percent: self.smaller("memory-high-water"),
+            work: None,
         };
         if settings.overflow == Overflow::FlowControl {
             return lengths_as_capacity(settings);

@@ -172,6 +172,7 @@ fn effective(
         vhost_defaults: &Definition::new(),
         precedence: DefaultsPrecedence::BelowArguments,
         defaults: &QuorumDefaults::default(),
+        has_work_queues: true,
     })
 }
 
@@ -186,12 +187,18 @@ fn a_queue_with_an_argument_has_the_same_settings_with_and_without_a_default_for
         "delivery-limit-counts" => Some(["returns", "failures"]),
         "consumer-timeout-action" => Some(["close", "return"]),
         "dead-letter-exchange" | "dead-letter-routing-key" => Some(["a", "b"]),
+        "deduplication-header" | "group-header" => Some(["a", "b"]),
+        "deduplication-property" => Some(["message_id", "correlation_id"]),
+        "deduplication-keep" => Some(["first", "last"]),
+        "group-property" => Some(["routing_key", "app_id"]),
         _ => None,
     };
     for key in crate::policy::policy_key_names(PolicyScope::User) {
         let values = match words(key) {
             Some(words) => words.map(Value::from),
-            None if key == "expire-anywhere" => [false, true].map(Value::Bool),
+            None if matches!(key, "expire-anywhere" | "message-deduplication") => {
+                [false, true].map(Value::Bool)
+            }
             None => [2, 9].map(Value::I64),
         };
         for (own, other) in [(&values[0], &values[1]), (&values[1], &values[0])] {
@@ -199,6 +206,18 @@ fn a_queue_with_an_argument_has_the_same_settings_with_and_without_a_default_for
             let mut arguments = Table::new();
             arguments.insert("x-delayed-retry-type", "all");
             arguments.insert("x-delayed-retry-min", Value::I64(1));
+            // Likewise the keys that refine a work queue setting.
+            match key {
+                "group-max-unacked" => {
+                    arguments.insert("x-group-header", "a");
+                }
+                "delivery-rate-period" | "delivery-burst" => {
+                    arguments.insert("x-delivery-rate", Value::I64(5));
+                }
+                _ => {
+                    arguments.insert("x-message-deduplication", true);
+                }
+            }
             arguments.insert(format!("x-{key}").as_str(), own.clone());
             let vhost_defaults = Definition::from([(key.into(), PolicyValue::from(other))]);
             for kind in [QueueKind::Classic, QueueKind::Quorum] {
@@ -210,6 +229,7 @@ fn a_queue_with_an_argument_has_the_same_settings_with_and_without_a_default_for
                     vhost_defaults: &vhost_defaults,
                     precedence: DefaultsPrecedence::BelowArguments,
                     defaults: &QuorumDefaults::default(),
+                    has_work_queues: true,
                 });
                 let without = effective(kind, &arguments, None, None);
                 assert_eq!(with_default, without, "{key}, {kind:?}");

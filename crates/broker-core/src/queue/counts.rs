@@ -20,7 +20,7 @@ pub struct QueueCounts {
     pub unacked_bytes: u64,
     /// Ready messages that were returned and are delivered first (quorum queues).
     pub returned: u64,
-    /// Returned messages that are waiting for their retry delay to end.
+    /// Messages that are waiting for their retry delay to end, or for their delivery time.
     pub delayed: u64,
     /// Bytes of delayed messages.
     pub delayed_bytes: u64,
@@ -94,7 +94,7 @@ impl Amounts {
         match state {
             State::Ready | State::Requeued | State::Returned => &mut self.ready,
             State::Unacked(_) => &mut self.unacked,
-            State::Delayed => &mut self.delayed,
+            State::Delayed | State::Scheduled => &mut self.delayed,
             State::Dead(_) => &mut self.dead,
         }
     }
@@ -146,6 +146,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.amounts.ready.messages == 0
             || self.slots.consumer_count() == 0
             || self.rules.is_paused
+            || self.is_held_by_work_rules()
         {
             return false;
         }
@@ -156,10 +157,20 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.round_robin.is_empty() && !self.slots.has_held_back()
     }
 
-    /// Returns the times at which the first and the last delayed message become ready again.
+    /// Returns the times at which the first and the last delayed or scheduled message become ready.
     pub fn delayed_until(&self) -> Option<(Timestamp, Timestamp)> {
-        let delayed = self.delayed.as_ref()?;
-        Some((delayed.next_due()?, delayed.last_due()?))
+        let retries = self
+            .delayed
+            .as_ref()
+            .and_then(|delayed| delayed.next_due().zip(delayed.last_due()));
+        let scheduled = self
+            .work
+            .as_ref()
+            .and_then(|work| Some((work.scheduled.next()?.0, work.scheduled.last_due()?)));
+        retries
+            .into_iter()
+            .chain(scheduled)
+            .reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))
     }
 
     /// Returns the number of ready messages for each priority that has any, highest first. A quorum
@@ -176,6 +187,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             + self.ready.memory_bytes()
             + self.unacked_slab.memory_bytes()
             + self.slots.memory_bytes()
+            + self.index_bytes() as usize
             + self
                 .histories
                 .as_ref()

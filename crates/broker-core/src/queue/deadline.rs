@@ -37,6 +37,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             dead,
             self.next_timeout,
             self.queue_expires_at(),
+            self.work.as_ref().and_then(|work| work.next_deadline()),
         ];
         moments.into_iter().flatten().min()
     }
@@ -207,6 +208,9 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// `now`. Costs a pass over the unacked deliveries.
     pub fn on_clock_jump(&mut self, now: Timestamp) {
         self.unacked_slab.restart_timeouts(now);
+        if let Some(work) = &mut self.work {
+            work.on_clock_jump(now);
+        }
         self.last_used = now;
         self.next_timeout = self.earliest_timeout();
     }

@@ -11,7 +11,6 @@ use super::entry::{ChannelId, ConsumerId, EntryId};
 use super::handle::ContentHandle;
 use super::machine::{NO_DEAD_LETTER, QueueMachine, take_history};
 use super::message::State;
-use super::ready::Head;
 use super::table::TablePosition;
 use super::unacked::UnackedList;
 use super::{CONSUMERS_PER_QUEUE_MAX, Pause};
@@ -53,10 +52,10 @@ pub enum DispatchEnd {
 }
 
 /// An id bound that every message is below.
-const NO_END: EntryId = EntryId(u64::MAX);
+pub(super) const NO_END: EntryId = EntryId(u64::MAX);
 
 /// One message, of any size.
-const ONE: Amount = Amount {
+pub(super) const ONE: Amount = Amount {
     messages: 1,
     bytes: u64::MAX,
 };
@@ -92,6 +91,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
         may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> DispatchEnd {
+        self.catch_up(now, out);
         self.send_dead_letters(out);
         while budget.messages > 0 && budget.bytes > 0 {
             if let Some(end) = self.step_within_budget(now, (NO_END, budget), out, may_take) {
@@ -117,9 +117,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.table.last_id() < Some(end) {
             return Ok(self.dispatch_with_quota(now, budget, out, may_take));
         }
+        self.catch_up(now, out);
         self.send_dead_letters(out);
         while budget.messages > 0 && budget.bytes > 0 {
-            if let Some(next) = self.next_ready().filter(|next| *next >= end)
+            if let Some(next) = self
+                .next_ready()
+                .filter(|next| *next >= end && !self.is_exempt(*next))
                 && self.round_robin.first(&mut self.slots).is_some()
             {
                 return Err(next);
@@ -160,12 +163,12 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Returns the next message to be delivered. It may turn out to have expired.
     pub fn next_ready(&self) -> Option<EntryId> {
-        self.table.id_at(self.ready.head()?.position)
+        self.table.id_at(self.next_position()?)
     }
 
     /// Returns the size of the next message to be delivered, as the length limits count it.
     pub fn next_ready_bytes(&self) -> Option<u32> {
-        Some(self.table.get(self.ready.head()?.position)?.bytes)
+        Some(self.table.get(self.next_position()?)?.bytes)
     }
 
     /// Returns whether a quorum queue has ready messages that were returned. They are next.
@@ -242,33 +245,17 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
         may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> DispatchStep {
+        if self.work_settings().is_some() {
+            return self.dispatch_work(now, out, may_take);
+        }
         let Some(head) = self.ready.head() else {
-            return DispatchStep::Empty;
-        };
-        let Some(cell_index) = self.table.locate(head.position) else {
             return DispatchStep::Empty;
         };
         let most = Amount {
             messages: self.ready.contiguous_len(head).min(most.messages),
             ..most
         };
-        let mut receivers = BatchDispatcher {
-            round_robin: &mut self.round_robin,
-            slots: &mut self.slots,
-            unacked_slab: &mut self.unacked_slab,
-            histories: &mut self.histories,
-            next_timeout: &mut self.next_timeout,
-            unacked: &mut self.amounts.unacked,
-            kind: self.rules.kind,
-            first_new_dead_letter: self.first_new_dead_letter,
-            now,
-            out,
-        };
-        let step = self.table.with_cursor(
-            cell_index,
-            #[inline(always)]
-            |cursor| receivers.deliver_range((cursor, head.position), (end, most), may_take),
-        );
+        let step = self.deliver_from(head.position, now, (end, most), out, may_take);
         match step {
             DispatchStep::Delivered(given) => {
                 self.amounts.ready.sub_all(given);
@@ -282,6 +269,38 @@ impl<C: ContentHandle> QueueMachine<C> {
         step
     }
 
+    /// Delivers the message at `first` and those that follow it in the table, as `deliver_range` does.
+    #[inline(always)]
+    pub(super) fn deliver_from(
+        &mut self,
+        first: TablePosition,
+        now: Timestamp,
+        bounds: (EntryId, Amount),
+        out: &mut Effects<C>,
+        may_take: &mut impl FnMut(Offer) -> Pause,
+    ) -> DispatchStep {
+        let Some(cell_index) = self.table.locate(first) else {
+            return DispatchStep::Empty;
+        };
+        let mut receivers = BatchDispatcher {
+            round_robin: &mut self.round_robin,
+            slots: &mut self.slots,
+            unacked_slab: &mut self.unacked_slab,
+            histories: &mut self.histories,
+            next_timeout: &mut self.next_timeout,
+            unacked: &mut self.amounts.unacked,
+            kind: self.rules.kind,
+            first_new_dead_letter: self.first_new_dead_letter,
+            now,
+            out,
+        };
+        self.table.with_cursor(
+            cell_index,
+            #[inline(always)]
+            |cursor| receivers.deliver_range((cursor, first), bounds, may_take),
+        )
+    }
+
     /// Makes an unlinked message an unacked delivery of slot `at`.
     pub(super) fn mark_unacked(&mut self, place: TablePosition, at: u32, now: Timestamp) {
         let Some(message) = self.table.get_mut(place) else {
@@ -289,13 +308,16 @@ impl<C: ContentHandle> QueueMachine<C> {
         };
         let lease = self.slots.get_mut(at);
         let held = (place, message.bytes);
-        message.state = State::Unacked(self.unacked_slab.push(&mut lease.unacked, at, held, now));
+        let state = State::Unacked(self.unacked_slab.push(&mut lease.unacked, at, held, now));
+        message.state = state;
         self.amounts.unacked.add(message.bytes);
         update_next_timeout(&mut self.next_timeout, lease.timeout_ms, now);
+        self.on_linked(place, state);
     }
 
     /// Handles `basic.get`: delivers the next message to this channel. Expired messages ahead of it
-    /// are removed first. Delivers nothing if the queue is paused or that message's id is held back.
+    /// are removed first. Delivers nothing if the queue is paused, that message's id is held back,
+    /// or a work queue rule forbids it.
     // rabbitmq: basic.get
     pub fn get(
         &mut self,
@@ -308,14 +330,15 @@ impl<C: ContentHandle> QueueMachine<C> {
             return Err(QueueError::SingleActiveConsumerGet);
         }
         self.touch(now);
-        if self.rules.is_paused {
+        self.catch_up(now, out);
+        if self.rules.is_paused || self.has_undecided() {
             return Ok(None);
         }
         // A TTL of 0 has one millisecond of grace, which applies only to waiting consumers.
-        let Some(head) = self.unexpired_head(now + Millis(1), out) else {
+        let Some(place) = self.unexpired_head(now + Millis(1), out) else {
             return Ok(None);
         };
-        if self.is_next_id_held_back() {
+        if self.is_next_id_held_back() || self.allowed_deliveries() == 0 {
             return Ok(None);
         }
         let lease = if no_ack {
@@ -323,17 +346,19 @@ impl<C: ContentHandle> QueueMachine<C> {
         } else {
             Some(self.fetch_slot(channel)?)
         };
-        self.unlink(head.position);
+        self.on_served(place);
         let to = (None, channel);
         let delivery = match lease {
             None => {
-                take_history(&mut self.histories, head.position);
-                let taken = self.table.remove(head.position);
+                self.unlink_for_removal(place);
+                take_history(&mut self.histories, place);
+                let taken = self.table.remove(place);
                 taken.map(|(entry, message)| no_ack_delivery(entry, message, to))
             }
             Some(at) => {
-                self.mark_unacked(head.position, at, now);
-                let held = self.table.cell_mut(head.position);
+                self.unlink(place);
+                self.mark_unacked(place, at, now);
+                let held = self.table.cell_mut(place);
                 held.map(|(entry, message)| manual_ack_delivery(entry, message, to))
             }
         };
@@ -344,13 +369,13 @@ impl<C: ContentHandle> QueueMachine<C> {
         }))
     }
 
-    fn unexpired_head(&mut self, now: Timestamp, out: &mut Effects<C>) -> Option<Head> {
+    fn unexpired_head(&mut self, now: Timestamp, out: &mut Effects<C>) -> Option<TablePosition> {
         loop {
-            let head = self.ready.head()?;
-            if !self.table.get(head.position)?.expired(now) {
-                return Some(head);
+            let place = self.next_position()?;
+            if !self.table.get(place)?.expired(now) {
+                return Some(place);
             }
-            self.dead_letter_or_drop(head.position, DeathReason::Expired, out);
+            self.dead_letter_or_drop(place, DeathReason::Expired, out);
         }
     }
 

@@ -56,26 +56,40 @@ impl<C: ContentHandle> QueueMachine<C> {
             let why = EnqueueRefusal::IdNotIncreasing;
             return out.push(Effect::Refused { id, content, why });
         }
+        self.catch_up(now, out);
         match self.check_limits(now, bytes, out, may_take) {
             LimitCheck::Accepted => {
                 self.append(now, alone, iter::once((content, bytes)));
                 self.enforce_limits(now, out, may_take);
             }
-            LimitCheck::Refused { dead_letter: dies } => {
-                self.entered += 1;
-                if dies && self.has_dead_letter_exchange() {
-                    let message = alone.message((content.clone(), bytes), 0, None);
-                    let reason = DeathReason::MaxLength;
-                    out.push(dead_letter_effect(&self.rules, id, message, reason, None));
-                }
-                let why = EnqueueRefusal::Overflow;
-                out.push(Effect::Refused { id, content, why });
+            LimitCheck::Refused { dead_letter } => {
+                self.refuse(alone, (content, bytes), dead_letter, out)
             }
         }
     }
 
+    /// Refuses a message at a length limit, and dead-letters it if `dies` is set.
+    pub(super) fn refuse(
+        &mut self,
+        alone: &EnqueueRun,
+        (content, bytes): (C, u32),
+        dies: bool,
+        out: &mut Effects<C>,
+    ) {
+        let id = alone.first_id;
+        self.entered += 1;
+        if dies && self.has_dead_letter_exchange() {
+            let message = alone.message((content.clone(), bytes), 0, None);
+            let reason = DeathReason::MaxLength;
+            out.push(dead_letter_effect(&self.rules, id, message, reason, None));
+        }
+        let why = EnqueueRefusal::Overflow;
+        out.push(Effect::Refused { id, content, why });
+    }
+
+    /// Adds messages as ready. Their TTL counts from `now`.
     #[inline(always)]
-    fn append(
+    pub(super) fn append(
         &mut self,
         now: Timestamp,
         row: &EnqueueRun,
@@ -106,6 +120,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.ready.push_run(level, first, amount.messages);
         self.amounts.ready.add_all(amount);
         self.entered += amount.messages;
+        self.on_inserted(first, amount.messages);
         if expires_at.is_some() {
             (0..amount.messages).for_each(|later| self.track_expiry(first.plus(later), expires_at));
         }

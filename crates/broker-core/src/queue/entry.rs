@@ -128,6 +128,11 @@ pub enum EntryState {
         /// When it becomes ready again.
         until: Timestamp,
     },
+    /// Waiting for the delivery time that its publisher gave.
+    Scheduled {
+        /// When it becomes ready.
+        until: Timestamp,
+    },
     /// Dead-lettered, and kept until the dead-letter targets have confirmed.
     DeadLettering {
         /// Why it was dead-lettered.

@@ -7,6 +7,8 @@
 //! back, it delivers nothing, and instead does not count the messages that the consumers have credit
 //! for.
 
+use rustc_hash::FxHashSet;
+
 use super::Pause;
 use super::dispatch::{DispatchStep, Offer, no_quota};
 use super::effect::Effects;
@@ -32,6 +34,14 @@ impl<C: ContentHandle> QueueMachine<C> {
             OverflowAction::DropHead | OverflowAction::Nothing => false,
             OverflowAction::Refuse { .. } => self.exceeds_limits(1, u64::from(bytes)),
         }
+    }
+
+    /// Returns whether a leader may have refused the message that was restored last. It had no more
+    /// messages than this machine, which may count the unacked and the pending dead letters too.
+    pub(super) fn may_have_refused_newest(&self) -> bool {
+        let counts = self.counts();
+        matches!(self.rules.overflow, OverflowAction::Refuse { .. })
+            && (counts.messages() > self.rules.max_length || counts.bytes() > self.rules.max_bytes)
     }
 
     pub(super) fn has_dead_letter_exchange(&self) -> bool {
@@ -78,6 +88,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         may_take: &mut impl FnMut(Offer) -> Pause,
     ) {
         self.trimming = false;
+        self.catch_up(now, out);
         if self.rules.overflow != OverflowAction::DropHead || self.is_suspended {
             return;
         }
@@ -97,6 +108,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             match self.dispatch_one(now, out, may_take) {
                 DispatchStep::Delivered(_) | DispatchStep::Expired => {}
                 DispatchStep::NoCredit => self.drop_head(out),
+                DispatchStep::Empty if self.oldest_scheduled().is_some() => self.drop_head(out),
                 DispatchStep::Empty => return,
             }
         }
@@ -132,9 +144,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         true
     }
 
+    /// Drops the first ready message, or else the oldest scheduled one.
     fn drop_head(&mut self, out: &mut Effects<C>) {
-        if let Some(head) = self.ready.head() {
-            self.dead_letter_or_drop(head.position, DeathReason::MaxLength, out);
+        let head = self.ready.head().map(|head| head.position);
+        if let Some(place) = head.or_else(|| self.oldest_scheduled()) {
+            self.dead_letter_or_drop(place, DeathReason::MaxLength, out);
         }
     }
 
@@ -148,7 +162,16 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Drops the first ready message that no consumer has credit for. Returns whether there is one.
     fn drop_first_without_credit(&mut self, out: &mut Effects<C>) -> bool {
         let credit = usize::try_from(self.free_credit()).unwrap_or(usize::MAX);
-        let Some(position) = self.ready.positions(&self.table).nth(credit) else {
+        let mut ready = self.ready.positions(&self.table);
+        let first = match self.groups() {
+            None => ready.nth(credit),
+            Some(groups) => {
+                let spared = FxHashSet::from_iter(groups.upcoming(credit));
+                ready.find(|place| !spared.contains(place))
+            }
+        };
+        drop(ready);
+        let Some(position) = first.or_else(|| self.oldest_scheduled()) else {
             return false;
         };
         self.dead_letter_or_drop(position, DeathReason::MaxLength, out);
@@ -166,7 +189,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if excess_bytes == 0 {
             return excess > credit.min(self.amounts.ready.messages);
         }
-        for ((_, bytes), _) in self.upcoming().zip(0..credit) {
+        for (_, bytes) in self.upcoming(credit) {
             excess = excess.saturating_sub(1);
             excess_bytes = excess_bytes.saturating_sub(u64::from(bytes));
             if excess == 0 && excess_bytes == 0 {
@@ -178,7 +201,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Returns whether the queue would exceed a limit with this many more messages and bytes.
     // rabbitmq: queues, what counts towards the limits
-    fn exceeds_limits(&self, more: u64, more_bytes: u64) -> bool {
+    pub(super) fn exceeds_limits(&self, more: u64, more_bytes: u64) -> bool {
         let (messages, bytes) = self.limited_size();
         messages + more > self.rules.max_length
             || bytes.saturating_add(more_bytes) > self.rules.max_bytes
@@ -190,7 +213,13 @@ impl<C: ContentHandle> QueueMachine<C> {
     fn limited_size(&self) -> (u64, u64) {
         let ready = self.amounts.ready;
         match self.rules.kind {
-            QueueKind::Classic => (ready.messages, ready.bytes),
+            QueueKind::Classic => {
+                let scheduled = self.scheduled_amount();
+                (
+                    ready.messages + scheduled.messages,
+                    ready.bytes + scheduled.bytes,
+                )
+            }
             QueueKind::Quorum | QueueKind::Stream => {
                 let (delayed, dead) = (self.amounts.delayed, self.amounts.dead);
                 let dead = match self.rules.overflow {

@@ -35,12 +35,24 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub fn free_credit(&self) -> u64 {
         let slots = self.slots.iter().filter(|(_, slot)| slot.can_receive());
         let credits = slots.map(|(_, slot)| slot.credit - u64::from(slot.unacked.len()));
-        credits.fold(0, u64::saturating_add)
+        let deliverable = self
+            .groups()
+            .map_or(u64::MAX, |groups| groups.deliverable());
+        credits
+            .fold(0, u64::saturating_add)
+            .min(self.allowed_deliveries())
+            .min(deliverable)
     }
 
-    /// Returns the ids and sizes of a quorum queue's ready messages, in the order of delivery.
-    pub fn upcoming(&self) -> impl Iterator<Item = (EntryId, u32)> {
-        self.ready.positions(&self.table).filter_map(|place| {
+    /// Returns the ids and sizes of up to `count` ready messages, in the expected order of delivery.
+    pub fn upcoming(&self, count: u64) -> impl Iterator<Item = (EntryId, u32)> {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let (in_turn, in_line) = match self.groups() {
+            Some(groups) => (groups.upcoming(count), 0),
+            None => (Vec::new(), count),
+        };
+        let in_line = self.ready.positions(&self.table).take(in_line);
+        in_turn.into_iter().chain(in_line).filter_map(|place| {
             let bytes = self.table.get(place)?.bytes;
             Some((self.table.id_at(place)?, bytes))
         })
@@ -97,7 +109,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             // `mark_maybe_delivered` raises the acquired count without a requeue.
             if let Some(place) = self.table.find(id)
                 && let Some(message) = self.table.get_mut(place)
-                && (message.state.is_ready() || message.state == State::Delayed)
+                && (message.state.is_ready()
+                    || matches!(message.state, State::Delayed | State::Scheduled))
                 && (message.acquired_count <= acquired_count
                     || counts && message.delivery_count == 0)
             {
@@ -133,7 +146,7 @@ mod tests {
     }
 
     fn upcoming(machine: &QueueMachine<u64>) -> Vec<u64> {
-        machine.upcoming().map(|(id, _)| id.0).collect()
+        machine.upcoming(u64::MAX).map(|(id, _)| id.0).collect()
     }
 
     #[test]

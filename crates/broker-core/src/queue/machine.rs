@@ -23,6 +23,7 @@ use super::rules::{DeadLetterMode, QueueRules};
 use super::single_active::Candidates;
 use super::table::{MessageTable, TablePosition};
 use super::unacked::UnackedSlab;
+use super::work::WorkState;
 use crate::dead_letter::{DeathReason, DeliveryHistory};
 use crate::settings::{QueueKind, QueueSettings};
 use crate::time::{Millis, Timestamp};
@@ -46,6 +47,8 @@ pub struct QueueMachine<C: ContentHandle> {
     pub(super) histories: Option<Box<DeliveryHistories>>,
     /// Present only if messages expire at any position in the queue.
     pub(super) expiry_heap: Option<Box<ExpiryHeap>>,
+    /// Present only with work queue settings or scheduled messages.
+    pub(super) work: Option<Box<WorkState>>,
     pub(super) amounts: Amounts,
     /// See `entered`.
     pub(super) entered: u64,
@@ -81,7 +84,8 @@ pub(super) const NO_DEAD_LETTER: EntryId = EntryId(u64::MAX);
 impl<C: ContentHandle> QueueMachine<C> {
     /// Creates an empty queue.
     pub fn new(kind: QueueKind, settings: &QueueSettings, now: Timestamp) -> Self {
-        Self {
+        let mut machine = Self {
+            work: None,
             rules: QueueRules::new(kind, settings),
             table: MessageTable::new(),
             ready: ReadyQueue::new(),
@@ -107,7 +111,9 @@ impl<C: ContentHandle> QueueMachine<C> {
             expiry_reported: false,
             had_consumers: false,
             first_new_dead_letter: NO_DEAD_LETTER,
-        }
+        };
+        machine.set_work_settings(now, settings.work.as_ref());
+        machine
     }
 
     /// Returns the queue's type.
@@ -160,6 +166,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         self.reset_timeouts();
         self.sync_expiry_heap();
+        self.set_work_settings(now, settings.work.as_ref());
     }
 
     /// Suspends or resumes removals by length limit and by time. Suspend while it is unknown which
@@ -180,7 +187,10 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Returns whether the id of the next message is held back. See [`Self::hold_back`].
     #[inline]
     pub fn is_next_id_held_back(&self) -> bool {
-        self.holds_back && self.next_ready().is_some_and(|id| id >= self.held_from)
+        self.holds_back
+            && self
+                .next_ready()
+                .is_some_and(|id| id >= self.held_from && !self.is_exempt(id))
     }
 
     /// The second half of `reconfigure`: removes the messages that the current rules do not allow.
@@ -191,15 +201,20 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.enforce_limits(now, out, &mut no_quota);
     }
 
-    /// Removes at most `max` messages: ready ones first, then delayed ones, then pending dead
-    /// letters. Returns the number removed. If that is less than `max`, none are left.
+    /// Removes at most `max` messages: ready ones first, then delayed and scheduled ones, then
+    /// pending dead letters. Returns the number removed. If that is less than `max`, none are left.
+    /// Only the deduplication keys of unacked messages stay known.
     // rabbitmq: queue.purge
     pub fn purge(&mut self, max: u32, out: &mut Effects<C>) -> u32 {
+        self.forget_remembered_keys();
         let mut purged = 0;
         while purged < max {
             let Some(place) = self.next_to_purge() else {
                 break;
             };
+            if self.work.is_some() {
+                self.forget_key(place);
+            }
             self.remove_at(place, RemovalReason::Purged, out);
             purged += 1;
         }
@@ -214,7 +229,9 @@ impl<C: ContentHandle> QueueMachine<C> {
             return Some(head.position);
         }
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.first());
-        delayed.or_else(|| self.dead_letters.as_ref().and_then(|dead| dead.first()))
+        delayed
+            .or_else(|| self.oldest_scheduled())
+            .or_else(|| self.dead_letters.as_ref().and_then(|dead| dead.first()))
     }
 
     // --- State transitions of one message. ---
@@ -244,7 +261,9 @@ impl<C: ContentHandle> QueueMachine<C> {
             State::Unacked(hold) => {
                 self.unlink_unacked(hold);
             }
+            State::Scheduled => {}
         }
+        self.on_unlinked(place, state, bytes);
     }
 
     fn unlink_ready(&mut self, state: State, level: u8, place: TablePosition) {
@@ -259,6 +278,16 @@ impl<C: ContentHandle> QueueMachine<C> {
                 self.ready
                     .remove_out_of_order(state, level, place, &self.table);
             }
+        }
+    }
+
+    /// Like `unlink_ready`, for a message whose state in the table has changed already.
+    pub(super) fn unlink_ready_position(&mut self, state: State, level: u8, place: TablePosition) {
+        match self.ready.head() {
+            Some(head) if head.position == place => self.ready.take(head, 1, &self.table),
+            _ => self
+                .ready
+                .remove_out_of_order(state, level, place, &self.table),
         }
     }
 
@@ -277,6 +306,11 @@ impl<C: ContentHandle> QueueMachine<C> {
             QueueKind::Classic => State::Requeued,
             QueueKind::Quorum | QueueKind::Stream => State::Returned,
         };
+        self.mark_ready_as(place, state);
+    }
+
+    /// Makes an unlinked message `Requeued` or `Returned`.
+    pub(super) fn mark_ready_as(&mut self, place: TablePosition, state: State) {
         let Some(message) = self.table.get_mut(place) else {
             return;
         };
@@ -288,6 +322,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             State::Requeued => self.ready.requeue(level, place),
             _ => self.ready.push_returned(place),
         }
+        self.on_linked(place, state);
     }
 
     /// Delays an unlinked message until `due`.
@@ -298,6 +333,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         message.state = State::Delayed;
         self.amounts.delayed.add(message.bytes);
         self.delayed.get_or_insert_default().insert(place, due);
+        self.on_linked(place, State::Delayed);
     }
 
     /// Makes an unlinked message a pending dead letter.
@@ -310,6 +346,20 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.dead_letters.get_or_insert_default().push(place);
     }
 
+    /// Unlinks a message that a rule is about to remove from the table.
+    #[inline]
+    pub(super) fn unlink_for_removal(&mut self, place: TablePosition) {
+        if self.work.is_none() {
+            return self.unlink(place);
+        }
+        let origin = self.durable_id(place);
+        if let Some(id) = origin {
+            self.keep_records(id, place);
+        }
+        self.unlink(place);
+        self.on_removed(place, origin);
+    }
+
     /// Removes a message from the queue and emits `Effect::Removed`.
     pub(super) fn remove_at(
         &mut self,
@@ -317,7 +367,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         why: RemovalReason,
         out: &mut Effects<C>,
     ) {
-        self.unlink(place);
+        self.unlink_for_removal(place);
         take_history(&mut self.histories, place);
         if let Some((id, message)) = self.table.remove(place) {
             out.push(Effect::Removed {
@@ -351,7 +401,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         } else if self.rules.dead_letter_mode == DeadLetterMode::Drop {
             self.remove_at(place, RemovalReason::of_death(reason), out);
         } else {
-            self.unlink(place);
+            self.unlink_for_removal(place);
             let history = take_history(&mut self.histories, place);
             if let Some((id, message)) = self.table.remove(place) {
                 out.push(dead_letter_effect(

@@ -9,12 +9,14 @@ use crate::time::Timestamp;
 pub(super) enum State {
     /// Ready, and either never delivered or restored. It is in the FIFO of its level.
     Ready,
-    /// Ready again at its original position (classic queues).
+    /// Ready at its original position, after a requeue in a classic queue or after its delivery time.
     Requeued,
     /// Ready again, ahead of all levels (quorum queues).
     Returned,
     /// Waiting for its retry delay to end.
     Delayed,
+    /// Waiting for its delivery time. It has never been ready.
+    Scheduled,
     /// Delivered and not settled. The number is its index in the unacked slab.
     Unacked(u32),
     /// A pending dead letter, waiting for its targets to confirm.
@@ -59,6 +61,10 @@ impl<C> Message<C> {
 
     pub(super) fn expires_at(&self) -> Option<Timestamp> {
         (self.expires_at != NEVER).then_some(self.expires_at)
+    }
+
+    pub(super) fn set_expiry(&mut self, at: Timestamp) {
+        self.expires_at = at;
     }
 
     pub(super) fn expired(&self, now: Timestamp) -> bool {

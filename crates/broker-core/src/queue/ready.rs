@@ -143,6 +143,19 @@ impl Fifo {
     }
 }
 
+/// Merges two ascending sequences of positions.
+pub(super) fn merge_sorted(
+    one: impl Iterator<Item = TablePosition>,
+    other: impl Iterator<Item = TablePosition>,
+) -> impl Iterator<Item = TablePosition> {
+    let (mut one, mut other) = (one.peekable(), other.peekable());
+    std::iter::from_fn(move || {
+        let bound = other.peek().copied();
+        one.next_if(|place| bound.is_none_or(|bound| *place < bound))
+            .or_else(|| other.next())
+    })
+}
+
 /// The staleness test for the FIFO of a level. It relies on no message entering that FIFO twice.
 fn is_stale_in_level<C: ContentHandle>(table: &MessageTable<C>) -> impl Fn(TablePosition) -> bool {
     |place| {
@@ -197,8 +210,8 @@ impl ReturnedFifo {
 struct PriorityLevel {
     priority: u8,
     fifo: Fifo,
-    /// The requeued messages of a classic queue. They are usually older than the front of the FIFO,
-    /// which has moved past them.
+    /// The requeued messages of a classic queue, and the scheduled ones that are due. They are usually
+    /// older than the front of the FIFO, which has moved past them.
     requeued: BTreeSet<TablePosition>,
 }
 
@@ -328,9 +341,12 @@ impl ReadyQueue {
                 .iter()
                 .filter(move |place| !stale.take(*place))
         });
-        let is_stale = is_stale_in_level(table);
-        let levels = self.levels.iter().flat_map(|level| level.fifo.iter());
-        returned.chain(levels.filter(move |place| !is_stale(*place)))
+        let levels = self.levels.iter().flat_map(|level| {
+            let is_stale = is_stale_in_level(table);
+            let in_line = level.fifo.iter().filter(move |place| !is_stale(*place));
+            merge_sorted(in_line, level.requeued.iter().copied())
+        });
+        returned.chain(levels)
     }
 
     /// Returns the heads of the returned messages and of each level. Without `expire_anywhere`,
@@ -398,7 +414,7 @@ impl ReadyQueue {
             State::Requeued => {
                 self.level(priority).requeued.remove(&place);
             }
-            State::Delayed | State::Unacked(_) | State::Dead(_) => {}
+            State::Delayed | State::Scheduled | State::Unacked(_) | State::Dead(_) => {}
         }
     }
 
@@ -440,8 +456,7 @@ impl PriorityLevel {
             });
         };
         match in_line {
-            // A requeued message is newer than the front of the FIFO only if `restore_unacked` took
-            // it out of order.
+            // A requeued message is newer than the front of the FIFO only if it left it out of order.
             Some(place) if place < requeued => Some(Head {
                 position: place,
                 source: HeadSource::Fifo(at),

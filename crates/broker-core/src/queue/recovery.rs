@@ -47,6 +47,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 self.ready.push_run(level, first, amount.messages);
                 self.amounts.ready.add_all(amount);
                 self.entered += amount.messages;
+                self.on_inserted(first, amount.messages);
             } else if let Some((id, rest, bytes)) = messages.next() {
                 let mut entry = Entry::new(id, C::unpack(rest), bytes);
                 entry.persistent = persistent;
@@ -71,6 +72,9 @@ impl<C: ContentHandle> QueueMachine<C> {
             };
             let lease = self.slot_of(place);
             self.unlink(place);
+            if self.work.is_some() {
+                self.on_removed(place, self.durable_id(place));
+            }
             take_history(&mut self.histories, place);
             if let Some((_, message)) = self.table.remove(place) {
                 self.entered -= 1;
@@ -188,7 +192,8 @@ impl<C: ContentHandle> QueueMachine<C> {
                 continue;
             };
             // The end of a delay is not logged, so a delayed message that is due counts as ready.
-            if self.is_ready(place) || self.due_of(*id).is_some_and(|due| due <= now) {
+            // Neither is the end of a schedule, which the earlier leader's clock decided.
+            if self.is_ready_or_scheduled(place) || self.due_of(*id).is_some_and(|due| due <= now) {
                 self.unlink_and_update(place, |_| {});
                 self.mark_unacked(place, lease, now);
                 held += 1;
@@ -201,11 +206,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         held
     }
 
-    fn is_ready(&self, place: TablePosition) -> bool {
+    fn is_ready_or_scheduled(&self, place: TablePosition) -> bool {
         let state = self.table.get(place).map(|message| message.state);
         matches!(
             state,
-            Some(State::Ready | State::Requeued | State::Returned)
+            Some(State::Ready | State::Requeued | State::Returned | State::Scheduled)
         )
     }
 
@@ -251,6 +256,13 @@ impl<C: ContentHandle> QueueMachine<C> {
             State::Delayed => EntryState::Delayed {
                 until: self.due_of(id).unwrap_or_default(),
             },
+            State::Scheduled => {
+                let place = self.table.look_up(id).zip(self.work.as_ref());
+                let until = place.and_then(|(place, work)| work.scheduled.due_of(place));
+                EntryState::Scheduled {
+                    until: until.unwrap_or_default(),
+                }
+            }
             State::Dead(reason) => EntryState::DeadLettering { reason },
             State::Unacked(hold) => {
                 let hold = self.unacked_slab.get(hold);

@@ -48,11 +48,17 @@ pub enum RemovalReason {
     PublisherGone,
     /// Flow control gave up on it, and its publisher uses neither confirms nor transactions.
     DroppedWhileBlocked,
+    /// Its deduplication key was known.
+    Duplicate,
+    /// A newer message with its deduplication key took its place.
+    Replaced,
+    /// An operator chose it for removal.
+    DiscardedByOperator,
 }
 
 impl RemovalReason {
     /// Every reason, in declaration order.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 23] = [
         Self::Acked,
         Self::AutoAcked,
         Self::Discarded,
@@ -73,6 +79,9 @@ impl RemovalReason {
         Self::HoldTimeout,
         Self::PublisherGone,
         Self::DroppedWhileBlocked,
+        Self::Duplicate,
+        Self::Replaced,
+        Self::DiscardedByOperator,
     ];
 
     /// Returns the reason of a message that dies and is not dead-lettered.
@@ -108,6 +117,9 @@ impl RemovalReason {
             Self::HoldTimeout => "hold_timeout",
             Self::PublisherGone => "publisher_gone",
             Self::DroppedWhileBlocked => "dropped_while_blocked",
+            Self::Duplicate => "duplicate",
+            Self::Replaced => "replaced",
+            Self::DiscardedByOperator => "discarded",
         }
     }
 

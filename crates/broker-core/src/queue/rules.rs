@@ -50,7 +50,8 @@ pub(super) struct QueueRules {
     priority_max: u8,
     pub(super) max_length: u64,
     pub(super) max_bytes: u64,
-    ttl_ms: Option<u64>,
+    /// `NO_LIMIT` means that the queue has no message TTL.
+    ttl_ms: u64,
     /// `NO_LIMIT` means that the queue does not expire.
     expires_ms: u64,
     pub(super) delivery_limit: Option<u32>,
@@ -100,7 +101,7 @@ impl QueueRules {
             },
             max_length: settings.max_length.unwrap_or(u64::MAX),
             max_bytes: settings.max_length_bytes.unwrap_or(u64::MAX),
-            ttl_ms: settings.message_ttl_ms,
+            ttl_ms: settings.message_ttl_ms.unwrap_or(NO_LIMIT),
             expires_ms: settings.expires_ms.unwrap_or(NO_LIMIT),
             delivery_limit: settings.delivery_limit,
             expire_anywhere: settings.expire_anywhere,
@@ -169,9 +170,8 @@ impl QueueRules {
     /// message, as in RabbitMQ.
     // rabbitmq: queues, ttl and expiry
     pub(super) fn expiry(&self, now: Timestamp, own: Option<Timestamp>) -> Option<Timestamp> {
-        let by_queue = self
-            .ttl_ms
-            .map(|ttl_ms| Timestamp(now.0.saturating_add(ttl_ms)));
+        let by_queue =
+            (self.ttl_ms != NO_LIMIT).then(|| Timestamp(now.0.saturating_add(self.ttl_ms)));
         let earliest = match (own, by_queue) {
             (Some(a), Some(b)) => Some(a.min(b)),
             (a, b) => a.or(b),

@@ -617,7 +617,7 @@ impl ScriptRunner {
             match entry.state {
                 EntryState::Ready => ready += 1,
                 EntryState::Unacked { .. } => unacked += 1,
-                EntryState::Delayed { .. } => delayed += 1,
+                EntryState::Delayed { .. } | EntryState::Scheduled { .. } => delayed += 1,
                 EntryState::DeadLettering { .. } => dead += 1,
             }
         }

@@ -40,6 +40,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         let (mut settled, mut rest) = (0, ids);
         while let Some(id) = rest.first() {
             let done = match how {
+                Settlement::Ack if self.work_settings().is_some() => {
+                    self.ack_one(now, channel, *id, out)
+                }
                 Settlement::Ack => self.ack(now, channel, rest, out),
                 Settlement::Discard(cause) => self.find_unacked(channel, *id).map(|(place, _)| {
                     self.discard(now, place, cause, out);
@@ -170,6 +173,23 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.table.set_search_hint(last?);
         self.amounts.unacked.sub_all(acked);
         Some(acked.messages as usize)
+    }
+
+    /// Like `ack` for one id, and updates the indexes of a work queue.
+    #[inline(never)]
+    fn ack_one(
+        &mut self,
+        now: Timestamp,
+        channel: ChannelId,
+        id: EntryId,
+        out: &mut Effects<C>,
+    ) -> Option<usize> {
+        let (place, hold) = self.find_unacked(channel, id)?;
+        let UnackedDelivery { slot, since, .. } = *self.unacked_slab.get(hold);
+        self.slots.get_mut(slot).ack_latency.record(now, since);
+        self.remove_at(place, RemovalReason::Acked, out);
+        self.refresh_slot(slot);
+        Some(1)
     }
 
     pub(super) fn find_unacked(

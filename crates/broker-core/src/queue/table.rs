@@ -56,6 +56,14 @@ impl TablePosition {
         (0..count).map(TablePosition)
     }
 
+    pub(super) const fn numbered(number: u64) -> Self {
+        Self(number)
+    }
+
+    pub(super) fn number(self) -> u64 {
+        self.0
+    }
+
     /// Returns the position `count` after this one.
     pub(super) fn plus(self, count: u64) -> TablePosition {
         TablePosition(self.0 + count)
@@ -434,12 +442,35 @@ impl<C: ContentHandle> MessageTable<C> {
             .skip_while(move |(entry, _)| *entry < id)
     }
 
+    /// Returns the ids and positions of the live messages with this id or a greater one, in order.
+    pub(super) fn ids_from(&self, id: EntryId) -> impl Iterator<Item = (EntryId, TablePosition)> {
+        let after = self.chunks.partition_point(|chunk| chunk.first_id <= id);
+        let all = self
+            .chunks
+            .range(after.saturating_sub(1)..)
+            .flat_map(|chunk| {
+                let first = chunk.number * CHUNK_LEN;
+                chunk
+                    .iter_slots()
+                    .map(move |(slot, id, _)| (id, TablePosition(first + u64::from(slot))))
+            });
+        all.skip_while(move |(entry, _)| *entry < id)
+    }
+
+    /// Returns the first id of the first chunk that reaches this position.
+    pub(super) fn first_id_near(&self, place: TablePosition) -> Option<EntryId> {
+        let before = self
+            .chunks
+            .partition_point(|chunk| chunk.number < place.chunk());
+        self.chunks.get(before).map(|chunk| chunk.first_id)
+    }
+
     /// Returns the live messages with their positions, in order.
     pub(super) fn positions(&self) -> impl Iterator<Item = (TablePosition, Cow<'_, Message<C>>)> {
         self.chunks.iter().flat_map(|chunk| {
             let first = chunk.number * CHUNK_LEN;
             let slots = chunk.iter_slots();
-            slots.map(move |(slot, message)| (TablePosition(first + u64::from(slot)), message))
+            slots.map(move |(slot, _, message)| (TablePosition(first + u64::from(slot)), message))
         })
     }
 

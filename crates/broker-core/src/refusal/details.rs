@@ -148,6 +148,9 @@ pub enum ArgumentError {
     /// A name is empty, or longer than this many bytes.
     #[error("\"expected a name of 1 to {0} bytes\"")]
     NameLength(usize),
+    /// The text says what is wrong.
+    #[error("\"{0}\"")]
+    Explained(Box<str>),
 }
 
 /// How an argument or flag of a redeclaration differs from that of the existing object.
@@ -337,6 +340,9 @@ pub enum PolicyError {
         "Validation failed\n\ncannot specify federation-upstream, federation-upstream-set or federation-upstream-pattern together\n"
     )]
     SeveralUpstreamKeys,
+    /// A key lacks another that it needs, or conflicts with one. The text names both.
+    #[error("Validation failed\n\n{0}\n")]
+    Combination(Box<str>),
 }
 
 /// Why the limits of a vhost or a user are invalid.

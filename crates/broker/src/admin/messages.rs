@@ -5,7 +5,7 @@ use amqp::Properties;
 use broker_core::ConsumerTag;
 use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, EntryState, EntryView};
+use broker_core::queue::{EntryId, EntryState, EntryView, GroupCounts};
 
 use super::client::ChannelView;
 use crate::broker::Broker;
@@ -33,6 +33,11 @@ pub enum MessageState {
     Ready,
     /// The message was requeued and is waiting for a delayed retry.
     Delayed {
+        /// When it becomes ready, in milliseconds since the epoch.
+        until_ms: u64,
+    },
+    /// The message is waiting for its delivery time.
+    Scheduled {
         /// When it becomes ready, in milliseconds since the epoch.
         until_ms: u64,
     },
@@ -128,6 +133,78 @@ impl Broker {
             .collect()
     }
 
+    /// Like [`Broker::list_messages`], for the messages with this deduplication key. Returns `None` if
+    /// the queue has no deduplication.
+    pub fn list_messages_with_key(
+        &self,
+        queue: QueueId,
+        key: &[u8],
+        first: u64,
+        count: usize,
+    ) -> Option<Vec<QueuedMessage>> {
+        self.node().context().queue(queue)?.with_state(|state| {
+            let hash = state
+                .machine
+                .work_settings()?
+                .deduplication
+                .as_ref()?
+                .source
+                .hash(key);
+            let ids = state
+                .machine
+                .messages_with_key(hash, EntryId(first), count)
+                .into_iter();
+            let entries = ids.filter_map(|id| state.machine.entry(id));
+            Some(
+                entries
+                    .map(|entry| queued_message(&self.node().engine, state, &entry))
+                    .collect(),
+            )
+        })?
+    }
+
+    /// Returns the `count` largest groups of a queue that this node leads, each with its key.
+    pub fn largest_groups(
+        &self,
+        queue: QueueId,
+        count: usize,
+    ) -> Vec<(GroupCounts, Option<Vec<u8>>)> {
+        let found = self.node().context().queue(queue).and_then(|queue| {
+            queue.with_state(|state| {
+                let source = state
+                    .machine
+                    .work_settings()?
+                    .groups
+                    .as_ref()?
+                    .source
+                    .clone();
+                Some((source, state.machine.largest_groups(count)))
+            })?
+        });
+        let Some((source, groups)) = found else {
+            return Vec::new();
+        };
+        let with_key = |group: GroupCounts| {
+            if !group.has_key {
+                return Some((group, None));
+            }
+            // The group is left out if that message has left in the meantime.
+            let oldest = self
+                .messages_from(queue, MessageStateFilter::All, group.oldest.0, 0, 1)
+                .pop();
+            let key = oldest
+                .filter(|message| message.entry == group.oldest.0)?
+                .with_view(|view| {
+                    let routing_key = view.routing_key.bytes();
+                    source
+                        .key_in(Properties::trusted(view.properties), &routing_key)
+                        .map(Vec::from)
+                })?;
+            Some((group, key))
+        };
+        groups.into_iter().filter_map(with_key).collect()
+    }
+
     /// Reads the content of a message that [`Broker::list_messages`] returned.
     pub fn load_message(&self, queue: QueueId, message: QueuedMessage) -> QueuedMessage {
         let queue = self.node().context().queue(queue);
@@ -202,6 +279,7 @@ pub(super) fn state_of(
 ) -> MessageState {
     match entry.state {
         EntryState::Ready => MessageState::Ready,
+        EntryState::Scheduled { until } => MessageState::Scheduled { until_ms: until.0 },
         EntryState::Delayed { until } => MessageState::Delayed { until_ms: until.0 },
         EntryState::DeadLettering { reason } => MessageState::DeadLettering { reason },
         EntryState::Unacked {

@@ -7,7 +7,7 @@ use broker_core::metadata::{ExchangeRecord, QueueId, QueueRecord};
 use broker_core::policy::SettingSource;
 use broker_core::policy_value::PolicyValue;
 use broker_core::queue::{
-    ConsumerState, EntryId, MessageBalance, QueueCounts, RemovalCounts, RemovalReason,
+    ConsumerState, EntryId, MessageBalance, QueueCounts, RemovalCounts, RemovalReason, WorkCounts,
 };
 use broker_core::settings::QueueKind;
 use broker_core::time::Stopwatch;
@@ -58,6 +58,8 @@ pub struct QueueView {
     /// The time with messages ready and every consumer at its prefetch, since the queue was created
     /// or its leader's node started.
     pub at_prefetch: Stopwatch,
+    /// The counters of scheduled messages, deduplication, groups and limits on deliveries.
+    pub work: WorkCounts,
     /// When the oldest unacknowledged delivery to any consumer began. Only the leader knows it.
     pub oldest_unacked: Option<Timestamp>,
     /// The highest ack latency among the consumers. Only the leader knows it.
@@ -105,6 +107,7 @@ impl QueueView {
             dead_letters_held: None,
             delayed_until_ms: None,
             at_prefetch: Stopwatch::default(),
+            work: WorkCounts::default(),
             oldest_unacked: None,
             highest_ack_latency: None,
         }
@@ -138,6 +141,7 @@ impl QueueView {
                 .delayed_until()
                 .map(|(first, last)| (first.0, last.0)),
             at_prefetch: state.clients.at_prefetch,
+            work: machine.work_counts(),
             oldest_unacked: machine
                 .consumers()
                 .filter_map(|view| view.oldest_unacked)
@@ -154,7 +158,8 @@ impl QueueView {
 /// The entry ids of a queue's oldest and newest message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueIdRange {
-    /// The id of the oldest message that is still in the queue.
+    /// The id of the oldest message that is still in the queue and not scheduled. It follows `newest`
+    /// if all are scheduled.
     pub oldest: u64,
     /// The id of the newest message ever enqueued, which may have left the queue.
     pub newest: u64,
@@ -163,8 +168,12 @@ pub struct QueueIdRange {
 impl QueueIdRange {
     pub(super) fn of(queue: &Queue) -> Option<Self> {
         queue.with_state(|state| {
-            let oldest = state.machine.live_from(EntryId(0)).next()?.id.0;
+            state.machine.live_from(EntryId(0)).next()?;
             let newest = state.machine.last_id()?.0;
+            let oldest = state
+                .machine
+                .oldest_unscheduled()
+                .map_or(newest + 1, |id| id.0);
             Some(Self { oldest, newest })
         })?
     }
@@ -332,6 +341,11 @@ impl Broker {
             && let Some(at_prefetch) = replication.time_at_prefetch_from_leader(&queue)
         {
             view.at_prefetch = at_prefetch;
+        }
+        if record.settings.work.is_some()
+            && let Some(replication) = &self.node().replication
+        {
+            replication.use_work_counts_of_leader(&queue, &mut view.work);
         }
         view.balance = self.cluster_balance(&queue, &view);
         Some(view)

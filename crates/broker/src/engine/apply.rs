@@ -433,7 +433,7 @@ impl Engine {
                         .record(entry.at, stream, entry.index, QueueId(queue));
                     contents.commanded_streams.push(QueueId(queue));
                 }
-                BatchCommand::Remove { queue, .. } => {
+                BatchCommand::Remove { queue, .. } | BatchCommand::Keys { queue, .. } => {
                     self.journal_index
                         .record(entry.at, stream, entry.index, QueueId(queue));
                 }

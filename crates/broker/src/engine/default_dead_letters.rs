@@ -62,7 +62,7 @@ impl Engine {
         let Some(target) = self.default_queue_of(&source.vhost) else {
             return (self.waiting_dead_letters).add(source.id, job.entry, Timestamp::default());
         };
-        let Some(letter) = DeadLetter::with_any_headers(source, job) else {
+        let Some(letter) = DeadLetter::with_any_headers(self, source, job) else {
             return self.hold_dead_letter(source, attempt, DeadLetterFailure::Unreadable);
         };
         let message = letter.message();

@@ -162,6 +162,8 @@ pub(crate) fn release(
         expires_at: expiration.map(|span| now + span),
         delivery_count: 0,
         acquired_count: 0,
+        has_delivery_time: engine.has_delivery_time(Properties::trusted(&properties)),
+        is_moved: false,
     };
     let parts = route.parts(engine, &progress);
     engine.send_dead_letter(store, (attempt_of(job), progress), &parts, &meta, &message);

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use broker_core::metadata::MetadataEvent;
 use broker_core::refusal::Tenant;
+use broker_core::unknown_arguments::{self, UnknownArgument};
 use broker_core::{Refusal, VhostName};
 
 use super::{Engine, delayed};
@@ -19,6 +20,14 @@ impl Engine {
                     record,
                     created: true,
                 } => {
+                    for argument in unknown_arguments::of_queue(record) {
+                        log_unknown_argument(
+                            &record.vhost,
+                            "queue",
+                            record.name.as_str(),
+                            &argument,
+                        );
+                    }
                     // This starts the queue's expiry timer (`x-expires`).
                     self.activate_queue(&self.add_declared_queue(self.new_queue(record)));
                     self.retry_dead_letters(&record.vhost);
@@ -52,6 +61,14 @@ impl Engine {
                     record,
                     created: true,
                 } => {
+                    for argument in unknown_arguments::of_exchange(record) {
+                        log_unknown_argument(
+                            &record.vhost,
+                            "exchange",
+                            record.name.as_str(),
+                            &argument,
+                        );
+                    }
                     if let Some(store) = delayed::store(self, record) {
                         self.activate_queue(&self.add_declared_queue(store));
                     }
@@ -121,4 +138,9 @@ impl Engine {
         self.publish_rates.remove(tenant);
         self.on_unacked_limit_changed(tenant);
     }
+}
+
+fn log_unknown_argument(vhost: &VhostName, kind: &str, name: &str, argument: &UnknownArgument) {
+    tracing::warn!(%vhost, kind, name, argument = argument.name,
+        "an argument of a declaration is unknown and has no effect; {}", argument.next_step());
 }

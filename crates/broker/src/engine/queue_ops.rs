@@ -156,6 +156,7 @@ impl Engine {
         // Followers need the rules too: they use them to compute the expiry of messages, and may
         // become the leader.
         queue.set_rules(settings);
+        queue.limit_first_deliveries(&self.context);
         self.with_queue(queue, |deferred| {
             queue.enforce_rules(&self.context, deferred)
         });

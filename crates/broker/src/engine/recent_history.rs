@@ -104,6 +104,7 @@ impl RecentHistories {
                 persistent: scan.delivery_mode == Some(2),
                 priority: scan.priority,
                 published_at: clock::now(),
+                has_delivery_time: engine.has_delivery_time(Properties::trusted(blob.properties)),
                 ..EntryMeta::default()
             };
             let message = blob.as_new_message();

@@ -6,9 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use amqp::Properties;
 use broker_core::ExchangeName;
-use broker_core::metadata::{GROUPS_MAX, QueueId, QueueRecord};
+use broker_core::metadata::{Feature, GROUPS_MAX, QueueId, QueueRecord};
 use broker_core::settings::{QueueKind, QueueSettings};
+use broker_core::work_queue::DELIVERY_TIME_HEADER;
 use storage::{LogStreamId, StoreId};
 
 use super::release::complete_for_deleted_queue;
@@ -39,7 +41,11 @@ impl Engine {
     /// Creates the live queue for a record, without registering it.
     pub(crate) fn new_queue(&self, record: &QueueRecord) -> Queue {
         let role = QueueRole::of(record, &self.context.flow.memory);
-        Queue::new(record, role, self.driver_of(record))
+        let queue = Queue::new(record, role, self.driver_of(record));
+        if record.settings.work.is_some() {
+            queue.limit_first_deliveries(&self.context);
+        }
+        queue
     }
 
     fn driver_of(&self, record: &QueueRecord) -> QueueDriver {
@@ -162,6 +168,12 @@ impl Engine {
         record
             .map(|record| record.settings.clone())
             .unwrap_or_default()
+    }
+
+    /// Returns whether a message with these properties is scheduled by the queues that it enters.
+    pub(crate) fn has_delivery_time(&self, properties: Properties<'_>) -> bool {
+        properties.header(DELIVERY_TIME_HEADER).is_some()
+            && self.metadata.read().has_feature(Feature::MessageAccounting)
     }
 
     /// Returns the queues of a replica group.

@@ -129,13 +129,26 @@ pub(crate) fn restore_batch(
                     };
                     queue
                         .with_state_unloaded(|state| {
-                            entry.expires_at = state.machine.expiry(meta.published_at, expiration);
+                            let read = queue
+                                .reads_attributes(state, &meta)
+                                .then(|| Queue::attributes_of(state, &meta, &blob));
+                            let ttl_start = read
+                                .as_ref()
+                                .map_or(meta.published_at, |read| read.ttl_start(&meta));
+                            entry.expires_at = state.machine.expiry(ttl_start, expiration);
                             // Load up to and including this id: if the message was paged out, it is in
                             // a segment too.
                             state.load_below(id.0 + 1)?;
                             let load = Load::of(entry.bytes, blob_len.into());
                             queue.record_stored_arrivals(state, meta.published_at, load);
                             restore_entry(&queue, state, entry);
+                            if let Some(read) = read {
+                                state.machine.restore_attributes(
+                                    id,
+                                    &read.attributes,
+                                    meta.published_at,
+                                );
+                            }
                             Ok::<_, StorageError>(())
                         })
                         .transpose()?;
@@ -151,6 +164,11 @@ pub(crate) fn restore_batch(
                     continue;
                 };
                 restore_removals(engine, &queue, entries.iter())?;
+            }
+            BatchCommand::Keys { queue, keys } => {
+                if let Some(queue) = live(queue) {
+                    queue.restore_key_decisions(&keys.decisions())?;
+                }
             }
             BatchCommand::Watermark { queue, up_to_index } => {
                 let Some(queue) = live(queue) else {

@@ -138,6 +138,7 @@ impl<'a> StreamBatch<'a> {
                 }
                 BatchCommand::Remove { .. }
                 | BatchCommand::Returned { .. }
+                | BatchCommand::Keys { .. }
                 | BatchCommand::Watermark { .. } => {}
             }
         }

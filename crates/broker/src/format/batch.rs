@@ -21,16 +21,20 @@
 //!           = 7 · stream id u64 · name (u8 length) · offset u64
 //! delete offset
 //!           = 8 · stream id u64 · name (u8 length)
+//! keys      = 9 · queue id u64 · decided up to id u64 · purged up to id u64
+//!           · count u32 · forgotten entry id u64 * count
 //! blob      = flags u8 · exchange (u8 length) · routing key (u8 length)
 //!           · properties (u32 length) · body
 //! ```
 //!
-//! Version 2 adds the delivery state *unacked*. Version 3 adds the commands 6 to 8. A batch has the
-//! lowest version that covers its commands.
+//! Version 2 adds the delivery state *unacked*. Version 3 adds the commands 6 to 8. Version 4 adds
+//! command 9 and the delivery state *maybe delivered*. A batch has the lowest version that covers its
+//! commands.
 
 use std::ops::Range;
 
 use amqp::Properties;
+use broker_core::queue::{EntryId, KeyDecisions};
 use broker_core::{Timestamp, dead_letter};
 use bytes::{Buf, BufMut, Bytes};
 
@@ -46,6 +50,8 @@ const BATCH_VERSION_WITH_UNACKED: u8 = 2;
 
 /// The first byte of a batch that has a [`StreamCommand`].
 const BATCH_VERSION_WITH_STREAMS: u8 = 3;
+/// The first byte of a batch that has [`KeyDecisions`] or a [`RequeueState::MaybeDelivered`].
+const BATCH_VERSION_WITH_WORK_QUEUES: u8 = 4;
 
 const PUBLISH: u8 = 1;
 const REMOVE: u8 = 2;
@@ -55,12 +61,16 @@ const RETURNED_WITH_STATE: u8 = 5;
 const TRIM: u8 = 6;
 const STORE_OFFSET: u8 = 7;
 const DELETE_OFFSET: u8 = 8;
+const KEYS: u8 = 9;
 
 /// The size of a publish command's `meta` and its number of targets.
 const PUBLISH_HEAD_BYTES: usize = 28;
 
 const PERSISTENT: u8 = 1;
 const HAS_PRIORITY: u8 = 2;
+/// Releases before 0.3.0 ignore this flag and the next.
+const HAS_DELIVERY_TIME: u8 = 4;
+const IS_MOVED: u8 = 8;
 
 /// The message was dead-lettered, so a broker wrote its death history.
 const BLOB_DEAD_LETTERED: u8 = 1;
@@ -86,6 +96,10 @@ pub(crate) struct EntryMeta {
     pub(crate) expires_at: Option<Timestamp>,
     pub(crate) delivery_count: u32,
     pub(crate) acquired_count: u32,
+    /// Whether the message has the header `x-opt-delivery-time`, and all nodes obey it.
+    pub(crate) has_delivery_time: bool,
+    /// Whether it is a dead letter or was moved by an operator, and so is never a duplicate.
+    pub(crate) is_moved: bool,
 }
 
 /// A message about to be stored.
@@ -180,13 +194,11 @@ pub(crate) fn put_publish(
 ) -> EncodedPublish {
     out.reserve(1 + PUBLISH_HEAD_BYTES + 8 * targets.len() + 4 + message.blob_len());
     let at = out.len();
-    let mut flags = 0;
-    if meta.persistent {
-        flags |= PERSISTENT;
-    }
-    if meta.priority.is_some() {
-        flags |= HAS_PRIORITY;
-    }
+    let flag = |flag: u8, is_set: bool| flag * u8::from(is_set);
+    let flags = flag(PERSISTENT, meta.persistent)
+        | flag(HAS_PRIORITY, meta.priority.is_some())
+        | flag(HAS_DELIVERY_TIME, meta.has_delivery_time)
+        | flag(IS_MOVED, meta.is_moved);
     // Assemble the head first, because every append checks the vector's capacity.
     let mut head = [PUBLISH; 1 + PUBLISH_HEAD_BYTES];
     let mut rest = &mut head[1..];
@@ -258,8 +270,10 @@ pub(crate) fn put_remove(out: &mut Vec<u8>, queue: u64, entries: &[u64]) {
 /// Appends a returned command: the entry has this delivery state. `out` is the whole batch, whose
 /// version is raised if the state needs that.
 pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &DeliveryState) {
-    if let (RequeueState::Unacked, Some(version)) = (counted.requeue_state, out.first_mut()) {
-        *version = BATCH_VERSION_WITH_UNACKED.max(*version);
+    match counted.requeue_state {
+        RequeueState::Unacked => raise_version(out, BATCH_VERSION_WITH_UNACKED),
+        RequeueState::MaybeDelivered => raise_version(out, BATCH_VERSION_WITH_WORK_QUEUES),
+        _ => {}
     }
     let is_in_line = counted.requeue_state == RequeueState::Ready;
     out.push(if is_in_line {
@@ -285,11 +299,45 @@ pub(crate) fn put_watermark(out: &mut Vec<u8>, queue: u64, up_to_index: u64) {
     out.extend_from_slice(&up_to_index.to_le_bytes());
 }
 
+/// Appends a leader's decisions about deduplication keys. `out` is the whole batch, whose version is
+/// raised.
+pub(crate) fn put_keys(out: &mut Vec<u8>, queue: u64, decisions: &KeyDecisions) {
+    raise_version(out, BATCH_VERSION_WITH_WORK_QUEUES);
+    out.push(KEYS);
+    for number in [queue, decisions.decided_up_to.0, decisions.purged_up_to.0] {
+        out.extend_from_slice(&number.to_le_bytes());
+    }
+    out.extend_from_slice(&(decisions.forgotten.len() as u32).to_le_bytes());
+    out.extend(decisions.forgotten.iter().flat_map(|id| id.0.to_le_bytes()));
+}
+
+fn raise_version(batch: &mut [u8], needed: u8) {
+    if let Some(version) = batch.first_mut() {
+        *version = needed.max(*version);
+    }
+}
+
+/// [`KeyDecisions`], borrowed from a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LoggedKeys<'a> {
+    decided_up_to: u64,
+    purged_up_to: u64,
+    forgotten: IdList<'a>,
+}
+
+impl LoggedKeys<'_> {
+    pub(crate) fn decisions(&self) -> KeyDecisions {
+        KeyDecisions {
+            forgotten: self.forgotten.iter().map(EntryId).collect(),
+            decided_up_to: EntryId(self.decided_up_to),
+            purged_up_to: EntryId(self.purged_up_to),
+        }
+    }
+}
+
 /// Appends a command for a stream. `out` is the whole batch, whose version is raised.
 pub(crate) fn put_stream_command(out: &mut Vec<u8>, queue: u64, command: StreamCommand<'_>) {
-    if let Some(version) = out.first_mut() {
-        *version = BATCH_VERSION_WITH_STREAMS;
-    }
+    raise_version(out, BATCH_VERSION_WITH_STREAMS);
     let (code, name, offset) = match command {
         StreamCommand::Trim { first } => (TRIM, None, Some(first)),
         StreamCommand::StoreOffset { name, offset } => (STORE_OFFSET, Some(name), Some(offset)),
@@ -342,6 +390,10 @@ pub(crate) enum BatchCommand<'a> {
         queue: u64,
         command: StreamCommand<'a>,
     },
+    Keys {
+        queue: u64,
+        keys: LoggedKeys<'a>,
+    },
 }
 
 /// Little-endian `u64` ids, borrowed from a batch.
@@ -386,7 +438,7 @@ pub(crate) struct BatchCommands<'a> {
 impl<'a> BatchCommands<'a> {
     pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
         match batch.first() {
-            Some(&(BATCH_VERSION..=BATCH_VERSION_WITH_STREAMS)) => Ok(Self {
+            Some(&(BATCH_VERSION..=BATCH_VERSION_WITH_WORK_QUEUES)) => Ok(Self {
                 batch,
                 at: 1,
                 publish_head: &[],
@@ -444,6 +496,8 @@ impl<'a> BatchCommands<'a> {
             expires_at: (expires_at != 0).then_some(Timestamp(expires_at)),
             delivery_count: head.get_u32_le(),
             acquired_count: head.get_u32_le(),
+            has_delivery_time: flags & HAS_DELIVERY_TIME != 0,
+            is_moved: flags & IS_MOVED != 0,
         };
         let targets = usize::from(head.get_u16_le());
         let targets = IdList(self.take(8 * targets)?);
@@ -464,15 +518,18 @@ impl<'a> BatchCommands<'a> {
         let at = self.at;
         match self.u8()? {
             PUBLISH => self.publish(at),
-            REMOVE => {
-                let queue = self.u64()?;
-                let count = self.u32()? as usize;
-                let len = count.checked_mul(8).ok_or(BatchError::Truncated(self.at))?;
-                Ok(BatchCommand::Remove {
-                    queue,
-                    entries: IdList(self.take(len)?),
-                })
-            }
+            REMOVE => Ok(BatchCommand::Remove {
+                queue: self.u64()?,
+                entries: self.ids()?,
+            }),
+            KEYS => Ok(BatchCommand::Keys {
+                queue: self.u64()?,
+                keys: LoggedKeys {
+                    decided_up_to: self.u64()?,
+                    purged_up_to: self.u64()?,
+                    forgotten: self.ids()?,
+                },
+            }),
             RETURNED => Ok(BatchCommand::Returned {
                 queue: self.u64()?,
                 entry: self.u64()?,
@@ -509,6 +566,12 @@ impl<'a> BatchCommands<'a> {
             _ => StreamCommand::DeleteOffset { name: self.name()? },
         };
         Ok(BatchCommand::Stream { queue, command })
+    }
+
+    fn ids(&mut self) -> Result<IdList<'a>, BatchError> {
+        let len = (self.u32()? as usize).checked_mul(8);
+        self.take(len.ok_or(BatchError::Truncated(self.at))?)
+            .map(IdList)
     }
 
     fn name(&mut self) -> Result<&'a str, BatchError> {
@@ -726,6 +789,8 @@ mod tests {
             expires_at: Some(Timestamp(77)),
             delivery_count: 3,
             acquired_count: 4,
+            has_delivery_time: true,
+            is_moved: true,
         }
     }
 

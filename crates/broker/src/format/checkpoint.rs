@@ -47,19 +47,24 @@
 //!            · states u32 · (id u64 · delivery state (see `delivery_state`)) * states
 //! ```
 //!
-//! Version 3 has no unacked deliveries. Versions 1 and 2 also list single removed ids instead of
-//! ranges. Version 1 has delivery counts without a requeue state, so all of its messages are ready.
+//! A work queue's checkpoint also has an appendix (`work_records`).
+//!
+//! Version 4 has no appendix, and no messages that are *maybe delivered*. Version 3 has no unacked
+//! deliveries either. Versions 1 and 2 also list single removed ids instead of ranges. Version 1 has
+//! delivery counts without a requeue state, so all of its messages are ready.
 
 mod ranges;
 
 use std::collections::BTreeMap;
 
-use broker_core::queue::EntryId;
+use broker_core::queue::{EntryId, WorkRecord};
 
 use self::ranges::IdRanges;
 use super::delivery_state::{DELIVERY_STATE_BYTES, DeliveryState};
 
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
+/// The version of release 0.2.0, which has no work queues.
+const VERSION_WITHOUT_WORK_QUEUES: u8 = 4;
 /// The version of release 0.1.0, which records no unacked deliveries.
 const VERSION_WITHOUT_UNACKED: u8 = 3;
 /// This version also lists removed entries one by one.
@@ -99,6 +104,8 @@ pub(crate) struct QueueCheckpoint {
     pub(crate) delivery_states: BTreeMap<u64, DeliveryState>,
     /// Messages up to this log index may have been delivered.
     pub(crate) watermark: u64,
+    /// The records of the appendix, in the order in which they were written.
+    pub(crate) work_records: Vec<WorkRecord>,
 }
 
 impl CheckpointState {
@@ -250,7 +257,9 @@ impl QueueCheckpoint {
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let (&version, rest) = bytes.split_first()?;
         let (dead_bytes, counted_bytes) = match version {
-            VERSION | VERSION_WITHOUT_UNACKED => (16, 8 + DELIVERY_STATE_BYTES),
+            VERSION | VERSION_WITHOUT_WORK_QUEUES | VERSION_WITHOUT_UNACKED => {
+                (16, 8 + DELIVERY_STATE_BYTES)
+            }
             VERSION_WITHOUT_RANGES => (8, 8 + DELIVERY_STATE_BYTES),
             VERSION_WITHOUT_REQUEUE_STATE => (8, 16),
             _ => return None,
@@ -285,6 +294,15 @@ impl QueueCheckpoint {
             watermark: u64::from_le_bytes(*handed_out),
             removed: dead_ranges,
             delivery_states: counted.collect::<Option<_>>()?,
+            work_records: Vec::new(),
+        })
+    }
+
+    /// Like `read`, with the appendix.
+    pub(crate) fn read_stored(stored: &storage::Checkpoint) -> Option<Self> {
+        Some(Self {
+            work_records: super::work_records::read(&stored.appendix)?,
+            ..Self::read(&stored.blob)?
         })
     }
 

@@ -4,11 +4,13 @@
 //!
 //! ```text
 //! delivery state = delivery_count u32 · acquired_count u32 · requeue state
-//! requeue state  = kind u8 (0 ready · 1 delayed · 2 dead letter pending · 3 unacked)
-//!                · value u64 (0 · until, ms · reason · 0)
+//! requeue state  = kind u8 (0 ready · 1 delayed · 2 dead letter pending · 3 unacked
+//!                           · 4 maybe delivered)
+//!                · value u64 (0 · until, ms · reason · 0 · 0)
 //! ```
 //!
-//! Kind 3 needs version 2 of a batch or version 4 of a checkpoint. A snapshot never has it.
+//! Kind 3 needs version 2 of a batch or version 4 of a checkpoint. A snapshot never has it. Kind 4
+//! needs version 4 of a batch or version 5 of a checkpoint.
 
 use broker_core::Timestamp;
 use broker_core::dead_letter::DeathReason;
@@ -27,6 +29,9 @@ pub(crate) enum RequeueState {
     /// Delivered or about to be, with the counts from before that delivery. The message is restored
     /// as ready, and `queue::lost_deliveries` decides whether the delivery was lost.
     Unacked,
+    /// It may be delivered although no watermark covers it (`queue::late_deliveries`). The message is
+    /// restored as redelivered, and keeps its position.
+    MaybeDelivered,
 }
 
 /// A message's delivery counts and requeue state.
@@ -44,6 +49,7 @@ const READY: u8 = 0;
 const DELAYED: u8 = 1;
 const DEAD_LETTER_PENDING: u8 = 2;
 const UNACKED: u8 = 3;
+const MAYBE_DELIVERED: u8 = 4;
 
 const REASONS: [DeathReason; 4] = [
     DeathReason::Rejected,
@@ -57,6 +63,7 @@ impl DeliveryState {
         let (kind, value) = match self.requeue_state {
             RequeueState::Ready => (READY, 0),
             RequeueState::Unacked => (UNACKED, 0),
+            RequeueState::MaybeDelivered => (MAYBE_DELIVERED, 0),
             RequeueState::Delayed(until) => (DELAYED, until.0),
             RequeueState::DeadLetterPending(reason) => {
                 let code = REASONS.iter().position(|known| *known == reason);
@@ -79,6 +86,7 @@ impl DeliveryState {
         let requeue_state = match *kind {
             READY => RequeueState::Ready,
             UNACKED => RequeueState::Unacked,
+            MAYBE_DELIVERED => RequeueState::MaybeDelivered,
             DELAYED => RequeueState::Delayed(Timestamp(value)),
             DEAD_LETTER_PENDING => {
                 RequeueState::DeadLetterPending(*REASONS.get(usize::try_from(value).ok()?)?)
@@ -120,6 +128,10 @@ impl DeliveryState {
         match self.requeue_state {
             RequeueState::Ready | RequeueState::Unacked => {
                 machine.restore_returned(id, delivered, acquired, None)
+            }
+            RequeueState::MaybeDelivered => {
+                machine.mark_maybe_delivered(id);
+                machine.entry(id).is_some()
             }
             RequeueState::Delayed(until) => {
                 machine.restore_returned(id, delivered, acquired, Some(until))

@@ -41,6 +41,7 @@ pub(crate) fn read_batch(batch: &[u8]) -> bool {
             Ok(
                 BatchCommand::Remove { .. }
                 | BatchCommand::Returned { .. }
+                | BatchCommand::Keys { .. }
                 | BatchCommand::Stream { .. },
             ) => {}
             Err(_) => is_valid = false,

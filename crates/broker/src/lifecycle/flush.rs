@@ -56,7 +56,8 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryView};
 use cluster::CommitShards;
 use storage::{
-    FileId, LiveItem, Location, LogStreamId, Owner, RemovalCommitCheck, StorageError, StoreId, Tier,
+    AppendixUpdate, FileId, LiveItem, Location, LogStreamId, Owner, RemovalCommitCheck,
+    StorageError, StoreId, Tier,
 };
 
 use crate::base::clock;
@@ -331,7 +332,7 @@ impl Owner for StoreOwner {
         let is_replicated = queue.driver.is_replicated();
         queue
             .with_state(|state| {
-                let mut kept_bytes = 0;
+                let mut kept_bytes = state.memory.index_bytes();
                 let first = state.machine.live_from(EntryId(0)).find(|entry| {
                     if let MessageRef::Resident { len, .. } = &*entry.content {
                         kept_bytes += u64::from(*len) + ENTRY_BYTES;
@@ -422,6 +423,11 @@ impl Owner for StoreOwner {
             state.checkpoint.write_with_pending(floor, open, out);
             Some(covered)
         })?
+    }
+
+    fn appendix(&self, store: StoreId, stored: Option<Option<u64>>) -> Option<AppendixUpdate> {
+        let node = self.node.upgrade()?;
+        self.queue(store)?.appendix_update(node.context(), stored)
     }
 
     fn released(&self, file: FileId) {

@@ -61,7 +61,7 @@ impl RecoveredStores {
             if let Some(checkpoint) = recovery.checkpoint(store)?
                 && StreamState::decode(&checkpoint.blob).is_none()
             {
-                let read = QueueCheckpoint::read(&checkpoint.blob).ok_or_else(|| {
+                let read = QueueCheckpoint::read_stored(&checkpoint).ok_or_else(|| {
                     OpenError::Unreadable {
                         what: format!("queue store {store}"),
                     }

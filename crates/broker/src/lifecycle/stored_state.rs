@@ -117,7 +117,7 @@ impl StoredState {
                 self.voters
                     .extend(stream.zip(cluster::voters_in_state(&state.blob)));
             }
-            ScannedData::Checkpoint(store, state) => match QueueCheckpoint::read(&state.blob) {
+            ScannedData::Checkpoint(store, state) => match QueueCheckpoint::read_stored(state) {
                 Some(read) => {
                     self.checkpoints.insert(store.0, (state.covered, read));
                 }

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::EntryId;
+use broker_core::queue::{EntryId, WorkRecord};
 use storage::Location;
 
 use crate::format::message_ref::MessageRef;
@@ -43,6 +43,8 @@ pub(crate) struct RemovedMessages {
     pub(crate) residents: Vec<(EntryId, MessageRef)>,
     /// The others. Their segments are not deleted before the commit.
     stored: Vec<(EntryId, Location)>,
+    /// Their delivery times, groups and keys.
+    pub(crate) records: Vec<WorkRecord>,
     /// The lowest and the highest id.
     span: Option<(EntryId, EntryId)>,
 }

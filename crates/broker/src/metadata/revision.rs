@@ -9,12 +9,14 @@
 //! `"revision": 3`, and so does an exchange of type `x-federation-upstream`. A declaration of a
 //! stream needs `"revision": 4`. Later additions need their [`Feature`] instead.
 
+use std::ops::Deref;
+
 use broker_core::Refusal;
 use broker_core::arguments::{QUEUE_TYPE, refused_by_first_release};
 use broker_core::exchange::ExchangeKind;
 use broker_core::flow::DiskLimit;
 use broker_core::metadata::{Feature, Metadata, MetadataChange};
-use broker_core::policy::PolicyForm;
+use broker_core::policy::{PolicyForm, WORK_KEYS, first_work_argument};
 use broker_core::policy_value::PolicyValue;
 use broker_core::settings::QueueKind;
 use serde::Deserialize;
@@ -85,6 +87,30 @@ fn sets_disk_limit(change: &MetadataChange) -> bool {
     }
 }
 
+/// Refuses a new queue with a work queue argument until all nodes obey it. Earlier releases accepted
+/// those arguments, so this is checked before the declaration is logged.
+pub(super) fn check_proposal<M: Deref<Target = Metadata>>(
+    change: &MetadataChange,
+    metadata: impl FnOnce() -> M,
+) -> Result<(), Refusal> {
+    let MetadataChange::DeclareQueue(wanted) = change else {
+        return Ok(());
+    };
+    let Some(argument) = first_work_argument(&wanted.arguments) else {
+        return Ok(());
+    };
+    let metadata = metadata();
+    let vhost = metadata.vhost(&wanted.vhost);
+    if metadata.has_feature(Feature::MessageAccounting)
+        || vhost.is_ok_and(|vhost| vhost.queue(wanted.queue.as_str()).is_some())
+    {
+        return Ok(());
+    }
+    Err(Refusal::UpgradeUnfinished {
+        what: format!("the argument '{argument}' of queue '{}'", wanted.queue).into(),
+    })
+}
+
 /// Returns the revision to log with a change, if it needs one.
 pub(super) fn for_change(change: &MetadataChange) -> Option<u32> {
     if new_key(change).is_some() {
@@ -110,10 +136,11 @@ pub(super) fn check(
     {
         return Err(Refusal::UpgradeUnfinished { what: key.into() });
     }
-    if sets_policy_key(change, "default-dead-letter-queue")
-        && !metadata.has_feature(Feature::MessageAccounting)
+    let mut newest_keys = WORK_KEYS.into_iter().chain(["default-dead-letter-queue"]);
+    if !metadata.has_feature(Feature::MessageAccounting)
+        && let Some(key) = newest_keys.find(|key| sets_policy_key(change, key))
     {
-        let what = "the policy key 'default-dead-letter-queue'".into();
+        let what = format!("the policy key '{key}'").into();
         return Err(Refusal::UpgradeUnfinished { what });
     }
     if declares_stream(change) && !has_revision(json, REVISION_WITH_STREAMS) {

@@ -68,7 +68,9 @@ impl QueueState {
 
     fn may_overtake_returned(&self, now: Timestamp) -> bool {
         let records = self.clients.records.as_deref();
-        self.machine.has_returned() && records.is_some_and(|records| records.requeues.is_long(now))
+        self.machine.has_returned()
+            && !self.machine.has_groups()
+            && records.is_some_and(|records| records.requeues.is_long(now))
     }
 }
 
@@ -94,6 +96,7 @@ impl Queue {
         budget: &mut DispatchBudget,
         deferred: &mut Deferred,
     ) -> DispatchEnd {
+        state.machine.catch_up(now, state.scratch.effects());
         let mut effects = state.scratch.effects().iter();
         if effects.any(|effect| matches!(effect, Effect::Returned { .. })) {
             if self.driver.is_replicated() && state.machine.has_waiting_consumer() {

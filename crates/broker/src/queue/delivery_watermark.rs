@@ -95,6 +95,9 @@ impl QueueState {
     /// this node becomes the leader.
     pub(super) fn take_over(&mut self) {
         self.mark_redelivered_up_to(reach_of(self.checkpoint.watermark(), &self.machine));
+        if self.machine.has_groups() && !self.has_taken_over() {
+            self.mark_recorded_deliveries();
+        }
         self.hold_back_uncovered();
         let own = self.uncommitted.get_or_insert_default();
         if !std::mem::replace(&mut own.has_taken_over, true) {
@@ -174,8 +177,13 @@ impl Queue {
             return false;
         };
         let head = state.machine.next_ready().unwrap_or(EntryId(next));
-        self.advance_watermark(context, &mut state, head);
-        head >= state.first_uncovered()
+        if head >= state.first_uncovered() {
+            return !self.cover_next(context, &mut state, head);
+        }
+        if !state.machine.is_late(head) {
+            self.advance_watermark(context, &mut state, head);
+        }
+        false
     }
 
     /// Records a committed watermark, and dispatches the messages that it covers.

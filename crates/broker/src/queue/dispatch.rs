@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use broker_core::Timestamp;
 use broker_core::queue::{ChannelId, DispatchBudget, DispatchEnd, EnqueueRun, Offer, Pause};
+use broker_core::work_queue::WorkAttributes;
 use rustc_hash::FxHashMap;
 
 use super::context::QueueContext;
@@ -49,6 +50,23 @@ impl Queue {
         machine.enqueue_run(now, row, messages, effects, &mut ask);
     }
 
+    /// Enqueues one message with work queue attributes.
+    pub(super) fn enqueue_with_attributes(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+        (row, attributes, message): (EnqueueRun, &WorkAttributes, (MessageRef, u32)),
+        deferred: &mut Deferred,
+    ) {
+        if self.driver.is_replicated() {
+            state.extend_reach(row.first_id);
+        }
+        let mut ask = self.offer_check(context, &state.clients.channels, deferred);
+        let (machine, effects) = (&mut state.machine, state.scratch.effects());
+        machine.enqueue_with_attributes(now, (row, attributes), message, effects, &mut ask);
+    }
+
     /// Dispatches ready messages to consumers, within `budget`.
     pub(super) fn dispatch(
         self: &Arc<Self>,
@@ -78,17 +96,20 @@ impl Queue {
         deferred: &mut Deferred,
     ) -> DispatchEnd {
         let unmarked = self.driver.is_replicated().then(|| state.first_uncovered());
-        let mut ask = self.offer_check(context, &state.clients.channels, deferred);
-        let (machine, effects) = (&mut state.machine, state.scratch.effects());
-        let Some(unmarked) = unmarked else {
-            return machine.dispatch_with_quota(now, budget, effects, &mut ask);
-        };
-        let end = machine.dispatch_below(unmarked, now, budget, effects, &mut ask);
-        drop(ask);
-        end.unwrap_or_else(|next| {
-            self.advance_watermark(context, state, next);
-            DispatchEnd::NoCredit
-        })
+        loop {
+            let mut ask = self.offer_check(context, &state.clients.channels, deferred);
+            let (machine, effects) = (&mut state.machine, state.scratch.effects());
+            let Some(unmarked) = unmarked else {
+                return machine.dispatch_with_quota(now, budget, effects, &mut ask);
+            };
+            let end = machine.dispatch_below(unmarked, now, budget, effects, &mut ask);
+            drop(ask);
+            match end {
+                Ok(end) => return end,
+                Err(next) if self.cover_next(context, state, next) => {}
+                Err(_) => return DispatchEnd::NoCredit,
+            }
+        }
     }
 
     /// Like `dispatch_covered` on a replicated queue, for the messages behind the returned ones.

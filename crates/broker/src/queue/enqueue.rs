@@ -12,7 +12,7 @@ use super::admission::{Load, QueueSize};
 use super::context::QueueContext;
 use super::{Deferred, Queue, QueueState, resident};
 use crate::base::clock;
-use crate::format::batch::{BlobSpan, EntryMeta};
+use crate::format::batch::{Blob, BlobSpan, EntryMeta};
 use crate::format::message_ref::ResidentBatch;
 
 /// A run of messages to be enqueued.
@@ -80,13 +80,7 @@ impl Queue {
             {
                 self.run(context, now, &mut state, deferred);
             }
-            self.count_and_enqueue(
-                context,
-                now,
-                &mut state,
-                (batch, row, arrivals.blobs),
-                deferred,
-            );
+            self.count_and_enqueue(context, now, &mut state, (batch, row, &arrivals), deferred);
         }
         if !state.deleted {
             self.run(context, now, &mut state, deferred);
@@ -101,9 +95,10 @@ impl Queue {
         context: &QueueContext,
         now: Timestamp,
         state: &mut QueueState,
-        (batch, row, blobs): (&Arc<ResidentBatch>, EnqueueRun, &[BlobSpan]),
+        (batch, row, run): (&Arc<ResidentBatch>, EnqueueRun, &IncomingRun<'_>),
         deferred: &mut Deferred,
     ) {
+        let blobs = run.blobs;
         let (mut arrived, mut published) = (Load::default(), 0);
         for blob in blobs {
             state.memory.add_at(batch, blob.at, blob.len);
@@ -116,11 +111,55 @@ impl Queue {
         if row.persistent || self.kind == QueueKind::Quorum {
             self.record_stored_arrivals(state, now, arrived);
         }
+        if self.reads_attributes(state, run.meta) {
+            return self.enqueue_singly(context, now, state, (batch, row, run), deferred);
+        }
         let messages = blobs.iter().map(|blob| {
             let bytes = self.logical_bytes(blob.lengths);
             (resident(batch, blob.at, blob.len), bytes)
         });
         self.enqueue_run(context, now, state, (row, messages), deferred);
+    }
+
+    /// Passes the messages of a run to the machine one by one, with their work queue attributes.
+    #[inline(never)]
+    fn enqueue_singly(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+        (batch, row, run): (&Arc<ResidentBatch>, EnqueueRun, &IncomingRun<'_>),
+        deferred: &mut Deferred,
+    ) {
+        let expiration = row.expires_at.map(|at| at.since(run.meta.published_at));
+        for (span, id) in run.blobs.iter().zip(row.first_id.0..) {
+            let blob = batch
+                .bytes
+                .get(span.at as usize..)
+                .and_then(|rest| Blob::parse(rest.get(..span.len as usize)?));
+            let read = blob
+                .map(|blob| Self::attributes_of(state, run.meta, &blob))
+                .unwrap_or_default();
+            if let Some(type_name) = read.invalid_type {
+                self.report_invalid_header(context, state, type_name);
+            }
+            let row = EnqueueRun {
+                first_id: EntryId(id),
+                expires_at: expiration.map(|span| read.ttl_start(run.meta) + span),
+                ..row
+            };
+            let message = (
+                resident(batch, span.at, span.len),
+                self.logical_bytes(span.lengths),
+            );
+            self.enqueue_with_attributes(
+                context,
+                now,
+                state,
+                (row, &read.attributes, message),
+                deferred,
+            );
+        }
     }
 
     /// Reports the messages that a stream has appended to admission control. Returns whether parked

@@ -39,13 +39,18 @@ impl Queue {
         }
         if self.suspend_if_fenced(context, &mut state)
             && self.driver.is_replicated()
-            && !state.has_taken_over()
+            && (!state.has_taken_over() || state.machine.has_undecided())
         {
             deferred.must_repeat_get = true;
             return Ok(None);
         }
         let mut fetched = None;
         for _ in 0..DISPATCH_SLICE {
+            if state.machine.has_groups()
+                && let Some(next) = state.machine.next_ready()
+            {
+                state.exempt_if_recorded(next);
+            }
             let (machine, effects) = state.machine_and_effects();
             let Some(mut got) = machine.get(now, channel.id, no_ack, effects)? else {
                 break;
@@ -82,7 +87,7 @@ impl Queue {
         } else if state.machine.is_next_id_held_back()
             && let Some(next) = state.machine.next_ready()
         {
-            self.advance_watermark(context, &mut state, next);
+            self.cover_next(context, &mut state, next);
             deferred.must_repeat_get = true;
         } else {
             state.clients.traffic.get_empty += 1;
@@ -112,7 +117,14 @@ impl Queue {
         }
         state.clients.add_channel(channel);
         let machine = &mut state.machine;
-        machine.restore_unacked(clock::now(), channel.id, None, entries);
+        let mut ready = entries.to_vec();
+        ready.retain(|id| {
+            !matches!(
+                machine.entry(*id).map(|entry| entry.state),
+                Some(EntryState::Scheduled { .. })
+            )
+        });
+        machine.restore_unacked(clock::now(), channel.id, None, &ready);
         let is_held = |id: &&EntryId| {
             let entry = machine.entry(**id);
             entry.is_some_and(|entry| {

@@ -13,14 +13,16 @@
 //! after all segments were loaded, and no entry can then be inserted before theirs. Code that
 //! writes a message to such a queue's segments must therefore also write all older live messages.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-use broker_core::queue::{Entry, EntryId};
+use broker_core::queue::{Entry, EntryId, EntryState, WorkRecord};
 use parking_lot::{Mutex, MutexGuard};
 use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
 
 use super::context::QueueContext;
 use super::{Queue, QueueDriver, QueueState};
+use crate::base::clock;
 use crate::format::attributes::Attributes;
 use crate::format::checkpoint::{CheckpointState, QueueCheckpoint};
 use crate::format::ids::first_id_after;
@@ -93,6 +95,8 @@ pub(crate) struct Unloaded {
     /// The unread segments, newest first, in groups whose id ranges do not overlap each other.
     /// `None` until the segments have been listed.
     groups: Option<Vec<Vec<SegmentSpan>>>,
+    /// The work queue records of the messages that are not loaded yet, in id order.
+    records: VecDeque<WorkRecord>,
 }
 
 impl QueueState {
@@ -101,8 +105,18 @@ impl QueueState {
         &mut self,
         context: &QueueContext,
         queue: &Queue,
-        checkpoint: QueueCheckpoint,
+        mut checkpoint: QueueCheckpoint,
     ) {
+        let mut records = std::mem::take(&mut checkpoint.work_records);
+        records.retain(|record| match record {
+            WorkRecord::Remembered { .. } => {
+                self.machine.restore_record(*record);
+                false
+            }
+            _ => !checkpoint.is_removed(record.id().0),
+        });
+        records.sort_by_key(WorkRecord::id);
+        records.shrink_to_fit();
         self.unloaded = Some(Box::new(Unloaded {
             context: context.weak_context.clone(),
             store: queue.store(),
@@ -113,6 +127,7 @@ impl QueueState {
             loaded: 0,
             table: Vec::new(),
             groups: None,
+            records: records.into(),
         }));
         self.checkpoint = CheckpointState::from_checkpoint(checkpoint);
     }
@@ -152,7 +167,14 @@ impl QueueState {
                     [item] => self.restore_stored(unloaded, item),
                     items => self.restore_run(unloaded, items),
                 }
+                let last = items.last().map_or(0, |last| last.id);
                 unloaded.loaded += items.len();
+                while let Some(record) = unloaded
+                    .records
+                    .pop_front_if(|record| record.id().0 <= last)
+                {
+                    self.machine.restore_record(record);
+                }
             }
             if unloaded.loaded < unloaded.items.len() || groups_taken >= groups_max {
                 return Ok(true);
@@ -217,15 +239,17 @@ impl QueueState {
         if handed_out_index == 0 {
             return;
         }
-        let end = EntryId(first_id_after(handed_out_index));
+        let (end, now) = (EntryId(first_id_after(handed_out_index)), clock::now());
         let handed_out: Vec<EntryId> = self
             .machine
             .live_from(EntryId(0))
             .take_while(|entry| entry.id < end)
             .filter(|entry| entry.acquired_count == 0)
+            .filter(|entry| !matches!(entry.state, EntryState::Scheduled { until } if until > now))
             .map(|entry| entry.id)
             .collect();
         self.has_marked |= !handed_out.is_empty();
+        self.has_skipped_marks |= self.machine.has_work_state();
         for id in handed_out {
             self.machine.mark_maybe_delivered(id);
         }
@@ -233,9 +257,13 @@ impl QueueState {
 
     /// Returns whether a message is marked as redelivered although no record of it says so.
     pub(super) fn has_unlogged_marks(&self) -> bool {
-        // Every live message before a marked one has been acquired or marked too.
+        // Every live message before a marked one has been acquired or marked too, unless it was
+        // scheduled.
         let live = self.machine.live_from(EntryId(0));
-        let mut acquired = live.take_while(|entry| entry.acquired_count > 0);
+        let is_in_order = !self.has_skipped_marks;
+        let mut acquired = live
+            .take_while(|entry| entry.acquired_count > 0 || !is_in_order)
+            .filter(|entry| entry.acquired_count > 0);
         self.has_marked
             && acquired.any(|entry| {
                 let record = self.checkpoint.delivery_state_of(entry.id.0);

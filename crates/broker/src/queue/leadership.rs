@@ -38,6 +38,13 @@ impl Queue {
             for entry in entries {
                 machine.restore(entry);
             }
+            let mut restore = |record| machine.restore_record(record);
+            state
+                .machine
+                .message_records(EntryId(0)..EntryId(u64::MAX), &mut restore);
+            state
+                .machine
+                .remembered_records(0, usize::MAX, &mut restore);
             state.replace_machine(machine);
         });
     }
@@ -63,8 +70,10 @@ impl Queue {
     ) {
         self.with_state(|state| {
             let is_new = state.machine.entry(id).is_some_and(|entry| {
-                matches!(entry.state, EntryState::Ready | EntryState::Delayed { .. })
-                    && entry.acquired_count <= counted.acquired_count
+                matches!(
+                    entry.state,
+                    EntryState::Ready | EntryState::Delayed { .. } | EntryState::Scheduled { .. }
+                ) && entry.acquired_count <= counted.acquired_count
             });
             if is_new && counted.restore(&mut state.machine, id) {
                 state.checkpoint.record_return(id, counted);
@@ -160,6 +169,7 @@ impl QueueState {
     /// the recorded delivery states to it.
     pub(crate) fn replace_machine(&mut self, machine: QueueMachine<MessageRef>) {
         self.machine = machine;
+        self.machine.empty_token_bucket();
         self.reset_balance();
         for (id, counted) in self.checkpoint.delivery_states() {
             counted.restore(&mut self.machine, id);

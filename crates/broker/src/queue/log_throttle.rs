@@ -15,6 +15,10 @@ pub(crate) struct LogThrottles {
     pub(crate) refusals: LogThrottle,
     /// Messages that could not be read from disk.
     pub(crate) unreadable: LogThrottle,
+    /// Messages whose delivery time is not an integer.
+    pub(crate) invalid_headers: LogThrottle,
+    /// Deduplication keys that were forgotten early.
+    pub(crate) forgotten_keys: LogThrottle,
     /// The unreadable messages that wait for a retry.
     pub(crate) retries: UnreadableRetries,
 }

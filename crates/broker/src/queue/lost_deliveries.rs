@@ -127,7 +127,11 @@ impl QueueState {
         if !self.machine.has_delivery_limit() {
             return;
         }
-        let first = self.machine.live_from(EntryId(0)).next();
+        let mut live = self.machine.live_from(EntryId(0));
+        let first = live.find(|entry| {
+            entry.acquired_count > 0 || !matches!(entry.state, EntryState::Scheduled { .. })
+        });
+        drop(live);
         let is_marked = first.is_some_and(|first| first.acquired_count > 0);
         if is_marked && self.checkpoint.watermark() > 0
             || self
@@ -180,7 +184,7 @@ impl QueueState {
 
 impl Queue {
     /// Logs a message's state with its current counts.
-    fn record_state(
+    pub(super) fn record_state(
         &self,
         context: &QueueContext,
         state: &mut QueueState,
@@ -205,8 +209,7 @@ impl Queue {
             return;
         }
         let (mut ids, mut bytes) = (Vec::new(), 0);
-        let count = count.min(DISPATCH_SLICE as u64) as usize;
-        for (id, len) in state.machine.upcoming().take(count) {
+        for (id, len) in state.machine.upcoming(count.min(DISPATCH_SLICE as u64)) {
             ids.push(id);
             bytes += len as usize;
             if bytes >= DISPATCH_SLICE_BYTES {

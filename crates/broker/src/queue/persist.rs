@@ -152,7 +152,9 @@ impl Queue {
         is_readable: bool,
     ) {
         if self.driver.is_replicated() {
-            self.advance_watermark(context, state, delivery.entry)
+            if !state.machine.is_late(delivery.entry) {
+                self.advance_watermark(context, state, delivery.entry);
+            }
         } else {
             self.log_watermark_if_due(context, &mut state.checkpoint, delivery)
         }
@@ -205,6 +207,9 @@ impl Queue {
 
     /// Passes the collected removals to the log, taking the group's lock once for all of them.
     pub(crate) fn log_removals(&self, context: &QueueContext, state: &mut QueueState) {
+        if state.machine.has_work_state() {
+            self.log_work_changes(context, state);
+        }
         let gone = state.scratch.removed();
         if let (Some(group), false) = (self.driver.group(), gone.is_empty()) {
             let ended = state.uncommitted.as_mut().map(|own| &mut own.removals);

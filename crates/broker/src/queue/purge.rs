@@ -98,7 +98,10 @@ impl Queue {
         for resident in contents.filter(|content| content.segment_location().is_none()) {
             self.with_state(|state| state.memory.remove(&resident));
         }
-        self.with_state(|state| state.memory.report(&Default::default()));
+        self.with_state(|state| {
+            state.memory.set_index_bytes(0);
+            state.memory.report(&Default::default());
+        });
     }
 
     /// Starts a deletion if the `if-unused` and `if-empty` conditions are met. The queue then

@@ -292,6 +292,12 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
                     });
                 }
             }
+            BatchCommand::Keys { queue, keys } => {
+                if let Some(queue) = replication.context().queue(QueueId(queue)) {
+                    queue
+                        .with_state(|state| state.machine.restore_key_decisions(&keys.decisions()));
+                }
+            }
             BatchCommand::Publish { .. }
             | BatchCommand::Watermark { .. }
             | BatchCommand::Stream { .. } => {}

@@ -421,6 +421,8 @@ pub(crate) struct QueueMemory {
     last_dead_letter: Option<EntryId>,
     /// The search hint for `ResidentBatch::shared`.
     next_shared: u32,
+    /// The part of `own_bytes` that the indexes of a work queue take, in KiB. It cannot be paged out.
+    index_kib: u32,
 }
 
 impl QueueMemory {
@@ -435,6 +437,7 @@ impl QueueMemory {
             reported_unacked: 0,
             last_dead_letter: None,
             next_shared: 0,
+            index_kib: 0,
         }
     }
 
@@ -449,6 +452,24 @@ impl QueueMemory {
 
     pub(crate) fn resident_messages(&self) -> u64 {
         self.resident_messages
+    }
+
+    pub(crate) fn index_bytes(&self) -> u64 {
+        u64::from(self.index_kib) << 10
+    }
+
+    /// Counts the indexes of a work queue as resident. Returns by how much they have grown, if they have.
+    #[inline]
+    pub(crate) fn set_index_bytes(&mut self, bytes: u64) -> Option<u64> {
+        let kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX);
+        if kib == self.index_kib {
+            return None;
+        }
+        let before = self.index_bytes();
+        self.index_kib = kib;
+        self.resident_bytes = self.resident_bytes - before + self.index_bytes();
+        self.own_bytes = self.own_bytes - before + self.index_bytes();
+        self.index_bytes().checked_sub(before)
     }
 
     /// Counts a message if it is resident.
@@ -511,7 +532,7 @@ impl QueueMemory {
     /// Reports the changes to the tree. Called at the end of each turn on the queue.
     pub(crate) fn report(&mut self, counts: &QueueCounts) {
         let handed_out = unacked_resident_bytes(
-            self.resident_bytes,
+            self.resident_bytes - self.index_bytes(),
             self.resident_messages,
             counts.messages(),
             counts.unacked,

@@ -136,6 +136,20 @@ pub enum IncidentKind {
         /// The offset at which it continues.
         offset: u64,
     },
+    /// Messages have an `x-opt-delivery-time` that is not an integer, and were not scheduled. Reported
+    /// at most once a minute.
+    InvalidHeader {
+        /// The type that the header has in the last of them.
+        type_name: &'static str,
+        /// The number of such messages since the last report.
+        messages: u64,
+    },
+    /// Keys were forgotten before their windows ended, because of `deduplication-max-keys`. Reported at
+    /// most once a minute.
+    DeduplicationOverflow {
+        /// The number of such keys since the last report.
+        keys: u64,
+    },
     /// A client uses the broker in a way that is probably a mistake.
     Client {
         /// What it does.
@@ -153,7 +167,7 @@ pub enum IncidentKind {
 
 impl IncidentKind {
     /// The names of all kinds, in the order of the counters.
-    pub const NAMES: [&'static str; 14] = [
+    pub const NAMES: [&'static str; 16] = [
         "poison-loop",
         "delivery-timed-out",
         "dead-letters-held",
@@ -168,6 +182,8 @@ impl IncidentKind {
         "channel-leak",
         "closed-with-unacked",
         "consumer-overtaken",
+        "invalid-header",
+        "deduplication-overflow",
     ];
 
     fn index(&self) -> usize {
@@ -182,6 +198,8 @@ impl IncidentKind {
             IncidentKind::PublishesRefused { .. } => 7,
             IncidentKind::MessagesUnreadable { .. } | IncidentKind::StreamUnreadable { .. } => 8,
             IncidentKind::ConsumerOvertaken { .. } => 13,
+            IncidentKind::InvalidHeader { .. } => 14,
+            IncidentKind::DeduplicationOverflow { .. } => 15,
             IncidentKind::Client { pattern, .. } => match pattern {
                 ClientPattern::EmptyPolling { .. } => 9,
                 ClientPattern::ConnectionChurn { .. } => 10,
@@ -320,6 +338,19 @@ fn log_incident(incident: &Incident) {
             %vhost, %queue, %consumer, client, messages, offset,
             "retention removed messages of a stream before a consumer received them; make the \
              consumer faster, or raise max-age or max-length-bytes"
+        ),
+        IncidentKind::InvalidHeader {
+            type_name,
+            messages,
+        } => tracing::warn!(
+            %vhost, %queue, messages, type_name,
+            "did not schedule messages whose header x-opt-delivery-time is not an integer; send \
+             milliseconds since the Unix epoch as a signed 64-bit integer"
+        ),
+        IncidentKind::DeduplicationOverflow { keys } => tracing::warn!(
+            %vhost, %queue, keys,
+            "forgot deduplication keys before their windows ended; raise deduplication-max-keys or \
+             shorten deduplication-window"
         ),
         IncidentKind::StreamUnreadable { offset, end, why } => tracing::error!(
             %vhost, %queue, offset, end, why,

@@ -21,6 +21,8 @@ pub(crate) enum Queue {
     Settings(QueueArgument),
     /// Show a queue's disk usage and the messages that prevent space from being reclaimed.
     Disk(QueueArgument),
+    /// List a queue's largest groups.
+    Groups(QueueArgument),
     /// Stop deliveries from a queue until it is resumed. It still accepts messages.
     Pause(QueueArgument),
     /// Resume deliveries from a paused queue.
@@ -59,6 +61,16 @@ impl Queue {
             Self::Disk(queue) => {
                 let disk = queue.fetch(context, "disk")?;
                 context.print_object(&disk)
+            }
+            Self::Groups(queue) => {
+                let groups = queue.fetch(context, "groups")?;
+                let defaults = [
+                    ("KEY", "key"),
+                    ("READY", "messages_ready"),
+                    ("UNACKED", "messages_unacknowledged"),
+                    ("OLDEST (MS)", "oldest_message_age_ms"),
+                ];
+                context.print_rows(elements(&groups), &defaults, "key")
             }
             Self::Pause(queue) => queue.change(context, "pause", "paused"),
             Self::Resume(queue) => queue.change(context, "resume", "resumed"),

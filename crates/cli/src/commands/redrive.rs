@@ -5,7 +5,7 @@
 //! destination has confirmed it.
 
 use clap::Args;
-use management_api::{MessageFilter, MoveReport, MoveRequest, MoveTarget, api_path};
+use management_api::{MessageSelector, MoveBatch, MoveReport, MoveTarget, api_path};
 use serde_json::json;
 
 use crate::arguments::key_value;
@@ -14,9 +14,9 @@ use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::output::{Table, count_of};
 use crate::progress;
 
-/// The options that select which messages are moved, and how.
+/// The options that select which messages are moved or discarded, and how.
 #[derive(Args, Debug)]
-struct MessageSelection {
+pub(super) struct MessageSelection {
     /// Select only messages dead-lettered for this reason: rejected, expired, maxlen or
     /// delivery_limit.
     #[arg(long)]
@@ -36,22 +36,34 @@ struct MessageSelection {
     /// Select only messages dead-lettered or published at most this many seconds ago.
     #[arg(long, value_name = "SECONDS")]
     newer_than: Option<u64>,
-    /// Maximum number of messages to move.
+    /// Select only messages with this message_id property.
+    #[arg(long, value_name = "ID")]
+    message_id: Option<String>,
+    /// Select only messages with this correlation_id property.
+    #[arg(long, value_name = "ID")]
+    correlation_id: Option<String>,
+    /// Select only messages with this key, in a queue with deduplication.
+    #[arg(long, value_name = "KEY")]
+    deduplication_key: Option<String>,
+    /// Maximum number of messages.
     #[arg(long, value_name = "COUNT")]
-    limit: Option<u64>,
-    /// Maximum number of messages to move per second.
+    pub(super) limit: Option<u64>,
+    /// Maximum number of messages per second.
     #[arg(long, value_name = "PER SECOND")]
-    rate: Option<f64>,
-    /// Show what would be moved without moving anything.
+    pub(super) rate: Option<f64>,
+    /// Show what would happen without changing anything.
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
 }
 
 impl MessageSelection {
-    fn filter(&self) -> Result<MessageFilter> {
+    pub(super) fn filter(&self) -> Result<MessageSelector> {
         let headers = self.headers.iter().map(|pair| key_value(pair));
-        Ok(MessageFilter {
+        Ok(MessageSelector {
             reason: self.reason.clone(),
+            message_id: self.message_id.clone(),
+            correlation_id: self.correlation_id.clone(),
+            deduplication_key: self.deduplication_key.clone(),
             died_in: self.died_in.clone(),
             application_reason: self.application_reason.clone(),
             headers: headers.collect::<Result<_>>()?,
@@ -133,12 +145,12 @@ fn move_messages(
     let total = counts["messages_ready"].as_u64().unwrap_or_default();
     let path = api_path(["queues", context.vhost(), queue, verb]);
     let bar = progress::bar(total, "examined", context.quiet());
-    let mut request = MoveRequest {
+    let mut request = MoveBatch {
         to,
         filter: selection.filter()?,
         rate: selection.rate,
         dry_run: selection.dry_run,
-        ..MoveRequest::default()
+        ..MoveBatch::default()
     };
     let mut sum = MoveReport::default();
     loop {

@@ -55,6 +55,10 @@ pub(crate) struct QueueLoad {
     /// All consumers of the queue.
     pub(crate) consumers: Vec<ConsumerLoad>,
     pub(crate) oldest_ready_ms: Option<u64>,
+    /// The work queue rule that holds the ready messages back.
+    pub(crate) work_limit: Option<QueueDiagnosis>,
+    /// What there is to say about scheduled messages.
+    pub(crate) scheduled: Option<String>,
 }
 
 /// The result of a diagnosis: a machine-readable name, an explanation and the next step.
@@ -124,6 +128,9 @@ impl QueueLoad {
     /// Returns what limits the queue. If publishers are blocked, the text says that first.
     pub(crate) fn diagnose(&self) -> QueueDiagnosis {
         let mut verdict = self.diagnose_consumers();
+        if let Some(scheduled) = self.scheduled.as_ref().filter(|_| verdict.name != "unused") {
+            verdict.text = format!("{}; {scheduled}", verdict.text);
+        }
         let mut publishers = Vec::new();
         if self.blocked_publishers > 0 {
             publishers.push(format!(
@@ -193,6 +200,9 @@ impl QueueLoad {
             let text = "a message keeps being requeued and redelivered".to_owned();
             return of("poison_loop", text, Some(POISON_LOOP_NEXT_STEP.into()));
         }
+        if let Some(limit) = &self.work_limit {
+            return limit.clone();
+        }
         let all_full = count > 0 && self.consumers.iter().all(Self::is_full);
         if self.ready > 0 && all_full {
             return self
@@ -225,6 +235,13 @@ impl QueueLoad {
                 counted(self.unacked, "message")
             );
             return of("keeping_up", text, None);
+        }
+        if let Some(scheduled) = self.scheduled.as_ref().filter(|_| count == 0) {
+            return of(
+                "unused",
+                format!("no consumers and no ready messages; {scheduled}"),
+                None,
+            );
         }
         match count {
             0 => of(

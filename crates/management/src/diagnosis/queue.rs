@@ -212,6 +212,7 @@ fn queue_load(
     let is_overfull = flow.is_some_and(|flow| flow.overfull_since_ms.is_some());
     let alarm = blocking_alarms(api).into_iter().next();
     let problems = api.findings().kinds_of(record.id);
+    let view = broker.queue_view(record);
     let statistics = api.statistics().lock();
     let series = statistics.queue(record.id);
     let rate = |counter| series.map_or(0.0, |series| series.rate(counter));
@@ -220,6 +221,10 @@ fn queue_load(
         ready: counts.ready,
         unacked: counts.unacked,
         is_paused: record.paused,
+        work_limit: view.as_ref().and_then(super::work_queue::diagnose_limit),
+        scheduled: view
+            .as_ref()
+            .and_then(super::work_queue::describe_scheduled),
         has_poison_loop: problems.contains(&Kind::PoisonLoop),
         max_consumers: record.settings.max_consumers,
         blocked_publishers: held.saturating_sub(holds.refusals.channels),

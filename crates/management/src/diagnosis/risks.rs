@@ -8,10 +8,11 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use broker_core::metadata::QueueRecord;
+use broker_core::unknown_arguments;
 use management_api::risk_checks::{
     BrokerSnapshot, Input, PROBLEMS_MAX, QUEUES_CHECKED_MAX, SKIPPED_STREAMS,
 };
-use management_api::{Diagnosis, Listener};
+use management_api::{Diagnosis, Listener, Risk};
 use serde_json::Value;
 
 use super::problems::cluster_list;
@@ -58,9 +59,56 @@ pub(crate) async fn diagnose(
         } else {
             seen.lacks(Input::AllVhosts, "the user is not an administrator");
         }
-        Ok(seen.diagnose())
+        let mut diagnosis = seen.diagnose();
+        add_unknown_arguments(&api, &caller, &mut diagnosis.risks);
+        Ok(diagnosis)
     })
     .await
+}
+
+/// The most unknown arguments that a diagnosis lists.
+const UNKNOWN_ARGUMENTS_MAX: usize = 20;
+
+fn add_unknown_arguments(api: &Api, caller: &Caller, risks: &mut Vec<Risk>) {
+    let metadata = api.broker().metadata();
+    let mut found = Vec::new();
+    for vhost in metadata
+        .vhosts()
+        .filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()))
+    {
+        let queues = vhost.queues().map(|record| {
+            (
+                "queue",
+                record.name.as_str(),
+                unknown_arguments::of_queue(record),
+            )
+        });
+        let exchanges = vhost
+            .exchanges()
+            .map(|exchange| exchange.record())
+            .map(|record| {
+                (
+                    "exchange",
+                    record.name.as_str(),
+                    unknown_arguments::of_exchange(record),
+                )
+            });
+        let all = queues.chain(exchanges).flat_map(|(kind, name, arguments)| {
+            arguments.into_iter().map(move |argument| Risk {
+                grade: Risk::SOON.to_owned(),
+                risk: format!(
+                    "{kind} '{name}' in vhost '{}' has the argument '{}', which has no effect",
+                    vhost.name(),
+                    argument.name
+                ),
+                next: argument.next_step(),
+                problem: None,
+            })
+        });
+        found.extend(all.take(UNKNOWN_ARGUMENTS_MAX - found.len()));
+    }
+    let at = risks.partition_point(|risk| [Risk::NOW, Risk::SOON].contains(&risk.grade.as_str()));
+    risks.splice(at..at, found);
 }
 
 fn skipped_streams(api: &Api) -> Value {

@@ -15,6 +15,7 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = queues::views(api, scope);
     let now = Timestamp(now_ms());
     write_at_prefetch(api, views, scope, out);
+    super::work_queues::write(views, scope, out);
     let name = "sluicemq_queue_oldest_unacked_age_seconds";
     let help = "Age of the oldest unacknowledged delivery to a consumer, in seconds.";
     write_highest(views, scope, (name, help), out, |view| {

@@ -70,7 +70,7 @@ fn pin(pin: &PinnedSegment) -> DiskPin {
             state: state("ready"),
             ..about
         },
-        MessageState::Delayed { .. } => DiskPin {
+        MessageState::Delayed { .. } | MessageState::Scheduled { .. } => DiskPin {
             state: state("delayed"),
             ..about
         },

@@ -178,6 +178,25 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
             entry: Some(*offset),
             ..about
         },
+        IncidentKind::InvalidHeader {
+            type_name,
+            messages,
+        } => management_api::Incident {
+            text: format!(
+                "{} not scheduled, because x-opt-delivery-time is a {type_name}. Send milliseconds \
+                 since the Unix epoch as an integer",
+                counted(messages, "message")
+            ),
+            ..about
+        },
+        IncidentKind::DeduplicationOverflow { keys } => management_api::Incident {
+            text: format!(
+                "{} forgotten before the end of the window. Raise deduplication-max-keys, or \
+                 shorten deduplication-window",
+                counted(keys, "key")
+            ),
+            ..about
+        },
         IncidentKind::ConsumerOvertaken {
             consumer,
             client,

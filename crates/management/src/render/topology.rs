@@ -8,6 +8,7 @@ use broker::admin::{GroupView, QueueView, UsageView, persistent};
 use broker_core::metadata::{self, ExchangeRecord, Metadata, QueueRecord};
 use broker_core::queue::QueueCounts;
 use broker_core::settings::QueueKind;
+use broker_core::unknown_arguments::{self, UnknownArgument};
 use broker_core::{QueueName, Timestamp, UserName, VhostName};
 use management_api::{
     Binding, Exchange, Queue, QueueCountsOnly, QueueFigures, Vhost, VhostMetadata,
@@ -103,6 +104,7 @@ pub(crate) fn queue(
         auto_delete: record.auto_delete,
         exclusive: record.exclusive_owner.is_some(),
         arguments: table(&record.arguments),
+        unknown_arguments: names_of(unknown_arguments::of_queue(record)),
         node,
         state: queue_state(api, record).to_owned(),
         internal: Some(false),
@@ -152,6 +154,7 @@ pub(crate) fn queue(
         add_rates(api, record, view, &mut figures, detail, histories);
         if let Some(view) = view {
             incidents::add_to_stats(view, &mut figures);
+            super::work_queue::add_to_stats(view, &mut figures);
             figures.message_balance = Some(balance::message_balance(view));
         }
         figures
@@ -286,6 +289,13 @@ fn consumer_capacity(counts: QueueCounts) -> f64 {
     }
 }
 
+fn names_of(arguments: Vec<UnknownArgument>) -> Vec<String> {
+    arguments
+        .into_iter()
+        .map(|argument| argument.name)
+        .collect()
+}
+
 pub(crate) fn exchange(
     api: &Api,
     record: &ExchangeRecord,
@@ -304,6 +314,7 @@ pub(crate) fn exchange(
         auto_delete: record.auto_delete,
         internal: record.internal,
         arguments: table(&record.arguments),
+        unknown_arguments: names_of(unknown_arguments::of_exchange(record)),
         user_who_performed_action: author.map_or(INTERNAL_USER, UserName::as_str).to_owned(),
         policy: record.policy.as_deref().map(str::to_owned),
         message_stats,

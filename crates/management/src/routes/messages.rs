@@ -5,11 +5,14 @@ mod browse;
 mod death;
 mod death_summary;
 pub(crate) mod delayed;
+mod discard;
 mod filter;
 pub(crate) mod forward;
+mod groups;
 mod move_messages;
 mod peek;
 mod properties;
+mod selection;
 
 use axum::Json;
 use axum::extract::State;
@@ -38,6 +41,8 @@ pub(super) fn paths() -> RouteTable {
         .merge(move_messages::paths())
         .merge(death_summary::paths())
         .merge(delayed::paths())
+        .merge(discard::paths())
+        .merge(groups::paths())
         .route(
             "/exchanges/{vhost}/{exchange}/publish",
             post(publish)

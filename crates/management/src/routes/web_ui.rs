@@ -56,7 +56,9 @@ const FILES: &[(&str, &str, &str)] = files![
     "components/consumer-columns.js": SCRIPT,
     "components/dialog.js": SCRIPT,
     "components/differences.js": SCRIPT,
-    "components/disk-report.js": SCRIPT,
+    "components/discard-dialog.js": SCRIPT,
+
+"components/disk-report.js": SCRIPT,
     "components/download.js": SCRIPT,
     "components/form-dialog.js": SCRIPT,
     "components/header.js": SCRIPT,

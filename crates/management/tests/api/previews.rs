@@ -139,7 +139,15 @@ async fn hints_describe_values_that_the_broker_accepts() {
         let values = [&hint["minimum"], &hint["maximum"], &hint["choices"][0]];
         for value in values.into_iter().filter(|value| !value.is_null()) {
             let name = hint["name"].as_str().expect("a name");
-            let body = json!({"pattern": "", "definition": {name: value}});
+            let mut definition = match name {
+                // These refine a key, and are refused without it.
+                "group-max-unacked" => json!({"group-header": "account"}),
+                "delivery-rate-period" | "delivery-burst" => json!({"delivery-rate": 1}),
+                _ if name.starts_with("deduplication-") => json!({"message-deduplication": true}),
+                _ => json!({}),
+            };
+            definition[name] = value.clone();
+            let body = json!({"pattern": "", "definition": definition});
             admin
                 .expect_post(200, "/api/policies/%2F/p/plan", body)
                 .await;

@@ -4,6 +4,7 @@
 import { Refusal, get, path } from '../api.js';
 import { element } from '../elements.js';
 import { bareForm } from '../parts.js';
+import { openDiscardDialog } from './discard-dialog.js';
 import { button, card, note, onDemand } from './layout.js';
 import { PAYLOAD_MAX, messageDisclosure } from './message.js';
 import { openMoveDialog } from './move-dialog.js';
@@ -90,7 +91,7 @@ export const AGE_FIELD = ['age', 'Age', { choices: [
  * @param {Record<string, string>} values
  * @returns {MessageFilter}
  */
-function filterOf({ reason, died_in: diedIn, application_reason: applicationReason, header, age }) {
+function filterOf({ reason, died_in: diedIn, application_reason: applicationReason, header, age, message_id: id }) {
   const separator = header?.indexOf('=');
   if (header && separator < 1) {
     throw new Refusal(0, { reason: 'Header: expected a name and a value, such as tenant=shop' });
@@ -98,6 +99,7 @@ function filterOf({ reason, died_in: diedIn, application_reason: applicationReas
   const [bound, ms] = (age ?? '').split('=');
   return {
     ...(reason && { reason }),
+    ...(id && { message_id: id }),
     ...(diedIn && { died_in: diedIn }),
     ...(applicationReason && { application_reason: applicationReason }),
     ...(header && { headers: { [header.slice(0, separator)]: header.slice(separator + 1) } }),
@@ -106,7 +108,7 @@ function filterOf({ reason, died_in: diedIn, application_reason: applicationReas
 }
 
 /**
- * A queue's messages with a filter. Those that match, or those that are selected, can be moved.
+ * A queue's messages with a filter. Those that match, or those that are selected, can be moved or discarded.
  * @param {Named} queue
  * @param {Field[]} fields The fields of the filter.
  * @param {('Redrive' | 'Move')[]} verbs
@@ -140,8 +142,8 @@ export function messageBrowser(queue, fields, verbs, onReload) {
       type: 'checkbox',
       'aria-label': `Select message ${message.entry}`,
       checked: selected.has(message.entry),
-      // Only ready messages can be moved.
-      disabled: message.state !== 'ready',
+      // Only ready messages can be moved. Delayed ones can be discarded too.
+      disabled: !['ready', 'delayed'].includes(message.state),
       onchange: (/** @type {{target: HTMLInputElement}} */ { target }) => {
         selected[target.checked ? 'add' : 'delete'](message.entry);
         showScope();
@@ -169,6 +171,10 @@ export function messageBrowser(queue, fields, verbs, onReload) {
       restart();
       onReload?.();
     }), { class: verb === 'Redrive' && 'primary' })),
+    button('Discard…', () => openDiscardDialog(path`queues/${queue.vhost}/${queue.name}/discard`, queue.name, filter, [...selected], () => {
+      restart();
+      onReload?.();
+    })),
     scope);
 
   /** @param {Record<string, string>} values */

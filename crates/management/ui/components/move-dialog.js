@@ -88,7 +88,7 @@ function outcome({ examined, matched, moved, refused: left, samples }, isDryRun)
  * @param {number[]} entries
  * @returns {Content}
  */
-function scopeOf(filter, entries) {
+export function scopeOf(filter, entries) {
   if (entries.length > 0) {
     return facts({ Messages: `${count(entries.length)} selected` });
   }
@@ -98,6 +98,7 @@ function scopeOf(filter, entries) {
     From: filter.died_in,
     'Application’s reason contains': filter.application_reason,
     Headers: filter.headers,
+    'Message ID': filter.message_id,
     'Older than': filter.older_than_ms && duration(filter.older_than_ms),
     'Newer than': filter.newer_than_ms && duration(filter.newer_than_ms),
   });

@@ -8,7 +8,7 @@ import { balanceTable } from '../components/balance.js';
 import { QUEUE_CONSUMER_COLUMNS } from '../components/consumer-columns.js';
 import { queueDiskReport } from '../components/disk-report.js';
 import { historyQuery, queueCharts } from '../components/history.js';
-import { button, card, counted, loaded, meter, note, sentence, shared, tabs, tiles } from '../components/layout.js';
+import { button, card, counted, loaded, meter, note, onDemand, sentence, shared, tabs, tiles } from '../components/layout.js';
 import { HEADER_FIELD, messageBrowser } from '../components/message-browser.js';
 import { problemsOf } from '../components/problems.js';
 import { replicas } from '../components/replicas.js';
@@ -55,6 +55,10 @@ function figures(queue) {
     ['Size', bytes(queue.message_bytes), flow?.capacity_bytes !== undefined
       && [meter('Capacity in bytes in use', size, flow.capacity_bytes), `of ${bytes(flow.capacity_bytes)}`]],
     ['Consumers', count(queue.consumers), queue.at_prefetch && 'all at their prefetch'],
+    queue.groups !== undefined && ['Groups', count(queue.groups.count), `${count(queue.groups.blocked)} blocked`],
+    queue.deduplication !== undefined && ['Known keys', count(queue.deduplication.keys),
+      `${count(queue.deduplication.dropped)} dropped, ${count(queue.deduplication.replaced)} replaced`],
+    queue.throttled_ms !== undefined && ['Throttled', duration(queue.throttled_ms), 'in total'],
     ['In', perSecond('publish')],
     ['Out', perSecond('deliver_get'), `${perSecond('ack')} acked`],
   ]);
@@ -74,6 +78,14 @@ function blockedPublishers({ flow }) {
   return flow !== undefined && flow.held_channels_total > 0
     && table(counted(flow.held_channels_total, 'blocked publisher'), columns, flow.held_channels);
 }
+
+/** @param {unknown[]} groups */
+const groupTable = (groups) => table('Largest groups', [
+  { title: 'Key', field: 'key', show: (/** @type {string | null} */ key) => key ?? '(no key)' },
+  number('Ready', 'messages_ready'),
+  number('Unacked', 'messages_unacknowledged'),
+  number('Oldest', 'oldest_message_age_ms', duration),
+], groups);
 
 /** @param {Paged<unknown>} incidents */
 function incidentTable({ items }) {
@@ -97,6 +109,7 @@ function overviewTab(queue, current) {
     live('Figures', current, knownFigures),
     ...(isStream(queue) ? [namedOffsets(queue)] : []),
     queueCharts(current),
+    ...(queue.groups ? [onDemand('Groups', () => get(`${queuePath(queue)}/groups`), groupTable)] : []),
     live('Blocked publishers', current, blockedPublishers),
     live('Consumers', current, (/** @type {Queue} */ { consumer_details: consumers = [] }) =>
       table('Consumers', QUEUE_CONSUMER_COLUMNS, consumers)),
@@ -113,6 +126,7 @@ function messagesTab(queue) {
   const browser = messageBrowser(queue, [
     ['state', 'State', { choices: [['', 'any'], 'ready', 'unacked', 'delayed', 'dead-lettering'] }],
     HEADER_FIELD,
+    ['message_id', 'Message ID', {}],
     ['offset', 'Skip', { type: 'number', min: 0, placeholder: '0' }],
   ], ['Move']);
   return [browser, publishForm(queue.vhost, '', queue.name), getForm(queuePath(queue))];
@@ -136,6 +150,7 @@ const details = (queue) => facts({
   'Memory without bodies': bytes(queue.memory),
   'Time at prefetch': duration(queue.at_prefetch_ms),
   Arguments: queue.arguments,
+  'Arguments without effect': queue.unknown_arguments?.join(', '),
 });
 
 /** @param {{settings: Setting[]}} effective */

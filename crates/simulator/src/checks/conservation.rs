@@ -11,10 +11,10 @@ use crate::history::{Check, Step};
 use crate::pipeline::{
     Action, CONSUMER_TIMEOUT, DELAY, Entrance, Hop, Pipeline, Setting, Site, Stage, StageKind,
 };
-use crate::queues::Queue;
+use crate::queues::{Queue, scheduled_delay};
 
 /// Clocks are read in whole milliseconds, once for each delay.
-const CLOCK_RESOLUTION: Duration = Duration::from_millis(5);
+pub(super) const CLOCK_RESOLUTION: Duration = Duration::from_millis(5);
 
 /// A link moves back to its node within this time of a recovery, and "for a moment it may run on two
 /// nodes" (`docs/shovels.md`).
@@ -231,7 +231,13 @@ impl Message<'_> {
             let expires = stage.hop == Some(Hop::Expiry) && !stage.has(Setting::DropHead);
             u32::from(expires) + u32::from(stage.entrance == Entrance::DelayedExchange)
         });
-        let earliest = self.published.at + DELAY * delays.sum();
+        let mut earliest = self.published.at + DELAY * delays.sum();
+        // The time of a transaction's message counts from before its commit. The prober gives none.
+        if self.pipeline.stages[0].has(Setting::Scheduled)
+            && !self.timeline.connection(self.published).is_prober()
+        {
+            earliest = earliest.max(self.entries[0].at + scheduled_delay(self.published.message));
+        }
         if let Some(delivery) = self.first_delivery(self.pipeline.last().0)
             && delivery.at + CLOCK_RESOLUTION < earliest
             && !self.timeline.has_clock_jump(Duration::ZERO..delivery.at)

@@ -60,7 +60,10 @@ pub(super) fn check(
             confirmed,
             "was routed by a removed binding",
         );
-    } else if is_drained && !published.queue.is_stream() && find(Step::Acked).is_none() {
+    } else if is_drained
+        && !published.queue.is_stream()
+        && find(Step::Acked).or(find(Step::Discarding)).is_none()
+    {
         report(
             Check::Lost,
             confirmed,

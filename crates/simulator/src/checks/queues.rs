@@ -21,6 +21,13 @@ fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
         .entries
         .iter()
         .filter(|own| !own.queue.is_dead_letter_target())
+        // These reorder messages on purpose, or get them again.
+        .filter(|own| {
+            !matches!(
+                own.queue,
+                Queue::Scheduled | Queue::Grouped | Queue::Deduplicated
+            )
+        })
     {
         let Step::Delivered {
             redelivered: false, ..

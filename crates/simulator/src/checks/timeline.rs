@@ -40,6 +40,12 @@ pub(super) struct Connection {
     pub(super) lost: Duration,
 }
 
+impl Connection {
+    pub(super) fn is_prober(&self) -> bool {
+        self.role.starts_with("probes")
+    }
+}
+
 /// The time from a fault until the cluster is healthy again, with the nodes that it concerns.
 pub(super) struct Period {
     pub(super) time: Range<Duration>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use amqp::{Properties, PropertiesBuilder, Table, Value};
 use broker::{
@@ -16,8 +16,9 @@ use crate::environment::network::address_of;
 use crate::environment::scheduler::{current_node, now};
 use crate::environment::shared::Shared;
 use crate::history::{self, Check, ConnectionId, Event, MessageId, Step};
-use crate::pipeline::{DELAY, Entrance, STAGES_MAX, Site};
-use crate::queues::{EXCHANGE, Queue};
+use crate::pipeline::{DELAY, Entrance, STAGES_MAX, Setting, Site};
+use crate::queues::{EXCHANGE, GROUP_COUNT, GROUP_HEADER, Queue, scheduled_delay};
+use broker_core::work_queue::DELIVERY_TIME_HEADER;
 
 pub(super) const USER: &str = "guest";
 pub(crate) const VHOST: &str = "/";
@@ -186,6 +187,8 @@ pub(super) struct Connection {
     /// The exchange and the routing key of its publishes.
     route: (String, &'static str),
     is_route_delayed: bool,
+    /// Whether its messages get delivery times.
+    schedules: bool,
     mode: Mode,
     last_sequence: u64,
     last_publish: Duration,
@@ -235,6 +238,14 @@ impl Connection {
             session,
             inbox,
             route: target.map_or((String::new(), queue.name()), |(to, stage)| stage.route(to)),
+            schedules: role == Role::Publisher(Queue::Scheduled)
+                || matches!(role, Role::Publisher(_))
+                    && workload
+                        .plan
+                        .pipeline
+                        .as_ref()
+                        .and_then(|own| own.stage(queue))
+                        .is_some_and(|stage| stage.has(Setting::Scheduled)),
             is_route_delayed: target
                 .is_some_and(|(_, own)| own.entrance == Entrance::DelayedExchange),
             mode: Mode::Plain(Vec::new()),
@@ -314,9 +325,24 @@ impl Connection {
         if self.inbox.queue.is_in_pipeline() {
             properties = properties.priority(rand::random_range(0..8));
         }
+        let mut headers = Table::new();
         if self.is_route_delayed {
-            let delay = Value::I64(DELAY.as_millis() as i64);
-            properties = properties.headers(&Table::from_iter([("x-delay", delay)]));
+            headers.push("x-delay", Value::I64(DELAY.as_millis() as i64));
+        }
+        if self.inbox.queue.is_in_pipeline() || self.inbox.queue.is_work_queue() {
+            properties = properties.message_id(message.to_string());
+            headers.push(GROUP_HEADER, Value::I64((message % GROUP_COUNT) as i64));
+        }
+        if self.schedules {
+            let due = SystemTime::now() + scheduled_delay(message);
+            let due_ms = due
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default()
+                .as_millis();
+            headers.push(DELIVERY_TIME_HEADER, Value::I64(due_ms as i64));
+        }
+        if !headers.is_empty() {
+            properties = properties.headers(&headers);
         }
         self.channel.publish(Publish {
             exchange: &exchange,

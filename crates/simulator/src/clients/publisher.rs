@@ -1,4 +1,5 @@
-//! Publishers: with confirms, with transactions, or with neither. They never publish a message twice.
+//! Publishers: with confirms, with transactions, or with neither. Only those of a queue with
+//! deduplication publish a message twice.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use broker_core::Refusal;
 
 use super::connection::Connection;
 use super::{Workload, around};
-use crate::history::Step;
+use crate::history::{MessageId, Step};
 use crate::queues::{PUBLISH_WINDOW, Queue};
 
 /// A publisher follows a nack with another message within about this time.
@@ -28,7 +29,10 @@ pub(super) async fn publish(
         };
         for _ in 0..window.min(rand::random_range(1..=3)) {
             let key = (queue == Queue::Routed).then(|| workload.state.with(|state| state.key));
-            let message = workload.next_id();
+            let message = match queue {
+                Queue::Deduplicated => new_or_repeated(workload),
+                _ => workload.next_id(),
+            };
             connection
                 .publish(message, body_bytes(workload), key)
                 .await?;
@@ -109,6 +113,25 @@ pub(super) async fn probe(connection: &mut Connection, workload: &Workload) -> R
         connection.pause(PROBE_INTERVAL).await?;
     }
     Ok(())
+}
+
+/// Returns a new message, or one that any publisher has sent before. That is mostly a recent one,
+/// whose confirm may have been lost in a failover.
+fn new_or_repeated(workload: &Workload) -> MessageId {
+    let new = workload.next_id();
+    workload.state.with(|state| {
+        let sent = &mut state.deduplicated;
+        if sent.is_empty() || rand::random_bool(0.5) {
+            sent.push(new);
+            return new;
+        }
+        let oldest = if rand::random_bool(0.7) {
+            sent.len().saturating_sub(4)
+        } else {
+            0
+        };
+        sent[rand::random_range(oldest..sent.len())]
+    })
 }
 
 async fn pause(connection: &mut Connection, workload: &Workload) -> Result<(), Refusal> {

@@ -1,4 +1,5 @@
 //! Clients that take the messages of a stage to the next one: workers, and the operator's `move`.
+//! The operator's `discard` is here too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use broker::admin::{MessageState, MessageStateFilter};
 use broker::{Broker, Publish};
 use broker_core::{Refusal, VhostName};
 
-use super::connection::{Connection, message_of};
+use super::connection::{Connection, VHOST, message_of};
 use super::publisher::body_bytes;
 use super::{Workload, around, consumer};
 use crate::history::Step;
@@ -140,5 +141,41 @@ pub(super) async fn move_ready(
     }
     connection
         .pause_long(around(workload.stretch(RETRY_AFTER)), workload)
+        .await
+}
+
+/// Discards one message of [`Queue::Scheduled`], as the management API does on the queue's leader.
+pub(super) async fn discard_one(
+    connection: &mut Connection,
+    broker: &Broker,
+    workload: &Workload,
+) -> Result<(), Refusal> {
+    let id = {
+        let metadata = broker.metadata();
+        let vhost = metadata.vhost(&VhostName::new(VHOST))?;
+        vhost.queue(Queue::Scheduled.name()).map(|record| record.id)
+    };
+    let Some(id) = id.filter(|id| broker.leads_queue(*id)) else {
+        return connection
+            .pause_long(workload.stretch(RETRY_AFTER), workload)
+            .await;
+    };
+    for chosen in broker.messages(id, MessageStateFilter::All, rand::random_range(0..4), 1) {
+        let Some(message) = chosen.with_view(|view| message_of(view.body)) else {
+            continue;
+        };
+        connection.record(message, Step::Discarding);
+        if connection
+            .channel()
+            .await
+            .discard_messages(id, &[chosen.entry])
+            .await?
+            > 0
+        {
+            connection.record(message, Step::Discarded);
+        }
+    }
+    connection
+        .pause_long(around(2 * workload.stretch(RETRY_AFTER)), workload)
         .await
 }

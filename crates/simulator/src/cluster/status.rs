@@ -172,7 +172,9 @@ impl Contents {
 fn state_of(message: &QueuedMessage) -> String {
     match message.state {
         MessageState::Ready => format!("ready, and expires at {:?}", message.expires_at_ms),
-        MessageState::Delayed { until_ms } => format!("delayed until {until_ms}"),
+        MessageState::Delayed { until_ms } | MessageState::Scheduled { until_ms } => {
+            format!("delayed until {until_ms}")
+        }
         MessageState::DeadLettering { .. } => "a pending dead letter".to_owned(),
         MessageState::Unacked { .. } => "unacknowledged".to_owned(),
     }

@@ -10,7 +10,7 @@ use broker_core::{MetadataChange, VhostName};
 
 use super::{Entrance, Hop, Pipeline, REMOTE_NODE, Setting, Site, Stage, StageKind};
 use crate::environment::network::address_of;
-use crate::queues::{LENGTH_LIMIT, Queue};
+use crate::queues::{GROUP_HEADER, LENGTH_LIMIT, Queue};
 
 /// The password of `guest` on the other broker.
 pub(crate) const LINK_PASSWORD: &str = "guest";
@@ -114,8 +114,20 @@ impl Pipeline {
                     let replicas = Value::I64(self.replicas_max as i64);
                     &[("x-quorum-initial-group-size", replicas)]
                 }
+                Setting::Deduplication => &[
+                    ("x-message-deduplication", Value::Bool(true)),
+                    ("x-deduplication-property", "message_id".into()),
+                ],
+                Setting::Groups => &[
+                    ("x-group-header", GROUP_HEADER.into()),
+                    ("x-group-max-unacked", Value::I64(0)),
+                ],
+                Setting::DeliveryRate => &[("x-delivery-rate", Value::I64(50))],
                 // A quorum queue always has priorities.
-                Setting::Priorities | Setting::AtMostOnce | Setting::StartAtNext => &[],
+                Setting::Priorities
+                | Setting::Scheduled
+                | Setting::AtMostOnce
+                | Setting::StartAtNext => &[],
             };
             for (key, value) in arguments {
                 table.push(*key, value.clone());

@@ -15,8 +15,8 @@ use crate::options::COUNTER_MAX;
 /// Version 2 adds the entry for a journal file. It also signals that segments may be adopted
 /// journal files, which a release that knows only version 1 would read as empty. Version 3 adds the
 /// serial number of a set, and signals that the directory has a manifest, which earlier releases
-/// would not maintain. Version 4 has the layout of 3, and signals that the metadata may have changes
-/// that release 0.2.0 would skip.
+/// would not maintain. Version 4 adds appendices, and signals that the metadata may have changes that
+/// release 0.2.0 would skip.
 pub(super) const FORMAT: u16 = 4;
 /// The first version that implies a manifest.
 pub(super) const FORMAT_WITH_MANIFEST: u16 = 3;
@@ -37,6 +37,7 @@ const KIND_REMOVE: u8 = 2;
 const KIND_STREAM: u8 = 3;
 const KIND_FILE: u8 = 4;
 const KIND_SERIAL: u8 = 5;
+const KIND_APPENDIX: u8 = 6;
 
 /// The position and checksum of a blob in the file, and the index that it covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +60,8 @@ impl BlobLocation {
 pub(super) enum CheckpointEntry {
     /// The checkpoint of a store.
     Put(StoreId, BlobLocation),
+    /// A part of a store's appendix, and whether it replaces the earlier parts.
+    Appendix(StoreId, BlobLocation, bool),
     /// The store was removed.
     Remove(StoreId),
     /// Highest index of a stream.
@@ -131,10 +134,29 @@ impl<'a> SetWriter<'a> {
         covered: u64,
         blob: &[u8],
     ) -> Result<BlobLocation> {
+        self.blob(KIND_PUT, store, covered, blob)
+    }
+
+    pub(super) fn appendix(
+        &mut self,
+        store: StoreId,
+        replaces: bool,
+        part: &[u8],
+    ) -> Result<BlobLocation> {
+        self.blob(KIND_APPENDIX, store, replaces.into(), part)
+    }
+
+    fn blob(
+        &mut self,
+        kind: u8,
+        store: StoreId,
+        covered: u64,
+        blob: &[u8],
+    ) -> Result<BlobLocation> {
         let len = u32::try_from(blob.len()).unwrap_or(u32::MAX);
         let frame_body = self.offset + FRAME_HEADER_BYTES as u64;
         let offset = frame_body + self.body.len() as u64 + ENTRY_HEADER_BYTES;
-        self.entry(KIND_PUT, len, store.0, covered);
+        self.entry(kind, len, store.0, covered);
         self.body.extend_from_slice(blob);
         self.close_full_frame()?;
         Ok(BlobLocation {
@@ -371,19 +393,19 @@ fn parse_entry(rest: &mut &[u8], at: u64) -> Option<CheckpointEntry> {
     let blob = rest.get(..len as usize)?;
     let crc = crc32c::crc32c(blob);
     rest.advance(blob.len());
+    let location = BlobLocation {
+        covered: number,
+        offset: at + ENTRY_HEADER_BYTES,
+        len,
+        crc,
+    };
     match kind {
-        KIND_PUT => {
-            let offset = at + ENTRY_HEADER_BYTES;
-            Some(CheckpointEntry::Put(
-                StoreId(id),
-                BlobLocation {
-                    covered: number,
-                    offset,
-                    len,
-                    crc,
-                },
-            ))
-        }
+        KIND_PUT => Some(CheckpointEntry::Put(StoreId(id), location)),
+        KIND_APPENDIX if number <= 1 => Some(CheckpointEntry::Appendix(
+            StoreId(id),
+            location,
+            number == 1,
+        )),
         KIND_REMOVE => Some(CheckpointEntry::Remove(StoreId(id))),
         KIND_STREAM => Some(CheckpointEntry::Stream(
             LogStreamId(u32::try_from(id).ok()?),

@@ -224,15 +224,15 @@ impl<C: ContentHandle> Chunk<C> {
         (0..self.cells_len()).filter_map(|index| self.at(index))
     }
 
-    /// Returns the live messages with their slots, in order.
-    pub(super) fn iter_slots(&self) -> impl Iterator<Item = (u8, Cow<'_, Message<C>>)> {
+    /// Returns the live messages with their slots and ids, in order.
+    pub(super) fn iter_slots(&self) -> impl Iterator<Item = (u8, EntryId, Cow<'_, Message<C>>)> {
         (0..self.cells_len()).filter_map(|index| {
-            let (_, message) = self.at(index)?;
+            let (id, message) = self.at(index)?;
             let slot = match &self.cells {
                 Cells::Sparse(_, slots) => slots[index],
                 Cells::Dense(_) | Cells::Packed(_) => index as u8,
             };
-            Some((slot, message))
+            Some((slot, id, message))
         })
     }
 

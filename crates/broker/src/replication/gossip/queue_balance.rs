@@ -6,11 +6,14 @@
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{MessageBalance, RemovalCounts, RemovalReason};
+use broker_core::queue::{MessageBalance, RemovalCounts, RemovalReason, WorkCounts};
+use broker_core::time::Stopwatch;
+use broker_core::{Millis, Timestamp};
 use cluster::{Capability, NodeId};
 use dashmap::DashMap;
 use serde::{Deserialize, Serialize};
 
+use crate::base::clock;
 use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
@@ -42,6 +45,8 @@ pub(in crate::replication) struct WireBalance {
     /// From the leader: the messages that have entered, are present and were removed.
     led: Option<(u64, u64, WireCounts)>,
     parked: WireCounts,
+    /// From the leader of a work queue: its keys, groups, blocked groups and milliseconds throttled.
+    work: Option<Box<[u64; 4]>>,
 }
 
 /// The latest report of each node about each queue.
@@ -77,6 +82,23 @@ impl Replication {
         Some(balance)
     }
 
+    /// Replaces the counts that only a queue's leader knows, if that is another node.
+    pub(crate) fn use_work_counts_of_leader(&self, queue: &Queue, counts: &mut WorkCounts) {
+        if let Leader::Remote(node) = self.queue_leader(queue)
+            && let Some(row) = self.remote_balances.0.get(&(queue.id, node))
+            && let Some(&[keys, groups, blocked_groups, throttled_ms]) = row.work.as_deref()
+        {
+            let throttled = Stopwatch::showing(Timestamp::default(), Millis(throttled_ms), false);
+            *counts = WorkCounts {
+                keys,
+                groups,
+                blocked_groups,
+                throttled,
+                ..*counts
+            };
+        }
+    }
+
     /// Adds the messages that other nodes have parked for a queue and not enqueued.
     pub(crate) fn add_parked_elsewhere(&self, queue: QueueId, balance: &mut MessageBalance) {
         for node in self.other_nodes() {
@@ -106,14 +128,24 @@ impl Replication {
     }
 
     fn local_balance(&self, queue: &Queue) -> Option<WireBalance> {
-        let mut led = None;
+        let (mut led, mut work) = (None, None);
         if self.queue_leader(queue) == Leader::Local {
-            led = queue
-                .with_state_unloaded(|state| state.removals.is_some().then(|| state.balance()))
-                .flatten();
+            queue.with_state_unloaded(|state| {
+                led = state.removals.is_some().then(|| state.balance());
+                work = state.machine.work_settings().map(|_| {
+                    let own = state.machine.work_counts();
+                    Box::new([
+                        own.keys,
+                        own.groups,
+                        own.blocked_groups,
+                        own.throttled.total(clock::now()).0,
+                    ])
+                });
+            });
         }
         let parked = self.context().stats.removals.parked_for(queue.id);
-        (led.is_some() || parked.is_some()).then(|| WireBalance {
+        (led.is_some() || parked.is_some() || work.is_some()).then(|| WireBalance {
+            work,
             queue: queue.id.0,
             led: led.map(|own| (own.entered, own.present, encode(&own.removed))),
             parked: encode(&parked.unwrap_or_default()),

@@ -76,7 +76,7 @@ fn find_channel(context: &QueueContext, channel_state: ChannelId) -> Option<Arc<
 }
 
 /// Waits until all removals from the queue so far are committed.
-async fn commit_removals(context: &QueueContext, queue: &Queue) -> Result<(), Refusal> {
+pub(crate) async fn commit_removals(context: &QueueContext, queue: &Queue) -> Result<(), Refusal> {
     let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
     if let Some(group) = queue.driver.group()
         && let Some(removal_batch) = context.groups.flush_removals(group)

@@ -15,9 +15,9 @@ use broker_core::metadata::{MetadataEvent, QueueId};
 use broker_core::queue::{Entry, EntryId, QueueMachine};
 use broker_core::refusal::Tenant;
 use bytes::Bytes;
-use storage::{Item, Location, LogStreamId, StorageError, Tier};
+use storage::{AppendixUpdate, Item, Location, LogStreamId, StorageError, Tier};
 
-use super::send::{SnapshotError, SnapshotMessage, newest_on_disk};
+use super::send::{SnapshotError, SnapshotMessage, WORK_RECORDS_ENTRY, newest_on_disk};
 use crate::base::clock;
 use crate::engine::{Engine, delayed};
 use crate::format::attributes::{Attributes, uncounted};
@@ -25,6 +25,7 @@ use crate::format::batch;
 use crate::format::delivery_state::DeliveryState;
 use crate::format::ids::{ENTRY_ID_MAX, METADATA_STORE, first_id_after};
 use crate::format::message_ref::MessageRef;
+use crate::format::work_records;
 use crate::queue::{Queue, QueueRole, QueueState, StateLock};
 use crate::replication::Replication;
 use crate::stats::topology::TopologyChange;
@@ -243,9 +244,9 @@ fn install_queue(
         machine: QueueMachine::new(queue.kind, &engine.settings_of(queue), clock::now()),
         delivery_states: Vec::new(),
     };
-    let checkpoint = segments.without_compaction(|| {
+    let (checkpoint, appendix) = segments.without_compaction(|| {
         for run in runs {
-            successor.add_messages(&run?)?;
+            successor.add(&run?)?;
         }
         segments.sync(&[store])?;
         Ok::<_, SnapshotError>(successor.finish(&mut state.lock(), index))
@@ -253,13 +254,14 @@ fn install_queue(
     context
         .storage
         .checkpoints()
-        .put(&[(store, index, &checkpoint)])?;
+        .put_with_appendix((store, index, &checkpoint), appendix)?;
     // The queue may have been deleted or reconfigured in the meantime.
     if context.queue(queue.id).is_none() {
         context.storage.drop_store(store);
         return Ok(());
     }
     queue.set_rules(&engine.settings_of(queue));
+    queue.limit_first_deliveries(context);
     engine.refresh_size(queue);
     Ok(())
 }
@@ -276,6 +278,25 @@ struct QueueBuilder<'a> {
 }
 
 impl QueueBuilder<'_> {
+    /// Adds messages, and applies the work queue records among them.
+    fn add(&mut self, run: &[SnapshotMessage]) -> Result<(), SnapshotError> {
+        for part in run.split_inclusive(|message| message.entry == WORK_RECORDS_ENTRY) {
+            let records = part.last().filter(|last| last.entry == WORK_RECORDS_ENTRY);
+            let messages = &part[..part.len() - usize::from(records.is_some())];
+            if !messages.is_empty() {
+                self.add_messages(messages)?;
+            }
+            if let Some(records) = records {
+                let records = work_records::read(&records.blob)
+                    .ok_or(SnapshotError::WorkRecords(records.queue))?;
+                records
+                    .into_iter()
+                    .for_each(|record| self.machine.restore_record(record));
+            }
+        }
+        Ok(())
+    }
+
     /// Adds messages, and writes those that are not in a segment yet to one. A copy in the journal
     /// is not enough, because entries before the snapshot are never replayed.
     fn add_messages(&mut self, messages: &[SnapshotMessage]) -> Result<(), StorageError> {
@@ -315,8 +336,8 @@ impl QueueBuilder<'_> {
     }
 
     /// Replaces the queue's state, and frees the messages that only the old state had. Returns the
-    /// checkpoint of the new state.
-    fn finish(self, state: &mut QueueState, index: u64) -> Vec<u8> {
+    /// checkpoint of the new state and its appendix.
+    fn finish(self, state: &mut QueueState, index: u64) -> (Vec<u8>, AppendixUpdate) {
         // Keep the record of removed messages, because their bytes are still in the segments.
         let mut checkpoint_state = state.checkpoint.removed_only();
         for old in state.machine.live_from(EntryId(0)) {
@@ -345,7 +366,7 @@ impl QueueBuilder<'_> {
         checkpoint_state.write(floor, &mut checkpoint);
         state.checkpoint = checkpoint_state;
         state.replace_machine(self.machine);
-        checkpoint
+        (checkpoint, state.save_records(None, &[]))
     }
 }
 

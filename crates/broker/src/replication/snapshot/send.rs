@@ -25,6 +25,7 @@ use crate::base::error::OpenError;
 use crate::format::delivery_state::{DeliveryState, RequeueState};
 use crate::format::ids::group_of;
 use crate::format::message_ref::MessageRef;
+use crate::format::work_records;
 use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
 use crate::replication::metadata_group::ReplicatedMetadata;
@@ -56,6 +57,10 @@ pub(crate) enum SnapshotError {
     #[error("the snapshot received from another member has invalid data for stream number {0}")]
     Stream(u64),
     #[error(
+        "the snapshot received from another member has invalid work queue records for queue number {0}"
+    )]
+    WorkRecords(u64),
+    #[error(
         "cannot send a snapshot yet: this node has messages for queues whose declarations it has not received"
     )]
     UndeclaredQueues,
@@ -73,7 +78,26 @@ pub(super) struct SnapshotMessage {
     pub(in crate::replication) blob: Bytes,
 }
 
+/// The entry id of a [`SnapshotMessage`] whose blob is not a message, but `format::work_records` about
+/// the messages before it. Only a cluster whose nodes all know them has such records.
+pub(super) const WORK_RECORDS_ENTRY: u64 = 0;
+
+/// The number of remembered keys read each time the queue's lock is taken.
+const KEYS_PER_LOCK: usize = 16_384;
+
 impl SnapshotMessage {
+    fn of_work_records(queue: &Queue, records: Vec<u8>) -> Option<Self> {
+        (!records.is_empty()).then(|| Self {
+            queue: queue.id.0,
+            entry: WORK_RECORDS_ENTRY,
+            priority: 0,
+            persistent: true,
+            expires_at: None,
+            delivery_state: Vec::new(),
+            blob: records.into(),
+        })
+    }
+
     pub(super) fn delivery_state(&self) -> DeliveryState {
         DeliveryState::read(&self.delivery_state).unwrap_or_default()
     }
@@ -126,17 +150,23 @@ impl ReplicatedGroup {
             queue.log_watermark_again(replication.context());
             let mut from = 0;
             loop {
-                let slice = next_messages(&replication, &queue, from);
+                let (slice, records) = next_messages(&replication, &queue, from);
                 let Some(last) = slice.last() else { break };
                 from = last.id.0 + 1;
                 let mut ahead = None;
-                for message in slice
+                let messages = slice
                     .into_iter()
-                    .filter_map(|one| load_message(&replication, &queue, one, &mut ahead))
-                {
+                    .filter_map(|one| load_message(&replication, &queue, one, &mut ahead));
+                for message in messages.chain(SnapshotMessage::of_work_records(&queue, records)) {
                     if !out.add(message, chunk)? {
                         return Ok(0);
                     }
+                }
+            }
+            // These come last, so that they include the keys of the messages that left meanwhile.
+            for keys in remembered_keys(&queue) {
+                if !out.add(keys, chunk)? {
+                    return Ok(0);
                 }
             }
         }
@@ -261,8 +291,25 @@ fn pending_removals(
     found
 }
 
-/// Returns the next messages of a queue in id order, starting at id `from`.
-fn next_messages(replication: &Replication, queue: &Queue, from: u64) -> Vec<ListedMessage> {
+/// Returns the deduplication keys that a queue remembers, in slices.
+fn remembered_keys(queue: &Queue) -> impl Iterator<Item = SnapshotMessage> {
+    let mut from = 0;
+    std::iter::from_fn(move || {
+        let mut records = Vec::new();
+        let put = |record| work_records::put(&mut records, record);
+        from =
+            queue.with_state(|state| state.machine.remembered_records(from, KEYS_PER_LOCK, put))?;
+        SnapshotMessage::of_work_records(queue, records)
+    })
+}
+
+/// Returns the next messages of a queue in id order, starting at id `from`, and their encoded work
+/// queue records.
+fn next_messages(
+    replication: &Replication,
+    queue: &Queue,
+    from: u64,
+) -> (Vec<ListedMessage>, Vec<u8>) {
     queue
         .with_state(|state| {
             let ids = EntryId(from)..=EntryId(u64::MAX);
@@ -279,14 +326,28 @@ fn next_messages(replication: &Replication, queue: &Queue, from: u64) -> Vec<Lis
                     priority: entry.priority,
                     persistent: entry.persistent,
                     expires_at: entry.expires_at.map(|at| at.0),
-                    delivery_state: encode_delivery_state(&entry),
+                    delivery_state: encode_delivery_state(state, &entry),
                     blob: Bytes::new(),
                 });
                 let (id, content) = (entry.id, entry.content.into_owned());
                 listed.insert(id, ListedMessage { id, content, live });
             }
             // Beyond this number, either of the two kinds may be incomplete.
-            listed.into_values().take(MESSAGES_PER_LOCK).collect()
+            let listed = Vec::from_iter(listed.into_values().take(MESSAGES_PER_LOCK));
+            let ids = EntryId(from)
+                ..listed
+                    .last()
+                    .map_or(EntryId(from), |last| EntryId(last.id.0 + 1));
+            let mut records = Vec::new();
+            let mut put = |record| work_records::put(&mut records, record);
+            if listed.iter().any(|message| message.live.is_none()) {
+                let uncommitted = queue.uncommitted_records(replication.context()).into_iter();
+                uncommitted
+                    .filter(|record| ids.contains(&record.id()))
+                    .for_each(&mut put);
+            }
+            state.machine.message_records(ids, put);
+            (listed, records)
         })
         .unwrap_or_default()
 }
@@ -338,10 +399,13 @@ fn load_message(
 
 /// Encodes the delivery state of a message. Which consumer holds it is left out, because only the
 /// leader tracks that.
-fn encode_delivery_state(entry: &EntryView<'_, MessageRef>) -> Vec<u8> {
+fn encode_delivery_state(state: &QueueState, entry: &EntryView<'_, MessageRef>) -> Vec<u8> {
     let requeue_state = match entry.state {
         EntryState::Delayed { until } => RequeueState::Delayed(until),
         EntryState::DeadLettering { reason } => RequeueState::DeadLetterPending(reason),
+        _ if entry.acquired_count == 0 && state.is_recorded_as_late(entry.id) => {
+            RequeueState::MaybeDelivered
+        }
         _ => RequeueState::Ready,
     };
     let counted = DeliveryState {

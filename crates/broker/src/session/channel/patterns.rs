@@ -18,7 +18,12 @@ impl Channel {
     /// Records a get, unless the queue is paused: the client is not the reason that it finds nothing.
     pub(super) fn watch_get(&self, queue: &QueueRecord, is_empty: bool) {
         if let Some(watcher) = self.watcher().filter(|_| !queue.paused) {
-            watcher.on_get(&queue.name, is_empty);
+            // Groups and limits on deliveries make a queue look empty that is not.
+            let work = queue.settings.work.as_deref();
+            let may_be_held = work.is_some_and(|work| {
+                work.groups.is_some() || work.rate.is_some() || work.max_unacked.is_some()
+            });
+            watcher.on_get(&queue.name, is_empty && !may_be_held);
         }
     }
 

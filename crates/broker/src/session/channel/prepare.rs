@@ -10,6 +10,7 @@ use broker_core::{ExchangeName, Millis, Refusal, Timestamp, expiration};
 use super::Channel;
 use super::publish::Publish;
 use super::publish_batch::BATCHED_BODY_BYTES_MAX;
+use super::publish_cache::BrokerHeaders;
 use crate::engine::direct_reply::REPLY_QUEUE;
 use crate::engine::route::Route;
 use crate::format::batch::{EntryMeta, NewMessage};
@@ -89,6 +90,7 @@ impl Channel {
                 ..PreparedPublish::default()
             });
         }
+        let headers = BrokerHeaders::of(properties);
         Ok(PreparedPublish {
             persistent: scan.delivery_mode == Some(2),
             priority: scan.priority,
@@ -101,7 +103,10 @@ impl Channel {
             is_counted: false,
             has_trusted_history: false,
             is_disk_neutral: false,
-            has_bcc: scan.has_headers && properties.header("BCC").is_some(),
+            has_bcc: headers.has_bcc,
+            has_delivery_time: headers.has_delivery_time
+                && self.node.engine.has_delivery_time(properties),
+            is_moved: false,
         })
     }
 
@@ -146,6 +151,9 @@ pub(super) struct PreparedPublish {
     pub(super) properties: Option<Vec<u8>>,
     /// Whether it has a `BCC` header, which consumers must not see.
     has_bcc: bool,
+    has_delivery_time: bool,
+    /// Whether an operator is moving it from another queue.
+    pub(super) is_moved: bool,
     /// Whether metadata changes that the node has missed might route it differently.
     pub(super) route_may_be_stale: bool,
     /// Whether it counts as routed without a queue: a direct reply, or a message that a control
@@ -257,6 +265,8 @@ impl PreparedPublish {
             expires_at: self.expiration.map(|span| now + span),
             delivery_count: 0,
             acquired_count: 0,
+            has_delivery_time: self.has_delivery_time,
+            is_moved: self.is_moved,
         }
     }
 }

@@ -4,7 +4,7 @@
 //! both steps can be skipped. This module only compares those inputs. `prepare` runs the checks.
 
 use amqp::Properties;
-use broker_core::router::has_carbon_copies;
+use broker_core::work_queue::DELIVERY_TIME_HEADER;
 
 use super::prepare::PreparedPublish;
 use super::publish::Publish;
@@ -12,6 +12,34 @@ use crate::base::names::is_same_name;
 
 /// A publish with a longer property block is not cached.
 const PROPERTIES_BYTES_MAX: usize = 512;
+
+/// Which of the headers that the broker acts on a publish has.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct BrokerHeaders {
+    has_cc: bool,
+    pub(super) has_bcc: bool,
+    pub(super) has_delivery_time: bool,
+}
+
+impl BrokerHeaders {
+    /// Finds them in one pass over the headers.
+    #[inline]
+    pub(super) fn of(properties: Properties<'_>) -> Self {
+        let mut found = Self::default();
+        if properties.has_headers() {
+            properties.for_each_header_name(|name| match name {
+                b"CC" => found.has_cc = true,
+                b"BCC" => found.has_bcc = true,
+                _ => found.has_delivery_time |= name == DELIVERY_TIME_HEADER.as_bytes(),
+            });
+        }
+        found
+    }
+
+    fn has_copies(self) -> bool {
+        self.has_cc || self.has_bcc
+    }
+}
 
 #[derive(Default)]
 pub(super) struct PublishCache {
@@ -21,6 +49,7 @@ pub(super) struct PublishCache {
     exchange: String,
     routing_key: Vec<u8>,
     properties: Vec<u8>,
+    headers: BrokerHeaders,
     pub(super) prepared: PreparedPublish,
 }
 
@@ -53,7 +82,9 @@ impl PublishCache {
             Properties::trusted(&self.properties),
             Properties::trusted(properties),
         );
-        own.scan() == other.scan() && !has_carbon_copies(other) && !has_carbon_copies(own)
+        own.scan() == other.scan()
+            && !self.headers.has_copies()
+            && BrokerHeaders::of(other) == self.headers
     }
 
     /// Stores a prepared publish. If `version` is given, the result is reused for matching
@@ -70,6 +101,7 @@ impl PublishCache {
             publish.exchange.clone_into(&mut self.exchange);
             publish.routing_key.clone_into(&mut self.routing_key);
             publish.properties.clone_into(&mut self.properties);
+            self.headers = BrokerHeaders::of(Properties::trusted(publish.properties));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Moves messages that an operator has selected.
+//! Moves or discards messages that an operator has selected.
 //!
 //! A channel first *reserves* the messages, so that no consumer receives them. It then republishes
 //! each one and settles the reservation. Messages that were not moved are requeued when the channel
@@ -15,7 +15,8 @@ use super::disk_neutral::MoveSource;
 use super::prepare::PreparedPublish;
 use super::publish::Publish;
 use crate::log::republish_progress::{RepublishDestination, RepublishProgress};
-use crate::queue::Queue;
+use crate::queue::{Queue, QueueDriver};
+use crate::replication::proxy::queue_ops::commit_removals;
 
 /// The move of one reserved message, split into publishes that are confirmed separately. It skips
 /// the targets that accepted the message in an earlier move to the same exchange and routing key.
@@ -54,6 +55,47 @@ impl Channel {
         held.into_iter().map(|id| id.0).collect()
     }
 
+    /// Removes those of the messages that are ready, scheduled or delayed. Returns their number once
+    /// that is durable.
+    ///
+    /// # Errors
+    /// `NoMajority` if this node does not lead the queue, or if the removal was not committed in time.
+    pub async fn discard_messages(
+        &mut self,
+        queue: QueueId,
+        entries: &[u64],
+    ) -> Result<u64, Refusal> {
+        let context = self.node.context();
+        let Some(queue) = context.queue(queue) else {
+            return Ok(0);
+        };
+        let entries = Vec::from_iter(entries.iter().copied().map(EntryId));
+        let removed = self.node.engine.with_queue(&queue, |deferred| {
+            queue.discard(context, &entries, deferred)
+        });
+        let removed = removed.ok_or_else(|| Refusal::NoMajority {
+            what: format!(
+                "'{}' is changing its leader, and nothing was discarded; try again",
+                queue.name
+            )
+            .into(),
+        })?;
+        match queue.driver {
+            QueueDriver::Replicated(_) => commit_removals(context, &queue).await?,
+            QueueDriver::Logged(group) => {
+                context
+                    .groups
+                    .channel_barrier(group, &context.write_backlog, &self.state);
+                self.state.connection.wait_all_completed().await;
+                if context.failure.has_failed() {
+                    return Err(context.failure.refusal());
+                }
+            }
+            QueueDriver::Transient | QueueDriver::Remote(_) => {}
+        }
+        Ok(removed)
+    }
+
     /// Validates and routes the move of a reserved message. Returns `None` if its queue has been
     /// deleted.
     ///
@@ -78,6 +120,7 @@ impl Channel {
         };
         let is_cut_off = self.node.is_cut_off();
         let mut prepared = self.prepare(&publish, is_cut_off)?;
+        prepared.is_moved = true;
         let moved_from = MoveSource {
             queue,
             adds_properties: false,

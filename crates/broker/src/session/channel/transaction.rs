@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use broker_core::Refusal;
-use broker_core::channel::TransactionParts;
+use broker_core::channel::{TransactionParts, Unsettled};
 use broker_core::metadata::QueueId;
+use broker_core::queue::Settlement;
+use rustc_hash::FxHashMap;
 
 use super::Channel;
 use super::commit_wait::WaitingCommit;
@@ -204,8 +206,9 @@ impl Channel {
     async fn execute_commit(&mut self, commit: Commit) -> Result<bool, Refusal> {
         let TransactionParts {
             publishes,
-            settlements,
+            mut settlements,
         } = commit.parts;
+        self.ack_originals_first(&publishes, &mut settlements).await;
         let receipt = Arc::new(CommitReceipt::default());
         if let Some(mut store) = commit.contents {
             // A transaction can be larger than the limit of the write backlog, and the journal
@@ -236,6 +239,41 @@ impl Channel {
             Err(Refusal::PartialTransaction)
         } else {
             Ok(done)
+        }
+    }
+
+    /// Applies the acks for queues with deduplication that the commit also publishes to. Otherwise a
+    /// message that replaces an acked one would be dropped as its duplicate.
+    async fn ack_originals_first(
+        &mut self,
+        publishes: &[UncommittedPublish],
+        settlements: &mut [(Settlement, Vec<Unsettled<QueueId>>)],
+    ) {
+        let mut is_early = FxHashMap::<QueueId, bool>::default();
+        let engine = &self.node.engine;
+        let mut check = |id: QueueId| {
+            *is_early.entry(id).or_insert_with(|| {
+                let mut targets = publishes.iter().flat_map(|held| held.route().queues());
+                let work = targets
+                    .find(|queue| queue.id == id)
+                    .and_then(|queue| engine.settings_of(queue).work.clone());
+                work.is_some_and(|work| work.deduplication.is_some())
+            })
+        };
+        let mut early = Vec::new();
+        for (_, items) in settlements
+            .iter_mut()
+            .filter(|(how, _)| *how == Settlement::Ack)
+        {
+            early.extend(items.extract_if(.., |item| check(item.queue)));
+        }
+        if !early.is_empty() {
+            self.settles.extend(
+                early
+                    .iter()
+                    .map(|item| (item.queue, item.entry, Settlement::Ack)),
+            );
+            self.flush_and_wait().await;
         }
     }
 

@@ -1,6 +1,6 @@
 //! An operation on the messages of a queue, in the form in which it is sent to the queue's leader.
 
-use management_api::MoveRequest;
+use management_api::MoveBatch;
 use serde::{Deserialize, Serialize};
 
 use super::delegation::Ticket;
@@ -11,8 +11,12 @@ use crate::http::path_params::Path;
 pub(crate) enum QueueOperationKind {
     Peek,
     Unacked,
-    Move(Box<MoveRequest>),
+    Move(Box<MoveBatch>),
     Deaths,
+    Groups,
+    Discard(Box<MoveBatch>),
+    /// The operation names a delayed exchange instead of a queue.
+    DiscardDelayed(Box<MoveBatch>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -179,6 +179,9 @@ fn remedy(drops: &Drops, reason: RemovalReason) -> String {
         | RemovalReason::Discarded
         | RemovalReason::Refused
         | RemovalReason::Purged
+        | RemovalReason::Duplicate
+        | RemovalReason::Replaced
+        | RemovalReason::DiscardedByOperator
         | RemovalReason::QueueDeleted
         | RemovalReason::Retention
         | RemovalReason::DeadLettered

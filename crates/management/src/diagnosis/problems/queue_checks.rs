@@ -235,7 +235,11 @@ fn check_growth(
     if counts.consumers > 0 || ready == 0 || is_delay {
         return;
     }
-    let arrived = if counts.had_consumers { 0 } else { published };
+    let arrived = if counts.had_consumers {
+        0
+    } else {
+        published.saturating_sub(counts.delayed)
+    };
     let now_ms = check.now_ms;
     if let Some(growth) = check.backlogs.observe(record.id, ready, arrived, now_ms) {
         let added = growth.added;
@@ -258,6 +262,7 @@ fn check_pinned_disk(check: &mut Check<'_>, record: &Arc<QueueRecord>) {
         // This is a backlog, which leaves in order.
         MessageState::Ready => return,
         MessageState::Delayed { .. } => "a delayed retry".to_owned(),
+        MessageState::Scheduled { .. } => "its delivery time".to_owned(),
         MessageState::DeadLettering { .. } => "its dead-letter target".to_owned(),
         MessageState::Unacked { consumer, .. } => match consumer {
             Some(tag) => format!("an ack from consumer '{tag}'"),

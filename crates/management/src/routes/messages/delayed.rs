@@ -66,7 +66,7 @@ async fn list(
 }
 
 /// Returns the exchange's store and whether it is durable, if the caller has read permission.
-async fn readable_store(
+pub(super) async fn readable_store(
     api: &Api,
     caller: &Caller,
     vhost: &str,

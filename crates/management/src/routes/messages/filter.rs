@@ -1,8 +1,8 @@
 //! Filters messages: dead letters by the reason, queue and time of their last dead-lettering, and
-//! any message by its headers.
+//! any message by its headers and ids. A deduplication key is looked up by `selection`.
 
 use amqp::{Properties, Value};
-use management_api::MessageFilter;
+use management_api::MessageSelector;
 use serde_json::Map;
 
 use crate::error::Result;
@@ -64,11 +64,21 @@ pub(super) fn application_reason(properties: &Properties<'_>) -> Option<String> 
 
 /// Returns whether a message meets every condition of the filter.
 pub(super) fn matches(
-    filter: &MessageFilter,
+    filter: &MessageSelector,
     properties: &Properties<'_>,
     death: Option<&LastDeath>,
     now_ms: u64,
 ) -> bool {
+    let has_id = |wanted: &Option<String>, id: Option<&[u8]>| {
+        wanted
+            .as_ref()
+            .is_none_or(|wanted| id == Some(wanted.as_bytes()))
+    };
+    if !has_id(&filter.message_id, properties.message_id())
+        || !has_id(&filter.correlation_id, properties.correlation_id())
+    {
+        return false;
+    }
     let is_wanted = |wanted: &Option<String>, is: fn(&LastDeath) -> &str| match wanted {
         None => true,
         Some(wanted) => death.is_some_and(|death| is(death) == wanted),
@@ -110,7 +120,7 @@ pub(super) fn matches(
 
 /// Parses a filter from the query parameters that are named like its fields, and any number of
 /// `header=name=value`.
-pub(super) fn filter_from_query(query: &ListQuery) -> Result<MessageFilter> {
+pub(super) fn filter_from_query(query: &ListQuery) -> Result<MessageSelector> {
     let text = |key: &str| query.get(key).map(str::to_owned);
     let mut headers = Map::new();
     for pair in query.all("header") {
@@ -122,19 +132,22 @@ pub(super) fn filter_from_query(query: &ListQuery) -> Result<MessageFilter> {
         let value = serde_json::from_str(value).unwrap_or_else(|_| value.into());
         headers.insert(name.to_owned(), value);
     }
-    Ok(MessageFilter {
+    Ok(MessageSelector {
         reason: text("reason"),
         died_in: text("died_in"),
         application_reason: text("application_reason"),
         headers,
         older_than_ms: query.number("older_than_ms")?,
         newer_than_ms: query.number("newer_than_ms")?,
+        message_id: text("message_id"),
+        correlation_id: text("correlation_id"),
+        deduplication_key: None,
     })
 }
 
 /// Returns whether the filter has no conditions.
-pub(super) fn matches_everything(filter: &MessageFilter) -> bool {
-    *filter == MessageFilter::default()
+pub(super) fn matches_everything(filter: &MessageSelector) -> bool {
+    *filter == MessageSelector::default()
 }
 
 #[cfg(test)]
@@ -167,7 +180,7 @@ mod tests {
         PropertiesBuilder::new().headers(&headers).build()
     }
 
-    fn passes(filter: MessageFilter) -> bool {
+    fn passes(filter: MessageSelector) -> bool {
         let block = dead_letter();
         let properties = Properties::trusted(&block);
         let death = LastDeath::of(&properties);
@@ -190,18 +203,18 @@ mod tests {
 
     #[test]
     fn every_condition_must_hold() {
-        let by_reason = |reason: &str| MessageFilter {
+        let by_reason = |reason: &str| MessageSelector {
             reason: Some(reason.into()),
-            ..MessageFilter::default()
+            ..MessageSelector::default()
         };
-        assert!(passes(MessageFilter::default()));
+        assert!(passes(MessageSelector::default()));
         assert!(passes(by_reason("rejected")) && !passes(by_reason("expired")));
-        let header = |value| MessageFilter {
+        let header = |value| MessageSelector {
             headers: [("try".to_owned(), json!(value))].into_iter().collect(),
             ..by_reason("rejected")
         };
         assert!(passes(header(3)) && !passes(header(4)));
-        let containing = |part: &str| MessageFilter {
+        let containing = |part: &str| MessageSelector {
             application_reason: Some(part.into()),
             ..by_reason("rejected")
         };
@@ -210,14 +223,14 @@ mod tests {
 
     #[test]
     fn the_age_is_counted_from_the_death() {
-        let older = |ms| MessageFilter {
+        let older = |ms| MessageSelector {
             older_than_ms: Some(ms),
-            ..MessageFilter::default()
+            ..MessageSelector::default()
         };
         assert!(passes(older(60_000)) && !passes(older(60_001)));
-        let newer = |ms| MessageFilter {
+        let newer = |ms| MessageSelector {
             newer_than_ms: Some(ms),
-            ..MessageFilter::default()
+            ..MessageSelector::default()
         };
         assert!(passes(newer(60_000)) && !passes(newer(59_999)));
     }

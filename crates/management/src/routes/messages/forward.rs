@@ -1,4 +1,4 @@
-//! Runs peek and move operations on the queue's leader. Any other node either has no replica or
+//! Runs operations on messages on the queue's leader. Any other node either has no replica or
 //! does not know which consumer holds which message.
 
 use std::sync::Arc;
@@ -14,7 +14,9 @@ use broker_core::refusal::StreamError;
 use broker_core::settings::QueueKind;
 use serde_json::{Value, json};
 
-use super::{browse, check_session_access, death_summary, move_messages, peek};
+use super::delayed::readable_store;
+use super::discard::{self, DiscardSource};
+use super::{browse, check_session_access, death_summary, groups, move_messages, peek};
 use crate::cluster::peers::delegation::{self, Delegation};
 use crate::cluster::peers::{self, PeerQuery, QueueOperation, QueueOperationKind};
 use crate::error::{ApiError, Result};
@@ -28,11 +30,7 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(50);
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
 /// Runs the operation on this node if it leads the queue, and otherwise forwards it to the leader.
-pub(super) async fn run(
-    mut operation: QueueOperation,
-    api: Api,
-    query: ListQuery,
-) -> Result<Response> {
+pub(super) async fn run(operation: QueueOperation, api: Api, query: ListQuery) -> Result<Response> {
     let record = readable_queue(&operation, &api).await?;
     if record.kind == QueueKind::Stream {
         return match operation.work {
@@ -40,7 +38,23 @@ pub(super) async fn run(
             _ => Err(Refusal::stream(StreamError::Action, &record.name, &record.vhost).into()),
         };
     }
-    let Some(node) = api.broker().remote_leader_of(record.id) else {
+    run_on(
+        api.broker().remote_leader_of(record.id),
+        operation,
+        api,
+        query,
+    )
+    .await
+}
+
+/// Runs the operation on another node, or without one on this node.
+pub(super) async fn run_on(
+    node: Option<u64>,
+    mut operation: QueueOperation,
+    api: Api,
+    query: ListQuery,
+) -> Result<Response> {
+    let Some(node) = node else {
         return run_locally(operation, api, query).await;
     };
     let permissions = operation.caller.permission_source();
@@ -91,6 +105,16 @@ pub(crate) async fn run_for_peer(
 }
 
 async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> Result<Response> {
+    let work = operation.work.clone();
+    if let QueueOperationKind::DiscardDelayed(request) = work {
+        let (id, _) =
+            readable_store(&api, &operation.caller, &operation.vhost, &operation.queue).await?;
+        let source = DiscardSource {
+            id,
+            event: "exchange.messages.discarded",
+        };
+        return discard::run(operation, source, api, *request).await;
+    }
     let record = readable_queue(&operation, &api).await?;
     if !api.broker().leads_queue(record.id) {
         return Err(ApiError::Unavailable(
@@ -98,7 +122,15 @@ async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> R
         ));
     }
     let memory = api.memory().reservation();
-    match operation.work {
+    match work {
+        QueueOperationKind::Groups => groups::list_locally(&record, api).await,
+        QueueOperationKind::Discard(request) | QueueOperationKind::DiscardDelayed(request) => {
+            let source = DiscardSource {
+                id: record.id,
+                event: "queue.messages.discarded",
+            };
+            discard::run(operation, source, api, *request).await
+        }
         QueueOperationKind::Peek => {
             peek::peek_locally(record.id, query, api, MessageStateFilter::All, memory).await
         }

@@ -12,18 +12,18 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use broker::admin::{AuditScope, MessageState, MessageStateFilter, QueuedMessage};
+use broker::admin::{AuditScope, MessageState, QueuedMessage};
 use broker_core::audit::Action;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::permission::Operation;
 use broker_core::{QueueName, VhostName};
-use management_api::{MoveReport, MoveRequest, MoveSample, MoveTarget};
+use management_api::{MoveBatch, MoveReport, MoveSample, MoveTarget};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::filter::{LastDeath, matches};
 use super::forward;
+use super::selection::{self, Candidates, DURATION_MAX};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
@@ -43,28 +43,24 @@ pub(super) fn paths() -> RouteTable {
             "/queues/{vhost}/{queue}/move",
             post(move_messages)
                 .without_general_record()
-                .accepts::<MoveRequest>()
+                .accepts::<MoveBatch>()
                 .returns::<MoveReport>(),
         )
         .route(
             "/queues/{vhost}/{queue}/redrive",
             post(redrive)
                 .without_general_record()
-                .accepts::<MoveRequest>()
+                .accepts::<MoveBatch>()
                 .returns::<MoveReport>(),
         )
 }
 
-/// The maximum number of messages examined per request.
-const EXAMINED_MAX: usize = 1_000;
 /// Bytes of messages that are read and moved together.
 const BATCH_BYTES: usize = 4 << 20;
 /// A message is in memory three times: as it was read, as a copy, and on its way to its target.
 const BATCH_COPIES: usize = 3;
 /// The maximum number of sample messages in a dry run's report.
 const SAMPLES_MAX: usize = 20;
-/// The longest time that a rate limit may make one request take.
-const DURATION_MAX: Duration = Duration::from_secs(20);
 
 async fn move_messages(
     caller: Caller,
@@ -94,8 +90,8 @@ async fn redrive(
     forward::run(operation, api, ListQuery::default()).await
 }
 
-fn parse_request(body: Body) -> Result<MoveRequest> {
-    let request: MoveRequest = serde_json::from_value(body.0.into())
+fn parse_request(body: Body) -> Result<MoveBatch> {
+    let request: MoveBatch = serde_json::from_value(body.0.into())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
     if let Some(MoveTarget {
         queue, exchange, ..
@@ -106,19 +102,7 @@ fn parse_request(body: Body) -> Result<MoveRequest> {
             "'to' must name either a queue or an exchange",
         ));
     }
-    if request
-        .rate
-        .is_some_and(|rate| !(rate.is_finite() && rate > 0.0))
-    {
-        return Err(ApiError::bad_request(
-            "'rate' must be greater than 0 messages per second",
-        ));
-    }
-    if request.entries.as_ref().map_or(0, Vec::len) > EXAMINED_MAX {
-        return Err(ApiError::bad_request(format!(
-            "'entries' may name at most {EXAMINED_MAX} messages"
-        )));
-    }
+    selection::check(&request)?;
     Ok(request)
 }
 
@@ -126,7 +110,7 @@ pub(super) async fn run_move(
     caller: Caller,
     record: Arc<QueueRecord>,
     api: Api,
-    request: MoveRequest,
+    request: MoveBatch,
 ) -> Result<Json<MoveReport>> {
     let vhost = record.vhost.clone();
     check_target(&api, &caller, &vhost, request.to.as_ref()).await?;
@@ -177,7 +161,7 @@ struct MoveJob {
     api: Api,
     vhost: VhostName,
     record: Arc<QueueRecord>,
-    request: MoveRequest,
+    request: MoveBatch,
 }
 
 /// A message that matched the filter, with the copy to publish.
@@ -192,21 +176,14 @@ impl MoveJob {
     async fn run(self, caller: &Caller) -> Result<MoveReport> {
         let (part, begun) = (Arc::new(self), tokio::time::Instant::now());
         let request = &part.request;
-        let (first, last) = entry_range(request);
-        // With a rate limit, list only as many messages as can be moved within `DURATION_MAX`.
-        let paced = request.rate.map_or(EXAMINED_MAX, |rate| {
-            (rate * DURATION_MAX.as_secs_f64()).ceil() as usize
-        });
-        let count = EXAMINED_MAX.min(paced.max(1));
-        let (api, queue) = (part.api.clone(), part.record.id);
-        let listed = run_blocking(move || {
-            let broker = api.broker();
-            let newest = broker.queue_id_range(queue).map(|range| range.newest);
-            let listed = broker.list_messages(queue, MessageStateFilter::All, first, 0, count);
-            Ok((newest, VecDeque::from(listed)))
-        });
-        let (newest_entry, mut listed) = listed.await?;
-        listed.retain(|message| message.entry <= last);
+        let (listing, queue) = (part.clone(), part.record.id);
+        let Candidates {
+            messages,
+            newest_entry,
+            is_partial,
+        } = run_blocking(move || selection::candidates(&listing.api, queue, &listing.request))
+            .await?;
+        let mut listed = VecDeque::from(messages);
         let listed_count = listed.len();
         let mut report = MoveReport {
             dry_run: request.dry_run,
@@ -238,11 +215,8 @@ impl MoveJob {
                 report.refused += refused;
             }
         }
-        report.more = listed_count == count || report.examined < listed_count as u64;
-        if let Some(rate) = request.rate {
-            let seconds = (report.moved as f64 / rate).min(DURATION_MAX.as_secs_f64());
-            tokio::time::sleep_until(begun + Duration::from_secs_f64(seconds)).await;
-        }
+        report.more = is_partial || report.examined < listed_count as u64;
+        selection::pace(request, begun, report.moved).await;
         Ok(report)
     }
 
@@ -337,18 +311,6 @@ impl MoveJob {
             )
         }
     }
-}
-
-/// Returns the first and the last entry that a request may examine.
-fn entry_range(request: &MoveRequest) -> (u64, u64) {
-    let first = request.after.map_or(0, |after| after.saturating_add(1));
-    let last = request.until.unwrap_or(u64::MAX);
-    let Some(entries) = &request.entries else {
-        return (first, last);
-    };
-    let lowest = entries.iter().copied().min().unwrap_or(u64::MAX);
-    let highest = entries.iter().copied().max().unwrap_or(0);
-    (first.max(lowest), last.min(highest))
 }
 
 /// Takes messages up to [`BATCH_BYTES`], and at least one. Returns them with their size.

@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::response::Response;
 use broker::admin::{MessageState, MessageStateFilter};
 use broker_core::metadata::QueueId;
-use management_api::{MessageFilter, QueuedMessage};
+use management_api::{MessageSelector, QueuedMessage};
 
 use super::death::render_death;
 use super::filter::{LastDeath, filter_from_query, matches, matches_everything};
@@ -118,6 +118,16 @@ const PEEK_QUERY: &[QueryParameter] = &[
         json_type: "integer",
         description: "Only messages dead-lettered, or published, at most this long ago.",
     },
+    QueryParameter {
+        name: "message_id",
+        json_type: "string",
+        description: "Only messages with this `message_id` property.",
+    },
+    QueryParameter {
+        name: "correlation_id",
+        json_type: "string",
+        description: "Only messages with this `correlation_id` property.",
+    },
 ];
 
 /// Lists messages without delivering, counting or moving them.
@@ -149,7 +159,7 @@ pub(super) struct PeekOptions {
     count: usize,
     truncate: usize,
     state: Option<String>,
-    filter: MessageFilter,
+    filter: MessageSelector,
 }
 
 impl PeekOptions {
@@ -300,7 +310,7 @@ fn state_name(state: &MessageState) -> &'static str {
     match state {
         MessageState::Ready => "ready",
         MessageState::Unacked { .. } => "unacked",
-        MessageState::Delayed { .. } => "delayed",
+        MessageState::Delayed { .. } | MessageState::Scheduled { .. } => "delayed",
         MessageState::DeadLettering { .. } => "dead-lettering",
     }
 }
@@ -337,7 +347,9 @@ fn render_message(
             .map(|channel| render::channel_details(channel, node)),
         unacked_since: holder.map(|(_, _, since_ms)| since_ms),
         delayed_until: match message.state {
-            MessageState::Delayed { until_ms } => Some(until_ms),
+            MessageState::Delayed { until_ms } | MessageState::Scheduled { until_ms } => {
+                Some(until_ms)
+            }
             _ => None,
         },
         message: message.with_view(|view| content(&view, truncate, false)),

@@ -47,6 +47,26 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "With at-least-once, a dead letter stays until its target confirms it",
     ),
     (
+        "deduplication-header",
+        "The header that has the deduplication key",
+    ),
+    (
+        "deduplication-keep",
+        "Whether the first or the last message with a key is kept",
+    ),
+    (
+        "deduplication-max-keys",
+        "The most keys that are remembered after their messages have left",
+    ),
+    (
+        "deduplication-property",
+        "The property that has the deduplication key, instead of a header",
+    ),
+    (
+        "deduplication-window",
+        "How long after its first arrival a key is remembered",
+    ),
+    (
         "delayed-retry-jitter",
         "The most, in percent, by which a retry's delay is randomly shortened",
     ),
@@ -64,6 +84,10 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "Which requeued messages wait before they are delivered again",
     ),
     (
+        "delivery-burst",
+        "Deliveries that an idle queue may save up",
+    ),
+    (
         "delivery-limit",
         "The requeues after which a message is dead-lettered; negative for no limit",
     ),
@@ -75,6 +99,11 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "default-dead-letter-queue",
         "Whether messages that would otherwise be lost go to sluicemq.dead-letters",
     ),
+    (
+        "delivery-rate",
+        "Deliveries per period, for all consumers together",
+    ),
+    ("delivery-rate-period", "The period of the delivery rate"),
     (
         "expire-anywhere",
         "Whether messages also expire behind the head of the queue",
@@ -103,6 +132,15 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "flow-resume-messages",
         "The messages at which blocked publishers resume; by default 80 % of the capacity",
     ),
+    ("group-header", "The header that names a message's group"),
+    (
+        "group-max-unacked",
+        "Messages of one group that may be in progress at once; 0 is unlimited",
+    ),
+    (
+        "group-property",
+        "The property that names a message's group, instead of a header",
+    ),
     (
         "hold-timeout",
         "How long a blocked publisher's message waits before it is nacked",
@@ -125,6 +163,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "The most bytes of ready messages, or those beyond which a stream drops its oldest",
     ),
     ("max-priority", "The highest priority of a message"),
+    ("max-unacked", "Unacknowledged messages of the whole queue"),
     (
         "memory-high-water",
         "The percentage of memory-limit above which messages move to disk",
@@ -132,6 +171,10 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     (
         "memory-limit",
         "Publishers are blocked while the queue has this many bytes in memory",
+    ),
+    (
+        "message-deduplication",
+        "Drops a message whose key the queue already knows",
     ),
     (
         "message-ttl",
@@ -147,6 +190,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "qpid-flow-resume-capacity",
         "Another name of x-flow-resume-capacity",
     ),
+    ("qpid.group_header_key", "Qpid's name for x-group-header"),
     (
         "queue-type",
         "A classic queue is on one node, a quorum queue is replicated, and a stream is a log",

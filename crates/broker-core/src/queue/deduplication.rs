@@ -1,0 +1,245 @@
+//! The rules of deduplication.
+//!
+//! A key is *known* while a live message has it, and until its window ends. With `keep: first` a
+//! message with a known key is dropped. With `keep: last` it replaces the older ones that wait.
+//!
+//! # Why a failover neither repeats nor loses a message
+//!
+//! A message is in the log before the leader sees it, so a duplicate is logged like any other
+//! message, after its original. Followers apply no rules. They keep every message that has a key as
+//! *undecided*, until the log says what the leader did: it logs its [`KeyDecisions`] before the
+//! removals that follow from them. A new leader decides the rest itself before it delivers anything,
+//! but after the resync, when it knows which messages were delivered or settled.
+//!
+//! The earlier leader may have refused an undecided message at a length limit, and its removal may
+//! yet arrive. The publisher then sends the message again, and that copy must not be dropped. So an
+//! undecided message that may have been refused gets no key.
+
+use super::counts::Amount;
+use super::effect::{Effect, Effects};
+use super::entry::EntryId;
+use super::handle::ContentHandle;
+use super::key_index::KeyIndex;
+use super::machine::QueueMachine;
+use super::message::State;
+use super::removal::RemovalReason;
+use super::table::TablePosition;
+use super::work_records::{KeyDecisions, UndecidedKey, WorkRecord};
+use crate::work_queue::{DeduplicationKeep, KeyHash};
+
+impl<C: ContentHandle> QueueMachine<C> {
+    pub(super) fn keys(&self) -> Option<&KeyIndex> {
+        self.work.as_ref()?.keys.as_ref()
+    }
+
+    pub(super) fn keys_mut(&mut self) -> Option<&mut KeyIndex> {
+        self.work.as_mut()?.keys.as_mut()
+    }
+
+    /// Returns whether some messages may still turn out to be duplicates. None is delivered then.
+    pub fn has_undecided(&self) -> bool {
+        self.keys().is_some_and(|keys| !keys.undecided.is_empty())
+    }
+
+    /// Returns up to `count` live messages with this deduplication key, from the id `from` on.
+    pub fn messages_with_key(&self, key: KeyHash, from: EntryId, count: usize) -> Vec<EntryId> {
+        let places = self
+            .keys()
+            .into_iter()
+            .flat_map(|keys| keys.holders_of(key));
+        let ids = places.filter_map(|place| self.table.id_at(place));
+        ids.filter(|id| *id >= from).take(count).collect()
+    }
+
+    /// Returns whether a message must be dropped. `place` is its position if it is in the table.
+    pub(super) fn is_duplicate(
+        &self,
+        message: (EntryId, Option<TablePosition>),
+        arrival: &UndecidedKey,
+    ) -> bool {
+        self.keys().is_some_and(|keys| {
+            keys.settings.keep == DeduplicationKeep::First
+                && !arrival.is_moved
+                && keys.is_known(arrival.key, message, arrival.arrived_at)
+        })
+    }
+
+    /// Returns the messages that an arriving one replaces.
+    pub(super) fn replaced_by(&self, arrival: &UndecidedKey) -> Vec<TablePosition> {
+        let keys = self
+            .keys()
+            .filter(|keys| keys.settings.keep == DeduplicationKeep::Last && !arrival.is_moved);
+        let holders = keys
+            .into_iter()
+            .flat_map(|keys| keys.holders_of(arrival.key));
+        holders.filter(|place| self.is_waiting(*place)).collect()
+    }
+
+    /// Returns what the removal of these messages frees under the length limits of any queue type.
+    pub(super) fn amount_freed_by(&self, places: &[TablePosition]) -> Amount {
+        let mut amount = Amount::default();
+        let messages = places.iter().filter_map(|place| self.table.get(*place));
+        messages
+            .filter(|message| message.state != State::Delayed)
+            .for_each(|message| amount.add(message.bytes));
+        amount
+    }
+
+    /// Gives a message its key, and removes those that it replaces.
+    pub(super) fn accept_key(
+        &mut self,
+        (id, place): (EntryId, TablePosition),
+        arrival: &UndecidedKey,
+        out: &mut Effects<C>,
+    ) {
+        for older in self
+            .replaced_by(arrival)
+            .into_iter()
+            .filter(|older| *older < place)
+        {
+            self.remove_at(older, RemovalReason::Replaced, out);
+        }
+        let is_durable = self.is_durable(place);
+        if let Some(keys) = self.keys_mut() {
+            keys.hold(place, keys.with_window(id, arrival));
+            if is_durable {
+                keys.decisions.decided_up_to = id;
+            }
+        }
+    }
+
+    /// Notes that a durable message with a key was dropped or refused on arrival.
+    pub(super) fn reject_key(&mut self, id: EntryId, arrival: UndecidedKey) {
+        if let Some(work) = &mut self.work
+            && let Some(keys) = &mut work.keys
+        {
+            keys.decisions.forgotten.push(id);
+            work.departed.push(WorkRecord::Undecided { id, arrival });
+        }
+    }
+
+    /// Takes its key from a message that is about to be removed, so that it is not remembered.
+    pub(super) fn forget_key(&mut self, place: TablePosition) {
+        let (Some(id), is_durable) = (self.table.id_at(place), self.is_durable(place)) else {
+            return;
+        };
+        let Some(work) = &mut self.work else { return };
+        let Some(keys) = &mut work.keys else { return };
+        let held = keys.take(place).map(|held| WorkRecord::Keyed {
+            id,
+            key: held.key,
+            until: held.until,
+        });
+        let undecided = keys
+            .undecided
+            .remove(&id)
+            .map(|arrival| WorkRecord::Undecided { id, arrival });
+        if let Some(record) = held.or(undecided).filter(|_| is_durable) {
+            keys.decisions.forgotten.push(id);
+            work.departed.push(record);
+        }
+    }
+
+    /// Forgets the keys of all messages that have left, for a purge.
+    pub(super) fn forget_remembered_keys(&mut self) {
+        // A queue that was empty at its last start has seen no id, but may remember keys.
+        let last_id = self.table.last_id();
+        if let Some(keys) = self.keys_mut()
+            && let Some(last) = keys
+                .remembered
+                .since(0)
+                .map(|(_, key)| key.origin)
+                .max()
+                .max(last_id)
+        {
+            keys.forget_up_to(last);
+            keys.decisions.purged_up_to = last;
+        }
+    }
+
+    /// Applies the rules to the undecided messages, in the order of their arrival.
+    pub(super) fn decide_keys(&mut self, out: &mut Effects<C>) {
+        while let Some((id, arrival)) = self.keys_mut().and_then(|keys| keys.undecided.pop_first())
+        {
+            let Some(place) = self.table.find(id) else {
+                self.remember_undecided(id, &arrival);
+                continue;
+            };
+            // One that a consumer has got was accepted by the earlier leader.
+            let is_delivered = !self.is_waiting(place);
+            if !is_delivered && self.is_duplicate((id, Some(place)), &arrival) {
+                self.reject_key(id, arrival);
+                self.remove_at(place, RemovalReason::Duplicate, out);
+            } else if is_delivered || !arrival.may_be_refused {
+                self.accept_key((id, place), &arrival, out);
+            } else if let Some(keys) = self.keys_mut() {
+                keys.decisions.forgotten.push(id);
+            }
+        }
+    }
+
+    /// Remembers the key of a message that left before it was decided here, as one that is acked
+    /// does.
+    fn remember_undecided(&mut self, id: EntryId, arrival: &UndecidedKey) {
+        if let Some(keys) = self.keys_mut() {
+            keys.decisions.decided_up_to = id;
+            if !arrival.may_be_refused
+                && !keys.is_known(arrival.key, (id, None), arrival.arrived_at)
+            {
+                keys.remember(keys.with_window(id, arrival), id);
+            }
+        }
+    }
+
+    /// Returns the decisions since the last call, if there are any. A durable driver logs them before
+    /// the removals of the same calls.
+    pub fn take_key_decisions(&mut self) -> Option<KeyDecisions> {
+        let decisions = std::mem::take(&mut self.keys_mut()?.decisions);
+        (decisions != KeyDecisions::default()).then_some(decisions)
+    }
+
+    /// Replays the decisions of a leader. The removals follow in the log.
+    pub fn restore_key_decisions(&mut self, decisions: &KeyDecisions) {
+        let Some(keys) = self.work.as_mut().and_then(|work| work.keys.as_mut()) else {
+            return;
+        };
+        for id in &decisions.forgotten {
+            keys.undecided.remove(id);
+            if let Some(place) = self.table.find(*id) {
+                keys.take(place);
+            }
+        }
+        while let Some(first) = keys.undecided.first_entry()
+            && *first.key() <= decisions.decided_up_to
+        {
+            let (id, arrival) = first.remove_entry();
+            let held = keys.with_window(id, &arrival);
+            match self.table.find(id) {
+                Some(place) => keys.hold(place, held),
+                None if arrival.may_be_refused => {}
+                None => keys.remember(held, id),
+            }
+        }
+        if decisions.purged_up_to != EntryId::default() {
+            keys.forget_up_to(decisions.purged_up_to);
+        }
+        // Only the leader reports this.
+        keys.overflowed = 0;
+    }
+
+    /// Returns how many keys `deduplication-max-keys` has pushed out since the last call.
+    pub fn take_overflowed_keys(&mut self) -> u64 {
+        self.keys_mut()
+            .map_or(0, |keys| std::mem::take(&mut keys.overflowed))
+    }
+
+    /// Emits the removal of a duplicate that never entered the table.
+    pub(super) fn drop_duplicate(&mut self, id: EntryId, content: C, out: &mut Effects<C>) {
+        self.entered += 1;
+        out.push(Effect::Removed {
+            id,
+            content,
+            why: RemovalReason::Duplicate,
+        });
+    }
+}

@@ -1,0 +1,155 @@
+//! The keys that a queue with deduplication knows. `deduplication` has the rules that use them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::entry::EntryId;
+use super::position_map::PositionMap;
+use super::remembered_keys::{RememberedKey, RememberedKeys};
+use super::table::TablePosition;
+use super::work_records::{KeyDecisions, UndecidedKey};
+use crate::time::{Millis, Timestamp};
+use crate::work_queue::{DeduplicationSettings, KeyHash};
+
+/// The memory of an entry of `KeyIndex::holders`, in nodes that are two thirds full.
+const HOLDER_BYTES: usize = 28;
+
+/// The memory of an entry of `KeyIndex::undecided`.
+const UNDECIDED_BYTES: usize = 80;
+
+/// The ended windows that are dropped for each key that is remembered.
+const TRIMMED_PER_KEY: u32 = 4;
+
+/// The key of a live message.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HeldKey {
+    pub(super) key: KeyHash,
+    /// The end of the window that the message has opened.
+    pub(super) until: Timestamp,
+}
+
+#[derive(Debug)]
+pub(super) struct KeyIndex {
+    pub(super) settings: DeduplicationSettings,
+    held: PositionMap<HeldKey>,
+    /// The live messages that have keys, by the first half of the key.
+    holders: BTreeSet<(u64, TablePosition)>,
+    pub(super) remembered: RememberedKeys,
+    pub(super) undecided: BTreeMap<EntryId, UndecidedKey>,
+    /// The decisions that the driver has not taken yet.
+    pub(super) decisions: KeyDecisions,
+    /// The keys that were forgotten early, until the driver takes the count.
+    pub(super) overflowed: u64,
+    /// Whether keys that were saved earlier may have been forgotten since.
+    pub(super) is_reset: bool,
+    /// The latest time seen. On a follower, that is the arrival of the last message.
+    now: Timestamp,
+}
+
+impl KeyIndex {
+    /// Creates an empty index for a queue whose messages up to `last_id` have no keys.
+    pub(super) fn new(settings: DeduplicationSettings, last_id: Option<EntryId>) -> Self {
+        Self {
+            settings,
+            held: PositionMap::default(),
+            holders: BTreeSet::new(),
+            remembered: RememberedKeys::default(),
+            undecided: BTreeMap::new(),
+            // A replay may read these messages under the new settings, and must not drop any.
+            decisions: KeyDecisions {
+                decided_up_to: last_id.unwrap_or_default(),
+                ..KeyDecisions::default()
+            },
+            overflowed: 0,
+            is_reset: true,
+            now: Timestamp::default(),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.held.len() + self.remembered.len() + self.undecided.len()
+    }
+
+    pub(super) fn held_by(&self, place: TablePosition) -> Option<HeldKey> {
+        self.held.get(place)
+    }
+
+    /// Returns the live messages with this key, oldest first.
+    pub(super) fn holders_of(&self, key: KeyHash) -> impl Iterator<Item = TablePosition> {
+        let [first, last] = [0, u64::MAX].map(|number| (key.0[0], TablePosition::numbered(number)));
+        let places = self.holders.range(first..=last).map(|(_, place)| *place);
+        places.filter(move |place| self.held.get(*place).is_some_and(|held| held.key == key))
+    }
+
+    /// Returns whether the key was known when the message `id` arrived. `place` is that message's
+    /// position if it is in the table.
+    pub(super) fn is_known(
+        &self,
+        key: KeyHash,
+        (id, place): (EntryId, Option<TablePosition>),
+        arrived_at: Timestamp,
+    ) -> bool {
+        // A checkpoint may be ahead of the log that is replayed onto it, and know later messages.
+        let is_older = |holder: TablePosition| place.is_none_or(|place| holder < place);
+        self.holders_of(key).next().is_some_and(is_older)
+            || self
+                .remembered
+                .get(key)
+                .is_some_and(|known| known.until > arrived_at && known.origin < id)
+    }
+
+    /// Returns the key of a message that is accepted, with its window. A moved message does not
+    /// extend the window of a known key.
+    pub(super) fn with_window(&self, id: EntryId, arrival: &UndecidedKey) -> HeldKey {
+        let UndecidedKey {
+            key, arrived_at, ..
+        } = *arrival;
+        let window_ms = self.settings.window_ms;
+        let is_known = arrival.is_moved && self.is_known(key, (id, None), arrived_at);
+        let until = if is_known || window_ms == 0 {
+            Timestamp::default()
+        } else {
+            arrived_at + Millis(window_ms)
+        };
+        HeldKey { key, until }
+    }
+
+    pub(super) fn hold(&mut self, place: TablePosition, held: HeldKey) {
+        self.take(place);
+        self.held.insert(place, held);
+        self.holders.insert((held.key.0[0], place));
+    }
+
+    /// Takes its key from a message.
+    pub(super) fn take(&mut self, place: TablePosition) -> Option<HeldKey> {
+        let held = self.held.remove(place)?;
+        self.holders.remove(&(held.key.0[0], place));
+        Some(held)
+    }
+
+    /// Remembers the key of a message that has left, unless its window has ended.
+    pub(super) fn remember(&mut self, HeldKey { key, until }: HeldKey, origin: EntryId) {
+        if until > self.now {
+            self.remembered.insert(RememberedKey { key, until, origin });
+            self.trim(self.now, TRIMMED_PER_KEY);
+        }
+    }
+
+    /// Drops up to `work` keys whose windows have ended, and those beyond the limit.
+    pub(super) fn trim(&mut self, now: Timestamp, work: u32) {
+        self.now = now;
+        self.overflowed += self.remembered.trim(now, self.settings.max_keys, work);
+    }
+
+    /// Forgets the remembered keys of the messages up to this id.
+    pub(super) fn forget_up_to(&mut self, last: EntryId) {
+        self.remembered.forget_up_to(last);
+        self.is_reset = true;
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.held.memory_bytes()
+            + self.holders.len() * HOLDER_BYTES
+            + self.remembered.memory_bytes()
+            + self.undecided.len() * UNDECIDED_BYTES
+    }
+}

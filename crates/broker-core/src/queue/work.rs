@@ -1,0 +1,317 @@
+//! The work queue features in the state machine: scheduled messages, deduplication, groups, and the
+//! limits on deliveries. This module has their state, and keeps it in step with the messages.
+//!
+//! A queue that uses none of them has no [`WorkState`], and pays one branch for each run of messages.
+//! `work_enqueue` and `work_dispatch` have the paths of the others, which handle one message at a
+//! time. The indexes are in `scheduled`, `groups`, `key_index` and `token_bucket`.
+
+use std::sync::Arc;
+
+use super::WORK_PER_CALL_MAX;
+use super::counts::Amount;
+use super::effect::Effects;
+use super::entry::EntryId;
+use super::groups::Groups;
+use super::handle::ContentHandle;
+use super::key_index::KeyIndex;
+use super::machine::QueueMachine;
+use super::message::State;
+use super::removal::RemovalReason;
+use super::scheduled::ScheduledMessages;
+use super::table::TablePosition;
+use super::token_bucket::TokenBucket;
+use super::work_records::{SavedRecords, WorkRecord};
+use crate::settings::QueueKind;
+use crate::time::{Millis, Stopwatch, Timestamp};
+use crate::work_queue::{KeyHash, WorkSettings};
+
+/// An idle queue frees the keys whose windows have ended this much later, and so many at once.
+const KEY_SWEEP_DELAY: Millis = Millis(1_000);
+
+#[derive(Debug, Default)]
+pub(super) struct WorkState {
+    pub(super) settings: Option<Arc<WorkSettings>>,
+    pub(super) scheduled: ScheduledMessages,
+    pub(super) groups: Option<Groups>,
+    pub(super) keys: Option<KeyIndex>,
+    pub(super) bucket: Option<TokenBucket>,
+    /// The time for which the rate or `max-unacked` has kept a message from a consumer.
+    pub(super) throttled: Stopwatch,
+    /// See `take_departed_records`.
+    pub(super) departed: Vec<WorkRecord>,
+    pub(super) saved: Option<SavedRecords>,
+    /// See `exempt_from_hold_back`.
+    pub(super) exempt: Option<EntryId>,
+}
+
+impl WorkState {
+    pub(super) fn next_deadline(&self) -> Option<Timestamp> {
+        let sweep = self
+            .keys
+            .as_ref()
+            .and_then(|keys| keys.remembered.first_end());
+        let moments = [
+            self.scheduled.next().map(|(due, _)| due),
+            self.bucket.as_ref().and_then(TokenBucket::awaited_at),
+            sweep.map(|end| end + KEY_SWEEP_DELAY),
+        ];
+        moments.into_iter().flatten().min()
+    }
+
+    pub(super) fn on_clock_jump(&mut self, now: Timestamp) {
+        self.throttled.on_clock_jump(now);
+        if let Some(bucket) = &mut self.bucket {
+            bucket.on_clock_jump(now);
+        }
+    }
+
+    fn is_unused(&self) -> bool {
+        self.settings.is_none() && self.scheduled.next().is_none() && self.departed.is_empty()
+    }
+}
+
+impl<C: ContentHandle> QueueMachine<C> {
+    /// Returns whether the queue has work queue settings or scheduled messages.
+    #[inline]
+    pub fn has_work_state(&self) -> bool {
+        self.work.is_some()
+    }
+
+    /// Returns the queue's work queue settings, if it has any.
+    #[inline]
+    pub fn work_settings(&self) -> Option<&Arc<WorkSettings>> {
+        self.work.as_ref()?.settings.as_ref()
+    }
+
+    /// Returns whether the queue has groups.
+    #[inline]
+    pub fn has_groups(&self) -> bool {
+        self.groups().is_some()
+    }
+
+    #[inline]
+    pub(super) fn groups(&self) -> Option<&Groups> {
+        self.work.as_ref()?.groups.as_ref()
+    }
+
+    /// Applies changed settings. A new source of keys starts with an empty index.
+    pub(super) fn set_work_settings(
+        &mut self,
+        now: Timestamp,
+        settings: Option<&Arc<WorkSettings>>,
+    ) {
+        if self.work_settings() == settings {
+            return;
+        }
+        let work = self.work.get_or_insert_default();
+        let old = std::mem::replace(&mut work.settings, settings.cloned()).unwrap_or_default();
+        let new = work.settings.clone().unwrap_or_default();
+        work.groups = new.groups.as_ref().map(|wanted| {
+            let is_same = old
+                .groups
+                .as_ref()
+                .is_some_and(|old| old.source == wanted.source);
+            let kept = work.groups.take().filter(|_| is_same);
+            let mut groups = kept.unwrap_or_else(|| Groups::new(wanted.max_unacked, &self.table));
+            groups.set_limit(wanted.max_unacked, &self.table);
+            groups
+        });
+        work.keys = new.deduplication.clone().map(|settings| {
+            match work
+                .keys
+                .take()
+                .filter(|keys| keys.settings.source == settings.source)
+            {
+                Some(mut keys) => {
+                    keys.settings = settings;
+                    keys
+                }
+                None => KeyIndex::new(settings, self.table.last_id()),
+            }
+        });
+        work.bucket = new.rate.map(|rate| {
+            let mut bucket = work
+                .bucket
+                .take()
+                .unwrap_or_else(|| TokenBucket::new(rate, now));
+            bucket.set_rate(rate, now);
+            bucket
+        });
+        work.throttled.set_running(now, false);
+        work.saved = None;
+    }
+
+    /// Takes the tokens of the delivery rate, because another node or an earlier run may have used
+    /// them. The bucket begins to fill when this machine next runs its rules.
+    pub fn empty_token_bucket(&mut self) {
+        if let Some(bucket) = self.work.as_mut().and_then(|work| work.bucket.as_mut()) {
+            bucket.empty();
+        }
+    }
+
+    /// Brings the work queue state up to `now`: decides about duplicates, makes scheduled messages
+    /// ready and adds tokens. Every call that may deliver does this first. A driver needs it only
+    /// before it asks which message is next.
+    #[inline]
+    pub fn catch_up(&mut self, now: Timestamp, out: &mut Effects<C>) {
+        if self.work.is_some() && !self.is_suspended {
+            self.catch_up_work(now, out);
+        }
+    }
+
+    #[inline(never)]
+    fn catch_up_work(&mut self, now: Timestamp, out: &mut Effects<C>) {
+        self.decide_keys(out);
+        self.release_scheduled(now);
+        self.work.take_if(|work| work.is_unused());
+        let Some(work) = &mut self.work else { return };
+        if let Some(keys) = &mut work.keys {
+            keys.trim(now, WORK_PER_CALL_MAX);
+        }
+        if let Some(bucket) = &mut work.bucket {
+            bucket.refill(now);
+        }
+    }
+
+    // --- Scheduled messages. ---
+
+    /// Makes a message that is in its first state wait until `due`.
+    pub(super) fn schedule(&mut self, place: TablePosition, due: Timestamp) {
+        self.unlink(place);
+        let Some(message) = self.table.get_mut(place) else {
+            return;
+        };
+        message.state = State::Scheduled;
+        self.amounts.delayed.add(message.bytes);
+        self.work
+            .get_or_insert_default()
+            .scheduled
+            .insert(place, due, message.bytes);
+    }
+
+    /// Makes the scheduled messages ready that are due. Each takes the place that its arrival gave it.
+    fn release_scheduled(&mut self, now: Timestamp) {
+        for _ in 0..WORK_PER_CALL_MAX {
+            let next = self.work.as_ref().and_then(|work| work.scheduled.next());
+            let Some((due, place)) = next.filter(|(due, _)| *due <= now) else {
+                return;
+            };
+            self.unlink(place);
+            // With a TTL of 0, a waiting consumer must get it however late this call is.
+            if let Some(message) = self.table.get_mut(place)
+                && message.expired(due + Millis(1))
+            {
+                message.set_expiry(now + Millis(1));
+            }
+            self.mark_ready_as(place, State::Requeued);
+        }
+    }
+
+    pub(super) fn scheduled_amount(&self) -> Amount {
+        self.work
+            .as_ref()
+            .map_or_else(Amount::default, |work| work.scheduled.amount())
+    }
+
+    pub(super) fn oldest_scheduled(&self) -> Option<TablePosition> {
+        self.work.as_ref()?.scheduled.oldest()
+    }
+
+    // --- Changes of one message. ---
+
+    pub(super) fn assign_group(&mut self, place: TablePosition, key: KeyHash) {
+        if let Some(groups) = self.work.as_mut().and_then(|work| work.groups.as_mut())
+            && let Some(state) = self.table.get(place).map(|message| message.state)
+        {
+            groups.assign(place, state, key, &self.table);
+        }
+    }
+
+    /// Updates the indexes for new ready messages.
+    #[inline]
+    pub(super) fn on_inserted(&mut self, first: TablePosition, len: u64) {
+        if let Some(groups) = self.work.as_mut().and_then(|work| work.groups.as_mut()) {
+            groups.add_run(first, len, &self.table);
+        }
+    }
+
+    /// Updates the indexes for a message that has entered this state.
+    #[inline]
+    pub(super) fn on_linked(&mut self, place: TablePosition, state: State) {
+        if let Some(groups) = self.work.as_mut().and_then(|work| work.groups.as_mut()) {
+            groups.on_linked(place, state, &self.table);
+        }
+    }
+
+    /// Updates the indexes for a message of this size that has left this state.
+    #[inline]
+    pub(super) fn on_unlinked(&mut self, place: TablePosition, state: State, bytes: u32) {
+        let Some(work) = &mut self.work else { return };
+        if state == State::Scheduled {
+            work.scheduled.remove(place, bytes);
+        }
+        if let Some(groups) = &mut work.groups {
+            groups.on_unlinked(place, state, &self.table);
+        }
+    }
+
+    /// Keeps the records of a durable message that is about to be removed.
+    pub(super) fn keep_records(&mut self, id: EntryId, place: TablePosition) {
+        if let Some(work) = &mut self.work {
+            let mut departed = std::mem::take(&mut work.departed);
+            work.records_of(id, place, |record| departed.push(record));
+            work.departed = departed;
+        }
+    }
+
+    /// Removes an unlinked message from the indexes. `origin` is its id if it is durable.
+    pub(super) fn on_removed(&mut self, place: TablePosition, origin: Option<EntryId>) {
+        let Some(work) = &mut self.work else { return };
+        if let Some(groups) = &mut work.groups {
+            groups.remove(place);
+        }
+        if let Some(keys) = &mut work.keys
+            && let Some(held) = keys.take(place)
+        {
+            keys.remember(held, origin.unwrap_or_default());
+        }
+    }
+
+    /// Returns whether a durable driver keeps this message across a restart.
+    pub(super) fn is_durable(&self, place: TablePosition) -> bool {
+        self.rules.kind != QueueKind::Classic
+            || self
+                .table
+                .get(place)
+                .is_some_and(|message| message.persistent)
+    }
+
+    /// Returns the id of a message if it is durable.
+    pub(super) fn durable_id(&self, place: TablePosition) -> Option<EntryId> {
+        self.table.id_at(place).filter(|_| self.is_durable(place))
+    }
+
+    /// Returns whether a message is ready, scheduled or delayed.
+    pub(super) fn is_waiting(&self, place: TablePosition) -> bool {
+        let state = self.table.get(place).map(|message| message.state);
+        state.is_some_and(|state| {
+            state.is_ready() || matches!(state, State::Scheduled | State::Delayed)
+        })
+    }
+
+    /// Removes those of the messages that are ready, scheduled or delayed, at an operator's request.
+    /// They are not dead-lettered, and their keys are forgotten. Returns how many were removed.
+    pub fn discard_waiting(&mut self, ids: &[EntryId], out: &mut Effects<C>) -> u64 {
+        let mut removed = 0;
+        for id in ids {
+            if let Some(place) = self.table.find(*id)
+                && self.is_waiting(place)
+            {
+                self.forget_key(place);
+                self.remove_at(place, RemovalReason::DiscardedByOperator, out);
+                removed += 1;
+            }
+        }
+        removed
+    }
+}

@@ -1,0 +1,93 @@
+//! Enqueuing a message that has a delivery time, a group or a deduplication key.
+
+use std::iter;
+
+use super::Pause;
+use super::dispatch::Offer;
+use super::effect::Effects;
+use super::entry::EnqueueRun;
+use super::handle::ContentHandle;
+use super::limits::LimitCheck;
+use super::machine::QueueMachine;
+use super::work_records::UndecidedKey;
+use crate::settings::QueueKind;
+use crate::time::Timestamp;
+use crate::work_queue::WorkAttributes;
+
+impl<C: ContentHandle> QueueMachine<C> {
+    /// Like [`Self::enqueue_run`], for one message with work queue attributes. A duplicate is removed
+    /// at once. For a scheduled message, `row.expires_at` must count from its delivery time.
+    pub fn enqueue_with_attributes(
+        &mut self,
+        now: Timestamp,
+        (row, attributes): (EnqueueRun, &WorkAttributes),
+        (content, bytes): (C, u32),
+        out: &mut Effects<C>,
+        may_take: &mut impl FnMut(Offer) -> Pause,
+    ) {
+        let id = row.first_id;
+        if !self.table.accepts_id(id) {
+            return self.enqueue_run(now, row, iter::once((content, bytes)), out, may_take);
+        }
+        self.catch_up(now, out);
+        let arrival = attributes.key.map(|key| UndecidedKey {
+            key,
+            arrived_at: now,
+            is_moved: attributes.is_moved,
+            may_be_refused: false,
+        });
+        let logged = arrival.filter(|_| row.persistent || self.rules.kind != QueueKind::Classic);
+        // While the queue is suspended, it may not know yet that the original has been acked.
+        let decidable = arrival.filter(|_| !self.is_suspended);
+        if decidable.is_some_and(|arrival| self.is_duplicate((id, None), &arrival)) {
+            if let Some(arrival) = logged {
+                self.reject_key(id, arrival);
+            }
+            return self.drop_duplicate(id, content, out);
+        }
+        if !decidable.is_some_and(|arrival| self.fits_by_replacing(&arrival, bytes))
+            && let LimitCheck::Refused { dead_letter } =
+                self.check_limits(now, bytes, out, may_take)
+        {
+            if let Some(arrival) = logged {
+                self.reject_key(
+                    id,
+                    UndecidedKey {
+                        may_be_refused: true,
+                        ..arrival
+                    },
+                );
+            }
+            return self.refuse(&row, (content, bytes), dead_letter, out);
+        }
+        let due = attributes.due.filter(|due| *due > now);
+        self.append(due.unwrap_or(now), &row, iter::once((content, bytes)));
+        let Some(place) = self.table.find(id) else {
+            return;
+        };
+        if let Some(due) = due {
+            self.schedule(place, due);
+        }
+        if let Some(group) = attributes.group {
+            self.assign_group(place, group);
+        }
+        if let Some(arrival) = decidable {
+            self.accept_key((id, place), &arrival, out);
+        } else if let (Some(arrival), Some(keys)) = (arrival, self.keys_mut()) {
+            keys.undecided.insert(id, arrival);
+        }
+        if self.rules.is_limited() {
+            self.enforce_limits(now, out, may_take);
+        }
+    }
+
+    /// Returns whether a message replaces others, and is within the length limits without them.
+    fn fits_by_replacing(&self, arrival: &UndecidedKey, bytes: u32) -> bool {
+        if !self.rules.is_limited() {
+            return false;
+        }
+        let freed = self.amount_freed_by(&self.replaced_by(arrival));
+        let more_bytes = u64::from(bytes).saturating_sub(freed.bytes);
+        freed.messages > 0 && (more_bytes == 0 || !self.exceeds_limits(0, more_bytes))
+    }
+}

@@ -1,0 +1,124 @@
+//! The rules of scheduled messages, discarding, groups and limits on deliveries.
+//!
+//! Deduplication needs no rule of its own. A repeated publish has the id of its original, so a second
+//! copy breaks the rules in `deliveries`, and a wrongly dropped one is lost.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Violation;
+use super::conservation::CLOCK_RESOLUTION;
+use super::timeline::{Entry, Timeline};
+use crate::history::{Check, Step};
+use crate::queues::{
+    DELIVERY_BURST, DELIVERY_RATE, GROUP_COUNT, MAX_UNACKED, Queue, scheduled_delay,
+};
+
+/// How much longer than another a delivery may take to reach its client in a healthy cluster.
+const TRANSIT_JITTER: Duration = Duration::from_millis(100);
+
+pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
+    check_scheduled(timeline, violations);
+    check_group_order(timeline, violations);
+    check_in_progress(timeline, (Queue::Grouped, GROUP_COUNT, 1), violations);
+    check_in_progress(timeline, (Queue::Throttled, 1, MAX_UNACKED), violations);
+    check_rate(timeline, violations);
+}
+
+fn deliveries(timeline: &Timeline, queue: Queue) -> impl Iterator<Item = &Entry> {
+    let entries = timeline.entries.iter();
+    entries.filter(move |own| own.queue == queue && matches!(own.step, Step::Delivered { .. }))
+}
+
+fn check_scheduled(timeline: &Timeline, violations: &mut Vec<Violation>) {
+    for delivery in deliveries(timeline, Queue::Scheduled) {
+        let entries = &timeline.by_message[&delivery.message];
+        let due = entries[0].at + scheduled_delay(delivery.message);
+        if delivery.at + CLOCK_RESOLUTION < due {
+            let text = format!("was delivered {:?} early", due - delivery.at);
+            violations.push(Violation::of_message(Check::TooEarly, delivery, &text));
+        }
+        let discarded = entries.iter().find(|own| own.step == Step::Discarded);
+        if discarded
+            .is_some_and(|own| own.at < delivery.at && !timeline.may_predate(delivery, own.at))
+        {
+            violations.push(Violation::of_message(
+                Check::Discarded,
+                delivery,
+                "was delivered after it was discarded",
+            ));
+        }
+    }
+}
+
+fn check_group_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
+    for delivery in deliveries(timeline, Queue::Grouped) {
+        let publisher = timeline.by_message[&delivery.message][0].connection;
+        let earlier = timeline.by_message.range(..delivery.message).rev();
+        let mut earlier = earlier.filter(|(message, entries)| {
+            *message % GROUP_COUNT == delivery.message % GROUP_COUNT
+                && entries[0].connection == publisher
+                && entries.iter().any(|own| own.step == Step::Confirmed)
+        });
+        if let Some((message, entries)) = earlier.next()
+            && !entries
+                .iter()
+                .any(|own| own.step == Step::Acked && own.at < delivery.at)
+        {
+            let text = format!("was delivered before m{message} of its group was acknowledged");
+            violations.push(Violation::of_message(Check::GroupOrder, delivery, &text));
+        }
+    }
+}
+
+/// Counts the messages of each of `groups` groups that clients hold, unless a close or a fault may
+/// have taken them away.
+fn check_in_progress(
+    timeline: &Timeline,
+    (queue, groups, limit): (Queue, u64, usize),
+    violations: &mut Vec<Violation>,
+) {
+    let mut held: BTreeMap<_, &Entry> = BTreeMap::new();
+    for entry in timeline.entries.iter().filter(|own| own.queue == queue) {
+        if matches!(entry.step, Step::Acked | Step::Requeued) {
+            held.remove(&(entry.message, entry.connection));
+        }
+        if !matches!(entry.step, Step::Delivered { .. }) {
+            continue;
+        }
+        held.retain(|_, own| {
+            timeline.connection(own).closing > entry.at
+                && !timeline.is_disturbed(own, own.at..entry.at)
+        });
+        held.insert((entry.message, entry.connection), entry);
+        let of_group = held
+            .values()
+            .filter(|own| own.message % groups == entry.message % groups);
+        let certain =
+            of_group.filter(|own| own.at == entry.at || !timeline.may_predate(entry, own.at));
+        let count = certain.count();
+        if count > limit && timeline.connection(entry).closing > entry.at {
+            let text =
+                format!("was delivered as message {count} in progress, with a limit of {limit}");
+            violations.push(Violation::of_message(Check::InProgress, entry, &text));
+        }
+    }
+}
+
+/// Judges each period that begins with a delivery which no fault can have delayed.
+fn check_rate(timeline: &Timeline, violations: &mut Vec<Violation>) {
+    let all = Vec::from_iter(deliveries(timeline, Queue::Throttled));
+    for (at, first) in all.iter().enumerate() {
+        if timeline.has_disturbance(first.at.saturating_sub(TRANSIT_JITTER)..first.at) {
+            continue;
+        }
+        let exceeds = |(count, last): &(u32, &&Entry)| {
+            let seconds = (last.at - first.at + TRANSIT_JITTER).as_secs_f64();
+            f64::from(*count) > f64::from(DELIVERY_BURST) + f64::from(DELIVERY_RATE) * seconds
+        };
+        if let Some((count, last)) = (1..).zip(&all[at..]).find(exceeds) {
+            let text = format!("was delivery {count} within {:?}", last.at - first.at);
+            return violations.push(Violation::of_message(Check::DeliveryRate, last, &text));
+        }
+    }
+}
