@@ -47,6 +47,7 @@ mod problems;
 mod queue_controls;
 mod readiness;
 mod replicas;
+mod resize;
 mod retries;
 mod scenario;
 mod shared_settings;

@@ -1,5 +1,6 @@
 //! Lists and changes the members and the leader of a replica group.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use broker_core::Refusal;
@@ -21,6 +22,13 @@ const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const CHANGE_RETRY_INTERVAL: Duration = Duration::from_millis(400);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Whether the metadata records a membership change, so that the cluster does not undo it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Recording {
+    Recorded,
+    Unrecorded,
+}
 
 /// A member of a queue's replica group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,11 +96,8 @@ impl Broker {
     /// # Errors
     /// The change is refused or times out.
     pub async fn add_member(&self, number: u32, node: u64) -> Result<(), ReplicaChangeError> {
-        if !self.is_up(NodeId(node)) {
-            return Err(ReplicaChangeError::NodeNotRunning(node));
-        }
         // rabbitmq: adding a node that is already a member succeeds.
-        self.change_members(number, MemberChange::Add(NodeId(node)))
+        self.change_members(number, MemberChange::Add(NodeId(node)), Recording::Recorded)
             .await
     }
 
@@ -101,24 +106,82 @@ impl Broker {
     /// # Errors
     /// The change is refused or times out.
     pub async fn remove_member(&self, number: u32, node: u64) -> Result<(), ReplicaChangeError> {
-        let group = self.replica_group(number)?;
-        let status = group.status();
-        // Transfer the leadership first. Otherwise the remaining members would have no leader until
-        // an election completes.
-        let mut others = status.members.iter().map(|member| member.0);
-        let next = others.find(|other| *other != node && self.is_up(NodeId(*other)));
-        if let Some(next) = next.filter(|_| status.leader == Some(NodeId(node))) {
-            self.transfer_leader(number, next).await?;
+        self.change_members(
+            number,
+            MemberChange::Remove(NodeId(node)),
+            Recording::Recorded,
+        )
+        .await
+    }
+
+    /// Gives a replica group exactly these members. It adds the new ones first, so the group never
+    /// has fewer replicas than before or after. A call that failed can be repeated.
+    ///
+    /// # Errors
+    /// A change is refused or times out.
+    pub async fn set_members(
+        &self,
+        number: u32,
+        nodes: &BTreeSet<u64>,
+    ) -> Result<(), ReplicaChangeError> {
+        let members = self
+            .confirmed_members(number, Instant::now() + CHANGE_TIME_MAX)
+            .await?;
+        let replication = self.node().replication.as_ref();
+        // A node that only handed its replica to another may get one back when a member is lost.
+        let recording =
+            if replication.is_some_and(|own| own.resists_member_count(number, nodes.len())) {
+                Recording::Recorded
+            } else {
+                Recording::Unrecorded
+            };
+        let new = nodes
+            .iter()
+            .map(|node| NodeId(*node))
+            .filter(|node| !members.contains(node));
+        let old = members
+            .iter()
+            .copied()
+            .filter(|node| !nodes.contains(&node.0));
+        let changes = Vec::from_iter(
+            new.map(MemberChange::Add)
+                .chain(old.map(MemberChange::Remove)),
+        );
+        for change in changes {
+            self.change_members(number, change, recording).await?;
         }
-        self.change_members(number, MemberChange::Remove(NodeId(node)))
-            .await
+        Ok(())
+    }
+
+    /// Transfers a node's leadership before it is removed. Otherwise the remaining members would
+    /// have no leader until an election completes.
+    async fn transfer_leader_from(
+        &self,
+        number: u32,
+        node: NodeId,
+    ) -> Result<(), ReplicaChangeError> {
+        let status = self.replica_group(number)?.status();
+        let mut others = status.members.iter();
+        let next = others.find(|other| **other != node && self.is_up(**other));
+        match next.filter(|_| status.leader == Some(node)) {
+            Some(next) => self.transfer_leader(number, next.0).await,
+            None => Ok(()),
+        }
     }
 
     async fn change_members(
         &self,
         number: u32,
         change: MemberChange,
+        recording: Recording,
     ) -> Result<(), ReplicaChangeError> {
+        match change {
+            MemberChange::Add(node) if !self.is_up(node) => {
+                return Err(ReplicaChangeError::NodeNotRunning(node.0));
+            }
+            MemberChange::Add(_) => {}
+            MemberChange::Remove(node) => self.transfer_leader_from(number, node).await?,
+        }
         let group = self.replica_group(number)?;
         let (node, wanted) = match change {
             MemberChange::Add(node) => (node, true),
@@ -141,7 +204,9 @@ impl Broker {
             node: CoreNodeId(node.0),
             is_wanted: wanted,
         };
-        self.apply(&decision).await?;
+        if recording == Recording::Recorded {
+            self.apply(&decision).await?;
+        }
         // Repeat the request: a leader accepts one change at a time, and a new leader does not know
         // what its predecessor was asked.
         let ask = || match group.change_members(change) {

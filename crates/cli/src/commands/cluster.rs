@@ -1,5 +1,8 @@
 //! `sluicectl cluster`: lists, adds and removes cluster nodes.
 
+mod placement;
+mod resize;
+
 use clap::Subcommand;
 use management_api::api_path;
 use serde_json::json;
@@ -32,6 +35,8 @@ pub(crate) enum Cluster {
         #[arg(long)]
         accept_loss: bool,
     },
+    #[command(subcommand)]
+    Resize(resize::Resize),
 }
 
 const COLUMNS: [(&str, &str); 10] = [
@@ -59,16 +64,10 @@ impl Cluster {
                 context.print_rows(&nodes, &COLUMNS, "name")
             }
             Self::Join { node } => {
-                let Some((number, address)) = node.split_once('@') else {
-                    let what = format!("invalid node '{node}': expected NUMBER@HOST:PORT");
-                    return Err(Failure::new(EX_USAGE, what)
-                        .next_step("sluicectl cluster join 4@10.0.0.4:25672"));
-                };
-                let path = api_path(["cluster", "nodes", number]);
-                context.client()?.put(&path, &json!({"address": address}))?;
-                context.print_status(format!("node {number}: allowed to join at {address}"));
-                Ok(())
+                let (number, address) = split_node(node)?;
+                join(context, number, address)
             }
+            Self::Resize(step) => step.run(context),
             Self::Forget { node, accept_loss } => {
                 forget(context, node, *accept_loss)?;
                 context.print_status(format!("node {node}: removed from the cluster"));
@@ -90,4 +89,19 @@ pub(crate) fn forget(context: &CommandContext, node: &str, accept_loss: bool) ->
             .while_doing(&format!("remove node '{node}'"))
             .next_step("sluicectl cluster nodes")
     })
+}
+
+/// Splits NUMBER@HOST:PORT into the number and the address.
+fn split_node(node: &str) -> Result<(&str, &str)> {
+    node.split_once('@').ok_or_else(|| {
+        let what = format!("invalid node '{node}': expected NUMBER@HOST:PORT");
+        Failure::new(EX_USAGE, what).next_step("sluicectl cluster join 4@10.0.0.4:25672")
+    })
+}
+
+fn join(context: &CommandContext, number: &str, address: &str) -> Result<()> {
+    let path = api_path(["cluster", "nodes", number]);
+    context.client()?.put(&path, &json!({"address": address}))?;
+    context.print_status(format!("node {number}: allowed to join at {address}"));
+    Ok(())
 }

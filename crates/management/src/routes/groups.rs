@@ -1,6 +1,10 @@
-//! The route that lists the replica groups, with their leaders and the lag of each member.
+//! Routes that list the replica groups, with their leaders and the lag of each member, and set their
+//! members.
+
+use std::collections::BTreeSet;
 
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::response::Response;
 use broker::admin::GroupView;
 use management_api::{GroupMember, ReplicaGroup};
@@ -11,14 +15,18 @@ use super::RouteTable;
 use crate::base::blocking::run_blocking;
 use crate::cluster::group_queues::queue_counts;
 use crate::cluster::peers::{self, PeerQuery};
-use crate::error::Result;
+use crate::error::{ApiError, Result};
+use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
-use crate::http::methods::get;
+use crate::http::methods::{get, put};
+use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
-    RouteTable::new().route("/cluster/groups", get(list).returns_pages::<ReplicaGroup>())
+    RouteTable::new()
+        .route("/cluster/groups", get(list).returns_pages::<ReplicaGroup>())
+        .route("/cluster/groups/{group}/members", put(set_members))
 }
 
 /// One member's log. Field names are part of the format between nodes.
@@ -98,4 +106,40 @@ fn render_group(api: &Api, view: &GroupView, queues: usize, logs: &[MemberLog]) 
         has_majority: view.has_majority(),
         members: members.collect(),
     }
+}
+
+async fn set_members(
+    Path(group): Path<String>,
+    State(api): State<Api>,
+    body: Body,
+) -> Result<StatusCode> {
+    let mut groups = api
+        .broker()
+        .queue_groups()
+        .into_iter()
+        .map(|view| view.group);
+    let group = groups
+        .find(|number| group.parse() == Ok(*number))
+        .ok_or(ApiError::ObjectNotFound)?;
+    let names = body
+        .get("nodes")
+        .and_then(Value::as_array)
+        .filter(|names| !names.is_empty());
+    let names = names
+        .ok_or_else(|| ApiError::bad_request("nodes must be a list of at least one node name"))?;
+    let number_of = |name: &Value| {
+        let number = name.as_str().and_then(|name| api.node_number(name));
+        number.ok_or_else(|| {
+            ApiError::bad_request(format!(
+                "the cluster has no node {name}; see /api/cluster/nodes"
+            ))
+        })
+    };
+    let nodes = names
+        .iter()
+        .map(number_of)
+        .collect::<Result<BTreeSet<u64>>>()?;
+    let changed = api.broker().set_members(group, &nodes).await;
+    changed.map_err(|error| ApiError::bad_request(format!("replica group {group}: {error}")))?;
+    Ok(StatusCode::NO_CONTENT)
 }

@@ -68,6 +68,15 @@ impl Replication {
         })
     }
 
+    /// Returns whether reconciliation would undo a change that leaves a queue group with this many
+    /// members, or interfere with it.
+    pub(crate) fn resists_member_count(&self, number: u32, count: usize) -> bool {
+        let usual = self.effective_group_size(None);
+        let target = self.group_targets().get(&(number - 1)).copied();
+        let size = target.map_or(usual, |target| target.size);
+        count < size || size < usual
+    }
+
     /// Starts a membership change. A leader that is to be removed only transfers its leadership,
     /// and the next leader removes it.
     pub(super) fn start_member_change<C>(

@@ -1,0 +1,282 @@
+//! `sluicectl cluster resize`: changes the number of nodes without a loss of messages or of a
+//! majority.
+//!
+//! Both steps work from the cluster's current state, so either can be repeated.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use management_api::{ReplicaGroup, api_path};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::placement::{Placement, spread};
+use super::{forget, join, split_node};
+use crate::command_context::CommandContext;
+use crate::failure::{EX_DATAERR, EX_TEMPFAIL, EX_UNAVAILABLE, Failure, Result};
+use crate::untyped::{elements, string};
+
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(3_600);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const QUEUES_NAMED_MAX: usize = 20;
+
+/// Add or remove nodes, and spread the replicas over those that remain.
+///
+/// Run `prepare`, start the new nodes or stop the old ones, and run `finish`. Each step waits up to
+/// an hour, or `--timeout` seconds.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Resize {
+    /// Allow the new nodes to join, or move all replicas and clients off the nodes that leave.
+    Prepare {
+        /// All nodes of the resized cluster, as NUMBER@HOST:PORT with commas between them.
+        nodes: String,
+    },
+    /// Remove the nodes that leave once they have stopped, and give the new ones their replicas.
+    Finish {
+        /// The same list as for `prepare`.
+        nodes: String,
+    },
+}
+
+#[derive(Deserialize)]
+struct Node {
+    number: u64,
+    name: String,
+    running: bool,
+    member: bool,
+}
+
+struct Resizing<'a> {
+    context: &'a CommandContext,
+    /// The address of each node of the resized cluster.
+    wanted: BTreeMap<u64, &'a str>,
+    deadline: Instant,
+}
+
+impl Resize {
+    pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
+        let (Self::Prepare { nodes } | Self::Finish { nodes }) = self;
+        let resizing = Resizing {
+            context,
+            wanted: nodes.split(',').map(parse_node).collect::<Result<_>>()?,
+            deadline: Instant::now() + context.timeout_or(TIMEOUT_DEFAULT),
+        };
+        match self {
+            Self::Prepare { .. } => resizing.prepare(),
+            Self::Finish { .. } => resizing.finish(),
+        }
+    }
+}
+
+fn parse_node(node: &str) -> Result<(u64, &str)> {
+    let (number, address) = split_node(node.trim())?;
+    let invalid = |_| Failure::usage(format!("invalid node '{node}': expected a number before @"));
+    Ok((number.parse().map_err(invalid)?, address))
+}
+
+impl Resizing<'_> {
+    fn prepare(&self) -> Result<()> {
+        let (staying, leaving) = self.retry(|| self.nodes())?;
+        if leaving.is_empty() {
+            let is_new = |number: &u64| staying.iter().all(|node| node.number != *number);
+            for (number, address) in self.wanted.iter().filter(|(number, _)| is_new(number)) {
+                self.retry(|| join(self.context, &number.to_string(), address))?;
+            }
+            self.context.print_status("prepared; start the new nodes");
+            return Ok(());
+        }
+        self.check_removal(&staying, &leaving)?;
+        self.move_replicas()?;
+        self.run_action(&leaving, "drain")?;
+        // A client may have declared a queue until it was disconnected.
+        if let Err(failure) = self.check_classic_queues(&leaving) {
+            self.run_action(&leaving, "revive")?;
+            return Err(failure);
+        }
+        self.context
+            .print_status("prepared; stop the nodes that leave");
+        Ok(())
+    }
+
+    fn finish(&self) -> Result<()> {
+        let leaving = self.retry(|| {
+            let (_, leaving) = self.nodes()?;
+            match leaving.iter().find(|node| node.running) {
+                Some(node) => Err(not_yet(format!("node {} is still running", node.number))),
+                None => Ok(leaving),
+            }
+        })?;
+        self.check_classic_queues(&leaving)?;
+        for number in leaving.iter().map(|node| node.number) {
+            self.retry(|| {
+                // An earlier attempt may have succeeded without a response.
+                if self.nodes()?.1.iter().all(|node| node.number != number) {
+                    return Ok(());
+                }
+                forget(self.context, &number.to_string(), false)
+            })?;
+            self.context
+                .print_status(format!("node {number}: removed from the cluster"));
+        }
+        self.move_replicas()?;
+        self.context
+            .print_status(format!("the cluster has {} nodes", self.wanted.len()));
+        Ok(())
+    }
+
+    /// Returns the cluster's nodes that stay, and those that leave.
+    fn nodes(&self) -> Result<(Vec<Node>, Vec<Node>)> {
+        let nodes: Vec<Node> = self.context.client()?.get_as("/api/cluster/nodes")?;
+        if nodes.is_empty() {
+            return Err(refusal("the broker is a standalone node")
+                .next_step("sluicemq convert-to-cluster --help"));
+        }
+        Ok(nodes
+            .into_iter()
+            .partition(|node| self.wanted.contains_key(&node.number)))
+    }
+
+    fn check_removal(&self, staying: &[Node], leaving: &[Node]) -> Result<()> {
+        if staying.len() < self.wanted.len() {
+            return Err(refusal("the list both adds and removes nodes")
+                .next_step("add the new nodes first, and then remove the old ones"));
+        }
+        let voters = |nodes: &[Node]| nodes.iter().filter(|node| node.member).count();
+        let (remaining, all) = (voters(staying), voters(staying) + voters(leaving));
+        if remaining * 2 <= all {
+            return Err(
+                refusal(format!("{remaining} of {all} nodes are no majority"))
+                    .next_step(format!("resize to {} nodes first", all / 2 + 1)),
+            );
+        }
+        self.check_classic_queues(leaving)
+    }
+
+    /// Fails if these nodes have durable classic queues, which their removal would delete.
+    fn check_classic_queues(&self, leaving: &[Node]) -> Result<()> {
+        let path = "/api/queues?disable_stats=true&columns=name,vhost,node,type,durable,exclusive";
+        let queues = self.retry(|| Ok(self.context.client()?.get(path)?))?;
+        let lost = elements(&queues).iter().filter(|queue| {
+            queue["type"] == "classic"
+                && queue["durable"] == true
+                && queue["exclusive"] != true
+                && leaving.iter().any(|node| queue["node"] == node.name)
+        });
+        let names = Vec::from_iter(lost.take(QUEUES_NAMED_MAX).map(|queue| {
+            let [name, vhost, node] = ["name", "vhost", "node"].map(|field| string(queue, field));
+            format!("classic queue '{name}' in vhost '{vhost}' is only on {node}")
+        }));
+        if names.is_empty() {
+            return Ok(());
+        }
+        Err(refusal("removing the nodes would delete queues")
+            .why_each(names)
+            .next_step("move their messages with sluicectl move, and delete them"))
+    }
+
+    /// Waits until the wanted nodes run, and spreads the replicas over them.
+    fn move_replicas(&self) -> Result<()> {
+        let (staying, current) = self.retry(|| Ok((self.wanted_nodes()?, self.placement()?)))?;
+        let names = staying.into_iter().map(|node| node.name).collect();
+        for (group, members) in spread(&current, &names) {
+            if current.get(&group) == Some(&members) {
+                continue;
+            }
+            let path = api_path(["cluster", "groups", &group.to_string(), "members"]);
+            self.retry(|| {
+                self.wanted_nodes()?;
+                // The broker answers 400 while a new member still catches up.
+                let moved = self
+                    .context
+                    .client()?
+                    .put(&path, &json!({"nodes": members}));
+                moved.map_err(|error| match Failure::from(error) {
+                    failure if failure.is_refusal => not_yet(failure.summary()),
+                    failure => failure,
+                })
+            })?;
+            self.context
+                .print_status(format!("replica group {group}: moved"));
+        }
+        Ok(())
+    }
+
+    /// Returns the wanted nodes if all of them are running members.
+    fn wanted_nodes(&self) -> Result<Vec<Node>> {
+        let (mut staying, _) = self.nodes()?;
+        staying.retain(|node| node.running && node.member);
+        let is_absent = |number: &&u64| staying.iter().all(|node| node.number != **number);
+        match self.wanted.keys().find(is_absent) {
+            Some(number) => Err(not_yet(format!("node {number} is not a running member"))),
+            None => Ok(staying),
+        }
+    }
+
+    fn placement(&self) -> Result<Placement> {
+        let groups: Vec<ReplicaGroup> = self.context.client()?.get_as("/api/cluster/groups")?;
+        // Every node is a member of group 0, which holds the metadata.
+        let groups = groups.into_iter().filter(|group| group.group != 0);
+        groups
+            .map(|group| match group.leader {
+                Some(_) => Ok((
+                    group.group,
+                    group
+                        .members
+                        .into_iter()
+                        .map(|member| member.node)
+                        .collect(),
+                )),
+                None => Err(not_yet(format!(
+                    "replica group {} has no leader",
+                    group.group
+                ))),
+            })
+            .collect()
+    }
+
+    fn run_action(&self, nodes: &[Node], action: &str) -> Result<()> {
+        for node in nodes.iter().filter(|node| node.running) {
+            let path = api_path(["nodes", &node.name, "actions"]);
+            self.retry(|| {
+                Ok(self
+                    .context
+                    .client()?
+                    .post(&path, &json!({"action": action}))?)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Repeats an attempt until the deadline while its failure may pass, as when a node restarts.
+    fn retry<T>(&self, attempt: impl Fn() -> Result<T>) -> Result<T> {
+        let mut reported = String::new();
+        loop {
+            match attempt() {
+                Err(failure)
+                    if matches!(failure.code, EX_TEMPFAIL | EX_UNAVAILABLE)
+                        && Instant::now() < self.deadline =>
+                {
+                    if failure.summary() != reported {
+                        reported = failure.summary();
+                        self.context.print_status(format!("waiting: {reported}"));
+                    }
+                    std::thread::sleep(RETRY_INTERVAL);
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+fn not_yet(what: String) -> Failure {
+    Failure::new(EX_TEMPFAIL, what)
+        .next_step("check sluicectl cluster nodes, and repeat the command")
+}
+
+fn refusal(why: impl Into<String>) -> Failure {
+    Failure::new(
+        EX_DATAERR,
+        format!("cannot resize the cluster: {}", why.into()),
+    )
+}
