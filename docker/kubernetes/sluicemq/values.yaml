@@ -10,8 +10,19 @@ image:
   pullSecrets: []
 
 # The number of nodes: 1 for a standalone broker, 3 or more for a cluster that survives the loss of
-# a node. Choose it at the first installation; the chart does not add or remove cluster members.
+# a node. `helm upgrade` can change the size of a cluster, with the two jobs below.
 replicaCount: 3
+
+# The jobs that move replicas and add or remove cluster members when replicaCount changes.
+scaling:
+  # Run them in every upgrade. Argo CD and `helm template` need this, as they cannot see a change.
+  runJobs: false
+  # The administrator that they log in as, if not that of `auth`, and the Secret with its password
+  # under auth.existingSecretPasswordKey.
+  username: ""
+  existingPasswordSecret: ""
+  # The time limit of each job.
+  timeoutSeconds: 3600
 
 nameOverride: ""
 fullnameOverride: ""

@@ -34,3 +34,22 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 {{- join "," $nodes -}}
 {{- end -}}
+
+{{- define "sluicemq.image" -}}
+"{{ .Values.image.repository }}:{{ include "sluicemq.text" .Values.image.tag }}"
+{{- end -}}
+
+{{- define "sluicemq.pullSecrets" -}}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ if kindIs "map" . }}{{ include "sluicemq.string" .name }}{{ else }}{{ include "sluicemq.string" . }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The path below which the HTTP API is served, with a leading slash, or nothing. */}}
+{{- define "sluicemq.pathPrefix" -}}
+{{- $management := get (.Values.configuration | default dict) "management" | default dict -}}
+{{- with include "sluicemq.text" $management.path_prefix | trimAll "/" }}/{{ . }}{{ end -}}
+{{- end -}}

@@ -4,8 +4,6 @@
 {{- $clustered := gt (int .Values.replicaCount) 1 }}
 {{- $grace := int .Values.terminationGracePeriodSeconds }}
 {{- $quorumWait := int (include "sluicemq.quorumWaitSeconds" .) }}
-{{- $management := get (.Values.configuration | default dict) "management" | default dict }}
-{{- $pathPrefix := include "sluicemq.text" $management.path_prefix | trimAll "/" }}
 {{- if and $clustered (eq (toString .Values.podManagementPolicy) "OrderedReady") }}
 {{- fail "podManagementPolicy OrderedReady cannot start a cluster, because the first pod is not ready without the others; use Parallel" }}
 {{- end }}
@@ -33,12 +31,7 @@ spec:
       {{- $annotations := mergeOverwrite $checksum (.Values.podAnnotations | default dict) }}
       annotations: {{- include "sluicemq.stringMap" $annotations | nindent 8 }}
     spec:
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ if kindIs "map" . }}{{ include "sluicemq.string" .name }}{{ else }}{{ include "sluicemq.string" . }}{{ end }}
-        {{- end }}
-      {{- end }}
+      {{- include "sluicemq.pullSecrets" . | nindent 6 }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add $grace $quorumWait }}
@@ -76,7 +69,7 @@ spec:
       {{- end }}
       containers:
         - name: sluicemq
-          image: "{{ .Values.image.repository }}:{{ include "sluicemq.text" .Values.image.tag }}"
+          image: {{ include "sluicemq.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           securityContext: {{- toYaml .Values.containerSecurityContext | nindent 12 }}
           {{- if $clustered }}
@@ -94,7 +87,10 @@ spec:
                   name: {{ include "sluicemq.string" ($auth.existingPasswordSecret | default $name) }}
                   key: {{ include "sluicemq.string" $auth.existingSecretPasswordKey }}
             {{- if $clustered }}
-            - {name: SLUICEMQ__CLUSTER__NODES, value: {{ include "sluicemq.nodes" . | quote }}}
+            # From a ConfigMap, so that scaling restarts no pod.
+            - name: SLUICEMQ__CLUSTER__NODES
+              valueFrom:
+                configMapKeyRef: {name: {{ $name }}-nodes, key: nodes}
             - {name: SLUICEMQ__LISTENERS__CLUSTER, value: "{{ $ports.dist }}"}
             - name: SLUICEMQ__CLUSTER__SECRET
               valueFrom:
@@ -106,7 +102,7 @@ spec:
             - {name: SLUICEMQ__LISTENERS__AMQP, value: "{{ $ports.amqp }}"}
             - {name: SLUICEMQ__LISTENERS__MANAGEMENT, value: "{{ $ports.manager }}"}
             - {name: SLUICEMQ__LISTENERS__METRICS, value: "{{ $ports.metrics }}"}
-            - {name: SLUICECTL_URL, value: "http://127.0.0.1:{{ $ports.manager }}{{ with $pathPrefix }}/{{ . }}{{ end }}"}
+            - {name: SLUICECTL_URL, value: "http://127.0.0.1:{{ $ports.manager }}{{ include "sluicemq.pathPrefix" . }}"}
             - {name: SLUICECTL_HEALTH_URL, value: "http://127.0.0.1:{{ $ports.metrics }}"}
             - {name: SLUICEMQ__POLICIES__PATH, value: /etc/sluicemq-policies}
             {{- if $auth.tls.enabled }}
