@@ -103,7 +103,7 @@ impl Channel {
             is_counted: false,
             has_trusted_history: false,
             is_disk_neutral: false,
-            has_bcc: headers.has_bcc,
+            headers,
             has_delivery_time: headers.has_delivery_time
                 && self.node.engine.has_delivery_time(properties),
             is_moved: false,
@@ -149,8 +149,8 @@ pub(super) struct PreparedPublish {
     pub(super) histories: Vec<ExchangeName>,
     /// The rewritten property block, if the broker had to insert the direct reply name.
     pub(super) properties: Option<Vec<u8>>,
-    /// Whether it has a `BCC` header, which consumers must not see.
-    has_bcc: bool,
+    pub(super) headers: BrokerHeaders,
+    /// Whether it has a delivery time, and the cluster obeys that.
     has_delivery_time: bool,
     /// Whether an operator is moving it from another queue.
     pub(super) is_moved: bool,
@@ -241,7 +241,7 @@ impl PreparedPublish {
             properties: self.properties.as_deref().unwrap_or(publish.properties),
             body: publish.body,
             dead_lettered: self.has_trusted_history,
-            has_bcc: self.has_bcc,
+            has_bcc: self.headers.has_bcc,
             keys_replaced: false,
         }
     }

@@ -49,7 +49,6 @@ pub(super) struct PublishCache {
     exchange: String,
     routing_key: Vec<u8>,
     properties: Vec<u8>,
-    headers: BrokerHeaders,
     pub(super) prepared: PreparedPublish,
 }
 
@@ -83,8 +82,8 @@ impl PublishCache {
             Properties::trusted(properties),
         );
         own.scan() == other.scan()
-            && !self.headers.has_copies()
-            && BrokerHeaders::of(other) == self.headers
+            && !self.prepared.headers.has_copies()
+            && BrokerHeaders::of(other) == self.prepared.headers
     }
 
     /// Stores a prepared publish. If `version` is given, the result is reused for matching
@@ -101,7 +100,6 @@ impl PublishCache {
             publish.exchange.clone_into(&mut self.exchange);
             publish.routing_key.clone_into(&mut self.routing_key);
             publish.properties.clone_into(&mut self.properties);
-            self.headers = BrokerHeaders::of(Properties::trusted(publish.properties));
         }
     }
 }
