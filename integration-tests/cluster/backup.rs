@@ -93,7 +93,7 @@ impl Archive {
     }
 
     #[track_caller]
-    fn restore(&self, node: &BrokerProcess, options: &[&str]) {
+    pub(crate) fn restore(&self, node: &BrokerProcess, options: &[&str]) {
         let output = self.try_restore(node, options);
         assert!(output.status.success(), "{output:?}");
     }

@@ -265,6 +265,31 @@ impl Cluster {
         }
     }
 
+    /// Sets a work queue policy through node 3, and returns the HTTP status.
+    fn enable_deduplication(&self) -> u16 {
+        let policy =
+            json!({"pattern": "^rejecting$", "definition": {"message-deduplication": true}});
+        self.node(3)
+            .http()
+            .send("PUT", "/api/policies/%2F/keys", Some(&policy))
+            .status
+    }
+
+    /// Checks that a queue of the previous release becomes a work queue.
+    fn expect_deduplication(&self) {
+        expect_after(RECOVERY, "the policy's status", &201, || {
+            self.enable_deduplication()
+        });
+        let channel = self.node(1).channel();
+        let keyed = Publication::to_queue("rejecting", "once")
+            .with(Properties::persistent().header("x-deduplication-header", "k"));
+        for _ in 0..2 {
+            expect_soon("a confirm", &true, || channel.publish_confirmed(&keyed));
+        }
+        let taken = channel.take_all("rejecting");
+        assert_eq!(taken.iter().filter(|text| *text == "once").count(), 1);
+    }
+
     /// Stops the load, and checks that every confirmed message has arrived in its order.
     fn expect_nothing_lost(&self, clients: Clients) {
         assert!(
@@ -331,9 +356,11 @@ fn three_nodes_are_upgraded_one_by_one_under_load() {
     let clients = Clients::start(&addresses, &cluster.history);
     cluster.check("no node is upgraded", &ALL);
     cluster.upgrade(3);
+    assert_eq!(cluster.enable_deduplication(), 400);
     cluster.go_back(3, &previous_binary);
     for number in ALL {
         cluster.upgrade(number);
     }
+    cluster.expect_deduplication();
     cluster.expect_nothing_lost(clients);
 }

@@ -9,6 +9,7 @@ use integration_tests::{
 };
 use serde_json::json;
 
+use crate::backup::Archive;
 use crate::local_cluster::{NODES, SMALL, TestCluster, others};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -133,6 +134,21 @@ fn a_member_that_caught_up_from_a_snapshot_leads_with_them_after_a_crash() {
     cluster.expect_voters(names());
     names().for_each(|name| cluster.move_leader(&name, 3, 1));
     expect_restored(&confirming(cluster.channel(3)));
+}
+
+#[test]
+fn a_backup_holds_them() {
+    let mut broker = BrokerProcess::start_with(&SMALL);
+    let channel = confirming(broker.channel());
+    prepare(&channel, QueueSpec::quorum);
+    flush_journal(&channel, QueueSpec::quorum);
+    let archive = Archive::new();
+    archive.save(&broker);
+    broker.kill9();
+    broker.empty_disk();
+    archive.restore(&broker, &[]);
+    broker.restart();
+    expect_restored(&confirming(broker.channel()));
 }
 
 #[test]

@@ -78,6 +78,37 @@ export async function aQueueIsPausedAndDeletedByKeyboard({ ui, broker }) {
 }
 
 /** @type {Test} */
+export async function groupsAreListedAndAScheduledMessageIsDiscarded({ ui, broker, scene, review }) {
+  const { channel } = scene;
+  await channel.assertQueue('jobs', { arguments: { 'x-queue-type': 'quorum', 'x-group-header': 'account' } });
+  const later = { '!': 'long', value: Date.now() + 3_600_000 };
+  channel.sendToQueue('jobs', Buffer.from('now'), { headers: { account: HOSTILE_NAME } });
+  channel.sendToQueue('jobs', Buffer.from('later'), { messageId: 'job-2', headers: { 'x-opt-delivery-time': later } });
+  await channel.waitForConfirms();
+  await ui.goTo('Queues');
+  await ui.follow('jobs', 'jobs');
+  await ui.find('rowheader', HOSTILE_NAME).waitFor();
+  await review('work-queue');
+
+  await ui.openTab('Messages');
+  await ui.press('Discard…');
+  await ui.press('Discard', ui.dialog);
+  await ui.sees('Select messages or set a filter first', ui.dialog);
+  await ui.press('Close dialog', ui.dialog);
+  await ui.fill({ 'Message ID': 'job-2' });
+  await ui.press('Filter');
+  await ui.find('list', 'Messages').getByText('now', { exact: true }).first().waitFor({ state: 'detached' });
+  await ui.press('Discard…');
+  await ui.press('Discard', ui.dialog);
+  await ui.sees('1 message discarded', ui.dialog);
+  await ui.press('Close dialog', ui.dialog);
+  assert.equal((await broker.api('GET', 'queues/%2F/jobs')).messages, 1);
+  await ui.goTo('Overview');
+  ui.expectedRefusals.add(/queues\/%2F\/jobs/);
+  await channel.deleteQueue('jobs');
+}
+
+/** @type {Test} */
 export async function aStreamIsDeclaredAndBrowsedFromAnOffset({ ui, broker }) {
   await ui.goTo('Queues');
   await ui.press('Declare a queue');

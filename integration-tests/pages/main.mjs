@@ -36,6 +36,7 @@ const TESTS = [
   features.hostileNamesAndBodiesStayText,
   features.aQueueIsPausedAndDeletedByKeyboard,
   features.aStreamIsDeclaredAndBrowsedFromAnOffset,
+  features.groupsAreListedAndAScheduledMessageIsDiscarded,
   features.listsHavePagesColumnsAndBulkActions,
   features.exchangesTestRoutesAndShowDelayedMessages,
   features.aUserIsEditedWithoutLosingThePassword,
