@@ -31,11 +31,16 @@ ARG SLUICEMQ_COMMIT=
 # certificates either, which shovels, federation and login back ends need to verify public servers.
 RUN find crates -name '*.rs' -exec touch {} + \
  && cargo build --release --locked --package sluicemq --package sluicectl \
- && mkdir -p /out/lib \
+ && mkdir -p /out/lib/sluicemq-licences \
  && cp target/release/sluicemq target/release/sluicectl /out/ \
  && strip /out/sluicemq /out/sluicectl \
  && cp "$(gcc -print-file-name=libgcc_s.so.1)" /out/lib/ \
- && cp /etc/ssl/certs/ca-certificates.crt /out/lib/
+ && cp /etc/ssl/certs/ca-certificates.crt /out/lib/ \
+ && sh config/packaging/notices >/out/lib/sluicemq-licences/THIRD-PARTY-NOTICES \
+ && for package in libgcc-s1 ca-certificates; do \
+      cp "/usr/share/doc/$package/copyright" "/out/lib/sluicemq-licences/$package" || exit; \
+    done \
+ && cp LICENSE /usr/share/common-licenses/GPL-3 /usr/share/common-licenses/MPL-2.0 /out/lib/sluicemq-licences/
 
 # The default is repeated because buildah 1.28 ignores ARG defaults when it looks for unused
 # stages, and would skip `build`.
@@ -43,6 +48,7 @@ FROM ${BINARIES:-build} AS binaries
 
 FROM ${BASE_IMAGE} AS final
 LABEL org.opencontainers.image.title="SluiceMQ" \
+      org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.description="AMQP 0-9-1 broker with quorum-style queues"
 COPY --from=binaries /out/lib/ /usr/lib/
 COPY --from=binaries /out/sluicemq /out/sluicectl /usr/bin/
@@ -63,6 +69,9 @@ RUN sluicemq --version | grep sluicemq \
  && ln -s /usr/bin/docker-entrypoint.sh /usr/local/bin/ \
  && if [ -e /usr/lib/ca-certificates.crt ] && [ ! -e /etc/ssl/certs/ca-certificates.crt ]; then \
       mkdir -p /etc/ssl/certs && ln -s /usr/lib/ca-certificates.crt /etc/ssl/certs/; \
+    fi \
+ && if [ -e /usr/lib/sluicemq-licences ]; then \
+      mkdir -p /usr/share/doc && ln -s /usr/lib/sluicemq-licences /usr/share/doc/sluicemq; \
     fi \
  && if [ ! -e /bin/bash ]; then \
       printf '#!/bin/sh\nexec /bin/sh "$@"\n' >/bin/bash && chmod 755 /bin/bash; \

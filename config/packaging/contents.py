@@ -5,6 +5,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
+from architectures import Architecture, architecture_of
+
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 PROGRAMS = ("sluicemq", "sluicectl")
@@ -26,6 +28,7 @@ class Contents:
 
     prefix: Path
     version: str
+    architecture: Architecture
     timestamp: int
 
 
@@ -48,21 +51,26 @@ def write_configuration(root: Path) -> None:
 
 def stage(binaries: dict[str, Path], prefix: Path, timestamp: int) -> Contents:
     """Fills the prefix. Completions, man pages and the version come from running the binaries."""
-    if not shutil.which("strip"):
-        raise PackagingError("strip is not installed; install binutils")
+    architecture = architecture_of(binaries["sluicemq"])
+    strip, emulator = architecture.tool("strip"), architecture.emulator()
+    if not shutil.which(strip):
+        raise PackagingError(f"{strip} is not installed; install binutils for {architecture.name}")
+    if emulator and not shutil.which(emulator[0]):
+        raise PackagingError(f"{emulator[0]} is not installed; install qemu-user")
     manual = prefix / "share/man/man1"
     manual.mkdir(parents=True)
     versions = {}
     for name in PROGRAMS:
         program = prefix / "bin" / name
         write(program, binaries[name].read_bytes(), 0o755)
-        subprocess.run(["strip", program], check=True)
+        subprocess.run([strip, program], check=True)
+        run = [*emulator, str(program)]
         # The line is `NAME VERSION` or `NAME VERSION (COMMIT)`.
-        versions[name] = subprocess.check_output([program, "--version"], text=True).split()[1]
+        versions[name] = subprocess.check_output([*run, "--version"], text=True).split()[1]
         for shell, path in COMPLETIONS.items():
-            script = subprocess.check_output([program, "completions", shell])
+            script = subprocess.check_output([*run, "completions", shell])
             write(prefix / path.format(name), script)
-        subprocess.run([program, "man-pages", manual], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([*run, "man-pages", manual], check=True, stdout=subprocess.DEVNULL)
     if len(set(versions.values())) != 1:
         raise PackagingError(f"the binaries differ in version: {versions}; build them together")
 
@@ -72,4 +80,7 @@ def stage(binaries: dict[str, Path], prefix: Path, timestamp: int) -> Contents:
         write(prefix / "share/doc/sluicemq/examples" / example, data)
     licence = (ROOT / "crates/management/ui/vendor/uplot/LICENSE").read_bytes()
     write(prefix / "share/doc/sluicemq/LICENSE.uplot", licence)
-    return Contents(prefix, versions["sluicemq"], timestamp)
+    target = [architecture.rust_target] if architecture.is_foreign else []
+    notices = subprocess.check_output([HERE / "notices", *target])
+    write(prefix / "share/doc/sluicemq/THIRD-PARTY-NOTICES", notices)
+    return Contents(prefix, versions["sluicemq"], architecture, timestamp)

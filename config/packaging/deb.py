@@ -9,6 +9,7 @@ import string
 import subprocess
 from pathlib import Path
 
+from architectures import Architecture
 from contents import HERE, PROGRAMS, Contents, write, write_configuration
 
 TEMPLATES = HERE / "debian"
@@ -28,12 +29,13 @@ def build(contents: Contents, scratch: Path) -> Path:
     fields = {
         # A tilde sorts a pre-release before its release.
         "version": contents.version.replace("-", "~"),
-        "architecture": _output(["dpkg", "--print-architecture"], scratch),
+        "architecture": contents.architecture.debian_name
+        or _output(["dpkg", "--print-architecture"], scratch),
         "maintainer": f"{name} <{address}>",
         "date": email.utils.formatdate(contents.timestamp),
     }
     _write_files(contents, tree, _render("changelog", fields))
-    _write_control_files(tree, fields)
+    _write_control_files(tree, {**fields, "libraries": _libraries(tree, contents.architecture)})
 
     path = scratch / f"sluicemq_{fields['version']}_{fields['architecture']}.deb"
     subprocess.run(
@@ -75,16 +77,21 @@ def _write_control_files(tree: Path, fields: dict[str, str]) -> None:
     write(control / "md5sums", "".join(checksums).encode())
     for script in ("postinst", "prerm", "postrm"):
         write(control / script, (TEMPLATES / script).read_bytes(), 0o755)
-    fields = {**fields, "installed_size": str(kibibytes), "libraries": _libraries(tree)}
+    fields = {**fields, "installed_size": str(kibibytes)}
     write(control / "control", _render("control", fields))
 
 
-def _libraries(tree: Path) -> str:
+def _libraries(tree: Path, architecture: Architecture) -> str:
     """Returns the packages of the shared libraries that the binaries use."""
     write(tree.parent / "control", b"Source: sluicemq\n\nPackage: sluicemq\nArchitecture: any\n")
     binaries = [str(tree / "usr/bin" / name) for name in PROGRAMS]
-    variable = _output(["dpkg-shlibdeps", "-O", *binaries], tree.parent.parent)
-    return variable.removeprefix("shlibs:Depends=")
+    command = ["dpkg-shlibdeps", "-O", *binaries]
+    if architecture.is_foreign:
+        host = f"DEB_HOST_ARCH={architecture.debian_name}"
+        command = ["env", host, *command, f"-l{architecture.libraries}/lib"]
+    packages = _output(command, tree.parent.parent).removeprefix("shlibs:Depends=")
+    # The cross compiler's libraries name their architecture, which a native package does not.
+    return packages.replace(f":{architecture.debian_name}", "")
 
 
 def _render(template: str, fields: dict[str, str]) -> bytes:

@@ -11,7 +11,7 @@ from contents import ROOT, UNIT, Contents, write, write_configuration
 
 def build(contents: Contents, scratch: Path) -> Path:
     """Builds the tarball in the scratch directory and returns its path."""
-    name = f"sluicemq-{contents.version}-{platform.system().lower()}-{platform.machine()}"
+    name = f"sluicemq-{contents.version}-{platform.system().lower()}-{contents.architecture.name}"
     tree = scratch / name
     shutil.copytree(contents.prefix, tree)
     write_configuration(tree)

@@ -140,6 +140,14 @@ def check_main_job(installation):
     restart_and_consume(installation, "orders")
 
 
+def check_notices(prefix):
+    """Expects the notices of a direct dependency, an indirect one and the web UI's library."""
+    notices = (prefix / "share/doc/sluicemq/THIRD-PARTY-NOTICES").read_text()
+    for holder in ["Tokio Contributors", "Amazon.com, Inc.", "Leon Sorokin"]:
+        assert re.search(f"Copyright.*{holder}", notices), f"no notice of {holder}"
+    assert "\nproptest " not in notices, "a library of the tests is listed"
+
+
 def check_help(prefix=None, wrapper=(), home="/root"):
     """Expects man and each shell to find and load the files of both programs.
 
