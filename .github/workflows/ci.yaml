@@ -1,0 +1,89 @@
+# Tests each push, runs the slow tests each night, and publishes the release of a tag.
+# The steps only call scripts; docs/contributing.md describes them.
+name: CI
+
+on:
+  push:
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    container:
+      image: rust:1.95-bookworm
+      # The tests make network namespaces and start a container engine, whose files cannot be on an overlay.
+      options: --privileged --init --volume /tmp
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The upgrade test builds the previous release.
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: .ci/prepare test
+      - if: github.event_name != 'schedule'
+        run: .ci/run
+      # This includes 3,000 simulator seeds, which start at the current time.
+      - if: github.event_name == 'schedule'
+        run: .ci/run --full
+
+  packages:
+    if: startsWith(github.ref, 'refs/tags/v')
+    needs: test
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm # The packages need its C library or a later one.
+    steps:
+      - uses: actions/checkout@v4
+      - uses: azure/setup-helm@v4
+      - run: .ci/prepare release
+      - run: config/packaging/release --tag "$GITHUB_REF_NAME" --output target/release-files
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release-files
+          path: target/release-files
+
+  image:
+    needs: packages
+    strategy:
+      matrix:
+        include:
+          - {architecture: amd64, runner: ubuntu-24.04}
+          - {architecture: arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: .ci/publish image "$GITHUB_REF_NAME" ${{ matrix.architecture }}
+        env:
+          IMAGE: ${{ vars.IMAGE }}
+          REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+
+  publish:
+    needs: image
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          name: release-files
+          path: target/release-files
+      - run: .ci/publish manifest "$GITHUB_REF_NAME"
+        env:
+          IMAGE: ${{ vars.IMAGE }}
+          REGISTRY_USER: ${{ secrets.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+      - run: .ci/publish files "$GITHUB_REF_NAME" target/release-files
+        env:
+          GH_TOKEN: ${{ github.token }}
