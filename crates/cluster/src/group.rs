@@ -155,6 +155,10 @@ pub trait ReplicaGroup<C>: Send + Sync {
     fn commit_index(&self) -> u64 {
         self.status().applied_index
     }
+    /// Returns whether this node leads the group and knows that the member lacks committed entries.
+    fn is_lagging(&self, _member: NodeId) -> bool {
+        false
+    }
     /// Starts a membership change.
     fn change_members(&self, change: MemberChange) -> Result<(), MemberError>;
     /// Starts a leadership transfer to a member. Succeeds at once if that member is already the

@@ -160,13 +160,24 @@ impl Broker {
         number: u32,
         node: NodeId,
     ) -> Result<(), ReplicaChangeError> {
-        let status = self.replica_group(number)?.status();
-        let mut others = status.members.iter();
-        let next = others.find(|other| **other != node && self.is_up(**other));
-        match next.filter(|_| status.leader == Some(node)) {
-            Some(next) => self.transfer_leader(number, next.0).await,
-            None => Ok(()),
+        let group = self.replica_group(number)?;
+        let status = group.status();
+        let mut others = status.members;
+        others.retain(|other| *other != node && self.is_up(*other));
+        if status.leader != Some(node) || others.is_empty() {
+            return Ok(());
         }
+        // Each attempt asks another member, because one that lags cannot take over.
+        let mut attempts = 0..;
+        let ask = || group.transfer_leader(others[attempts.next().unwrap_or(0) % others.len()]);
+        let is_done = || group.status().leader.is_some_and(|leader| leader != node);
+        retry_until(
+            TRANSFER_RETRY_INTERVAL,
+            Instant::now() + CHANGE_TIME_MAX,
+            ask,
+            is_done,
+        )
+        .await
     }
 
     async fn change_members(
@@ -282,7 +293,7 @@ impl Broker {
 async fn retry_until(
     every: Duration,
     end: Instant,
-    ask: impl Fn() -> Result<(), MemberError>,
+    mut ask: impl FnMut() -> Result<(), MemberError>,
     is_done: impl Fn() -> bool,
 ) -> Result<(), ReplicaChangeError> {
     let mut next = Instant::now();

@@ -378,6 +378,19 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         Ok(())
     }
 
+    fn is_lagging(&self, member: NodeId) -> bool {
+        let Some(raft) = self.replica().raft() else {
+            return false;
+        };
+        let metrics = raft.data_metrics();
+        let metrics = metrics.borrow();
+        let replicated = metrics
+            .replication
+            .as_ref()
+            .and_then(|all| all.get(&member.0));
+        replicated.is_some_and(|replicated| *replicated < metrics.last_applied)
+    }
+
     fn transfer_leader(&self, to: NodeId) -> Result<(), MemberError> {
         if !self.replica().members().contains(&to.0) {
             return Err(MemberError::NotAMember(to));

@@ -194,6 +194,8 @@ impl<M: SnapshotMachine> GroupState<M> {
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
+        tracing::warn!(stream = %self.replica.stream, successor = member.0, replicated = replicated().map(|id| id.index), last = last.map(|id| id.index),
+            "leadership transfer failed: the successor lacks entries");
         false
     }
 

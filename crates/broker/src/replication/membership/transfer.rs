@@ -91,7 +91,8 @@ impl Replication {
         }
         let others = status.members.iter().filter(|node| **node != self.me());
         let able = others.filter(|node| self.can_lead(**node));
-        let Some(to) = able.min_by_key(|node| self.is_slow(**node)) else {
+        let Some(to) = able.min_by_key(|node| (self.is_slow(**node), group.is_lagging(**node)))
+        else {
             return false;
         };
         group.transfer_leader(*to).is_ok()
