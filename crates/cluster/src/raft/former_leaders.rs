@@ -41,6 +41,8 @@ impl FormerLeaders {
             .extend(before.map(|before| (before, now + SILENCE_MAX)));
         if let Some(by) = by {
             self.replaced.remove(&by);
+            // Its notice was about an earlier term.
+            self.transferring.remove(&by);
         }
     }
 
@@ -77,5 +79,16 @@ mod tests {
         assert_eq!(former.take_expired(now + SILENCE_MAX), []);
         assert_eq!(former.take_expired(now + 2 * SILENCE_MAX), [voted_out]);
         assert_eq!(former.take_expired(now + TRANSFER_TIME_MAX), [transferring]);
+    }
+
+    #[test]
+    fn a_transfer_notice_ends_when_its_sender_leads_again() {
+        let (mut former, now) = (FormerLeaders::default(), Instant::now());
+        let [first, second] = [1, 2].map(NodeId);
+        former.on_transfer_notice(first, now);
+        for (before, by) in [(first, second), (second, first), (first, second)] {
+            former.on_leader_change(Some(before), Some(by), now);
+        }
+        assert_eq!(former.take_expired(now + SILENCE_MAX), [first]);
     }
 }
