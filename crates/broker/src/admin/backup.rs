@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::engine::backup_source::{BackupReply, BackupStep, STILL_INDEXING};
+use crate::engine::backup_source::{BackupReply, BackupStep, NO_ANSWER, STILL_INDEXING};
 use crate::format::backup_archive::{self, BackupDescription};
 use crate::session::node::Node;
 
@@ -114,6 +114,7 @@ impl Broker {
             tail: Some(Bytes::from_static(&backup_archive::END)),
             kept_alive_at: Instant::now(),
         };
+        backup.check_all_answer().await?;
         backup.pause_all().await?;
         for reply in backup.run_on_all(BackupStep::Resume).await? {
             if let BackupReply::Size(bytes) = reply {
@@ -178,6 +179,20 @@ impl Backup {
             };
         }
         Ok(self.tail.take())
+    }
+
+    /// Fails if a node is silent. The others would wait for it with paused journals, and lose their
+    /// leaders.
+    async fn check_all_answer(&self) -> Result<(), BackupError> {
+        // No node knows the backup yet, so each refuses this step.
+        let steps = self
+            .remaining
+            .iter()
+            .map(|number| run_step(&self.node, *number, self.id, BackupStep::KeepAlive));
+        let mut errors = join_all(steps).await.into_iter().filter_map(Result::err);
+        let silent = errors
+            .find(|error| matches!(error, BackupError::Failed { why, .. } if why == NO_ANSWER));
+        silent.map_or(Ok(()), Err)
     }
 
     /// Pauses all journals. While a node is still indexing, the others resume, because leaders that

@@ -30,6 +30,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// until it has been indexed. The coordinator recognises the text, which all releases use.
 pub(crate) const STILL_INDEXING: &str =
     "it is still indexing its queues after a start; try again shortly";
+/// Why a step failed on a node that sent no reply.
+pub(crate) const NO_ANSWER: &str = "it did not answer; check that it runs, and try again";
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// A request from the backup's coordinator to a node. Part of the link protocol.

@@ -5,7 +5,7 @@ use cluster::NodeId;
 
 use super::Replication;
 use super::protocol::{Call, CallResponse, Wire};
-use crate::engine::backup_source::{BackupReply, BackupStep};
+use crate::engine::backup_source::{BackupReply, BackupStep, NO_ANSWER};
 
 impl Replication {
     /// Runs one step of a backup on another node.
@@ -17,7 +17,7 @@ impl Replication {
     ) -> Result<BackupReply, String> {
         match self.call(node, QueueId(0), Call::Backup { id, step }).await {
             Some(CallResponse::Backup(reply)) => reply,
-            _ => Err("it did not answer; check that it runs, and try again".to_owned()),
+            _ => Err(NO_ANSWER.to_owned()),
         }
     }
 
