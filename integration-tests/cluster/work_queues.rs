@@ -137,6 +137,41 @@ fn a_member_that_caught_up_from_a_snapshot_leads_with_them_after_a_crash() {
 }
 
 #[test]
+fn a_key_outlives_its_segment_file_unless_its_message_was_discarded() {
+    let mut broker = BrokerProcess::start_with(&SMALL);
+    let channel = confirming(broker.channel());
+    channel.declare(
+        &QueueSpec::quorum("q")
+            .argument("x-message-deduplication", true)
+            .argument("x-deduplication-window", HOUR_MS),
+    );
+    for key in ["consumed", "discarded"] {
+        send(&channel, &keyed("q", key, key));
+    }
+    flush_journal(&channel, QueueSpec::quorum);
+    let is_stored = || {
+        let files = std::fs::read_dir(broker.data_dir().join("segments")).expect("It exists.");
+        let mut contents = files.filter_map(|file| std::fs::read(file.ok()?.path()).ok());
+        contents.any(|bytes| bytes.windows(8).any(|text| text == b"consumed"))
+    };
+    expect_soon("a segment file has the messages", &true, is_stored);
+    broker.http().post(
+        "/api/queues/%2F/q/discard",
+        &json!({"filter": {"deduplication_key": "discarded"}}),
+    );
+    assert_eq!(channel.take_all("q"), ["consumed"]);
+    expect_soon("a segment file has the messages", &false, is_stored);
+    broker.kill9();
+    broker.restart();
+
+    let channel = confirming(broker.channel());
+    for key in ["consumed", "discarded"] {
+        send(&channel, &keyed("q", key, key));
+    }
+    assert_eq!(channel.take_all("q"), ["discarded"]);
+}
+
+#[test]
 fn a_backup_holds_them() {
     let mut broker = BrokerProcess::start_with(&SMALL);
     let channel = confirming(broker.channel());

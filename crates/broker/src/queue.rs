@@ -516,10 +516,11 @@ impl Queue {
         match &self.role {
             QueueRole::Stream(stream) => stream.set_settings(settings),
             QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
-                state
-                    .lock_unloaded()
-                    .machine
-                    .set_rules(clock::now(), settings);
+                let machine = &mut state.lock_unloaded().machine;
+                // Before for an existing rate, and afterwards for a new one.
+                machine.observe_clock(clock::offset_ms);
+                machine.set_rules(clock::now(), settings);
+                machine.observe_clock(clock::offset_ms);
             }
         }
     }
@@ -531,6 +532,7 @@ impl Queue {
             return;
         };
         let now = clock::now();
+        state.machine.observe_clock(clock::offset_ms);
         state.machine.on_clock_jump(now);
         state.clients.on_clock_jump(now);
         self.schedule(context, &mut state);

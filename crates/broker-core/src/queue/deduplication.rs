@@ -159,6 +159,10 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Applies the rules to the undecided messages, in the order of their arrival.
     pub(super) fn decide_keys(&mut self, out: &mut Effects<C>) {
+        if let Some(keys) = self.keys_mut() {
+            // A leader has replayed its whole log.
+            keys.absent.clear();
+        }
         while let Some((id, arrival)) = self.keys_mut().and_then(|keys| keys.undecided.pop_first())
         {
             let Some(place) = self.table.find(id) else {
@@ -191,6 +195,15 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
+    /// Handles the replayed removal of a message that may not have been restored.
+    pub(super) fn remember_absent(&mut self, id: EntryId) {
+        if let Some(keys) = self.keys_mut()
+            && let Some(held) = keys.absent.remove(&id)
+        {
+            keys.remember(held, id);
+        }
+    }
+
     /// Returns the decisions since the last call, if there are any. A durable driver logs them before
     /// the removals of the same calls.
     pub fn take_key_decisions(&mut self) -> Option<KeyDecisions> {
@@ -205,6 +218,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         };
         for id in &decisions.forgotten {
             keys.undecided.remove(id);
+            keys.absent.remove(id);
             if let Some(place) = self.table.find(*id) {
                 keys.take(place);
             }

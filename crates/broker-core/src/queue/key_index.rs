@@ -35,6 +35,9 @@ pub(super) struct KeyIndex {
     holders: BTreeSet<(u64, TablePosition)>,
     pub(super) remembered: RememberedKeys,
     pub(super) undecided: BTreeMap<EntryId, UndecidedKey>,
+    /// The keys of messages that a checkpoint lists but that were not restored. Storage frees a message
+    /// once its removal is in the log, so the key is remembered when that removal is replayed.
+    pub(super) absent: BTreeMap<EntryId, HeldKey>,
     /// The decisions that the driver has not taken yet.
     pub(super) decisions: KeyDecisions,
     /// The keys that were forgotten early, until the driver takes the count.
@@ -54,6 +57,7 @@ impl KeyIndex {
             holders: BTreeSet::new(),
             remembered: RememberedKeys::default(),
             undecided: BTreeMap::new(),
+            absent: BTreeMap::new(),
             // A replay may read these messages under the new settings, and must not drop any.
             decisions: KeyDecisions {
                 decided_up_to: last_id.unwrap_or_default(),
@@ -134,6 +138,18 @@ impl KeyIndex {
         }
     }
 
+    /// Keeps the key of a message that was not restored, unless its window has ended.
+    pub(super) fn note_absent(&mut self, id: EntryId, held: HeldKey) {
+        if held.until > self.now {
+            self.absent.insert(id, held);
+        }
+    }
+
+    /// Drops the keys of absent messages whose windows have ended.
+    pub(super) fn trim_absent(&mut self) {
+        self.absent.retain(|_, held| held.until > self.now);
+    }
+
     /// Drops up to `work` keys whose windows have ended, and those beyond the limit.
     pub(super) fn trim(&mut self, now: Timestamp, work: u32) {
         self.now = now;
@@ -150,6 +166,6 @@ impl KeyIndex {
         self.held.memory_bytes()
             + self.holders.len() * HOLDER_BYTES
             + self.remembered.memory_bytes()
-            + self.undecided.len() * UNDECIDED_BYTES
+            + (self.undecided.len() + self.absent.len()) * UNDECIDED_BYTES
     }
 }

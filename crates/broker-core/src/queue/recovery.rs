@@ -67,6 +67,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Removes messages in any state and appends their content to `gone`. Unknown ids are skipped.
     pub fn remove_entries(&mut self, ids: &[EntryId], gone: &mut Vec<C>) {
         for id in ids {
+            self.remember_absent(*id);
             let Some(place) = self.table.find(*id) else {
                 continue;
             };

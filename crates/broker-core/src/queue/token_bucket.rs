@@ -7,6 +7,9 @@ use crate::work_queue::DeliveryRate;
 /// less than one token. Otherwise the lateness of each timer would lower the rate.
 const TIMER_LATENESS_MS: u128 = 5;
 
+/// A smaller change of the clock's offset may be an error of reading it.
+const CLOCK_JUMP_MS_MIN: u64 = 20;
+
 #[derive(Debug)]
 pub(super) struct TokenBucket {
     rate: DeliveryRate,
@@ -15,6 +18,8 @@ pub(super) struct TokenBucket {
     /// `None` after `empty`, until the next refill.
     refilled_at: Option<Timestamp>,
     is_awaited: bool,
+    /// See `observe_clock`.
+    clock_offset_ms: Option<i64>,
 }
 
 impl TokenBucket {
@@ -25,6 +30,7 @@ impl TokenBucket {
             credit: capacity(rate),
             refilled_at: Some(now),
             is_awaited: false,
+            clock_offset_ms: None,
         }
     }
 
@@ -60,9 +66,16 @@ impl TokenBucket {
         self.is_awaited &= self.tokens() == 0;
     }
 
-    /// Handles a jump of the clock, which adds no tokens.
-    pub(super) fn on_clock_jump(&mut self, now: Timestamp) {
-        self.refilled_at = self.refilled_at.map(|_| now);
+    /// Takes the offset of the wall clock from a monotonic one. The bucket follows a change of it, so
+    /// that setting the clock neither adds tokens nor holds them back.
+    pub(super) fn observe_clock(&mut self, offset_ms: i64) {
+        let jump_ms = offset_ms.saturating_sub(*self.clock_offset_ms.get_or_insert(offset_ms));
+        if jump_ms.unsigned_abs() >= CLOCK_JUMP_MS_MIN {
+            self.clock_offset_ms = Some(offset_ms);
+            self.refilled_at = self
+                .refilled_at
+                .map(|at| Timestamp(at.0.saturating_add_signed(jump_ms)));
+        }
     }
 
     pub(super) fn tokens(&self) -> u64 {
@@ -95,4 +108,30 @@ impl TokenBucket {
 
 fn capacity(rate: DeliveryRate) -> u128 {
     u128::from(rate.burst) * u128::from(rate.period_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn setting_the_clock_does_not_change_the_rate() {
+        const HOUR_MS: i64 = 3_600_000;
+        let rate = DeliveryRate {
+            deliveries: 10,
+            period_ms: 1_000,
+            burst: 5,
+        };
+        let start = Timestamp(10 * HOUR_MS as u64);
+        let mut bucket = TokenBucket::new(rate, start);
+        bucket.observe_clock(0);
+        (0..5).for_each(|_| bucket.take());
+        for (tokens, offset_ms) in (1..).zip([HOUR_MS, -HOUR_MS, 0]) {
+            bucket.observe_clock(offset_ms);
+            bucket.refill(Timestamp(
+                start.0.saturating_add_signed(offset_ms) + tokens * 100,
+            ));
+            assert_eq!(bucket.tokens(), tokens);
+        }
+    }
 }

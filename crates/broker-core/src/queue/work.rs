@@ -60,9 +60,6 @@ impl WorkState {
 
     pub(super) fn on_clock_jump(&mut self, now: Timestamp) {
         self.throttled.on_clock_jump(now);
-        if let Some(bucket) = &mut self.bucket {
-            bucket.on_clock_jump(now);
-        }
     }
 
     fn is_unused(&self) -> bool {
@@ -75,6 +72,15 @@ impl<C: ContentHandle> QueueMachine<C> {
     #[inline]
     pub fn has_work_state(&self) -> bool {
         self.work.is_some()
+    }
+
+    /// Keeps the delivery rate independent of the wall clock. The driver calls it before other calls,
+    /// with a function that returns the offset of that clock from a monotonic one.
+    #[inline]
+    pub fn observe_clock(&mut self, offset_ms: impl FnOnce() -> i64) {
+        if let Some(bucket) = self.work.as_mut().and_then(|work| work.bucket.as_mut()) {
+            bucket.observe_clock(offset_ms());
+        }
     }
 
     /// Returns the queue's work queue settings, if it has any.

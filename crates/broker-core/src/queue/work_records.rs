@@ -141,8 +141,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
-    /// Restores a record. It is skipped if its message is not there, or if the queue no longer uses
-    /// its feature. A later record about a key replaces an earlier one.
+    /// Restores a record. It is skipped if the queue no longer uses its feature. Of a message that is
+    /// not there, only the key is kept. A later record about a key replaces an earlier one.
     pub fn restore_record(&mut self, record: WorkRecord) {
         if let WorkRecord::Remembered { id, key, until } = record {
             if let Some(keys) = self.keys_mut() {
@@ -152,7 +152,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             return;
         }
         let Some(place) = self.table.find(record.id()) else {
-            return;
+            return self.restore_absent(record);
         };
         match record {
             WorkRecord::Grouped { group, .. } => self.assign_group(place, group),
@@ -178,6 +178,17 @@ impl<C: ContentHandle> QueueMachine<C> {
                 }
             }
             WorkRecord::Remembered { .. } => {}
+        }
+    }
+
+    fn restore_absent(&mut self, record: WorkRecord) {
+        let Some(keys) = self.keys_mut() else { return };
+        match record {
+            WorkRecord::Keyed { id, key, until } => keys.note_absent(id, HeldKey { key, until }),
+            WorkRecord::Undecided { id, arrival } if !arrival.may_be_refused => {
+                keys.note_absent(id, keys.with_window(id, &arrival))
+            }
+            _ => {}
         }
     }
 
@@ -251,6 +262,12 @@ impl<C: ContentHandle> QueueMachine<C> {
             visit(record);
         };
         uncommitted.iter().copied().for_each(&mut visit);
+        if let Some(keys) = self.keys_mut().filter(|_| last.is_none()) {
+            keys.trim_absent();
+            for (&id, &HeldKey { key, until }) in &keys.absent {
+                visit(WorkRecord::Keyed { id, key, until });
+            }
+        }
         self.message_records(from.next_id..EntryId(u64::MAX), &mut visit);
         let next_serial = self.remembered_records(from.next_serial, usize::MAX, &mut visit);
         // The record of an undecided message is saved again when it is decided.

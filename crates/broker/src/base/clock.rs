@@ -1,6 +1,7 @@
 //! Reads the wall clock. This is the only module of the crate that does; the rules in `broker-core`
 //! receive the time as an argument.
 
+use std::sync::LazyLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use broker_core::Timestamp;
@@ -22,6 +23,12 @@ pub(crate) fn now() -> Timestamp {
             u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
         });
     Timestamp(millis)
+}
+
+/// Returns the offset of the wall clock from a monotonic one. It changes when the clock is set.
+pub(crate) fn offset_ms() -> i64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    now().0.cast_signed() - START.elapsed().as_millis() as i64
 }
 
 /// The smallest difference that counts as a jump. A clock that is adjusted gradually gains or loses

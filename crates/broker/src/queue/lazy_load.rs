@@ -42,6 +42,7 @@ impl StateLock {
         if state.unloaded.is_some() {
             load_all(&mut state);
         }
+        state.machine.observe_clock(clock::offset_ms);
         state
     }
 
@@ -138,6 +139,9 @@ impl QueueState {
             return Ok(());
         };
         let taken = self.load_groups(&mut unloaded, below, usize::MAX);
+        if taken.is_ok() {
+            self.restore_records_below(&mut unloaded, below);
+        }
         self.unloaded = Some(unloaded);
         taken.map(|_| ())
     }
@@ -169,12 +173,7 @@ impl QueueState {
                 }
                 let last = items.last().map_or(0, |last| last.id);
                 unloaded.loaded += items.len();
-                while let Some(record) = unloaded
-                    .records
-                    .pop_front_if(|record| record.id().0 <= last)
-                {
-                    self.machine.restore_record(record);
-                }
+                self.restore_records_below(unloaded, last + 1);
             }
             if unloaded.loaded < unloaded.items.len() || groups_taken >= groups_max {
                 return Ok(true);
@@ -183,6 +182,15 @@ impl QueueState {
                 return Ok(false);
             }
             groups_taken += 1;
+        }
+    }
+
+    fn restore_records_below(&mut self, unloaded: &mut Unloaded, below: u64) {
+        while let Some(record) = unloaded
+            .records
+            .pop_front_if(|record| record.id().0 < below)
+        {
+            self.machine.restore_record(record);
         }
     }
 
