@@ -8,6 +8,7 @@ mod fault;
 mod pipelines;
 mod work_queues;
 
+pub(crate) use self::episodes::LINK_DELAY_MS_MAX;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;

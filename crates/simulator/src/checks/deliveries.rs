@@ -83,14 +83,16 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
             "was delivered with count {}, then {}",
             previous.count, next.count
         );
-        let committed_count = match earlier.next_back() {
-            Some(before) if is_fetched_before_commit(timeline, before, previous) => before.count,
-            _ => previous.count,
-        };
+        let mut committed = previous;
+        while let Some(before) = earlier.next_back()
+            && is_fetched_before_commit(timeline, before, committed)
+        {
+            committed = before;
+        }
         if was_unsynced_at_crash(timeline, previous, next) {
             continue;
         }
-        if next.count < previous.count.min(committed_count) {
+        if next.count < previous.count.min(committed.count) {
             report(Check::DeliveryCount, &counts);
         } else if next.count == previous.count && was_held_at_crash(timeline, previous, next) {
             report(

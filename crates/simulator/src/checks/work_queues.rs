@@ -10,6 +10,7 @@ use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
 use super::timeline::{Entry, Timeline};
 use crate::history::{Check, Step};
+use crate::plan::LINK_DELAY_MS_MAX;
 use crate::queues::{
     DELIVERY_BURST, DELIVERY_RATE, GROUP_COUNT, MAX_UNACKED, Queue, scheduled_delay,
 };
@@ -109,7 +110,10 @@ fn check_in_progress(
 fn check_rate(timeline: &Timeline, violations: &mut Vec<Violation>) {
     let all = Vec::from_iter(deliveries(timeline, Queue::Throttled));
     for (at, first) in all.iter().enumerate() {
-        if timeline.has_disturbance(first.at.saturating_sub(TRANSIT_JITTER)..first.at) {
+        let sent_after = first
+            .at
+            .saturating_sub(TRANSIT_JITTER + Duration::from_millis(LINK_DELAY_MS_MAX));
+        if timeline.has_disturbance(sent_after..first.at) {
             continue;
         }
         let exceeds = |(count, last): &(u32, &&Entry)| {

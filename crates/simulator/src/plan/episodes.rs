@@ -9,6 +9,9 @@ use super::choices::Choices;
 use super::fault::{Alarm, Episode, Fault, Machine, REMOTE, Shape, Target};
 use crate::environment::network::LinkFault;
 
+/// The longest delay of a link. It also holds for what is in transit when the fault ends.
+pub(crate) const LINK_DELAY_MS_MAX: u64 = 600;
+
 type Faults = Vec<(Range<Duration>, Fault)>;
 
 /// A fault, or a fixed sequence of faults.
@@ -311,7 +314,7 @@ impl<'a> EpisodePlanner<'a> {
     }
 
     fn link_fault(&mut self) -> LinkFault {
-        let delay = LinkFault::Delay(self.choices.millis(50..600));
+        let delay = LinkFault::Delay(self.choices.millis(50..LINK_DELAY_MS_MAX));
         let kinds = [LinkFault::Drop, LinkFault::Drop, LinkFault::Refuse, delay];
         self.choices.pick(&kinds)
     }
