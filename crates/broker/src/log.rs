@@ -91,6 +91,20 @@ enum BufferedCommand {
 }
 
 impl CommandBuffer {
+    /// Buffers a removal, and keeps what is known about its messages until it is committed.
+    #[inline]
+    fn add_removal(
+        &mut self,
+        queue: QueueId,
+        gone: &[EntryId],
+        ended: Option<&mut RemovedMessages>,
+    ) -> usize {
+        if let (Some(pending), Some(ended)) = (&mut self.pending_removals, ended) {
+            pending.add(queue, std::mem::take(ended));
+        }
+        self.push_removal(queue, gone)
+    }
+
     fn push_removal(&mut self, queue: QueueId, gone: &[EntryId]) -> usize {
         let gone = gone.iter().map(|entry| entry.0);
         if let Some(BufferedCommand::Remove {
@@ -307,13 +321,8 @@ impl GroupLogs {
         ended: Option<&mut RemovedMessages>,
     ) {
         self.with_group(group, |group| {
-            let mut settles = group.buffer.lock();
-            if let (Some(open_ends), Some(ended)) = (&mut settles.pending_removals, ended) {
-                open_ends.add(queue, std::mem::take(ended));
-            }
-            let full = settles.push_removal(queue, entries) >= BUFFERED_COMMANDS_MAX;
-            drop(settles);
-            if full {
+            let count = group.buffer.lock().add_removal(queue, entries, ended);
+            if count >= BUFFERED_COMMANDS_MAX {
                 group.flush();
             }
         });
@@ -440,9 +449,31 @@ impl GroupLogs {
     }
 
     /// Buffers a leader's decisions about deduplication keys.
-    pub(crate) fn log_key_decisions(&self, group: u32, queue: QueueId, decisions: KeyDecisions) {
+    ///
+    /// The removals, as in `log_removal`, are in the same batch. If only one of the two were committed, a
+    /// duplicate could stay without its key, or the key of a discarded message be remembered.
+    pub(crate) fn log_key_decisions(
+        &self,
+        group: u32,
+        queue: QueueId,
+        decisions: KeyDecisions,
+        entries: &[EntryId],
+        ended: Option<&mut RemovedMessages>,
+    ) {
         self.with_group(group, |group| {
-            group.push(BufferedCommand::Keys { queue, decisions })
+            let mut buffer = group.buffer.lock();
+            buffer
+                .commands
+                .push(BufferedCommand::Keys { queue, decisions });
+            let count = if entries.is_empty() {
+                buffer.commands.len()
+            } else {
+                buffer.add_removal(queue, entries, ended)
+            };
+            drop(buffer);
+            if count >= BUFFERED_COMMANDS_MAX {
+                group.flush();
+            }
         });
     }
 

@@ -9,7 +9,8 @@
 //! message, after its original. Followers apply no rules. They keep every message that has a key as
 //! *undecided*, until the log says what the leader did: it logs its [`KeyDecisions`] before the
 //! removals that follow from them. A new leader decides the rest itself before it delivers anything,
-//! but after the resync, when it knows which messages were delivered or settled.
+//! but after the resync, when it knows which messages were delivered or settled. Any record of
+//! decisions may be lost or overtaken by a later one, so each names the range of messages that it covers.
 //!
 //! The earlier leader may have refused an undecided message at a length limit, and its removal may
 //! yet arrive. The publisher then sends the message again, and that copy must not be dropped. So an
@@ -103,7 +104,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if let Some(keys) = self.keys_mut() {
             keys.hold(place, keys.with_window(id, arrival));
             if is_durable {
-                keys.decisions.decided_up_to = id;
+                keys.decisions.accept(id);
             }
         }
     }
@@ -186,7 +187,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// does.
     fn remember_undecided(&mut self, id: EntryId, arrival: &UndecidedKey) {
         if let Some(keys) = self.keys_mut() {
-            keys.decisions.decided_up_to = id;
+            keys.decisions.accept(id);
             if !arrival.may_be_refused
                 && !keys.is_known(arrival.key, (id, None), arrival.arrived_at)
             {
@@ -223,10 +224,8 @@ impl<C: ContentHandle> QueueMachine<C> {
                 keys.take(place);
             }
         }
-        while let Some(first) = keys.undecided.first_entry()
-            && *first.key() <= decisions.decided_up_to
-        {
-            let (id, arrival) = first.remove_entry();
+        let decided = decisions.decided_from.min(decisions.decided_up_to)..=decisions.decided_up_to;
+        for (id, arrival) in Vec::from_iter(keys.undecided.extract_if(decided, |_, _| true)) {
             let held = keys.with_window(id, &arrival);
             match self.table.find(id) {
                 Some(place) => keys.hold(place, held),
@@ -255,5 +254,54 @@ impl<C: ContentHandle> QueueMachine<C> {
             content,
             why: RemovalReason::Duplicate,
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::queue::Entry;
+    use crate::settings::{QueueKind, QueueSettings};
+    use crate::time::Timestamp;
+    use crate::work_queue::{DeduplicationSettings, KeySource, WorkAttributes, WorkSettings};
+
+    #[test]
+    fn a_duplicate_is_dropped_although_the_decision_about_it_was_lost() {
+        let deduplication = DeduplicationSettings {
+            source: KeySource::MessageId,
+            window_ms: 0,
+            max_keys: 10,
+            keep: DeduplicationKeep::First,
+        };
+        let work = WorkSettings {
+            deduplication: Some(deduplication),
+            ..WorkSettings::default()
+        };
+        let settings = QueueSettings {
+            work: Some(Arc::new(work)),
+            ..QueueSettings::default()
+        };
+        let now = Timestamp(1);
+        let mut follower = QueueMachine::new(QueueKind::Quorum, &settings, now);
+        for (id, key) in [(1, 7), (2, 7), (3, 8)] {
+            follower.restore(Entry::new(EntryId(id), id, 1));
+            let attributes = WorkAttributes {
+                key: Some(KeyHash([key, 0])),
+                ..WorkAttributes::default()
+            };
+            follower.restore_attributes(EntryId(id), &attributes, now);
+        }
+        for id in [1, 3] {
+            let mut decisions = KeyDecisions::default();
+            decisions.accept(EntryId(id));
+            follower.restore_key_decisions(&decisions);
+        }
+        follower.catch_up(now, &mut Vec::new());
+        assert_eq!(
+            Vec::from_iter(follower.live_from(EntryId(0)).map(|entry| entry.id.0)),
+            [1, 3]
+        );
     }
 }

@@ -74,10 +74,23 @@ pub struct UndecidedKey {
 pub struct KeyDecisions {
     /// The messages that have no key after all: they were dropped, refused, discarded or purged.
     pub forgotten: Vec<EntryId>,
-    /// The other messages up to this id are accepted with their keys.
+    /// The other messages from this id up to `decided_up_to` are accepted with their keys. Earlier ones are
+    /// not, because the decisions about them may have been lost or overtaken.
+    pub decided_from: EntryId,
+    /// See `decided_from`.
     pub decided_up_to: EntryId,
     /// The remembered keys of the messages up to this id are forgotten.
     pub purged_up_to: EntryId,
+}
+
+impl KeyDecisions {
+    /// Notes that a message is accepted. Ids must increase.
+    pub(super) fn accept(&mut self, id: EntryId) {
+        if self.decided_up_to == EntryId::default() {
+            self.decided_from = id;
+        }
+        self.decided_up_to = id;
+    }
 }
 
 /// How far the records have been saved.

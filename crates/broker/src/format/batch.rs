@@ -21,7 +21,7 @@
 //!           = 7 · stream id u64 · name (u8 length) · offset u64
 //! delete offset
 //!           = 8 · stream id u64 · name (u8 length)
-//! keys      = 9 · queue id u64 · decided up to id u64 · purged up to id u64
+//! keys      = 9 · queue id u64 · decided from id u64 · decided up to id u64 · purged up to id u64
 //!           · count u32 · forgotten entry id u64 * count
 //! blob      = flags u8 · exchange (u8 length) · routing key (u8 length)
 //!           · properties (u32 length) · body
@@ -304,7 +304,12 @@ pub(crate) fn put_watermark(out: &mut Vec<u8>, queue: u64, up_to_index: u64) {
 pub(crate) fn put_keys(out: &mut Vec<u8>, queue: u64, decisions: &KeyDecisions) {
     raise_version(out, BATCH_VERSION_WITH_WORK_QUEUES);
     out.push(KEYS);
-    for number in [queue, decisions.decided_up_to.0, decisions.purged_up_to.0] {
+    for number in [
+        queue,
+        decisions.decided_from.0,
+        decisions.decided_up_to.0,
+        decisions.purged_up_to.0,
+    ] {
         out.extend_from_slice(&number.to_le_bytes());
     }
     out.extend_from_slice(&(decisions.forgotten.len() as u32).to_le_bytes());
@@ -320,6 +325,7 @@ fn raise_version(batch: &mut [u8], needed: u8) {
 /// [`KeyDecisions`], borrowed from a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LoggedKeys<'a> {
+    decided_from: u64,
     decided_up_to: u64,
     purged_up_to: u64,
     forgotten: IdList<'a>,
@@ -329,6 +335,7 @@ impl LoggedKeys<'_> {
     pub(crate) fn decisions(&self) -> KeyDecisions {
         KeyDecisions {
             forgotten: self.forgotten.iter().map(EntryId).collect(),
+            decided_from: EntryId(self.decided_from),
             decided_up_to: EntryId(self.decided_up_to),
             purged_up_to: EntryId(self.purged_up_to),
         }
@@ -525,6 +532,7 @@ impl<'a> BatchCommands<'a> {
             KEYS => Ok(BatchCommand::Keys {
                 queue: self.u64()?,
                 keys: LoggedKeys {
+                    decided_from: self.u64()?,
                     decided_up_to: self.u64()?,
                     purged_up_to: self.u64()?,
                     forgotten: self.ids()?,

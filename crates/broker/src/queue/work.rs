@@ -89,8 +89,8 @@ impl Queue {
         }
     }
 
-    /// Logs the decisions about keys, and keeps the records of removed messages with their removals.
-    /// Must precede the logging of those removals.
+    /// Keeps the records of removed messages with their removals, and logs the decisions about keys with
+    /// the removals collected so far.
     #[inline(never)]
     pub(super) fn log_work_changes(&self, context: &QueueContext, state: &mut QueueState) {
         let is_replicated = self.driver.is_replicated();
@@ -111,7 +111,23 @@ impl Queue {
         if let Some(decisions) = state.machine.take_key_decisions()
             && let Some(group) = self.driver.group()
         {
-            context.groups.log_key_decisions(group, self.id, decisions);
+            let mut gone = std::mem::take(state.scratch.removed());
+            let ended = state
+                .uncommitted
+                .as_mut()
+                .filter(|_| has_removals)
+                .map(|own| &mut own.removals);
+            // The driver may not have handled the removal of a duplicate yet. Logging it twice is harmless.
+            let removed = decisions
+                .forgotten
+                .iter()
+                .filter(|id| state.machine.entry(**id).is_none());
+            gone.extend(removed);
+            gone.sort_unstable();
+            gone.dedup();
+            context
+                .groups
+                .log_key_decisions(group, self.id, decisions, &gone, ended);
         }
         let keys = state.machine.take_overflowed_keys();
         if keys > 0
