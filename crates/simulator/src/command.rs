@@ -13,6 +13,7 @@ use tracing_subscriber::filter::Targets;
 
 use crate::coverage;
 use crate::history::{self, Check};
+use crate::plan::Plan;
 use crate::run::{self, Summary};
 
 /// The number of failed seeds whose history is printed. Later ones get one line for each check.
@@ -34,6 +35,9 @@ struct Options {
     /// Count violations of these checks without failing
     #[arg(long, value_name = "CHECK", value_delimiter = ',')]
     ignore: Vec<Check>,
+    /// Run only the seeds whose description has one of these words, such as `deduplicated`
+    #[arg(long, value_name = "WORD", value_delimiter = ',')]
+    with: Vec<String>,
     /// Run each seed twice, and fail if the trace hashes differ
     #[arg(long)]
     twice: bool,
@@ -79,7 +83,8 @@ pub fn main() -> ExitCode {
             scope.spawn(move || {
                 let numbers = std::iter::repeat_with(|| taken.fetch_add(1, Ordering::Relaxed));
                 let numbers = numbers.take_while(|number| *number < options.count);
-                let mut seeds = numbers.map(|number| options.first.wrapping_add(number));
+                let seeds = numbers.map(|number| options.first.wrapping_add(number));
+                let mut seeds = seeds.filter(|seed| is_chosen(*seed, options));
                 seeds.try_for_each(|seed| sender.send((seed, run_seed(seed, options))).ok())
             });
         }
@@ -95,6 +100,11 @@ pub fn main() -> ExitCode {
     } else {
         ExitCode::FAILURE
     }
+}
+
+fn is_chosen(seed: u64, options: &Options) -> bool {
+    let has = |word: &String| Plan::of(seed).to_string().contains(word);
+    options.with.is_empty() || options.with.iter().any(has)
 }
 
 fn run_seed(seed: u64, options: &Options) -> Outcome {
@@ -143,6 +153,7 @@ fn run_child(seed: u64) -> Outcome {
 
 #[derive(Default)]
 struct Totals {
+    seeds: u64,
     failed: u64,
     simulated_ms: u64,
     faults: u64,
@@ -158,6 +169,7 @@ struct Totals {
 impl Totals {
     /// Counts and prints the outcome of a seed.
     fn add(&mut self, seed: u64, outcome: &Outcome, options: &Options) {
+        self.seeds += 1;
         let has_failed = outcome.summary.as_ref().is_none_or(|summary| {
             summary
                 .violated
@@ -224,8 +236,8 @@ impl Totals {
     fn print(&mut self, options: &Options, seconds: f64) {
         println!(
             "{} seeds in {seconds:.1} s ({:.1} per second): {} s simulated, {} faults, {} confirms",
-            options.count,
-            options.count as f64 / seconds,
+            self.seeds,
+            self.seeds as f64 / seconds,
             self.simulated_ms / 1_000,
             self.faults,
             self.confirmed
@@ -253,7 +265,7 @@ impl Totals {
         }
         println!(
             "{} passed, {} failed",
-            options.count - self.failed,
+            self.seeds - self.failed,
             self.failed
         );
     }
