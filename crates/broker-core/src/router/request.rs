@@ -63,8 +63,13 @@ pub fn carbon_copy_keys(headers: &Table) -> Result<SmallVec<[&[u8]; 4]>> {
 
 /// Returns whether there is a `CC` or `BCC` header, without decoding the other headers.
 pub fn has_carbon_copies(properties: Properties<'_>) -> bool {
-    let has = |name| properties.header(name).is_some();
-    properties.has_headers() && (has(CARBON_COPY) || has(BLIND_CARBON_COPY))
+    let mut has_copies = false;
+    if properties.has_headers() {
+        properties.for_each_header_name(|name| {
+            has_copies |= name == CARBON_COPY.as_bytes() || name == BLIND_CARBON_COPY.as_bytes();
+        });
+    }
+    has_copies
 }
 
 /// Returns only the keys of the `BCC` header, which must stay hidden outside routing.
