@@ -49,6 +49,7 @@ impl Line {
         self.published += count;
     }
 
+    #[track_caller]
     fn fill(&mut self, cluster: &TestCluster, node: u64, count: u64) {
         let (channel, before) = (cluster.channel(node), self.published);
         channel.confirm_select();
@@ -134,6 +135,9 @@ fn a_purge_that_no_majority_has_heard_of_leaves_no_trace_on_the_disk_of_its_lead
     let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
     let mut line = Line::declare(&cluster, 1, &QueueSpec::quorum("q"));
     line.fill(&cluster, 1, 2 * JOURNAL_OF_MESSAGES);
+    // The followers must be able to elect a leader by themselves later.
+    cluster.expect_voters(std::iter::once(line.name.clone()));
+    cluster.expect_equal_members(std::iter::once(line.name.clone()));
     let leader = cluster.leader("q", 1);
     let mut other = Line::declare(&cluster, leader, &QueueSpec::durable("other"));
     let (purging, followers) = (cluster.channel(leader), others(leader));
