@@ -102,11 +102,24 @@ fn is_quorum(voter_sets: &[BTreeSet<u64>], nodes: &BTreeSet<u64>) -> bool {
 pub(super) struct Election {
     replica: Arc<Replica>,
     bootstrap: Arc<Bootstrap>,
+    /// Shared by the vote requests of others that this member has not answered yet.
+    open_votes: Arc<()>,
 }
 
 impl Election {
     pub(super) fn new(replica: Arc<Replica>, bootstrap: Arc<Bootstrap>) -> Self {
-        Self { replica, bootstrap }
+        Self {
+            replica,
+            bootstrap,
+            open_votes: Arc::default(),
+        }
+    }
+
+    /// Keeps this member from starting an election until the result is dropped. Hold it while a vote
+    /// request waits for openraft, which may be waiting for the disk. An election that is queued
+    /// behind that request would depose the candidate just after voting for it.
+    pub(super) fn postpone(&self) -> Arc<()> {
+        Arc::clone(&self.open_votes)
     }
 
     /// Starts elections when they are due, until the group is dropped.
@@ -126,7 +139,11 @@ impl Election {
             let Some(election) = election.upgrade() else {
                 return;
             };
-            let Self { replica, bootstrap } = &*election;
+            let Self {
+                replica,
+                bootstrap,
+                open_votes,
+            } = &*election;
             non_member::resolve_tail_if_removed(replica, bootstrap, &raft).await;
             bootstrap.check_caught_up_as_leader().await;
             next_poll = replica.links.next_tick(POLL_EVERY);
@@ -162,7 +179,8 @@ impl Election {
                 && bootstrap.may_vote_for(last).await
                 && election.pre_vote(voter_sets, times).await
                 // It may have voted for another candidate meanwhile, whom an election would depose.
-                && replica.log.vote() == vote;
+                && replica.log.vote() == vote
+ && Arc::strong_count(open_votes) == 1;
             wait = if should_campaign {
                 tracing::info!(stream = %replica.stream, "starting an election: no leader has been heard from");
                 if raft.trigger().elect().await.is_err() {

@@ -130,6 +130,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             if !self.bootstrap.may_vote_for(request.last_log_id).await {
                 return;
             }
+            let _postponed = self.election.postpone();
             if let Some(permit_term) = permit_term {
                 self.accept_permit(&raft, &request, permit_term).await;
             }
