@@ -277,8 +277,11 @@ impl Message<'_> {
                 // A worker that a timeout has cancelled closes with its newer deliveries.
                 let has_closed = stage.has(Setting::TimeoutCancel)
                     && self.timeline.connection(first).closing < first.at + CONSUMER_TIMEOUT;
-                // A worker that keeps finishing earlier deliveries is slow, and not blocked.
-                let until_timeout = first.at..first.at + CONSUMER_TIMEOUT;
+                // A worker that keeps finishing earlier deliveries is slow, and not blocked. If one of
+                // them times out, the channel closes with the newer ones.
+                let closing = self.timeline.connection(first).closing;
+                let lost_at = closing.min(first.at + CONSUMER_TIMEOUT);
+                let until_timeout = lost_at.saturating_sub(CONSUMER_TIMEOUT)..lost_at;
                 let is_slow = stage.has_consumer_timeout()
                     && self.timeline.finished_by(first, until_timeout) >= 3;
                 // Another copy of the message has a count of its own.
