@@ -7,7 +7,7 @@ use integration_tests::{BrokerProcess, ConsumerSpec, Delivery, QueueSpec, Value}
 use crate::local_cluster::{TestCluster, others};
 use crate::vhost_defaults::start_with_current_rules;
 
-fn count(delivery: &Delivery) -> i64 {
+pub(crate) fn count(delivery: &Delivery) -> i64 {
     let header = delivery.properties.get("x-delivery-count");
     header.and_then(Value::as_integer).unwrap_or(0)
 }

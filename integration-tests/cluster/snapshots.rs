@@ -1,7 +1,9 @@
 //! A member catches up from a snapshot while its queue is in use.
 
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_soon};
+use serde_json::Value;
 
+use crate::delivery_counts::count;
 use crate::local_cluster::{NODES, SMALL, TestCluster, others};
 
 const QUEUE: &str = "q";
@@ -52,16 +54,40 @@ fn an_empty_member_catches_up_while_messages_arrive_and_leave() {
 
 /// A receiver that lacked the messages would not log their removal when it leads, and the other
 /// member would deliver them again whenever it leads next.
-#[test]
-fn members_agree_on_uncommitted_acks_if_the_leader_dies_during_a_snapshot() {
-    let mut cluster = TestCluster::of_nodes(NODES, &[SMALL[0], SMALL[1], "log.level=info"]);
-    cluster.channel(1).declare(&QueueSpec::quorum(QUEUE));
+/// Returns a cluster with the queue, and its leader, a paused member and the third member.
+fn start_with_paused_member(queue: &QueueSpec) -> (TestCluster, [u64; 3]) {
+    let cluster = TestCluster::of_nodes(NODES, &[SMALL[0], SMALL[1], "log.level=info"]);
+    cluster.channel(1).declare(queue);
     cluster.expect_voters(names());
     cluster.expect_led(names());
     let leader = cluster.leader(QUEUE, 1);
-    let [receiver, other] = others(leader);
-    cluster.node(receiver).pause();
+    let [paused, other] = others(leader);
+    cluster.node(paused).pause();
     cluster.expect_missed(leader);
+    (cluster, [leader, paused, other])
+}
+
+fn expect_installing(cluster: &TestCluster, node: u64) {
+    expect_soon("the queue's snapshot is being installed", &true, || {
+        let log = cluster.node(node).stderr_tail();
+        log.lines()
+            .any(|line| line.contains("installing a snapshot") && !line.contains("chunks=1 "))
+    });
+}
+
+/// Returns the queue's first messages, as this node has them once it leads.
+fn first_messages(cluster: &TestCluster, node: u64, count: usize) -> Vec<Value> {
+    cluster.move_leader(QUEUE, node, node);
+    expect_soon("the leader", &node, || cluster.leader(QUEUE, node));
+    let path = format!("/api/queues/%2F/{QUEUE}/peek?count={count}");
+    let messages = cluster.http(node).get(&path);
+    messages.as_array().expect("It is a list.").clone()
+}
+
+#[test]
+fn members_agree_on_uncommitted_acks_if_the_leader_dies_during_a_snapshot() {
+    let queue = QueueSpec::quorum(QUEUE).argument("x-message-ttl", 3_600_000);
+    let (mut cluster, [leader, receiver, other]) = start_with_paused_member(&queue);
     fill(&confirming(&cluster, leader), BACKLOG);
 
     let consumer = cluster.channel(leader);
@@ -74,15 +100,37 @@ fn members_agree_on_uncommitted_acks_if_the_leader_dies_during_a_snapshot() {
         .iter()
         .for_each(|delivery| consumer.ack(delivery));
     cluster.node(receiver).resume();
-    expect_soon("the queue's snapshot is being installed", &true, || {
-        let log = cluster.node(receiver).stderr_tail();
-        log.lines()
-            .any(|line| line.contains("installing a snapshot") && !line.contains("chunks=1 "))
-    });
+    expect_installing(&cluster, receiver);
     cluster.kill(leader);
 
     cluster.restart(&[other]);
     fill(&confirming(&cluster, other), 1);
     cluster.restart(&[leader]);
     cluster.expect_equal_members(names());
+    let messages = first_messages(&cluster, receiver, 40);
+    let with_ttl = messages.iter().filter(|one| one["expires_at"].is_u64());
+    assert_eq!(with_ttl.count(), 40);
+}
+
+#[test]
+fn a_member_that_had_a_snapshot_counts_a_delivery_that_is_lost_with_the_leader() {
+    let (mut cluster, [leader, receiver, other]) =
+        start_with_paused_member(&QueueSpec::quorum(QUEUE));
+    let publisher = confirming(&cluster, leader);
+    fill(&publisher, 1);
+    let consumer = cluster.channel(leader);
+    consumer.get_soon(QUEUE);
+    // The log entry that records the delivery is purged meanwhile.
+    fill(&publisher, BACKLOG);
+    cluster.node(receiver).resume();
+    expect_installing(&cluster, receiver);
+    cluster.expect_equal_members(names());
+
+    // The receiver gets the longer log, so that it is the next leader.
+    cluster.kill(other);
+    fill(&publisher, 1);
+    cluster.kill(leader);
+    cluster.restart(&[other]);
+    let again = cluster.channel(receiver).get_soon(QUEUE);
+    assert_eq!(count(&again), 1);
 }

@@ -91,7 +91,7 @@ pub use effect::{
     CancelCause, Delivery, Effect, Effects, EnqueueRefusal, FetchedMessage, QueueError, TimedOut,
     TimeoutAction,
 };
-pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, EntryView};
+pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, EntryView, Expiry};
 pub use handle::ContentHandle;
 pub use machine::QueueMachine;
 pub use removal::{MessageBalance, RemovalCounts, RemovalReason};

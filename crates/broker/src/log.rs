@@ -37,7 +37,9 @@ use crate::format::batch::{
 use crate::format::delivery_state::DeliveryState;
 use crate::resources::write_backlog::WriteBacklog;
 
-pub(crate) use self::pending_removals::{CommitStatus, RemovalBatchId, RemovedMessages};
+pub(crate) use self::pending_removals::{
+    CommitStatus, RemovalBatchId, RemovedMessage, RemovedMessages,
+};
 
 /// The number of buffered commands, or of ids in one removal, at which a group's buffer is flushed
 /// without waiting for a publish. A journal record with this many ids is 8 KiB.

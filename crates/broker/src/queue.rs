@@ -317,12 +317,6 @@ impl Queue {
         matches!(self.role, QueueRole::DelayStore(..))
     }
 
-    /// Returns the expiry time to store with a message whose removal is not committed yet. The queue
-    /// no longer knows it, but a delay store would never release a message that returns without one.
-    pub(crate) fn expiry_of_removed(&self) -> Option<Timestamp> {
-        self.is_delay_store().then_some(Timestamp(1))
-    }
-
     /// Returns the store that holds the queue's data on disk.
     pub(crate) fn store(&self) -> StoreId {
         StoreId(self.id.0)

@@ -284,6 +284,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             since: oldest.since,
             timeout_ms: lease.timeout_ms,
             action,
+            was_blocked: self.was_blocked_during(oldest.position),
         };
         // Stop deliveries to the offender before requeuing, so that it does not get the messages
         // again.
@@ -443,6 +444,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             out.push(Effect::DeadLetter {
                 id,
                 content: message.content.clone(),
+                expiry: message.expiry,
                 reason,
                 delivery_count: message.delivery_count,
                 acquired_count: message.delivery_count,

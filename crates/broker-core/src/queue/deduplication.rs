@@ -18,7 +18,7 @@
 
 use super::counts::Amount;
 use super::effect::{Effect, Effects};
-use super::entry::EntryId;
+use super::entry::{EntryId, Expiry};
 use super::handle::ContentHandle;
 use super::key_index::KeyIndex;
 use super::machine::QueueMachine;
@@ -247,11 +247,18 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Emits the removal of a duplicate that never entered the table.
-    pub(super) fn drop_duplicate(&mut self, id: EntryId, content: C, out: &mut Effects<C>) {
+    pub(super) fn drop_duplicate(
+        &mut self,
+        id: EntryId,
+        content: C,
+        expiry: Expiry,
+        out: &mut Effects<C>,
+    ) {
         self.entered += 1;
         out.push(Effect::Removed {
             id,
             content,
+            expiry,
             why: RemovalReason::Duplicate,
         });
     }

@@ -1,7 +1,7 @@
 //! The outputs of the queue state machine: effects, results and errors. This module has only data
 //! types.
 
-use super::entry::{ChannelId, ConsumerId, EntryId};
+use super::entry::{ChannelId, ConsumerId, EntryId, Expiry};
 use super::removal::RemovalReason;
 use crate::dead_letter::{DeathReason, DeliveryHistory};
 use crate::names::ConsumerTag;
@@ -21,6 +21,8 @@ pub struct Delivery<C> {
     pub entry: EntryId,
     /// The handle to the message's content.
     pub content: C,
+    /// When the message expires.
+    pub expiry: Expiry,
     /// The size that the length limits count.
     pub bytes: u32,
     /// Earlier returns that count towards the delivery limit: `x-delivery-count`.
@@ -54,6 +56,8 @@ pub enum Effect<C> {
         id: EntryId,
         /// The content to release.
         content: C,
+        /// When it would have expired.
+        expiry: Expiry,
         /// Why it was refused.
         why: EnqueueRefusal,
     },
@@ -63,6 +67,8 @@ pub enum Effect<C> {
         id: EntryId,
         /// The content to release.
         content: C,
+        /// When it would have expired. A replicated queue needs this until the removal is committed.
+        expiry: Expiry,
         /// Why it was removed.
         why: RemovalReason,
     },
@@ -72,6 +78,8 @@ pub enum Effect<C> {
         id: EntryId,
         /// The content to publish.
         content: C,
+        /// When it expires in this queue.
+        expiry: Expiry,
         /// Why it is dead-lettered.
         reason: DeathReason,
         /// The delivery count that the dead letter carries to its targets.
@@ -192,6 +200,8 @@ pub struct TimedOut {
     pub timeout_ms: u64,
     /// What happens to the consumer or channel.
     pub action: TimeoutAction,
+    /// Whether the broker blocked the client while it held the oldest one.
+    pub was_blocked: bool,
 }
 
 /// Why a queue rejected an operation. The caller, which knows the queue's name, converts this to a

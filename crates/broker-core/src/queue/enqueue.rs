@@ -4,7 +4,7 @@ use std::iter;
 
 use super::dispatch::{Offer, no_quota};
 use super::effect::{Effect, Effects};
-use super::entry::{EnqueueRun, Entry, EntryId};
+use super::entry::{EnqueueRun, Entry, EntryId, Expiry};
 use super::handle::ContentHandle;
 use super::limits::LimitCheck;
 use super::machine::{QueueMachine, dead_letter_effect};
@@ -53,8 +53,12 @@ impl<C: ContentHandle> QueueMachine<C> {
     ) {
         let id = alone.first_id;
         if !self.table.accepts_id(id) {
-            let why = EnqueueRefusal::IdNotIncreasing;
-            return out.push(Effect::Refused { id, content, why });
+            return out.push(Effect::Refused {
+                id,
+                content,
+                expiry: Expiry::NEVER,
+                why: EnqueueRefusal::IdNotIncreasing,
+            });
         }
         self.catch_up(now, out);
         match self.check_limits(now, bytes, out, may_take) {
@@ -63,28 +67,35 @@ impl<C: ContentHandle> QueueMachine<C> {
                 self.enforce_limits(now, out, may_take);
             }
             LimitCheck::Refused { dead_letter } => {
-                self.refuse(alone, (content, bytes), dead_letter, out)
+                self.refuse(now, alone, (content, bytes), dead_letter, out)
             }
         }
     }
 
-    /// Refuses a message at a length limit, and dead-letters it if `dies` is set.
+    /// Refuses a message at a length limit, and dead-letters it if `dies` is set. Its TTL would have
+    /// counted from `ttl_start`.
     pub(super) fn refuse(
         &mut self,
+        ttl_start: Timestamp,
         alone: &EnqueueRun,
         (content, bytes): (C, u32),
         dies: bool,
         out: &mut Effects<C>,
     ) {
         let id = alone.first_id;
+        let expires_at = self.rules.expiry(ttl_start, alone.expires_at);
         self.entered += 1;
         if dies && self.has_dead_letter_exchange() {
-            let message = alone.message((content.clone(), bytes), 0, None);
+            let message = alone.message((content.clone(), bytes), 0, expires_at);
             let reason = DeathReason::MaxLength;
             out.push(dead_letter_effect(&self.rules, id, message, reason, None));
         }
-        let why = EnqueueRefusal::Overflow;
-        out.push(Effect::Refused { id, content, why });
+        out.push(Effect::Refused {
+            id,
+            content,
+            expiry: expires_at.into(),
+            why: EnqueueRefusal::Overflow,
+        });
     }
 
     /// Adds messages as ready. Their TTL counts from `now`.

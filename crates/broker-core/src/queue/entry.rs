@@ -20,6 +20,33 @@ pub struct ConsumerId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChannelId(pub u64);
 
+/// When a message expires, in half the space of an `Option<Timestamp>`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Expiry(Timestamp);
+
+impl Expiry {
+    /// The expiry of a message without a TTL.
+    pub const NEVER: Self = Self(Timestamp(u64::MAX));
+
+    /// Returns the time, or `None` for [`Self::NEVER`].
+    #[inline]
+    pub fn time(self) -> Option<Timestamp> {
+        (self != Self::NEVER).then_some(self.0)
+    }
+
+    #[inline]
+    pub(super) fn has_passed(self, now: Timestamp) -> bool {
+        self.0 <= now
+    }
+}
+
+impl From<Option<Timestamp>> for Expiry {
+    #[inline]
+    fn from(time: Option<Timestamp>) -> Self {
+        time.map_or(Self::NEVER, Self)
+    }
+}
+
 /// A message to be enqueued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry<C> {

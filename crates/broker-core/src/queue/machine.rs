@@ -373,6 +373,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             out.push(Effect::Removed {
                 id,
                 content: message.content,
+                expiry: message.expiry,
                 why,
             });
         }
@@ -447,6 +448,7 @@ pub(super) fn dead_letter_effect<C>(
     Effect::DeadLetter {
         id,
         content: message.content,
+        expiry: message.expiry,
         reason,
         delivery_count: message.delivery_count,
         // rabbitmq: only the returns that count towards the delivery limit survive dead-lettering

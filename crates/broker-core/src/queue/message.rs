@@ -1,6 +1,7 @@
 //! The record that the table stores for a live message: its state and the fields that the rules
 //! need.
 
+use super::entry::Expiry;
 use crate::dead_letter::DeathReason;
 use crate::time::Timestamp;
 
@@ -33,8 +34,7 @@ impl State {
 #[derive(Clone, Debug)]
 pub(super) struct Message<C> {
     pub(super) content: C,
-    /// `NEVER` when it does not expire.
-    expires_at: Timestamp,
+    pub(super) expiry: Expiry,
     pub(super) state: State,
     pub(super) bytes: u32,
     pub(super) delivery_count: u32,
@@ -43,13 +43,11 @@ pub(super) struct Message<C> {
     pub(super) persistent: bool,
 }
 
-const NEVER: Timestamp = Timestamp(u64::MAX);
-
 impl<C> Message<C> {
     pub(super) fn new(content: C, bytes: u32, level: u8, expires_at: Option<Timestamp>) -> Self {
         Self {
             content,
-            expires_at: expires_at.unwrap_or(NEVER),
+            expiry: expires_at.into(),
             state: State::Ready,
             bytes,
             delivery_count: 0,
@@ -60,14 +58,14 @@ impl<C> Message<C> {
     }
 
     pub(super) fn expires_at(&self) -> Option<Timestamp> {
-        (self.expires_at != NEVER).then_some(self.expires_at)
+        self.expiry.time()
     }
 
     pub(super) fn set_expiry(&mut self, at: Timestamp) {
-        self.expires_at = at;
+        self.expiry = Some(at).into();
     }
 
     pub(super) fn expired(&self, now: Timestamp) -> bool {
-        self.expires_at <= now
+        self.expiry.has_passed(now)
     }
 }

@@ -126,6 +126,10 @@ impl ScriptRunner {
             "close" => self.detach(rest[0], ReturnCause::ChannelClosed),
             "lose" => self.detach(rest[0], ReturnCause::ConnectionLost),
             "node-down" => self.detach(rest[0], ReturnCause::NodeDown),
+            "block" => {
+                let channel = self.channel(rest[0]);
+                self.queue.mark_blocked(self.now, channel);
+            }
             "pause" => self.queue.pause(self.consumers[rest[0]].0, pause(rest[1])),
             "resume" => drop(self.queue.resume(self.consumers[rest[0]].0, pause(rest[1]))),
             "prefetch" => {
@@ -582,8 +586,9 @@ impl ScriptRunner {
                     TimeoutAction::CancelConsumer => "cancel",
                     TimeoutAction::ReturnOnly => "return",
                 };
+                let blocked = if late.was_blocked { ",blocked" } else { "" };
                 format!(
-                    "late({who},{},{},{action})",
+                    "late({who},{},{},{action}{blocked})",
                     self.entry_name(late.entry),
                     late.overdue
                 )

@@ -165,6 +165,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 push_in_place::push(out, || Effect::Removed {
                     id,
                     content: message.content,
+                    expiry: message.expiry,
                     why: RemovalReason::Acked,
                 });
             }
@@ -327,7 +328,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Returns whether the broker has blocked the client since this delivery began.
-    fn was_blocked_during(&self, place: TablePosition) -> bool {
+    pub(super) fn was_blocked_during(&self, place: TablePosition) -> bool {
         self.delivery_of(place).is_some_and(|(since, slot)| {
             let blocked_at = self.slots.get(slot).blocked_at;
             blocked_at != Timestamp::default() && since <= blocked_at

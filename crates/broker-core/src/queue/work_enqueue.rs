@@ -30,6 +30,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             return self.enqueue_run(now, row, iter::once((content, bytes)), out, may_take);
         }
         self.catch_up(now, out);
+        let due = attributes.due.filter(|due| *due > now);
+        let ttl_start = due.unwrap_or(now);
         let arrival = attributes.key.map(|key| UndecidedKey {
             key,
             arrived_at: now,
@@ -43,7 +45,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             if let Some(arrival) = logged {
                 self.reject_key(id, arrival);
             }
-            return self.drop_duplicate(id, content, out);
+            let expires_at = self.rules.expiry(ttl_start, row.expires_at);
+            return self.drop_duplicate(id, content, expires_at.into(), out);
         }
         if !decidable.is_some_and(|arrival| self.fits_by_replacing(&arrival, bytes))
             && let LimitCheck::Refused { dead_letter } =
@@ -58,10 +61,9 @@ impl<C: ContentHandle> QueueMachine<C> {
                     },
                 );
             }
-            return self.refuse(&row, (content, bytes), dead_letter, out);
+            return self.refuse(ttl_start, &row, (content, bytes), dead_letter, out);
         }
-        let due = attributes.due.filter(|due| *due > now);
-        self.append(due.unwrap_or(now), &row, iter::once((content, bytes)));
+        self.append(ttl_start, &row, iter::once((content, bytes)));
         let Some(place) = self.table.find(id) else {
             return;
         };

@@ -261,7 +261,9 @@ impl Naive {
                 );
                 assert!(!self.drops_heads() && self.settings.overflow != Overflow::FlowControl);
             }
-            Effect::Removed { id, content, why } => {
+            Effect::Removed {
+                id, content, why, ..
+            } => {
                 assert_eq!(id.0, *content);
                 self.gone(call, *id, *why);
             }

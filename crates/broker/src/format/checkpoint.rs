@@ -220,15 +220,16 @@ impl CheckpointState {
 
     /// Writes the checkpoint of a queue whose first live entry is `floor`.
     pub(crate) fn write(&mut self, floor: u64, out: &mut Vec<u8>) {
-        self.write_with_pending(floor, Vec::new(), out);
+        self.write_with_pending(floor, Vec::new(), &[], out);
     }
 
     /// Like `write`, but records the entries in `open` as live. These are inclusive ranges of ids
-    /// whose removal is not yet committed.
+    /// whose removal is not yet committed, and `open_states` has their delivery states.
     pub(crate) fn write_with_pending(
         &mut self,
         floor: u64,
         mut open: Vec<(u64, u64)>,
+        open_states: &[(EntryId, DeliveryState)],
         out: &mut Vec<u8>,
     ) {
         self.removed.remove_below(floor);
@@ -244,9 +245,10 @@ impl CheckpointState {
             out.extend_from_slice(&first.to_le_bytes());
             out.extend_from_slice(&last.to_le_bytes());
         }
-        out.extend_from_slice(&(self.delivery_states.len() as u32).to_le_bytes());
-        for (id, counted) in &self.delivery_states {
-            out.extend_from_slice(&id.to_le_bytes());
+        let states = open_states.len() + self.delivery_states.len();
+        out.extend_from_slice(&(states as u32).to_le_bytes());
+        for (id, counted) in open_states.iter().copied().chain(self.delivery_states()) {
+            out.extend_from_slice(&id.0.to_le_bytes());
             counted.put(out);
         }
     }
@@ -399,7 +401,7 @@ mod tests {
             .for_each(|id| checkpoint.record_removal(EntryId(id), true));
         let mut living = |open| {
             let mut bytes = Vec::new();
-            checkpoint.write_with_pending(10, open, &mut bytes);
+            checkpoint.write_with_pending(10, open, &[], &mut bytes);
             let read = QueueCheckpoint::read(&bytes).unwrap();
             Vec::from_iter((1..=20).filter(|id| !read.is_removed(*id)))
         };
@@ -408,6 +410,16 @@ mod tests {
             [3, 4, 9, 10, 14, 15, 20]
         );
         assert_eq!(living(vec![]), [10]);
+    }
+
+    #[test]
+    fn a_checkpoint_keeps_the_counts_of_an_entry_until_its_removal_is_committed() {
+        let mut checkpoint = CheckpointState::default();
+        checkpoint.record_return(EntryId(9), COUNTED);
+        let mut bytes = Vec::new();
+        checkpoint.write_with_pending(9, vec![(7, 7)], &[(EntryId(7), COUNTED)], &mut bytes);
+        let read = QueueCheckpoint::read(&bytes).unwrap();
+        assert_eq!(read.delivery_states, [(7, COUNTED), (9, COUNTED)].into());
     }
 
     #[test]

@@ -9,8 +9,8 @@
 //!                · value u64 (0 · until, ms · reason · 0 · 0)
 //! ```
 //!
-//! Kind 3 needs version 2 of a batch or version 4 of a checkpoint. A snapshot never has it. Kind 4
-//! needs version 4 of a batch or version 5 of a checkpoint.
+//! Kind 3 needs version 2 of a batch or version 4 of a checkpoint. Kind 4 needs version 4 of a batch
+//! or version 5 of a checkpoint.
 
 use broker_core::Timestamp;
 use broker_core::dead_letter::DeathReason;

@@ -53,7 +53,7 @@ use std::sync::Arc;
 
 use amqp::Properties;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, EntryView};
+use broker_core::queue::{EntryId, EntryView, Expiry};
 use cluster::CommitShards;
 use storage::{
     AppendixUpdate, FileId, LiveItem, Location, LogStreamId, Owner, RemovalCommitCheck,
@@ -115,14 +115,17 @@ fn live_item(entry: &EntryView<'_, MessageRef>) -> Option<LiveItem> {
 }
 
 /// Like [`live_item`], for a message whose removal is not committed yet.
-fn pending_removal_item(queue: &Queue, id: EntryId, content: &MessageRef) -> Option<LiveItem> {
+fn pending_removal_item(
+    queue: &Queue,
+    (id, content, expiry): &(EntryId, MessageRef, Expiry),
+) -> Option<LiveItem> {
     let MessageRef::Resident { batch, at, len } = content else {
         return None;
     };
     let bytes = LoadedBlob::resident(batch, *at, *len).bytes();
     let blob = Blob::parse(&bytes)?;
     let attributes = Attributes {
-        expires_at: queue.expiry_of_removed(),
+        expires_at: expiry.time(),
         priority: Properties::trusted(blob.properties).scan().priority,
         uncounted_bytes: uncounted(bytes.len(), queue.logical_bytes(blob.lengths())),
     };
@@ -150,12 +153,10 @@ fn add_pending_removals(
     node.context()
         .groups
         .for_each_pending_removal(group, queue.id, |ended| {
-            let wanted = ended.residents.iter().filter(|(id, content)| {
+            let wanted = ended.residents.iter().filter(|(id, content, _)| {
                 ids.contains(&id.0) && (file.is_none() || content.file() == file)
             });
-            out.extend(
-                wanted.filter_map(|(id, content)| pending_removal_item(queue, *id, content)),
-            );
+            out.extend(wanted.filter_map(|removed| pending_removal_item(queue, removed)));
         });
     if out.len() > live {
         out.sort_unstable_by_key(|item| item.id);
@@ -416,11 +417,16 @@ impl Owner for StoreOwner {
                 .map(|entry| entry.id.0);
             let floor = first_live.unwrap_or_else(|| first_id_after(covered));
             state.merge_removed_ranges();
-            let mut open = Vec::new();
+            let (mut open, mut open_states) = (Vec::new(), Vec::new());
             node.context()
                 .groups
-                .for_each_pending_removal(group, queue.id, |ended| open.extend(&ended.ranges));
-            state.checkpoint.write_with_pending(floor, open, out);
+                .for_each_pending_removal(group, queue.id, |ended| {
+                    open.extend(&ended.ranges);
+                    open_states.extend(&ended.delivery_states);
+                });
+            state
+                .checkpoint
+                .write_with_pending(floor, open, &open_states, out);
             Some(covered)
         })?
     }
@@ -444,22 +450,6 @@ impl Owner for StoreOwner {
 mod tests {
     use super::*;
     use crate::engine::testing;
-
-    #[test]
-    fn a_delayed_message_whose_removal_is_lost_is_due() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let engine = testing::engine(dir.path());
-        let record = testing::transient_queue();
-        assert_eq!(engine.new_queue(&record).expiry_of_removed(), None);
-        let queue = engine.new_delay_store(&record, "delayed".into());
-        let attributes = Attributes {
-            expires_at: queue.expiry_of_removed(),
-            priority: None,
-            uncounted_bytes: None,
-        };
-        let restored = Attributes::unpack(attributes.pack()).expires_at;
-        assert!(restored.is_some_and(|at| at < clock::now()));
-    }
 
     #[test]
     fn a_message_that_is_stored_again_survives_although_its_earlier_copy_was_dead() {

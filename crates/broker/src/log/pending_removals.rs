@@ -6,16 +6,18 @@
 //!
 //! A journal flush cannot wait for the commit, because the commit may need the journal space that
 //! the flush frees. The flush therefore reads the pending removals and keeps their messages as if
-//! they were live. So does a snapshot, whose receiver may be the member that the commit needs.
+//! they were live, with their TTL and their delivery state. So does a snapshot, whose receiver may be
+//! the member that the commit needs.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, WorkRecord};
+use broker_core::queue::{EntryId, Expiry, WorkRecord};
 use storage::Location;
 
+use crate::format::delivery_state::DeliveryState;
 use crate::format::message_ref::MessageRef;
 
 /// Longer than the normal time between two commits, even with a leader change in between.
@@ -34,15 +36,24 @@ pub(crate) enum CommitStatus {
     Overdue,
 }
 
+/// A message whose removal is not committed, as the other members still have it.
+pub(crate) struct RemovedMessage {
+    pub(crate) content: MessageRef,
+    pub(crate) expiry: Expiry,
+    pub(crate) delivery_state: DeliveryState,
+}
+
 /// Messages that were removed from one queue, in the order of their removal.
 #[derive(Debug, Default)]
 pub(crate) struct RemovedMessages {
     /// The first and last id of each run of consecutive ids.
     pub(crate) ranges: Vec<(u64, u64)>,
     /// The removed messages that are not in any segment.
-    pub(crate) residents: Vec<(EntryId, MessageRef)>,
+    pub(crate) residents: Vec<(EntryId, MessageRef, Expiry)>,
     /// The others. Their segments are not deleted before the commit.
-    stored: Vec<(EntryId, Location)>,
+    stored: Vec<(EntryId, Location, Expiry)>,
+    /// The delivery states of those that had one.
+    pub(crate) delivery_states: Vec<(EntryId, DeliveryState)>,
     /// Their delivery times, groups and keys.
     pub(crate) records: Vec<WorkRecord>,
     /// The lowest and the highest id.
@@ -50,15 +61,23 @@ pub(crate) struct RemovedMessages {
 }
 
 impl RemovedMessages {
-    pub(crate) fn add(&mut self, id: EntryId, content: &MessageRef) {
+    pub(crate) fn add(
+        &mut self,
+        id: EntryId,
+        content: &MessageRef,
+        expiry: Expiry,
+        delivery_state: Option<DeliveryState>,
+    ) {
         match self.ranges.last_mut() {
             Some((_, last)) if *last + 1 == id.0 => *last = id.0,
             _ => self.ranges.push((id.0, id.0)),
         }
         match content.segment_location() {
-            Some((_, location)) => self.stored.push((id, *location)),
-            None => self.residents.push((id, content.clone())),
+            Some((_, location)) => self.stored.push((id, *location, expiry)),
+            None => self.residents.push((id, content.clone(), expiry)),
         }
+        self.delivery_states
+            .extend(delivery_state.map(|state| (id, state)));
         let (lowest, highest) = self.span.unwrap_or((id, id));
         self.span = Some((lowest.min(id), highest.max(id)));
     }
@@ -68,7 +87,7 @@ impl RemovedMessages {
         &self,
         ids: &RangeInclusive<EntryId>,
         count_max: usize,
-        found: &mut BTreeMap<EntryId, MessageRef>,
+        found: &mut BTreeMap<EntryId, RemovedMessage>,
     ) {
         let end = match found.last_key_value() {
             Some((last, _)) if found.len() >= count_max => *last,
@@ -82,9 +101,28 @@ impl RemovedMessages {
             return;
         }
         let stored = self.stored.iter();
-        let stored = stored.map(|(id, location)| (*id, MessageRef::Stored(*location)));
+        let stored =
+            stored.map(|(id, location, expiry)| (*id, MessageRef::Stored(*location), *expiry));
         let all = stored.chain(self.residents.iter().cloned());
-        found.extend(all.filter(|(id, _)| ids.contains(id)));
+        found.extend(
+            all.filter(|(id, ..)| ids.contains(id))
+                .map(|(id, content, expiry)| {
+                    let delivery_state = DeliveryState::default();
+                    (
+                        id,
+                        RemovedMessage {
+                            content,
+                            expiry,
+                            delivery_state,
+                        },
+                    )
+                }),
+        );
+        for (id, delivery_state) in &self.delivery_states {
+            if let Some(message) = found.get_mut(id) {
+                message.delivery_state = *delivery_state;
+            }
+        }
         while found.len() > count_max {
             found.pop_last();
         }
@@ -190,7 +228,12 @@ mod tests {
                     offset: id,
                     len: 1,
                 };
-                removed.add(EntryId(id.into()), &MessageRef::Stored(location));
+                removed.add(
+                    EntryId(id.into()),
+                    &MessageRef::Stored(location),
+                    Expiry::NEVER,
+                    None,
+                );
             }
             removed
         });
@@ -199,7 +242,9 @@ mod tests {
             for removed in &removals {
                 removed.collect_lowest(&(EntryId(first)..=EntryId(last)), count_max, &mut found);
             }
-            let locations = found.values().filter_map(MessageRef::segment_location);
+            let locations = found
+                .values()
+                .filter_map(|own| own.content.segment_location());
             Vec::from_iter(locations.map(|(_, location)| location.offset))
         };
         assert_eq!(offsets(2, u64::MAX, 3), [2, 4, 7]);

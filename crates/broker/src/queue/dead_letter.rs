@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ChannelId, DeliveryHistory, EntryId, RemovalReason};
+use broker_core::queue::{ChannelId, DeliveryHistory, EntryId, Expiry, RemovalReason};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -26,6 +26,7 @@ use crate::stats::incidents::{DeadLetterFailure, IncidentKind};
 pub(super) struct DeadLetterEffect {
     pub(super) id: EntryId,
     pub(super) content: MessageRef,
+    pub(super) expiry: Expiry,
     pub(super) reason: DeathReason,
     pub(super) delivery_count: u32,
     pub(super) acquired_count: u32,
@@ -128,7 +129,7 @@ impl Queue {
         if !letter.kept {
             state.count_in_transit();
             state.memory.remove_dead_letter(letter.id, &letter.content);
-            self.record_removal(context, state, letter.id, &letter.content);
+            self.record_removal(context, state, letter.id, &letter.content, letter.expiry);
         }
         context.dead_letters_in_flight.submit();
         deferred.has_dead_letters = true;

@@ -63,13 +63,18 @@ impl Queue {
         match effect {
             // `deliver` has already sent it.
             Effect::Deliver(delivery) => drop(delivery),
-            Effect::Refused { id, content, why } => {
+            Effect::Refused {
+                id,
+                content,
+                expiry,
+                why,
+            } => {
                 let is_dead_lettered = !state.memory.remove_refused(id, &content);
                 if why == EnqueueRefusal::Overflow {
                     if !is_dead_lettered {
                         self.count_removal(context, state, RemovalReason::Refused);
                     }
-                    self.record_removal(context, state, id, &content);
+                    self.record_removal(context, state, id, &content, expiry);
                     let throttle = &mut state.throttles.get_or_insert_default().refusals;
                     if let Some(messages) = throttle.add(clock::now(), 1) {
                         context.report_incident(self, IncidentKind::PublishesRefused { messages });
@@ -77,18 +82,24 @@ impl Queue {
                 }
                 deferred.refused.push(id);
             }
-            Effect::Removed { id, content, why } => {
+            Effect::Removed {
+                id,
+                content,
+                expiry,
+                why,
+            } => {
                 state.memory.remove(&content);
                 self.count_removal(context, state, why);
                 state.clients.traffic.ack += u64::from(why == RemovalReason::Acked);
                 if let Some(reason) = death_reason(why) {
                     self.record_death(context, state, reason, DeathStrategy::Disabled, why);
                 }
-                self.record_removal(context, state, id, &content);
+                self.record_removal(context, state, id, &content, expiry);
             }
             Effect::DeadLetter {
                 id,
                 content,
+                expiry,
                 reason,
                 delivery_count,
                 acquired_count,
@@ -98,6 +109,7 @@ impl Queue {
                 let letter = DeadLetterEffect {
                     id,
                     content,
+                    expiry,
                     reason,
                     delivery_count,
                     acquired_count,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use broker_core::queue::{Delivery, EntryId, RemovalReason};
+use broker_core::queue::{Delivery, EntryId, Expiry, RemovalReason};
 
 use super::context::QueueContext;
 use super::{Deferred, Queue, QueueState};
@@ -166,7 +166,13 @@ impl Queue {
             };
             self.count_removal(context, state, reason);
             state.memory.remove(&delivery.content);
-            self.record_removal(context, state, delivery.entry, &delivery.content);
+            self.record_removal(
+                context,
+                state,
+                delivery.entry,
+                &delivery.content,
+                delivery.expiry,
+            );
         }
     }
 
@@ -179,6 +185,7 @@ impl Queue {
         state: &mut QueueState,
         id: EntryId,
         content: &MessageRef,
+        expiry: Expiry,
     ) {
         if let Some(letters) = &mut state.dead_letters {
             letters.progress.remove(id);
@@ -194,11 +201,9 @@ impl Queue {
         }
         state.scratch.removed().push(id);
         if self.driver.is_replicated() {
-            state
-                .uncommitted
-                .get_or_insert_default()
-                .removals
-                .add(id, content);
+            let delivery_state = state.checkpoint.delivery_state_of(id.0);
+            let removals = &mut state.uncommitted.get_or_insert_default().removals;
+            removals.add(id, content, expiry, delivery_state);
         }
         state
             .checkpoint

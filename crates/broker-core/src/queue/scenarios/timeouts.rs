@@ -25,6 +25,23 @@ fn a_late_delivery_closes_the_channel_and_is_returned() {
 }
 
 #[test]
+fn a_timeout_tells_whether_the_client_was_blocked_while_it_held_the_delivery() {
+    check(
+        "
+        queue quorum timeout=1000 action=return
+        consumer c1 on=h
+        publish a => c1:a
+        advance 100
+        block h
+        advance 100
+        publish b => c1:b
+        advance 800 => a^ late(c1,a,1,return,blocked) c1:a*(0,1)
+        advance 200 => b^ late(c1,b,1,return) c1:b*(1,1)
+        ",
+    );
+}
+
+#[test]
 fn only_overdue_deliveries_return_and_a_settled_one_is_not_late() {
     check(
         "

@@ -12,6 +12,7 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use amqp::Properties;
+use broker_core::Timestamp;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryState, EntryView, QUORUM_PRIORITY_DEFAULT};
 use bytes::Bytes;
@@ -23,9 +24,9 @@ use thiserror::Error;
 use super::install::{install_group, install_metadata};
 use crate::base::error::OpenError;
 use crate::format::delivery_state::{DeliveryState, RequeueState};
-use crate::format::ids::group_of;
 use crate::format::message_ref::MessageRef;
 use crate::format::work_records;
+use crate::log::RemovedMessage;
 use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
 use crate::replication::metadata_group::ReplicatedMetadata;
@@ -171,12 +172,6 @@ impl ReplicatedGroup {
             }
         }
         out.flush(chunk)?;
-        // The messages of pending removals lack their counts and their TTL, so wait until those
-        // removals are committed. Stop waiting when they are overdue, because the receiver may be
-        // the member that the majority lacks.
-        group_of(self.stream())
-            .into_iter()
-            .for_each(|group| replication.context().groups.wait_for_removals(group));
         Ok(0)
     }
 }
@@ -267,8 +262,11 @@ impl ChunkWriter {
 struct ListedMessage {
     id: EntryId,
     content: MessageRef,
-    /// All but the bytes. `None` if the message's removal is pending.
-    live: Option<SnapshotMessage>,
+    /// `None` if the message's removal is pending. The queue then no longer knows its priority.
+    priority: Option<u8>,
+    persistent: bool,
+    expires_at: Option<Timestamp>,
+    delivery_state: DeliveryState,
 }
 
 /// Returns the first messages with these ids whose removals are not committed.
@@ -277,7 +275,7 @@ fn pending_removals(
     queue: &Queue,
     state: &mut QueueState,
     ids: RangeInclusive<EntryId>,
-) -> BTreeMap<EntryId, MessageRef> {
+) -> BTreeMap<EntryId, RemovedMessage> {
     queue.log_removals(replication.context(), state);
     let mut found = BTreeMap::new();
     if let Some(group) = queue.driver.group() {
@@ -314,23 +312,28 @@ fn next_messages(
         .with_state(|state| {
             let ids = EntryId(from)..=EntryId(u64::MAX);
             let mut listed = BTreeMap::new();
-            for (id, content) in pending_removals(replication, queue, state, ids) {
-                let live = None;
-                listed.insert(id, ListedMessage { id, content, live });
+            for (id, removed) in pending_removals(replication, queue, state, ids) {
+                let message = ListedMessage {
+                    id,
+                    content: removed.content,
+                    priority: None,
+                    persistent: true,
+                    expires_at: removed.expiry.time(),
+                    delivery_state: removed.delivery_state,
+                };
+                listed.insert(id, message);
             }
             let entries = state.machine.live_from(EntryId(from));
             for entry in entries.take(MESSAGES_PER_LOCK) {
-                let live = Some(SnapshotMessage {
-                    queue: queue.id.0,
-                    entry: entry.id.0,
-                    priority: entry.priority,
+                let message = ListedMessage {
+                    id: entry.id,
+                    priority: Some(entry.priority),
                     persistent: entry.persistent,
-                    expires_at: entry.expires_at.map(|at| at.0),
-                    delivery_state: encode_delivery_state(state, &entry),
-                    blob: Bytes::new(),
-                });
-                let (id, content) = (entry.id, entry.content.into_owned());
-                listed.insert(id, ListedMessage { id, content, live });
+                    expires_at: entry.expires_at,
+                    delivery_state: delivery_state_of(state, &entry),
+                    content: entry.content.into_owned(),
+                };
+                listed.insert(message.id, message);
             }
             // Beyond this number, either of the two kinds may be incomplete.
             let listed = Vec::from_iter(listed.into_values().take(MESSAGES_PER_LOCK));
@@ -340,7 +343,7 @@ fn next_messages(
                     .map_or(EntryId(from), |last| EntryId(last.id.0 + 1));
             let mut records = Vec::new();
             let mut put = |record| work_records::put(&mut records, record);
-            if listed.iter().any(|message| message.live.is_none()) {
+            if listed.iter().any(|message| message.priority.is_none()) {
                 let uncommitted = queue.uncommitted_records(replication.context()).into_iter();
                 uncommitted
                     .filter(|record| ids.contains(&record.id()))
@@ -357,20 +360,23 @@ fn next_messages(
 fn load_message(
     replication: &Replication,
     queue: &Queue,
-    ListedMessage { id, content, live }: ListedMessage,
+    listed: ListedMessage,
     ahead: &mut Option<SegmentBuffer>,
 ) -> Option<SnapshotMessage> {
+    let id = listed.id;
     // A compaction may have moved the message. Retry under the queue's lock, which keeps it in
     // place.
     let again = || {
         queue.with_state(|state| {
             let removed = pending_removals(replication, queue, state, id..=id).remove(&id);
             let entry = state.machine.entry(id);
-            let content = entry.map(|entry| entry.content.into_owned()).or(removed)?;
+            let content = entry
+                .map(|entry| entry.content.into_owned())
+                .or(removed.map(|removed| removed.content))?;
             replication.context().load_blob(queue.store(), &content)
         })?
     };
-    let read = match &content {
+    let read = match &listed.content {
         MessageRef::Stored(place) => {
             replication
                 .context()
@@ -379,41 +385,46 @@ fn load_message(
         content => replication.context().load_blob(queue.store(), content),
     };
     let loaded = read.or_else(again)?;
-    let blob = loaded.bytes();
-    if let Some(message) = live {
-        return Some(SnapshotMessage { blob, ..message });
-    }
-    let priority = Properties::trusted(loaded.blob()?.properties)
-        .scan()
-        .priority;
+    let priority = listed.priority.or_else(|| {
+        let properties = Properties::trusted(loaded.blob()?.properties);
+        Some(
+            properties
+                .scan()
+                .priority
+                .unwrap_or(QUORUM_PRIORITY_DEFAULT),
+        )
+    })?;
+    let mut delivery_state = Vec::new();
+    listed.delivery_state.put(&mut delivery_state);
     Some(SnapshotMessage {
         queue: queue.id.0,
         entry: id.0,
-        priority: priority.unwrap_or(QUORUM_PRIORITY_DEFAULT),
-        persistent: true,
-        expires_at: queue.expiry_of_removed().map(|at| at.0),
-        delivery_state: Vec::new(),
-        blob,
+        priority,
+        persistent: listed.persistent,
+        expires_at: listed.expires_at.map(|at| at.0),
+        delivery_state,
+        blob: loaded.bytes(),
     })
 }
 
-/// Encodes the delivery state of a message. Which consumer holds it is left out, because only the
-/// leader tracks that.
-fn encode_delivery_state(state: &QueueState, entry: &EntryView<'_, MessageRef>) -> Vec<u8> {
-    let requeue_state = match entry.state {
-        EntryState::Delayed { until } => RequeueState::Delayed(until),
-        EntryState::DeadLettering { reason } => RequeueState::DeadLetterPending(reason),
+/// Returns the delivery state of a live message. Which consumer holds it is left out, because only
+/// the leader tracks that.
+fn delivery_state_of(state: &QueueState, entry: &EntryView<'_, MessageRef>) -> DeliveryState {
+    // The receiver misses the log entry with this record, and needs it to count a lost delivery.
+    let record = state.checkpoint.delivery_state_of(entry.id.0);
+    let unacked = record.filter(|record| record.requeue_state == RequeueState::Unacked);
+    let requeue_state = match (entry.state, unacked) {
+        (EntryState::Delayed { until }, _) => RequeueState::Delayed(until),
+        (EntryState::DeadLettering { reason }, _) => RequeueState::DeadLetterPending(reason),
+        (_, Some(record)) => return record,
         _ if entry.acquired_count == 0 && state.is_recorded_as_late(entry.id) => {
             RequeueState::MaybeDelivered
         }
         _ => RequeueState::Ready,
     };
-    let counted = DeliveryState {
+    DeliveryState {
         delivery_count: entry.delivery_count,
         acquired_count: entry.acquired_count,
         requeue_state,
-    };
-    let mut bytes = Vec::new();
-    counted.put(&mut bytes);
-    bytes
+    }
 }
