@@ -94,6 +94,8 @@ struct State {
     hosts: BTreeMap<u64, Host>,
     /// The even ones have opened their connection.
     endpoints: BTreeMap<u64, Endpoint>,
+    /// The endpoints that may have incoming segments. A paused node collects thousands of others.
+    receiving: BTreeSet<u64>,
     next_endpoint: u64,
     faults: Vec<(u64, u64, LinkFault)>,
 }
@@ -134,6 +136,7 @@ impl State {
         let arrival = earliest.max(previous) + BYTE_TIME * bytes as u32;
         to.incoming.push_back((arrival, segment));
         to.incoming_bytes += bytes;
+        self.receiving.insert(from ^ 1);
         scheduler::wake_at(self.wake_address, arrival);
     }
 
@@ -141,7 +144,8 @@ impl State {
         let endpoint = self.endpoint(id);
         (endpoint.is_closed, endpoint.reader, endpoint.writer) = (true, None, None);
         if self.endpoint(id ^ 1).is_closed {
-            self.endpoints.retain(|other, _| other | 1 != id | 1);
+            self.endpoints.remove(&id);
+            self.endpoints.remove(&(id ^ 1));
         } else {
             self.send(id, Segment::Close);
         }
@@ -185,8 +189,12 @@ impl State {
     }
 
     /// Returns the time of the next arrival and its endpoint.
-    fn next_arrival(&self) -> Option<(Duration, u64)> {
-        let arrivals = self.endpoints.iter().filter_map(|(id, endpoint)| {
+    fn next_arrival(&mut self) -> Option<(Duration, u64)> {
+        let has_incoming = |endpoint: &Endpoint| !endpoint.incoming.is_empty();
+        self.receiving
+            .retain(|id| self.endpoints.get(id).is_some_and(has_incoming));
+        let arrivals = self.receiving.iter().filter_map(|id| {
+            let endpoint = &self.endpoints[id];
             let (at, _) = endpoint.incoming.front()?;
             (!self.drops(endpoint.peer, endpoint.node)).then_some((*at, *id))
         });
