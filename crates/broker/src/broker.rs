@@ -442,7 +442,11 @@ impl Broker {
             for queue in broker.node.context().all_queues() {
                 queue.clear_watermark(broker.node.context());
             }
-            broker.node.context().groups.flush_all();
+            // The replicated groups have stopped already.
+            let engine = &broker.node.engine;
+            for group in (0..=engine.group_count).filter(|group| !engine.replicates(*group)) {
+                engine.context.groups.propose_all(group);
+            }
             broker.node.context().stats.death_log.flush();
             let stopped = broker.node.context().storage.shutdown();
             broker.commits.shutdown();

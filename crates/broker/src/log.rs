@@ -542,6 +542,14 @@ impl GroupLogs {
         }
         waited
     }
+
+    /// Passes all commands of a group to its log at once, because the node is stopping.
+    pub(crate) fn propose_all(&self, group: u32) {
+        self.with_group(group, |group| {
+            group.flush();
+            group.staging.propose_all();
+        });
+    }
 }
 
 impl GroupLog {

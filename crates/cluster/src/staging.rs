@@ -122,6 +122,19 @@ impl<C: Send + 'static> Staging<C> {
         self.group.has_capacity() && self.state.lock().full.is_empty()
     }
 
+    /// Proposes all commands, however many entries are in flight. Call it before the group's journal
+    /// is closed, which would refuse the batches that wait for their turn.
+    pub fn propose_all(&self) {
+        let mut state = self.state.lock();
+        if state.commands > 0 {
+            state.end_batch();
+        }
+        while let Some(batch) = state.full.pop_front() {
+            state.propose_batch(&*self.group, batch);
+        }
+        self.finish(state);
+    }
+
     /// Returns the group that the commands are proposed to.
     pub fn group(&self) -> &Arc<dyn ReplicaGroup<C>> {
         &self.group

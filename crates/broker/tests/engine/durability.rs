@@ -65,6 +65,28 @@ async fn acked_messages_stay_gone_and_returned_ones_keep_their_counts() {
     assert_eq!(client.get("q").await, None);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_writes_the_acks_that_wait_behind_another_write() {
+    let (dir, broker, mut client) = start_with_client().await;
+    client.declare("q", true, &quorum()).await;
+    client.channel.confirm_select().unwrap();
+    client.publish("", "q", "acked");
+    client.channel.end_turn();
+    client.confirmed(1).await;
+    let queue = QueueName::new("q");
+    client.channel.get(queue, false).await.unwrap();
+    client.publish("", "q", &"m".repeat(15 << 20));
+    client.channel.end_turn();
+    client.channel.ack(1, false).unwrap();
+    client.channel.end_turn();
+    broker.shutdown().await.unwrap();
+    drop((client, broker));
+
+    let broker = open(dir.path()).await;
+    let (body, _) = Client::connect(&broker).get("q").await.unwrap();
+    assert_eq!(body.len(), 15 << 20);
+}
+
 /// Small files, so that a few thousand messages pass through all of storage.
 fn small_files(dir: &std::path::Path) -> BrokerOptions {
     let mut options = BrokerOptions::new(dir);
