@@ -164,8 +164,10 @@ impl Background {
         }
         let touched = self.owner.touched(file.id);
         let path = self.pool.path(file.id);
+        let copying = self.segments.copy_lock.lock();
         let adopted = adopt(file, &path, &touched, &self.segments, &*self.owner)?;
         let copied = self.move_live_items(file.id, &touched)?;
+        drop(copying);
         self.checkpoint(file.id, &touched)?;
         self.manifest.forget_journal(file.id);
         self.manifest.save()?;
@@ -205,6 +207,7 @@ impl Background {
                 None => Ok(()),
             };
         }
+        let _copying = self.segments.copy_lock.lock();
         let start = self.owner.first_pageable_id(store, keep_bytes);
         let mut paged_bytes = 0;
         for tier in [Tier::Paged, Tier::Durable] {

@@ -117,6 +117,8 @@ pub struct SegmentStore {
     links_refused: AtomicBool,
     /// Held for writing by a compaction, and for reading by `without_compaction`.
     pub(crate) compaction_lock: RwLock<()>,
+    /// Held from listing items in memory until the owner knows their copies, and by `without_copying`.
+    pub(crate) copy_lock: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -172,6 +174,7 @@ impl SegmentStore {
             notifier,
             links_refused: AtomicBool::new(false),
             compaction_lock: RwLock::default(),
+            copy_lock: Mutex::default(),
         })
     }
 
@@ -195,6 +198,14 @@ impl SegmentStore {
         drop(lock);
         self.notifier.notify();
         done
+    }
+
+    /// Runs `work` while the owner knows of every item that a flush or a page-out has copied to a
+    /// segment. Use it to take a checkpoint that covers more than the flushed journal: no replay would
+    /// remove a copy that such a checkpoint does not list as dead.
+    pub fn without_copying<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _lock = self.copy_lock.lock();
+        work()
     }
 
     fn append_to(

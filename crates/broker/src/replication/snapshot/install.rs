@@ -249,7 +249,9 @@ fn install_queue(
             successor.add(&run?)?;
         }
         segments.sync(&[store])?;
-        Ok::<_, SnapshotError>(successor.finish(&mut state.lock(), index))
+        Ok::<_, SnapshotError>(
+            segments.without_copying(|| successor.finish(&mut state.lock(), index)),
+        )
     })?;
     context
         .storage
