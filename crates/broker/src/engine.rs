@@ -84,6 +84,15 @@ use crate::metadata::{MetadataStore, ProposalResult};
 use crate::queue::context::QueueContext;
 use crate::resources::disk_space::DiskSpace;
 
+/// The id of a connection, a channel or a consumer has its node's id from this bit on, which makes it
+/// unique in the cluster.
+const ID_NODE_SHIFT: u32 = 48;
+
+/// Returns the node that has assigned an id.
+pub(crate) fn node_of_id(id: u64) -> NodeId {
+    NodeId(id >> ID_NODE_SHIFT)
+}
+
 /// The settings of an [`Engine`].
 pub(crate) struct EngineOptions {
     /// The node's name, as shown in firehose messages.
@@ -137,8 +146,7 @@ impl Engine {
             .unzip();
         let flow = FlowControl::new(options.flow, options.flow_policy);
         let firehose = Firehose::new(options.name);
-        // The upper bits hold the node id, which makes ids unique in the cluster.
-        let first_id = number.unwrap_or(0) << 48 | 1;
+        let first_id = number.unwrap_or(0) << ID_NODE_SHIFT | 1;
         Arc::new_cyclic(|weak_engine| Self {
             context: QueueContext::new(storage, options.data_dir, flow, firehose, peers),
             metadata: MetadataStore::new(Metadata::new(options.defaults), number),

@@ -420,22 +420,23 @@ impl Queue {
             // not know that and has processed them, so settle them anyway. Only in a replicated log
             // are the ids certain to still name the same messages.
             if (held as usize) < entries.len() && self.driver.is_replicated() {
-                machine.settle_after_failover(now, entries, how, effects);
+                machine.settle_after_failover(now, entries, how, |own| own != channel, effects);
             }
         });
     }
 
     /// Applies settlements that clients sent to an earlier leader, which may have failed before it
-    /// logged them.
+    /// logged them. `is_other_client` selects the channels that cannot have sent them.
     pub(crate) fn settle_after_failover(
         self: &Arc<Self>,
         context: &QueueContext,
         entries: &[EntryId],
         how: Settlement,
+        is_other_client: impl Fn(ChannelId) -> bool,
         deferred: &mut Deferred,
     ) {
         self.with_machine(context, deferred, |machine, now, effects| {
-            machine.settle_after_failover(now, entries, how, effects);
+            machine.settle_after_failover(now, entries, how, is_other_client, effects);
         });
     }
 

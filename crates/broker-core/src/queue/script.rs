@@ -25,6 +25,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::*;
 use crate::names::ConsumerTag;
@@ -33,6 +34,7 @@ use crate::settings::{
     Overflow, QueueKind, QueueSettings, QuorumDefaults,
 };
 use crate::time::{Millis, Timestamp};
+use crate::work_queue::WorkSettings;
 
 /// Runs a script. Panics with the first line whose expectation fails.
 pub(super) fn check(script: &str) {
@@ -273,6 +275,12 @@ impl ScriptRunner {
                     s.delivery_limit_counts = DeliveryLimitCounts::parse(value).expect(value);
                 }
                 "timeout" => s.consumer_timeout_ms = limit(value),
+                "max-unacked" => {
+                    s.work = Some(Arc::new(WorkSettings {
+                        max_unacked: limit(value),
+                        ..WorkSettings::default()
+                    }));
+                }
                 "expire-anywhere" => s.expire_anywhere = value != "no",
                 "poison" => s.poison_loop_returns = limit(value).map(|limit| limit as u32),
                 "action" => {
@@ -408,7 +416,7 @@ impl ScriptRunner {
     fn settled_before(&mut self, names: &[&str], how: Settlement) {
         let ids: Vec<_> = names.iter().map(|name| self.ids[*name]).collect();
         self.queue
-            .settle_after_failover(self.now, &ids, how, &mut self.out);
+            .settle_after_failover(self.now, &ids, how, |_| true, &mut self.out);
     }
 
     fn channel_of(&self, id: EntryId) -> ChannelId {

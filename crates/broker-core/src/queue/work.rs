@@ -5,6 +5,7 @@
 //! `work_enqueue` and `work_dispatch` have the paths of the others, which handle one message at a
 //! time. The indexes are in `scheduled`, `groups`, `key_index` and `token_bucket`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::WORK_PER_CALL_MAX;
@@ -22,6 +23,7 @@ use super::table::TablePosition;
 use super::token_bucket::TokenBucket;
 use super::work_records::{SavedRecords, WorkRecord};
 use crate::settings::QueueKind;
+use crate::settlement::Settlement;
 use crate::time::{Millis, Stopwatch, Timestamp};
 use crate::work_queue::{KeyHash, WorkSettings};
 
@@ -42,6 +44,9 @@ pub(super) struct WorkState {
     pub(super) saved: Option<SavedRecords>,
     /// See `exempt_from_hold_back`.
     pub(super) exempt: Option<EntryId>,
+    /// Late settlements that wait for the client which holds their message now. See
+    /// `settle_after_failover`.
+    pub(super) postponed: BTreeMap<TablePosition, Settlement>,
 }
 
 impl WorkState {
@@ -273,6 +278,9 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Removes an unlinked message from the indexes. `origin` is its id if it is durable.
     pub(super) fn on_removed(&mut self, place: TablePosition, origin: Option<EntryId>) {
         let Some(work) = &mut self.work else { return };
+        if !work.postponed.is_empty() {
+            work.postponed.remove(&place);
+        }
         if let Some(groups) = &mut work.groups {
             groups.remove(place);
         }

@@ -185,6 +185,7 @@ impl Replication {
             } => {
                 apply_replayed_settlements(
                     &self.engine,
+                    Some(from),
                     QueueId(queue),
                     &entry_ids(entries),
                     how.settlement(),

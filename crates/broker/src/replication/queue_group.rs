@@ -271,6 +271,7 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
                 let entries = Vec::from_iter(entries.map(EntryId));
                 apply_replayed_settlements(
                     &replication.engine,
+                    None,
                     QueueId(queue),
                     &entries,
                     Settlement::Ack,

@@ -68,6 +68,24 @@ fn the_old_position_of_a_removed_message_does_not_block_the_queue() {
 }
 
 #[test]
+fn a_late_settlement_waits_for_the_new_holder_if_messages_in_progress_are_limited() {
+    check(
+        "
+        queue quorum max-unacked=1
+        restore a b c d
+        consumer c1 => c1:a
+        acked-before a => -
+        ack a => a!acked c1:b
+        acked-before b => -
+        requeue b => b!acked c1:c
+        discarded-before c d => d!discarded
+        requeue c => c!discarded
+        expect ready 0 unacked 0
+        ",
+    );
+}
+
+#[test]
 fn a_settlement_under_an_earlier_leader_removes_the_message_whoever_holds_it() {
     check(
         "

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::base::offload;
 use crate::client::channel_state::ChannelState;
-use crate::engine::Engine;
+use crate::engine::{Engine, node_of_id};
 use crate::format::ids::stream_of;
 use crate::queue::context::QueueContext;
 use crate::queue::{Deferred, Queue, QueueDriver};
@@ -142,16 +142,26 @@ pub(in crate::replication) fn apply_replayed_requeues(
     }
 }
 
-/// Applies settlements that clients made under an earlier leader.
+/// Applies settlements that the clients of node `from` made under an earlier leader. Without a node,
+/// they are removals that the log has committed.
 pub(crate) fn apply_replayed_settlements(
     engine: &Engine,
+    from: Option<NodeId>,
     queue: QueueId,
     entries: &[EntryId],
     how: Settlement,
 ) {
     if let Some(queue) = engine.context.queue(queue) {
         let mut deferred = Deferred::default();
-        queue.settle_after_failover(&engine.context, entries, how, &mut deferred);
+        let is_other_client =
+            |channel: ChannelId| from.is_some_and(|from| node_of_id(channel.0).0 != from.0);
+        queue.settle_after_failover(
+            &engine.context,
+            entries,
+            how,
+            is_other_client,
+            &mut deferred,
+        );
         engine.run_deferred(&queue, deferred);
     }
 }
@@ -315,7 +325,7 @@ impl Replication {
                 continue;
             }
             if leader == self.me() {
-                apply_replayed_settlements(&self.engine, queue, &entries, how);
+                apply_replayed_settlements(&self.engine, Some(leader), queue, &entries, how);
                 continue;
             }
             let entries = entries.iter().map(|entry| entry.0).collect();
