@@ -119,6 +119,7 @@ fn an_id_that_does_not_increase_is_not_taken() {
         [Effect::Refused {
             id: EntryId(5),
             content: 2,
+            expiry: Expiry::NEVER,
             why
         }]
     );
