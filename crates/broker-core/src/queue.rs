@@ -63,6 +63,7 @@ mod rules;
 mod scheduled;
 mod settle;
 mod single_active;
+mod superseded;
 mod table;
 mod token_bucket;
 mod unacked;

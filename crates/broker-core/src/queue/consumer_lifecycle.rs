@@ -236,6 +236,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         cause: ReturnCause,
         out: &mut Effects<C>,
     ) {
+        self.end_all_superseded(|holder| holder == channel);
         let leases = self.slots.of_channel(channel);
         if leases.is_empty() {
             return;

@@ -361,7 +361,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         places
     }
 
-    fn timeout_at(&self, lease: &ConsumerSlot, hold: u32) -> Option<Timestamp> {
+    pub(super) fn timeout_at(&self, lease: &ConsumerSlot, hold: u32) -> Option<Timestamp> {
         (lease.timeout_ms != NO_LIMIT)
             .then(|| self.unacked_slab.get(hold).since + Millis(lease.timeout_ms))
     }

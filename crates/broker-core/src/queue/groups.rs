@@ -252,9 +252,27 @@ impl Groups {
         let Some(Member { group: slot, .. }) = self.members.remove(place) else {
             return;
         };
+        self.slab[slot as usize].live -= 1;
+        self.free_if_unused(slot);
+    }
+
+    /// Counts one more delivery as in progress in this message's group, until [`Self::release`]. The
+    /// caller then unlinks the message, which updates the group's offer.
+    pub(super) fn hold(&mut self, place: TablePosition) -> Option<GroupSlot> {
+        let slot = self.slot_of(place)?;
+        self.slab[slot as usize].in_progress += 1;
+        Some(slot)
+    }
+
+    pub(super) fn release<C: ContentHandle>(&mut self, slot: GroupSlot, table: &MessageTable<C>) {
+        self.slab[slot as usize].in_progress -= 1;
+        self.update_offer(slot, table);
+        self.free_if_unused(slot);
+    }
+
+    fn free_if_unused(&mut self, slot: GroupSlot) {
         let group = &mut self.slab[slot as usize];
-        group.live -= 1;
-        if group.live > 0 || slot == KEYLESS {
+        if group.live > 0 || group.in_progress > 0 || slot == KEYLESS {
             return;
         }
         group.behind = std::mem::replace(&mut self.free, slot);

@@ -105,6 +105,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     ) {
         let counts = self.rules.counts_towards_limit(cause);
         for (id, acquired_count) in deliveries {
+            self.end_superseded(id, |_| true);
             // The end of a delay is not logged, so a message that was delivered can be delayed here.
             // `mark_maybe_delivered` raises the acquired count without a requeue.
             if let Some(place) = self.table.find(id)

@@ -34,7 +34,7 @@ use crate::settings::{
     Overflow, QueueKind, QueueSettings, QuorumDefaults,
 };
 use crate::time::{Millis, Timestamp};
-use crate::work_queue::WorkSettings;
+use crate::work_queue::{GroupSettings, KeyHash, KeySource, WorkAttributes, WorkSettings};
 
 /// Runs a script. Panics with the first line whose expectation fails.
 pub(super) fn check(script: &str) {
@@ -128,6 +128,16 @@ impl ScriptRunner {
             "close" => self.detach(rest[0], ReturnCause::ChannelClosed),
             "lose" => self.detach(rest[0], ReturnCause::ConnectionLost),
             "node-down" => self.detach(rest[0], ReturnCause::NodeDown),
+            "group" => {
+                let attributes = WorkAttributes {
+                    group: Some(KeyHash([number(rest[0]), 0])),
+                    ..WorkAttributes::default()
+                };
+                for name in &rest[1..] {
+                    self.queue
+                        .restore_attributes(self.ids[*name], &attributes, self.now);
+                }
+            }
             "block" => {
                 let channel = self.channel(rest[0]);
                 self.queue.mark_blocked(self.now, channel);
@@ -275,6 +285,16 @@ impl ScriptRunner {
                     s.delivery_limit_counts = DeliveryLimitCounts::parse(value).expect(value);
                 }
                 "timeout" => s.consumer_timeout_ms = limit(value),
+                "group-max-unacked" => {
+                    let groups = GroupSettings {
+                        source: KeySource::AppId,
+                        max_unacked: Some(number(value) as u32),
+                    };
+                    s.work = Some(Arc::new(WorkSettings {
+                        groups: Some(groups),
+                        ..WorkSettings::default()
+                    }));
+                }
                 "max-unacked" => {
                     s.work = Some(Arc::new(WorkSettings {
                         max_unacked: limit(value),

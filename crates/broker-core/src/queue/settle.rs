@@ -55,7 +55,10 @@ impl<C: ContentHandle> QueueMachine<C> {
             };
             match done {
                 Some(count) => settled += count as u32,
-                None => self.late_settles += 1,
+                None => {
+                    self.late_settles += 1;
+                    self.end_superseded(*id, |holder| holder == channel);
+                }
             }
             rest = &rest[done.unwrap_or(1)..];
         }
@@ -67,9 +70,8 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// them. They apply whichever channel holds the messages now. Messages that no longer exist are
     /// skipped, and so are requeues, which need [`Self::requeue_after_failover`].
     ///
-    /// If the queue limits its messages in progress, a message stays for as long as a channel that
-    /// `is_other_client` selects holds it. Otherwise its successor would be delivered while that
-    /// client still works on it.
+    /// `is_other_client` selects the channels that cannot have sent them. Such a channel still works on
+    /// its delivery (see the module `superseded`).
     pub fn settle_after_failover(
         &mut self,
         now: Timestamp,
@@ -78,49 +80,32 @@ impl<C: ContentHandle> QueueMachine<C> {
         is_other_client: impl Fn(ChannelId) -> bool,
         out: &mut Effects<C>,
     ) {
-        let limits_in_progress = self
-            .work_settings()
-            .is_some_and(|settings| settings.groups.is_some() || settings.max_unacked.is_some());
-        for id in ids
-            .iter()
-            .filter(|_| !matches!(how, Settlement::Requeue(_)))
-        {
+        for id in ids {
+            self.end_superseded(*id, |holder| !is_other_client(holder));
             let Some(place) = self.table.find(*id) else {
                 continue;
             };
-            let holder = self.slot_of(place).map(|at| self.slots.get(at).channel);
-            match &mut self.work {
-                Some(work) if limits_in_progress && holder.is_some_and(&is_other_client) => {
-                    work.postponed.insert(place, how);
+            let is_dead = matches!(
+                self.table.get(place).map(|message| message.state),
+                Some(State::Dead(_))
+            );
+            match how {
+                Settlement::Ack => {
+                    self.supersede((*id, place), &is_other_client);
+                    let lease = self.slot_of(place);
+                    self.remove_at(place, RemovalReason::Acked, out);
+                    if let Some(at) = lease {
+                        self.refresh_slot(at);
+                    }
                 }
-                _ => self.settle_for_earlier_holder(now, place, how, out),
+                Settlement::Discard(cause) if !is_dead => {
+                    self.supersede((*id, place), &is_other_client);
+                    self.discard(now, place, cause, out);
+                }
+                Settlement::Discard(_) | Settlement::Requeue(_) => {}
             }
         }
         self.after_settle(now, how, out);
-    }
-
-    /// Acks or discards a message, whatever its state.
-    fn settle_for_earlier_holder(
-        &mut self,
-        now: Timestamp,
-        place: TablePosition,
-        how: Settlement,
-        out: &mut Effects<C>,
-    ) {
-        let state = self.table.get(place).map(|message| message.state);
-        match how {
-            Settlement::Ack => {
-                let lease = self.slot_of(place);
-                self.remove_at(place, RemovalReason::Acked, out);
-                if let Some(at) = lease {
-                    self.refresh_slot(at);
-                }
-            }
-            Settlement::Discard(cause) if !matches!(state, Some(State::Dead(_))) => {
-                self.discard(now, place, cause, out);
-            }
-            Settlement::Discard(_) | Settlement::Requeue(_) => {}
-        }
     }
 
     /// Undoes a delivery that was never sent because the driver could not read the message. The
@@ -272,13 +257,6 @@ impl<C: ContentHandle> QueueMachine<C> {
         cause: ReturnCause,
         out: &mut Effects<C>,
     ) {
-        if let Some(how) = self
-            .work
-            .as_mut()
-            .and_then(|work| work.postponed.remove(&place))
-        {
-            return self.settle_for_earlier_holder(now, place, how, out);
-        }
         let lease = self.slot_of(place);
         let cause = if cause == ReturnCause::Timeout && self.was_blocked_during(place) {
             ReturnCause::Broker

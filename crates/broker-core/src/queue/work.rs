@@ -5,7 +5,6 @@
 //! `work_enqueue` and `work_dispatch` have the paths of the others, which handle one message at a
 //! time. The indexes are in `scheduled`, `groups`, `key_index` and `token_bucket`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::WORK_PER_CALL_MAX;
@@ -19,11 +18,11 @@ use super::machine::QueueMachine;
 use super::message::State;
 use super::removal::RemovalReason;
 use super::scheduled::ScheduledMessages;
+use super::superseded::SupersededDeliveries;
 use super::table::TablePosition;
 use super::token_bucket::TokenBucket;
 use super::work_records::{SavedRecords, WorkRecord};
 use crate::settings::QueueKind;
-use crate::settlement::Settlement;
 use crate::time::{Millis, Stopwatch, Timestamp};
 use crate::work_queue::{KeyHash, WorkSettings};
 
@@ -44,9 +43,7 @@ pub(super) struct WorkState {
     pub(super) saved: Option<SavedRecords>,
     /// See `exempt_from_hold_back`.
     pub(super) exempt: Option<EntryId>,
-    /// Late settlements that wait for the client which holds their message now. See
-    /// `settle_after_failover`.
-    pub(super) postponed: BTreeMap<TablePosition, Settlement>,
+    pub(super) superseded: SupersededDeliveries,
 }
 
 impl WorkState {
@@ -59,6 +56,7 @@ impl WorkState {
             self.scheduled.next().map(|(due, _)| due),
             self.bucket.as_ref().and_then(TokenBucket::awaited_at),
             sweep.map(|end| end + KEY_SWEEP_DELAY),
+            self.superseded.timeout_at,
         ];
         moments.into_iter().flatten().min()
     }
@@ -114,6 +112,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.work_settings() == settings {
             return;
         }
+        self.end_all_superseded(|_| true);
         let work = self.work.get_or_insert_default();
         let old = std::mem::replace(&mut work.settings, settings.cloned()).unwrap_or_default();
         let new = work.settings.clone().unwrap_or_default();
@@ -181,6 +180,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         if let Some(bucket) = &mut work.bucket {
             bucket.refill(now);
+        }
+        if work.superseded.timeout_at.is_some_and(|at| at <= now) {
+            self.end_all_superseded(|_| true);
         }
     }
 
@@ -278,9 +280,6 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Removes an unlinked message from the indexes. `origin` is its id if it is durable.
     pub(super) fn on_removed(&mut self, place: TablePosition, origin: Option<EntryId>) {
         let Some(work) = &mut self.work else { return };
-        if !work.postponed.is_empty() {
-            work.postponed.remove(&place);
-        }
         if let Some(groups) = &mut work.groups {
             groups.remove(place);
         }

@@ -39,7 +39,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             .as_ref()
             .and_then(|settings| settings.max_unacked);
         limit.map_or(tokens, |limit| {
-            tokens.min(limit.saturating_sub(self.amounts.unacked.messages))
+            tokens.min(limit.saturating_sub(self.amounts.unacked.messages + work.superseded.len()))
         })
     }
 

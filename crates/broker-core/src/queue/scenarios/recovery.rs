@@ -68,21 +68,29 @@ fn the_old_position_of_a_removed_message_does_not_block_the_queue() {
 }
 
 #[test]
-fn a_late_settlement_waits_for_the_new_holder_if_messages_in_progress_are_limited() {
-    check(
-        "
-        queue quorum max-unacked=1
-        restore a b c d
-        consumer c1 => c1:a
-        acked-before a => -
-        ack a => a!acked c1:b
-        acked-before b => -
-        requeue b => b!acked c1:c
-        discarded-before c d => d!discarded
-        requeue c => c!discarded
-        expect ready 0 unacked 0
-        ",
-    );
+fn a_superseded_delivery_stays_in_progress_until_its_client_is_done() {
+    for limit in ["max-unacked=1", "group-max-unacked=1"] {
+        check(&format!(
+            "
+            queue quorum timeout=1000 {limit}
+            restore a b c d
+            group 7 a b c d
+            consumer c1 on=h => c1:a
+            acked-before a => a!acked
+            late-ack h a => c1:b
+            discarded-before b => b!discarded
+            consumer c2 on=h2 => -
+            close h => c2:c
+            acked-before c => c!acked
+            advance 999 => -
+            advance 1 => c2:d
+            acked-before d => d!acked
+            restore e
+            group 7 e => -
+            late-ack h2 d => c2:e
+            "
+        ));
+    }
 }
 
 #[test]

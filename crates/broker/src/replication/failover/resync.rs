@@ -143,7 +143,7 @@ pub(in crate::replication) fn apply_replayed_requeues(
 }
 
 /// Applies settlements that the clients of node `from` made under an earlier leader. Without a node,
-/// they are removals that the log has committed.
+/// they are the removals of that leader.
 pub(crate) fn apply_replayed_settlements(
     engine: &Engine,
     from: Option<NodeId>,
@@ -154,7 +154,7 @@ pub(crate) fn apply_replayed_settlements(
     if let Some(queue) = engine.context.queue(queue) {
         let mut deferred = Deferred::default();
         let is_other_client =
-            |channel: ChannelId| from.is_some_and(|from| node_of_id(channel.0).0 != from.0);
+            |channel: ChannelId| from.is_none_or(|from| node_of_id(channel.0).0 != from.0);
         queue.settle_after_failover(
             &engine.context,
             entries,
