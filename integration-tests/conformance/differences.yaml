@@ -44,3 +44,5 @@ differences:
     reason: "RabbitMQ 4.3 closes the connection (541) unless its deprecated feature queue_master_locator is permitted; Spring's anonymous queues always send the argument."
   - test: basic::prefetch::a_global_limit_raises_and_lowers_that_of_existing_consumers
     reason: "RabbitMQ 4.3 ignores the global flag, so a running consumer cannot change its prefetch; Celery needs that for tasks with an ETA."
+  - test: tx::a_commit_that_a_queue_refuses_requeues_what_it_acknowledged
+    reason: "RabbitMQ applies the acks of a commit whose publish was refused, which loses a worker's message."

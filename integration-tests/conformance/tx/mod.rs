@@ -275,6 +275,23 @@ fn a_commit_that_a_full_queue_refuses_closes_the_channel_with_406() {
     conformance(|ctx| commit_to_a_full_queue(ctx, "classic"));
 }
 
+#[test]
+fn a_commit_that_a_queue_refuses_requeues_what_it_acknowledged() {
+    conformance(|ctx| {
+        let (channel, watcher, source) = fixture(ctx, &["job"]);
+        let target = ctx.queue("full");
+        let spec = QueueSpec::durable(&target)
+            .argument("x-max-length", 0)
+            .argument("x-overflow", "reject-publish");
+        watcher.declare(&spec);
+        let job = channel.get_soon(&source);
+        channel.put(&target, "result");
+        channel.ack(&job);
+        assert_eq!(channel.refused(&commit()).code, 406);
+        assert_eq!(watcher.get_soon(&source).text(), "job");
+    });
+}
+
 // amqp 1.9.2.3: a commit that did not happen is told, whatever the type of the queue.
 #[test]
 fn a_commit_that_a_full_quorum_queue_refuses_closes_the_channel_with_406() {

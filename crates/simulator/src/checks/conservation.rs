@@ -28,7 +28,7 @@ enum Fate {
     NotAccepted,
     /// A TTL, a length limit or a purge may have dropped it, and a broker must have counted that.
     Dropped,
-    /// It was deleted with its queue, or lost in a commit that was applied in part.
+    /// It was deleted with its queue, or lost as an at-most-once dead letter.
     Uncounted,
     Lost,
 }
@@ -139,7 +139,7 @@ impl Message<'_> {
     /// Returns how the message may be gone, by the settings and the actions of the seed.
     fn excuse(&self) -> Option<Fate> {
         let (pipeline, published_at) = (self.pipeline, self.published.at);
-        if self.timeline.follows(Action::Redeclare, published_at) || self.is_in_partial_commit() {
+        if self.timeline.follows(Action::Redeclare, published_at) {
             return Some(Fate::Uncounted);
         }
         // A crash can also lose a dead letter that is published only once.
@@ -163,24 +163,6 @@ impl Message<'_> {
                 .find(Step::Acked, Queue::is_default_dead_letter_queue)
                 .is_some()
             || stages.len() > 1 && self.timeline.follows(Action::Purge, self.published.at)
-            || self.is_in_partial_commit()
-    }
-
-    /// "A commit is still applied in part [...] if a queue's node fails during the commit"
-    /// (`docs/reference/flow-control.md`). A worker's ack may then take effect without its publish.
-    fn is_in_partial_commit(&self) -> bool {
-        let mut commits = self
-            .entries
-            .iter()
-            .filter(|own| own.step == Step::Committing);
-        commits.any(|commit| {
-            let mut later = self.entries.iter().filter(|own| own.at > commit.at);
-            let connection = self.timeline.connection(commit);
-            let time = commit.at..connection.closing.min(connection.lost);
-            let target = self.pipeline.after(commit.queue).map(|(queue, _)| queue);
-            !later.any(|own| (own.step, own.connection) == (Step::Committed, commit.connection))
-                && target.is_some_and(|queue| self.timeline.is_impaired(commit, queue, time))
-        })
     }
 
     /// A message reaches a consumer again after its ack only if something was restarted.

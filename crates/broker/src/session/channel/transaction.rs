@@ -132,7 +132,8 @@ impl Channel {
     /// [`Outgoing::CommitOk`] is sent later.
     ///
     /// # Errors
-    /// The channel is not transactional, a limit is reached, or a queue refused a message.
+    /// The channel is not transactional, a limit is reached, or a queue refused a message. The caller
+    /// must close the channel, which requeues the deliveries that the commit would have settled.
     pub async fn tx_commit(&mut self) -> Result<bool, Refusal> {
         self.mode.check_tx()?;
         let publishes = self.transaction.publishes();
@@ -227,6 +228,10 @@ impl Channel {
         if !settlements.is_empty() {
             // rabbitmq: the published messages are in their queues before any message is requeued.
             self.flush_and_wait().await;
+            // The acks would remove the only copy of a message that the client meant to pass on.
+            if receipt.was_refused() {
+                return Err(Refusal::PartialTransaction);
+            }
         }
         self.state.deliveries.lock().commit(commit.settled);
         for (how, items) in settlements {
