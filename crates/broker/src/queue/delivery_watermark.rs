@@ -91,10 +91,17 @@ impl QueueState {
         self.hold_back_uncovered();
     }
 
+    /// Marks the messages within the reach of the watermark as redelivered. A queue that is not
+    /// replicated needs the reach too: after an idle period, it delivers before the next watermark is
+    /// on disk.
+    pub(super) fn mark_redelivered(&mut self) {
+        self.mark_redelivered_up_to(reach_of(self.checkpoint.watermark(), &self.machine));
+    }
+
     /// Marks the messages that an earlier leader may have delivered as redelivered. Called when
     /// this node becomes the leader.
     pub(super) fn take_over(&mut self) {
-        self.mark_redelivered_up_to(reach_of(self.checkpoint.watermark(), &self.machine));
+        self.mark_redelivered();
         if self.machine.has_groups() && !self.has_taken_over() {
             self.mark_recorded_deliveries();
         }

@@ -236,12 +236,6 @@ impl QueueState {
         }
     }
 
-    /// Marks the messages up to the delivery watermark as redelivered, because they may have been
-    /// delivered before the restart.
-    pub(super) fn mark_redelivered(&mut self) {
-        self.mark_redelivered_up_to(self.checkpoint.watermark());
-    }
-
     /// Marks the messages up to this log index as redelivered.
     pub(super) fn mark_redelivered_up_to(&mut self, handed_out_index: u64) {
         if handed_out_index == 0 {
