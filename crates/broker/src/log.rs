@@ -543,7 +543,7 @@ impl GroupLogs {
         waited
     }
 
-    /// Passes all commands of a group to its log at once, because the node is stopping.
+    /// Passes all commands of a group to its log at once, even if they would wait for their turn.
     pub(crate) fn propose_all(&self, group: u32) {
         self.with_group(group, |group| {
             group.flush();

@@ -122,8 +122,8 @@ impl<C: Send + 'static> Staging<C> {
         self.group.has_capacity() && self.state.lock().full.is_empty()
     }
 
-    /// Proposes all commands, however many entries are in flight. Call it before the group's journal
-    /// is closed, which would refuse the batches that wait for their turn.
+    /// Proposes all commands, however many entries are in flight. Call it at least before the group's
+    /// journal is closed, which would refuse the batches that wait for their turn.
     pub fn propose_all(&self) {
         let mut state = self.state.lock();
         if state.commands > 0 {

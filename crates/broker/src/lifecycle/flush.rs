@@ -67,7 +67,7 @@ use crate::format::batch::Blob;
 use crate::format::ids::{METADATA_STORE, entry_id, first_id_after, stream_of, stream_of_control};
 use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::log::CommitStatus;
-use crate::queue::Queue;
+use crate::queue::{Queue, QueueState};
 use crate::resources::memory::ENTRY_BYTES;
 use crate::session::node::{Node, WeakNode};
 use crate::stream::Stream;
@@ -203,13 +203,29 @@ impl Owner for StoreOwner {
         let Some(node) = self.node.upgrade() else {
             return Some(Box::new(|| false));
         };
-        let queue = self
-            .queue(store)
-            .filter(|queue| queue.driver.is_replicated())?;
+        let queue = self.queue(store)?;
         let group = queue.driver.group()?;
+        // Without the logged removal, a start would not know whether to remember a message's key.
+        let has_keys = |state: &mut QueueState| {
+            let settings = state.machine.work_settings();
+            settings.is_some_and(|settings| settings.deduplication.is_some())
+        };
+        if !queue.driver.is_replicated() && !queue.with_state_unloaded(has_keys)? {
+            return None;
+        }
         // A thread that holds the queue's lock may have released a segment location without having
         // passed the removal to the group yet.
         queue.with_state_unloaded(|state| queue.log_removals(node.context(), state));
+        if !queue.driver.is_replicated() {
+            let groups = &node.context().groups;
+            groups.propose_all(group);
+            let (index, node) = (groups.status(group)?.last_index, self.node.clone());
+            let is_written = move |node: Node| {
+                let status = node.context().groups.status(group);
+                status.is_some_and(|status| status.applied_index >= index)
+            };
+            return Some(Box::new(move || node.upgrade().is_some_and(is_written)));
+        }
         let (removal_batch, node) = (
             node.context().groups.flush_removals(group)?,
             self.node.clone(),
