@@ -13,6 +13,8 @@ use crate::queues::{PUBLISH_WINDOW, Queue};
 /// A publisher follows a nack with another message within about this time.
 const RETRY_AFTER: Duration = Duration::from_millis(400);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Far more than a failover needs. Retrying quickly through a refusal of hours would fill the history.
+const QUICK_RETRIES_MAX: u32 = 1_000;
 
 /// Publishes in bursts until the workload finishes, then waits for the confirms.
 pub(super) async fn publish(
@@ -21,6 +23,7 @@ pub(super) async fn publish(
     queue: Queue,
 ) -> Result<(), Refusal> {
     connection.confirm_select().await?;
+    let mut refusals = 0;
     while !workload.is_finishing() {
         let window = if connection.is_blocked() {
             0
@@ -44,7 +47,9 @@ pub(super) async fn publish(
         {
             connection.wait(RETRY_AFTER).await?;
         }
-        if queue.always_confirms() && !connection.take_refused().is_empty() {
+        let is_refused = queue.always_confirms() && !connection.take_refused().is_empty();
+        refusals = if is_refused { refusals + 1 } else { 0 };
+        if (1..=QUICK_RETRIES_MAX).contains(&refusals) {
             // The wait for a confirm goes on meanwhile, so a longer pause would count as the broker's.
             connection
                 .pause(around((RETRY_AFTER / 8).min(workload.publish_interval())))
