@@ -49,7 +49,9 @@ pub(super) async fn publish(
         }
         let is_refused = queue.always_confirms() && !connection.take_refused().is_empty();
         refusals = if is_refused { refusals + 1 } else { 0 };
-        if (1..=QUICK_RETRIES_MAX).contains(&refusals) {
+        if refusals > QUICK_RETRIES_MAX {
+            connection.pause(around(4 * RETRY_AFTER)).await?;
+        } else if is_refused {
             // The wait for a confirm goes on meanwhile, so a longer pause would count as the broker's.
             connection
                 .pause(around((RETRY_AFTER / 8).min(workload.publish_interval())))
