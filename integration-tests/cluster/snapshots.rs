@@ -52,8 +52,6 @@ fn an_empty_member_catches_up_while_messages_arrive_and_leave() {
     cluster.expect_equal_members(names());
 }
 
-/// A receiver that lacked the messages would not log their removal when it leads, and the other
-/// member would deliver them again whenever it leads next.
 /// Returns a cluster with the queue, and its leader, a paused member and the third member.
 fn start_with_paused_member(queue: &QueueSpec) -> (TestCluster, [u64; 3]) {
     let cluster = TestCluster::of_nodes(NODES, &[SMALL[0], SMALL[1], "log.level=info"]);
@@ -84,6 +82,8 @@ fn first_messages(cluster: &TestCluster, node: u64, count: usize) -> Vec<Value> 
     messages.as_array().expect("It is a list.").clone()
 }
 
+/// A receiver that lacked the messages would not log their removal when it leads, and the other
+/// member would deliver them again whenever it leads next.
 #[test]
 fn members_agree_on_uncommitted_acks_if_the_leader_dies_during_a_snapshot() {
     let queue = QueueSpec::quorum(QUEUE).argument("x-message-ttl", 3_600_000);

@@ -33,10 +33,10 @@
 //! [`CheckpointState::write_with_pending`] therefore records such messages as live.
 //!
 //! Individual deliveries are not logged, so a crash loses the record of which messages consumers
-//! had. The watermark is logged ahead of the deliveries instead, and after a crash every message up
-//! to it is marked `redelivered`. This can set the flag on a message that was never delivered. A
+//! had. The watermark is logged ahead of the deliveries instead, and after a crash every message within
+//! its reach is marked `redelivered`. This can set the flag on a message that was never delivered. A
 //! clean shutdown requeues unacked messages with their exact counts and clears the watermark.
-//! `queue::delivery_watermark` has the stricter rule for replicated queues, and
+//! `queue::delivery_watermark` defines the reach and has the stricter rule for replicated queues, and
 //! `queue::lost_deliveries` logs some deliveries after all, for the delivery limit.
 //!
 //! # Format
@@ -89,7 +89,7 @@ pub(crate) struct CheckpointState {
 
 /// How many log entries a new watermark is ahead of the delivery that caused it. One watermark thus
 /// serves dozens of batches, and after a crash the messages of at most this many entries are marked
-/// `redelivered` without having been delivered. A replicated queue adds to that (see
+/// `redelivered` without having been delivered. The watermark's reach adds to that (see
 /// `queue::delivery_watermark`).
 pub(crate) const WATERMARK_AHEAD: u64 = 64;
 /// The next watermark is logged when a delivery comes within this many log entries of the last.

@@ -102,7 +102,7 @@ fn is_quorum(voter_sets: &[BTreeSet<u64>], nodes: &BTreeSet<u64>) -> bool {
 pub(super) struct Election {
     replica: Arc<Replica>,
     bootstrap: Arc<Bootstrap>,
-    /// Shared by the vote requests of others that this member has not answered yet.
+    /// Has one more reference for each vote request that this member has not answered yet.
     open_votes: Arc<()>,
 }
 
@@ -180,7 +180,7 @@ impl Election {
                 && election.pre_vote(voter_sets, times).await
                 // It may have voted for another candidate meanwhile, whom an election would depose.
                 && replica.log.vote() == vote
- && Arc::strong_count(open_votes) == 1;
+                && Arc::strong_count(open_votes) == 1;
             wait = if should_campaign {
                 tracing::info!(stream = %replica.stream, "starting an election: no leader has been heard from");
                 if raft.trigger().elect().await.is_err() {
