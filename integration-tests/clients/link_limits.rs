@@ -40,6 +40,31 @@ fn a_stated_limit_outlasts_restarts_of_the_node_and_an_early_resume() {
 }
 
 #[test]
+fn a_node_that_crashes_soon_after_each_start_does_not_use_up_the_limit() {
+    own_broker(|| {
+        let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());
+        let source = far.channel();
+        source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 4));
+        source.put_all("in", texts(5, 0));
+        declare_full_queue(&near);
+        near.http()
+            .add_shovel("s", &json!({"src-uri": uri(&far), "src-delivery-limit": 4}));
+        let is_paused = |near: &BrokerProcess| near.http().shovel_status()["paused"] == true;
+        for _ in 0..8 {
+            expect_soon("a shovel that is held back", &true, || {
+                near.http().shovel_status()["reason"].is_string() || is_paused(&near)
+            });
+            near.kill9();
+            near.restart();
+        }
+        near.http().expect_problem(STOPPED);
+        source.expect_ready("in", 5);
+        let parameters = near.http().get("/api/global-parameters").to_string();
+        assert!(!parameters.contains("shovel_stop"), "{parameters}");
+    });
+}
+
+#[test]
 fn another_sluicemq_counts_no_requeue_of_a_link() {
     own_broker(|| {
         let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());

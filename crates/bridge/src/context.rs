@@ -40,6 +40,8 @@ pub struct LinkContext {
     pub(crate) started_at: Instant,
     /// Whether the previous attempt has failed.
     pub(crate) is_retry: bool,
+    /// Whether the link is held back with a message that is close to its source's delivery limit.
+    pub(crate) is_at_risk: watch::Sender<bool>,
 }
 
 impl LinkContext {

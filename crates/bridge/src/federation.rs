@@ -15,7 +15,6 @@ mod plan;
 mod plan_memory;
 mod planner;
 mod queue_link;
-mod stop;
 mod upstream;
 
 use std::collections::BTreeMap;
@@ -213,7 +212,7 @@ impl Link for FederationLink {
             Local::Exchange(exchange) if self.upstream()?.cleans_up => {
                 exchange_link::clean_up(self, exchange, context).await
             }
-            Local::Queue(queue) => stop::Stop::new(context, queue.id).clear().await,
+            Local::Queue(queue) => queue_link::stop_of(context, queue).clear().await,
             Local::Exchange(_) => Ok(()),
         }
     }

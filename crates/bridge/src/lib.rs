@@ -33,6 +33,7 @@ mod runner;
 mod secret;
 mod shovel;
 mod status;
+mod stop;
 mod supervisor;
 mod uri;
 mod validation;

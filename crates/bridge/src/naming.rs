@@ -2,10 +2,13 @@
 //! nodes and releases.
 
 use broker_core::policy_value::PolicyValue;
-use broker_core::{Metadata, MetadataChange};
+use broker_core::{Metadata, MetadataChange, VhostName};
 
 use crate::context::LinkContext;
 use crate::error::LinkError;
+
+/// The most bytes of a shovel's name in another name.
+const NAME_BYTES_MAX: usize = 200;
 
 /// Stores the default cluster name in the metadata. It is part of the names of buffers and
 /// offsets, so it must not depend on the link's node or on a host name that may change.
@@ -38,6 +41,13 @@ pub(crate) async fn fix_cluster_name(context: &LinkContext) -> Result<(), LinkEr
         "stored the cluster name, by which the sources of links know this broker"
     );
     Ok(())
+}
+
+/// Returns a name for something that belongs to a shovel and `scope`.
+pub(crate) fn shovel_name(prefix: &str, vhost: &VhostName, shovel: &str, scope: &str) -> String {
+    let hash = short_hash(&format!("{vhost}\0{shovel}\0{scope}"));
+    let truncated = &shovel[..shovel.floor_char_boundary(NAME_BYTES_MAX)];
+    format!("{prefix}{truncated}.{hash}")
 }
 
 /// Returns eight hexadecimal digits that all releases compute alike (FNV-1a).

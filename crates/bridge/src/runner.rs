@@ -121,6 +121,7 @@ impl<L: Link> Runner<L> {
             endpoint_tasks: TaskTracker::new(),
             started_at,
             is_retry,
+            is_at_risk: watch::Sender::new(false),
         };
         (sender, context)
     }

@@ -29,8 +29,10 @@ use crate::error::LinkError;
 use crate::forward::{AckMode, ForwardEnd, ForwardOptions, Forwarder};
 use crate::link::{Inactive, Link, LinkDescription, REBIND_INTERVAL};
 use crate::message::Verdict;
+use crate::naming::shovel_name;
 use crate::parameter::InvalidParameter;
 use crate::status::{LinkId, LinkKind};
+use crate::stop::Stop;
 use crate::uri::may_be_remote;
 
 pub(crate) const COMPONENT: &str = "shovel";
@@ -166,9 +168,15 @@ impl Shovel {
         endpoint.publishing_only_to(end.only_queue())
     }
 
-    /// Pauses the shovel in the metadata, so that no restart and no other node takes its messages
-    /// again.
+    fn stop<'a>(&self, context: &'a LinkContext) -> Stop<'a> {
+        let name = shovel_name("sluicemq_shovel_stop.", &self.vhost, &self.name, "");
+        Stop::new(context, name)
+    }
+
+    /// Replaces the shovel's stop by a pause, which an operator can see and end.
     async fn pause(&self, context: &LinkContext) -> Result<(), LinkError> {
+        // This comes first, because the pause ends the attempt.
+        self.stop(context).clear().await?;
         let change = MetadataChange::SetParameterPaused {
             component: COMPONENT.into(),
             vhost: context.vhost(),
@@ -379,7 +387,8 @@ impl Link for Shovel {
         let definition = definition.map_err(|invalid| LinkError::new(invalid.summary()))?;
         let deadline = definition.lifetime.map(|span| context.started_at() + span);
         if deadline.is_none_or(|deadline| Instant::now() < deadline) {
-            let end = self.forward(context, definition, deadline).await;
+            let forwarding = self.forward(context, definition, deadline);
+            let end = self.stop(context).guard(forwarding).await;
             if end.as_ref().is_err_and(LinkError::is_near_delivery_limit) {
                 self.pause(context).await?;
             }
@@ -400,6 +409,7 @@ impl Link for Shovel {
     }
 
     async fn clean_up(&self, context: &LinkContext) -> Result<(), LinkError> {
+        self.stop(context).clear().await?;
         let Ok(definition) = &self.definition else {
             return Ok(());
         };

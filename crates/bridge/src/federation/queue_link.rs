@@ -2,6 +2,7 @@
 //! and has a consumer that is waiting.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use amqp::Table;
 use broker::{Consume, DeclareQueue};
@@ -9,7 +10,6 @@ use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::{ConsumerTag, QueueName};
 
 use super::headers::{self, QueueOrigin};
-use super::stop::Stop;
 use super::upstream::Upstream;
 use super::{FederationLink, UPSTREAM_FAILED};
 use crate::context::LinkContext;
@@ -17,6 +17,8 @@ use crate::endpoint::Endpoint;
 use crate::error::LinkError;
 use crate::forward::{AckMode, ForwardOptions, Forwarder};
 use crate::message::{Message, Verdict};
+use crate::naming::short_hash;
+use crate::stop::Stop;
 
 /// Why the link of a queue runs on no node.
 pub(super) const UNAVAILABLE: &str = "the queue has no leader, or its node is down, drained or not \
@@ -50,14 +52,25 @@ impl LocalQueue {
     }
 }
 
+/// Returns the stop of a queue's link. It lasts until an operator restarts the link: that has no
+/// parameter to pause, and pausing its upstream would stop the links of all other queues.
+pub(super) fn stop_of<'a>(context: &'a LinkContext, queue: &LocalQueue) -> Stop<'a> {
+    let hash = short_hash(&context.cell.status.lock().id.name);
+    let name = format!("sluicemq_federation_stop.{}.{hash}", queue.id.0);
+    Stop::new(context, name)
+}
+
 pub(super) async fn run(
     link: &FederationLink,
     queue: &LocalQueue,
     context: &LinkContext,
 ) -> Result<(), LinkError> {
-    let stop = Stop::new(context, queue.id);
-    stop.check().await?;
-    let end = forward(link, queue, context).await;
+    let (stop, is_restarted) = (stop_of(context, queue), &context.cell.is_restarted);
+    if is_restarted.load(Ordering::Relaxed) {
+        stop.clear().await?;
+        is_restarted.store(false, Ordering::Relaxed);
+    }
+    let end = stop.guard(forward(link, queue, context)).await;
     if end.as_ref().is_err_and(LinkError::is_near_delivery_limit) {
         stop.store().await?;
     }

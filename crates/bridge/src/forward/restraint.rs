@@ -8,7 +8,7 @@
 //!   the destination has accepted it. They then take the returned messages one at a time, and
 //!   acknowledge the probe's original without publishing it.
 //! - The probe is lost when its node restarts. So a link that is held back with a message close to the
-//!   limit (`delivery_limit`) stops, and stores that in the metadata.
+//!   limit (`delivery_limit`) stops, and stores that in the metadata (`stop`).
 //!
 //! The last two rules need a redelivery that shows a count, or a stated limit below 2. Other queues
 //! have no limit, and may be streams or be deleted when they have no consumer.
@@ -128,6 +128,10 @@ impl Forwarder<'_> {
         }
         self.source.set_memory_scarce(self.memory.is_scarce());
         self.track_hold(turn);
+        let is_at_risk = self.is_held_near_limit();
+        if is_at_risk != *self.context.is_at_risk.borrow() {
+            self.context.is_at_risk.send_replace(is_at_risk);
+        }
         if !self.is_taking {
             return Ok(());
         }
@@ -163,7 +167,7 @@ impl Forwarder<'_> {
     /// Returns when the attempt ends to return its messages, unless it makes progress until then.
     pub(super) fn release_at(&self) -> Option<Instant> {
         // A link that takes nothing more is about to end anyway.
-        let since = self.at_risk_since().filter(|_| self.is_taking)?;
+        let since = self.held_since().filter(|_| self.is_taking)?;
         match self.source.margin() {
             Margin::Wide => Some(since + HOLD_MAX),
             // Returning the messages would remove one of them.
@@ -175,19 +179,23 @@ impl Forwarder<'_> {
     /// Fails if the attempt ends while it is held back near the limit. A series of short attempts
     /// would otherwise use up the limit before any of them had waited long enough to stop.
     pub(super) fn check_early_end(&self) -> Result<(), LinkError> {
-        if self.at_risk_since().is_some() && self.source.margin() != Margin::Wide {
+        if self.is_held_near_limit() {
             return Err(LinkError::near_delivery_limit());
         }
         Ok(())
     }
 
+    fn is_held_near_limit(&self) -> bool {
+        self.held_since().is_some() && self.source.margin() != Margin::Wide
+    }
+
     /// Returns since when the link has been held back with messages that have a delivery limit.
-    fn at_risk_since(&self) -> Option<Instant> {
+    fn held_since(&self) -> Option<Instant> {
         let (since, _) = self.restraint.held?;
-        let is_at_risk = self.options.ack_mode == AckMode::OnConfirm
+        let has_limit = self.options.ack_mode == AckMode::OnConfirm
             && !self.restraint.is_probing
             && self.source.is_counting();
-        is_at_risk.then_some(since)
+        has_limit.then_some(since)
     }
 
     /// Returns whether the end of this attempt is no reason for the next one to take nothing. Where
@@ -247,7 +255,7 @@ impl Drop for Forwarder<'_> {
         if !self.source.is_counting() || std::thread::panicking() {
             return;
         }
-        if self.at_risk_since().is_some()
+        if self.held_since().is_some()
             && !self.may_consume_again()
             && let Some(message) = self.oldest_message()
         {

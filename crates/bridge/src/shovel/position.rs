@@ -19,12 +19,10 @@ use crate::context::LinkContext;
 use crate::endpoint::{Endpoint, STREAM_OFFSET, StreamTracker};
 use crate::error::LinkError;
 use crate::forward::AckMode;
-use crate::naming::{fix_cluster_name, short_hash};
+use crate::naming::{fix_cluster_name, shovel_name};
 use crate::uri::PRODUCT;
 
 const OFFSET_NAME: &str = "x-stream-offset-name";
-/// The most bytes of a shovel's name in the name of its position.
-const NAME_BYTES_MAX: usize = 200;
 /// The interval until a position has been stored. Without one, a successor would skip messages.
 const FIRST_SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval after that. With an old position, a successor only repeats messages.
@@ -227,11 +225,7 @@ impl<'a> Position<'a> {
         self.name("shovel.", &format!("{cluster}\0{queue}\0{encoded:?}"))
     }
 
-    /// Returns a name for this shovel and `scope`. All releases must compute the same.
     fn name(&self, prefix: &str, scope: &str) -> String {
-        let (vhost, shovel) = (self.context.vhost(), self.shovel);
-        let hash = short_hash(&format!("{vhost}\0{shovel}\0{scope}"));
-        let truncated = &shovel[..shovel.floor_char_boundary(NAME_BYTES_MAX)];
-        format!("{prefix}{truncated}.{hash}")
+        shovel_name(prefix, &self.context.vhost(), self.shovel, scope)
     }
 }
