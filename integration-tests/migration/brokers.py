@@ -21,7 +21,7 @@ import pika
 sys.path.append(str(Path(__file__).resolve().parents[1] / "docs"))
 from broker import BINARIES, ENVIRONMENT, run, running_broker, wait_until  # noqa: E402
 
-__all__ = ["Node", "migrate", "new_broker", "old_broker", "sluicectl", "wait_until"]
+__all__ = ["Node", "migrate", "new_broker", "old_broker", "restore", "sluicectl", "wait_until"]
 
 COMMAND_TIMEOUT_S = 300
 
@@ -60,6 +60,13 @@ class Node:
         return pika.BlockingConnection(
             pika.ConnectionParameters(address.hostname, address.port, vhost, login, ssl_options=tls)
         )
+
+    def ready(self, vhost: str, queues: list[str]) -> dict[str, int]:
+        """Returns the lengths of those queues that are not empty."""
+        with self.connect(vhost) as connection:
+            channel = connection.channel()
+            declared = (channel.queue_declare(queue, passive=True).method for queue in queues)
+            return {queue.queue: queue.message_count for queue in declared if queue.message_count}
 
     def link_uri(self, vhost: str | None = None) -> str:
         """Returns the URI for a link; with a `vhost`, it includes the login."""
@@ -150,7 +157,7 @@ def free_addresses(count: int) -> list[str]:
 
 @contextlib.contextmanager
 def new_broker(directory: Path, count: int, *settings: str) -> Iterator[list[Node]]:
-    """Starts a standalone SluiceMQ, or a cluster of `count` nodes."""
+    """Starts a standalone SluiceMQ or a cluster of `count` nodes, and kills it afterwards."""
     addresses = dict(enumerate(free_addresses(count), 1))
     members = ",".join(f"{number}@{address}" for number, address in addresses.items())
     with contextlib.ExitStack() as stack:
@@ -162,7 +169,7 @@ def new_broker(directory: Path, count: int, *settings: str) -> Iterator[list[Nod
                 own += [f"listeners.cluster={addresses[number]}"]
                 own += ["cluster.secret=what the nodes of the test know"]
             home = directory / str(number)
-            home.mkdir(parents=True)
+            home.mkdir(parents=True, exist_ok=True)
             options = (f"--set={setting}" for setting in own)
             at = stack.enter_context(running_broker(home, *options)).listeners
             return Node(f"http://{at['management']}", f"amqp://{at['amqp']}")
@@ -171,3 +178,10 @@ def new_broker(directory: Path, count: int, *settings: str) -> Iterator[list[Nod
         with ThreadPoolExecutor(count) as pool:
             nodes = list(pool.map(start, addresses))
         yield nodes
+
+
+def restore(archive: Path, directory: Path) -> None:
+    """Restores a backup where `new_broker` finds it for a standalone node."""
+    home = directory / "1"
+    home.mkdir(parents=True)
+    run(BINARIES / "sluicemq", "restore", archive, directory=home)
