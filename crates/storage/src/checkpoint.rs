@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
 use self::appendix::Appendices;
 pub use self::appendix::AppendixUpdate;
@@ -64,7 +64,9 @@ pub struct Checkpoints {
     dir: PathBuf,
     rewrite_bytes_min: u64,
     manifest: Arc<Manifest>,
-    state: Mutex<CheckpointFile>,
+    /// A write holds the upgradable lock, which can take seconds. Only what is asked from the shared
+    /// threads takes the read lock, which waits for no I/O.
+    state: RwLock<CheckpointFile>,
     /// Removals that are not written yet. They have their own lock, so that `remove` never waits
     /// for a sync. Bounded by the number of stores.
     removed: Mutex<HashSet<StoreId>>,
@@ -122,11 +124,11 @@ impl Checkpoints {
             dir: dir.to_path_buf(),
             rewrite_bytes_min,
             manifest,
-            state: Mutex::new(state),
+            state: RwLock::new(state),
             removed: Mutex::default(),
         };
         if is_older {
-            checkpoints.rewrite(&mut checkpoints.state.lock())?;
+            checkpoints.rewrite(&mut checkpoints.state.upgradable_read())?;
         }
         checkpoints.manifest.note_checkpoints(serial);
         Ok(checkpoints)
@@ -182,7 +184,7 @@ impl Checkpoints {
                 bytes_max: BLOB_BYTES_MAX,
             });
         }
-        let mut state = self.state.lock();
+        let mut state = self.state.upgradable_read();
         let removed = mem::take(&mut *self.removed.lock());
         if set.is_empty() && released.is_none() && removed.is_empty() {
             return Ok(());
@@ -226,11 +228,13 @@ impl Checkpoints {
         let end = writer.finish()?;
         file.sync().during("sync", &path)?;
         write_sync_marker(&*file, &path, end)?;
-        state.bytes = end;
-        entries.into_iter().for_each(|entry| state.apply(entry));
-        for (store, version) in versions {
-            state.appendices.set_version(store, version);
-        }
+        state.with_upgraded(|state| {
+            state.bytes = end;
+            entries.into_iter().for_each(|entry| state.apply(entry));
+            for (store, version) in versions {
+                state.appendices.set_version(store, version);
+            }
+        });
         self.manifest.note_checkpoints(state.serial);
         if state.bytes
             > 2 * (state.live_bytes + state.appendices.file_bytes()) + self.rewrite_bytes_min
@@ -245,7 +249,7 @@ impl Checkpoints {
         if self.removed.lock().contains(&store) {
             return Ok(None);
         }
-        let state = self.state.lock();
+        let state = self.state.upgradable_read();
         let Some(location) = state.blobs.get(&store).copied() else {
             return Ok(None);
         };
@@ -260,13 +264,13 @@ impl Checkpoints {
     /// Returns `None` if the store has no appendix. Otherwise returns the version of its last update,
     /// if that was made since the file was opened.
     pub fn appendix_version(&self, store: StoreId) -> Option<Option<u64>> {
-        self.state.lock().appendices.version(store)
+        self.state.upgradable_read().appendices.version(store)
     }
 
     /// Returns the index that the store's last checkpoint covers, without reading the file.
     pub fn covered(&self, store: StoreId) -> Option<u64> {
         self.state
-            .lock()
+            .read()
             .blobs
             .get(&store)
             .map(|location| location.covered)
@@ -274,7 +278,7 @@ impl Checkpoints {
 
     /// Returns every store that has a checkpoint, in no particular order.
     pub fn stores(&self) -> Vec<StoreId> {
-        let state = self.state.lock();
+        let state = self.state.upgradable_read();
         let removed = self.removed.lock();
         state
             .blobs
@@ -292,27 +296,27 @@ impl Checkpoints {
 
     /// Highest index of each stream as of the last set.
     pub(crate) fn last_indexes(&self) -> HashMap<LogStreamId, u64> {
-        self.state.lock().last_indexes.clone()
+        self.state.upgradable_read().last_indexes.clone()
     }
 
     /// The id of the newest released journal file, as of the last set.
     pub(crate) fn last_file(&self) -> FileId {
-        self.state.lock().last_file
+        self.state.upgradable_read().last_file
     }
 
     /// Returns the file, its length, and a guard. No set is added until the guard is dropped.
     pub(crate) fn freeze(&self) -> (Arc<dyn DiskFile>, u64, impl Drop + '_) {
-        let state = self.state.lock();
+        let state = self.state.upgradable_read();
         (Arc::clone(&state.file), state.bytes, state)
     }
 
     /// Bytes of the file.
     pub(crate) fn file_bytes(&self) -> u64 {
-        self.state.lock().bytes
+        self.state.read().bytes
     }
 
     /// Copies the live entries into a new file, which replaces the old one.
-    fn rewrite(&self, state: &mut CheckpointFile) -> Result<()> {
+    fn rewrite(&self, state: &mut RwLockUpgradableReadGuard<'_, CheckpointFile>) -> Result<()> {
         let old = Arc::clone(&state.file);
         let old_path = self.dir.join(NAME);
         let mut locations = HashMap::with_capacity(state.blobs.len());
@@ -336,10 +340,12 @@ impl Checkpoints {
             to_bytes = bytes,
             "checkpoint file rewritten"
         );
-        state.file = file;
-        state.bytes = bytes;
-        state.blobs = locations;
-        state.appendices = appendices;
+        state.with_upgraded(|state| {
+            state.file = file;
+            state.bytes = bytes;
+            state.blobs = locations;
+            state.appendices = appendices;
+        });
         Ok(())
     }
 }

@@ -110,6 +110,8 @@ pub struct SegmentStore {
     compaction_queue: Mutex<Vec<StoreId>>,
     /// Stores that have a segment.
     stores: Mutex<HashMap<StoreId, Arc<Store>>>,
+    /// The sum of their `StoreUsage::file_bytes`.
+    file_bytes: Arc<AtomicU64>,
     /// Dead segments, for the background thread to remove.
     dead: Mutex<Vec<SegmentKey>>,
     notifier: Arc<Notifier>,
@@ -121,11 +123,20 @@ pub struct SegmentStore {
     pub(crate) copy_lock: Mutex<()>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Store {
     // Lock order: writer, then account. The account's lock is never held across a system call.
     writer: Mutex<SegmentWriter>,
     accounting: Mutex<StoreAccounting>,
+}
+
+impl Store {
+    fn new(tier_bytes: &Arc<AtomicU64>) -> Arc<Self> {
+        Arc::new(Self {
+            writer: Mutex::default(),
+            accounting: Mutex::new(StoreAccounting::new(tier_bytes.clone())),
+        })
+    }
 }
 
 impl SegmentStore {
@@ -145,11 +156,12 @@ impl SegmentStore {
                 disk.remove(&path).during("remove", &path)?;
             }
         }
+        let file_bytes = Arc::default();
         let mut stores: HashMap<StoreId, Arc<Store>> = HashMap::new();
         for (store, segment) in names.iter().filter_map(|name| open_files::parse_name(name)) {
             stores
                 .entry(store)
-                .or_default()
+                .or_insert_with(|| Store::new(&file_bytes))
                 .accounting
                 .lock()
                 .add_unloaded(segment);
@@ -170,6 +182,7 @@ impl SegmentStore {
             store_count: AtomicU64::new(stores.len() as u64),
             compaction_queue: Mutex::default(),
             stores: Mutex::new(stores),
+            file_bytes,
             dead: Mutex::default(),
             notifier,
             links_refused: AtomicBool::new(false),
@@ -324,6 +337,11 @@ impl SegmentStore {
             .unwrap_or_default()
     }
 
+    /// Returns the `file_bytes` of [`SegmentStore::usage_of_all`], without visiting each store.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.file_bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns the disk usage of all stores together.
     pub fn usage_of_all(&self) -> StoreUsage {
         let stores: Vec<_> = self.stores.lock().values().cloned().collect();
@@ -340,7 +358,7 @@ impl SegmentStore {
         let mut stores = self.stores.lock();
         Arc::clone(stores.entry(store).or_insert_with(|| {
             self.store_count.fetch_add(1, Ordering::Relaxed);
-            Arc::default()
+            Store::new(&self.file_bytes)
         }))
     }
 }

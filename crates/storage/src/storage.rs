@@ -325,7 +325,7 @@ impl Storage {
         source.capture(while_paused)
     }
 
-    /// Bytes on disk.
+    /// Bytes on disk. This waits for no I/O, and takes constant time.
     pub fn disk_usage(&self) -> DiskUsage {
         let pool = self
             .running
@@ -334,8 +334,8 @@ impl Storage {
             .map(|running| running.pool.status());
         DiskUsage {
             journal_bytes: pool.map_or(0, |pool| pool.used_bytes + pool.free_bytes),
-            segment_bytes: self.segments.usage_of_all().file_bytes,
-            paged_bytes: self.paged.usage_of_all().file_bytes,
+            segment_bytes: self.segments.file_bytes(),
+            paged_bytes: self.paged.file_bytes(),
             checkpoint_bytes: self.checkpoints.file_bytes(),
         }
     }

@@ -1,11 +1,13 @@
 //! Counts the live and dead data in the segments of one store. No I/O.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::{SegmentUsage, StoreUsage, format};
 
 /// The counters of all segments of a store.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct StoreAccounting {
     segments: BTreeMap<u32, SegmentCounters>,
     /// Totals over all segments, so that a release has to visit only one of them.
@@ -14,6 +16,15 @@ pub(super) struct StoreAccounting {
     pending_delete_bytes: u64,
     /// Whether the store is queued for compaction.
     pub(super) queued: bool,
+    /// The sum of `file_bytes` over all stores of the tier.
+    tier_bytes: Arc<AtomicU64>,
+}
+
+impl Drop for StoreAccounting {
+    fn drop(&mut self) {
+        self.tier_bytes
+            .fetch_sub(self.file_bytes, Ordering::Relaxed);
+    }
 }
 
 /// What was found when a segment was loaded.
@@ -45,6 +56,22 @@ struct SegmentCounters {
 }
 
 impl StoreAccounting {
+    pub(super) fn new(tier_bytes: Arc<AtomicU64>) -> Self {
+        Self {
+            segments: BTreeMap::new(),
+            live_frame_bytes: 0,
+            file_bytes: 0,
+            pending_delete_bytes: 0,
+            queued: false,
+            tier_bytes,
+        }
+    }
+
+    fn add_file_bytes(&mut self, bytes: u64) {
+        self.file_bytes += bytes;
+        self.tier_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
     /// Adds a segment that exists but has not been loaded.
     pub(super) fn add_unloaded(&mut self, segment: u32) {
         self.segments.insert(segment, SegmentCounters::default());
@@ -67,7 +94,7 @@ impl StoreAccounting {
             file_bytes: found.file_bytes,
         };
         self.live_frame_bytes += counters.live_frame_bytes();
-        self.file_bytes += counters.file_bytes;
+        self.add_file_bytes(counters.file_bytes);
         let earlier = self.segments.insert(segment, counters);
         self.forget(earlier);
     }
@@ -76,6 +103,8 @@ impl StoreAccounting {
         let Some(counters) = counters else { return };
         self.live_frame_bytes -= counters.live_frame_bytes();
         self.file_bytes -= counters.file_bytes;
+        self.tier_bytes
+            .fetch_sub(counters.file_bytes, Ordering::Relaxed);
         if counters.is_pending_delete {
             self.pending_delete_bytes -= counters.file_bytes;
         }
@@ -92,7 +121,7 @@ impl StoreAccounting {
         counters.item_bytes += item_bytes;
         counters.file_bytes += frame_bytes;
         self.live_frame_bytes += item_bytes + format::ITEM_HEADER_BYTES;
-        self.file_bytes += frame_bytes;
+        self.add_file_bytes(frame_bytes);
     }
 
     /// Counts an item as dead. Returns whether it was the last live item of its segment.

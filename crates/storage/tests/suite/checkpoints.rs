@@ -197,3 +197,30 @@ fn damage_of_any_set_is_an_error_and_not_a_torn_tail() {
         }
     }
 }
+
+/// The threads that ask also send a cluster's heartbeats.
+#[test]
+fn usage_and_coverage_are_answered_while_a_set_is_being_written() {
+    let disk = SimulatedDisk::default();
+    let storage = try_open(&disk).unwrap();
+    put(&storage, &[(1, 5)]);
+    let usage = storage.disk_usage();
+    let sync = disk.hold_next_sync();
+    let (sender, answers) = std::sync::mpsc::channel();
+    let answer = std::thread::scope(|scope| {
+        scope.spawn(|| put(&storage, &[(1, 6)]));
+        sync.wait();
+        let ask = || {
+            (
+                storage.disk_usage(),
+                storage.checkpoints().covered(StoreId(1)),
+            )
+        };
+        scope.spawn(move || sender.send(ask()));
+        let answer = answers.recv_timeout(std::time::Duration::from_secs(20));
+        sync.wait();
+        answer
+    });
+    assert_eq!(answer, Ok((usage, Some(5))));
+    assert_eq!(covered(&storage, 1), Some(6));
+}

@@ -83,6 +83,10 @@ fn stuck_items_at_some_depth_hold_no_more_than_twice_their_own_bytes_and_a_segme
     );
     assert_eq!(running.shelf.contents(), expected(live.iter().copied()));
     running.storage.shutdown().unwrap();
+    assert_eq!(
+        running.storage.disk_usage().segment_bytes,
+        running.storage.segments().usage_of_all().file_bytes
+    );
     let disk = running.disk.clone();
     drop(running);
     let running = Running::start_with(options(), disk);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Barrier};
 
 use parking_lot::Mutex;
 use storage::{BLOCK_BYTES, Disk, DiskFile, DiskLock};
@@ -72,6 +72,8 @@ struct World {
     locks: HashMap<PathBuf, ()>,
     fail_syncs_of: Option<&'static str>,
     fail_writes_of: Option<&'static str>,
+    /// The next sync waits at this barrier twice.
+    held_sync: Option<Arc<Barrier>>,
     full: bool,
     /// How many files got a second name.
     links: u64,
@@ -107,6 +109,13 @@ struct SimulatedLock {
 }
 
 impl SimulatedDisk {
+    /// Makes the next sync meet the caller at the returned barrier when it begins, and again to end.
+    pub fn hold_next_sync(&self) -> Arc<Barrier> {
+        let barrier = Arc::new(Barrier::new(2));
+        self.0.lock().held_sync = Some(barrier.clone());
+        barrier
+    }
+
     /// A disk that holds these files.
     pub fn with_files(files: impl IntoIterator<Item = (PathBuf, Vec<u8>)>) -> Self {
         let mut world = World::default();
@@ -720,6 +729,11 @@ impl DiskFile for SimulatedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        let held = self.disk.0.lock().held_sync.take();
+        if let Some(barrier) = held {
+            barrier.wait();
+            barrier.wait();
+        }
         let mut world = self.disk.0.lock();
         if self.is_named(world.fail_syncs_of) {
             return Err(io::Error::other("the disk is on strike"));
