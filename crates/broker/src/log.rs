@@ -70,6 +70,10 @@ struct CommandBuffer {
     commands: Vec<BufferedCommand>,
     /// The uncommitted removals. `None` if the group is not replicated.
     pending_removals: Option<PendingRemovals>,
+    /// The barriers that follow the commands. They wait for at most two ticks.
+    barriers: Vec<Completion>,
+    /// Whether a batch of publishes has emptied the buffer since the last tick.
+    was_carried: bool,
 }
 
 enum BufferedCommand {
@@ -169,6 +173,16 @@ fn begin_batch(batch: &mut Vec<u8>) {
     }
 }
 
+fn stage_barriers(staged: &mut StagingGuard<'_, Completion>, barriers: Vec<Completion>) {
+    for completion in barriers {
+        staged.command(true, Some(completion), |batch| {
+            begin_batch(batch);
+            let meta = &EntryMeta::default();
+            batch::put_publish(batch, meta, std::iter::empty(), &NewMessage::EMPTY);
+        });
+    }
+}
+
 /// One message for queues of one group.
 pub(crate) struct PublishCommand<'a> {
     /// The ids of the target queues.
@@ -211,8 +225,8 @@ impl GroupLogs {
             .map(|(number, staging)| GroupLog {
                 staging,
                 buffer: Mutex::new(CommandBuffer {
-                    commands: Vec::new(),
                     pending_removals: is_replicated(number).then(PendingRemovals::default),
+                    ..CommandBuffer::default()
                 }),
             })
             .collect();
@@ -296,8 +310,11 @@ impl GroupLogs {
             let mut settles = run.logged.then(|| group.buffer.lock());
             let mut staged = group.staging.begin();
             staged.prepare_for(run.batch.len());
+            let mut barriers = Vec::new();
             if let Some(settles) = &mut settles {
                 settles.submit_removals(&mut staged);
+                settles.was_carried = true;
+                barriers = std::mem::take(&mut settles.barriers);
             }
             staged.commands(run.count as usize, run.logged, completions, |batch| {
                 if batch.is_empty() && run.batch.len() >= BATCH_LARGE_BYTES {
@@ -310,6 +327,7 @@ impl GroupLogs {
                     settles.drain_into(batch);
                 }
             });
+            stage_barriers(&mut staged, barriers);
         });
     }
 
@@ -491,18 +509,28 @@ impl GroupLogs {
         self.stage_barrier(group, backlog, Completion::barrier(channel));
     }
 
-    /// Stages the buffered commands, followed by a barrier whose outcome is reported to `origin`.
+    /// Stages the buffered commands, followed by a barrier with this completion.
     pub(crate) fn stage_barrier(&self, group: u32, backlog: &WriteBacklog, completion: Completion) {
-        if self.with_group(group, GroupLog::flush).is_none() {
-            return;
-        }
-        let publication = PublishCommand {
-            queues: &[],
-            meta: &EntryMeta::default(),
-            message: &NewMessage::EMPTY,
-            logged: true,
-        };
-        self.publish(group, backlog, &publication, completion);
+        self.with_group(group, |group| {
+            group.push_barrier(backlog, completion);
+            group.flush();
+        });
+    }
+
+    /// Like `stage_barrier`, but in a busy group the barrier travels with the next publishes. As an
+    /// entry of its own it would delay them by a round trip.
+    pub(crate) fn buffer_barrier(
+        &self,
+        group: u32,
+        backlog: &WriteBacklog,
+        completion: Completion,
+    ) {
+        self.with_group(group, |group| {
+            group.push_barrier(backlog, completion);
+            if group.staging.group().in_flight() == 0 {
+                group.flush();
+            }
+        });
     }
 
     /// Stages commands for a stream, with a barrier in the same batch whose outcome is theirs.
@@ -531,11 +559,12 @@ impl GroupLogs {
         self.with_group(group, GroupLog::flush);
     }
 
-    /// Stages the buffered commands of all groups. Returns whether there were any.
+    /// Stages the buffered commands that no publishes are expected to carry. Returns whether any
+    /// group had commands. Called on each tick.
     pub(crate) fn flush_all(&self) -> bool {
         let mut waited = false;
         for group in self.groups.get().into_iter().flatten() {
-            waited |= group.flush();
+            waited |= group.expects_publishes() || group.flush();
         }
         for driver in &self.remote {
             waited |= driver.flush();
@@ -563,9 +592,22 @@ impl GroupLog {
         }
     }
 
+    fn push_barrier(&self, backlog: &WriteBacklog, completion: Completion) {
+        backlog.add(NewMessage::EMPTY.blob_len());
+        self.buffer.lock().barriers.push(completion);
+    }
+
+    /// Returns whether the buffer waits for one more tick. Only a replicated group's does, because
+    /// there an entry of its own delays the next publishes by a round trip.
+    fn expects_publishes(&self) -> bool {
+        let mut buffer = self.buffer.lock();
+        std::mem::take(&mut buffer.was_carried) && buffer.pending_removals.is_some()
+    }
+
     fn flush(&self) -> bool {
         let mut settles = self.buffer.lock();
-        let waited = !settles.commands.is_empty();
+        let barriers = std::mem::take(&mut settles.barriers);
+        let waited = !settles.commands.is_empty() || !barriers.is_empty();
         if waited {
             let mut staged = self.staging.begin();
             settles.submit_removals(&mut staged);
@@ -575,6 +617,7 @@ impl GroupLog {
                 begin_batch(batch);
                 settles.drain_into(batch);
             });
+            stage_barriers(&mut staged, barriers);
         }
         waited
     }

@@ -428,7 +428,7 @@ impl Replication {
         let completion = Completion::Peer(Arc::new(receipt), 0);
         self.context()
             .groups
-            .stage_barrier(group, &self.context().write_backlog, completion);
+            .buffer_barrier(group, &self.context().write_backlog, completion);
     }
 
     /// Confirms a committed barrier to the node that requested it. Does nothing if this node has
