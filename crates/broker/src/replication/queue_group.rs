@@ -61,6 +61,50 @@ impl ReplicatedGroup {
         }
     }
 
+    /// Applies a committed batch, and returns the response for a node that has forwarded it.
+    fn apply_entry(
+        &self,
+        replication: &Replication,
+        entry: &CommittedEntry,
+        completions: &[Completion],
+    ) -> Bytes {
+        replication
+            .engine
+            .mark_removals_committed(self.stream(), completions);
+        if !entry.leading {
+            self.apply_as_follower(replication, entry);
+            if replication.context().failure.has_failed() {
+                replication
+                    .engine
+                    .reject_unapplied(&entry.payload, completions);
+            } else if !completions.is_empty() {
+                replication
+                    .context()
+                    .write_backlog
+                    .remove(message_bytes(&entry.payload));
+                complete::report_outcomes(&replication.engine, completions, |_| {
+                    PublishOutcome::Stored
+                });
+            }
+            return Bytes::new();
+        }
+        if entry.forwarded {
+            apply_previous_leader_commands(replication, &entry.payload);
+        }
+        let rejected = replication
+            .engine
+            .apply_batch(self.stream(), entry, completions, |queue| {
+                if entry.forwarded {
+                    replication.broadcast_depth(queue);
+                }
+            });
+        if !completions.is_empty() {
+            return Bytes::new();
+        }
+        let all = || Vec::from_iter(0..publishes_max(&entry.payload));
+        encode_rejected(&rejected.unwrap_or_else(all))
+    }
+
     /// Applies a committed batch as a follower, which records the leader's decisions and runs no
     /// queue rules.
     fn apply_as_follower(&self, replication: &Replication, entry: &CommittedEntry) {
@@ -112,42 +156,12 @@ impl StateMachine for ReplicatedGroup {
         let Some(replication) = self.replication() else {
             return Bytes::new();
         };
-        replication
-            .engine
-            .mark_removals_committed(self.stream(), &completions);
-        if !entry.leading {
-            self.apply_as_follower(&replication, &entry);
-            if replication.context().failure.has_failed() {
-                replication
-                    .engine
-                    .reject_unapplied(&entry.payload, &completions);
-            } else if !completions.is_empty() {
-                replication
-                    .context()
-                    .write_backlog
-                    .remove(message_bytes(&entry.payload));
-                complete::report_outcomes(&replication.engine, &completions, |_| {
-                    PublishOutcome::Stored
-                });
-            }
-            return Bytes::new();
+        let context = replication.context();
+        if context.preload.is_finished() {
+            return self.apply_entry(&replication, &entry, &completions);
         }
-        if entry.forwarded {
-            apply_previous_leader_commands(&replication, &entry.payload);
-        }
-        let rejected =
-            replication
-                .engine
-                .apply_batch(self.stream(), &entry, &completions, |queue| {
-                    if entry.forwarded {
-                        replication.broadcast_depth(queue);
-                    }
-                });
-        if !completions.is_empty() {
-            return Bytes::new();
-        }
-        let all = || Vec::from_iter(0..publishes_max(&entry.payload));
-        encode_rejected(&rejected.unwrap_or_else(all))
+        // A batch may have to read the segments of a thousand queues first.
+        context.over_all_queues(|| self.apply_entry(&replication, &entry, &completions))
     }
 
     fn abandon(&self, payload: Bytes, completions: Vec<Completion>, why: Abandoned) {
