@@ -158,11 +158,16 @@ fn move_replica(cluster: &mut Cluster, group: u32, status: &Status) {
     others.retain(|node| !members.contains(node));
     let node = members[rand::random_range(0..members.len())];
     let commands = match others.choose(&mut rand::rng()) {
-        Some(&other) => [
+        Some(&new) if rand::random() => vec![Command::ReplaceMember {
+            group,
+            old: node,
+            members: members.iter().fold(1 << new, |set, own| set | 1 << own) & !(1 << node),
+        }],
+        Some(&other) => vec![
             Command::AddMember { group, node: other },
             Command::RemoveMember { group, node },
         ],
-        None => [
+        None => vec![
             Command::RemoveMember { group, node },
             Command::AddMember { group, node },
         ],

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use broker::Broker;
 use broker_core::definitions::{Definitions, ExporterInfo};
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{PauseCause, QueueId};
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::{MetadataChange, Refusal, VhostName};
 use rand::seq::{IndexedRandom, IteratorRandom};
@@ -120,7 +120,7 @@ impl Administrator<'_> {
                 name: DISK_LIMIT.into(),
                 value: DISK_LIMIT_BYTES.into(),
             }],
-            Action::PauseLink => self.pipeline.link_pauses(true),
+            Action::PauseLink => self.link_pauses(true),
             Action::EditLink => self.pipeline.link_changes(rand::random_range(1..10)),
         };
         self.apply(changes).await?;
@@ -206,10 +206,29 @@ impl Administrator<'_> {
                 };
                 vhosts.map(clear).collect()
             }
-            Action::PauseLink => self.pipeline.link_pauses(false),
+            Action::PauseLink => self.link_pauses(false),
             Action::Purge | Action::Import | Action::EditLink | Action::EditLinkOften => Vec::new(),
         };
         self.apply(changes).await
+    }
+
+    /// Leaves a shovel that has paused itself to `caretaker`: "resume a shovel only once its
+    /// destination works" (`docs/reference/shovels.md`).
+    fn link_pauses(&self, paused: bool) -> Vec<MetadataChange> {
+        let metadata = self.broker.metadata();
+        let mut changes = self.pipeline.link_pauses(paused);
+        changes.retain(|change| match change {
+            MetadataChange::SetParameterPaused {
+                component,
+                vhost,
+                name,
+                ..
+            } => metadata
+                .parameter(component, vhost, name)
+                .is_none_or(|link| link.pause_cause != Some(PauseCause::DeliveryCount)),
+            _ => true,
+        });
+        changes
     }
 
     async fn apply(&self, changes: Vec<MetadataChange>) -> Result<(), Refusal> {

@@ -15,9 +15,24 @@ const RETRY_AFTER: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Command {
-    AddMember { group: u32, node: u64 },
-    RemoveMember { group: u32, node: u64 },
-    Forget { node: u64, consent: LossConsent },
+    AddMember {
+        group: u32,
+        node: u64,
+    },
+    RemoveMember {
+        group: u32,
+        node: u64,
+    },
+    /// Replaces a member in one call. `members` are the numbers of the wanted nodes, as a bit set.
+    ReplaceMember {
+        group: u32,
+        old: u64,
+        members: u64,
+    },
+    Forget {
+        node: u64,
+        consent: LossConsent,
+    },
 }
 
 impl Command {
@@ -28,11 +43,19 @@ impl Command {
                 let added = broker.add_member(group, node).await;
                 added.map_err(|error| error.to_string())
             }
+            Self::ReplaceMember {
+                group,
+                old,
+                members,
+            } => {
+                record_transfer(&broker, group, old);
+                let members = (0..u64::from(u64::BITS)).filter(|node| members >> node & 1 == 1);
+                let members = members.collect();
+                let replaced = broker.set_members(group, &members).await;
+                replaced.map_err(|error| error.to_string())
+            }
             Self::RemoveMember { group, node } => {
-                let mut groups = broker.queue_groups().into_iter();
-                if groups.any(|own| (own.group, own.leader) == (group, Some(node))) {
-                    history::record(Event::TransferRequested(group));
-                }
+                record_transfer(&broker, group, node);
                 match broker.remove_member(group, node).await {
                     Err(ReplicaChangeError::Refused(MemberError::NotAMember(own)))
                         if own.0 == node =>
@@ -47,6 +70,14 @@ impl Command {
                 forgotten => forgotten.map_err(|error| error.to_string()),
             },
         }
+    }
+}
+
+/// Records that the removal of a member transfers the leadership, if that member leads.
+fn record_transfer(broker: &Broker, group: u32, removed: u64) {
+    let mut groups = broker.queue_groups().into_iter();
+    if groups.any(|own| (own.group, own.leader) == (group, Some(removed))) {
+        history::record(Event::TransferRequested(group));
     }
 }
 
