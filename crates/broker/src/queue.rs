@@ -22,6 +22,7 @@
 
 mod ack_timeout;
 pub(crate) mod admission;
+pub(crate) mod changes;
 pub(crate) mod commit_turn;
 mod consumers;
 pub(crate) mod context;
@@ -73,6 +74,7 @@ use parking_lot::MutexGuard;
 use storage::{Location, SegmentBuffer, StoreId, Tier};
 
 use self::admission::{AdmissionControl, Load, QueueSize};
+use self::changes::RecordedIn;
 use self::consumers::LazyClients;
 use self::context::QueueContext;
 use self::dead_letter::OutgoingDeadLetters;
@@ -178,6 +180,7 @@ fn empty_state(record: &QueueRecord, memory: &MemoryTree) -> StateLock {
         deleting_until: Timestamp::default(),
         is_deleting_if_empty: false,
         stats_dirty: false,
+        changed_in: RecordedIn::default(),
         has_marked: false,
         has_skipped_marks: false,
         unloaded: None,
@@ -232,6 +235,8 @@ pub(crate) struct QueueState {
     is_deleting_if_empty: bool,
     /// Whether the queue is already marked as having statistics that other nodes have not received.
     pub(crate) stats_dirty: bool,
+    /// When the queue was last recorded in `QueueContext::changes`.
+    changed_in: RecordedIn,
     /// Whether messages have been marked as redelivered because a watermark covered them.
     has_marked: bool,
     /// Whether scheduled messages may have been left out of that.
@@ -630,9 +635,10 @@ impl Queue {
         }
     }
 
-    /// Has the queue's statistics sent to the other nodes.
+    /// Has the queue's statistics sampled again, and sent to the other nodes.
     #[inline]
     fn mark_stats_changed(&self, context: &QueueContext, state: &mut QueueState) {
+        context.changes.record_once(self.id, &mut state.changed_in);
         if !state.stats_dirty
             && let Some(peers) = context.peers()
         {

@@ -11,6 +11,7 @@ mod onsets;
 use std::sync::Arc;
 use std::time::Instant;
 
+use broker::admin::QueueCursor;
 use broker_core::metadata::QueueId;
 use management_api::Problem;
 use parking_lot::Mutex;
@@ -51,6 +52,7 @@ pub(crate) struct CheckState {
     pub(crate) findings: Arc<Vec<Finding>>,
     pub(crate) onsets: Onsets,
     pub(crate) backlogs: Backlogs,
+    pub(crate) cursor: QueueCursor,
 }
 
 /// The findings of this node, and the kinds of problem that the queues of all nodes have.

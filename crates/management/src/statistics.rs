@@ -2,7 +2,8 @@
 //!
 //! The counters themselves belong to the broker's objects. Every five seconds, a *pass*
 //! ([`sample`]) reads all of them and records what changed in each object's [`Series`]. An object
-//! that has not changed for an hour has no samples, only its last values.
+//! that has not changed for an hour has no samples, only its last values. Among very many queues,
+//! most passes are *partial*: they skip those that have not changed.
 //!
 //! The samples of all objects share a memory limit. Beyond it the oldest ones are dropped, so that
 //! all objects keep the same, shorter history. The series of the node itself are exempt.
@@ -31,6 +32,7 @@ pub(crate) use readings::Readings;
 pub(crate) use series::Series;
 pub(crate) use timeline::{HISTORY_S, HistoryRange, HistoryRequest};
 
+use collect::Carried;
 use table::SeriesTable;
 use timeline::{INTERVAL_MS, Timeline};
 
@@ -105,6 +107,8 @@ pub(crate) struct Statistics {
     churn: ChurnSeries,
     process: ProcessSeries,
     ages: MessageAges,
+    /// Taken out during a pass.
+    carried: Carried,
 }
 
 impl Statistics {
@@ -206,10 +210,13 @@ impl Statistics {
 
     /// Removes the objects that the pass did not find, and the samples that are too old or exceed
     /// the memory limit. The last interval is always kept, because it gives the rates.
-    fn end_pass(&mut self) {
-        self.queues.remove_unsampled();
-        self.blocked.remove_unsampled();
-        self.gaps.remove_unsampled();
+    fn end_pass(&mut self, is_partial: bool) {
+        if !is_partial {
+            self.queues.remove_unsampled();
+            self.blocked.remove_unsampled();
+            self.gaps.remove_unsampled();
+            self.ages.remove_unrecorded();
+        }
         self.channels.remove_unsampled();
         self.connections.remove_unsampled();
         self.exchanges.remove_unsampled();
@@ -219,9 +226,13 @@ impl Statistics {
         self.node.forget_until(hour_start);
         self.churn.forget_until(hour_start);
         self.process.forget_until(hour_start);
+        let mut skips_queues = is_partial;
         loop {
             let slot = self.timeline.oldest_slot();
-            self.sample_bytes = self.queues.forget_until(slot)
+            if !skips_queues {
+                self.queues.forget_until(slot);
+            }
+            self.sample_bytes = self.queues.sample_bytes()
                 + self.blocked.forget_until(slot)
                 + self.gaps.forget_until(slot)
                 + self.channels.forget_until(slot)
@@ -229,7 +240,9 @@ impl Statistics {
                 + self.exchanges.forget_until(slot)
                 + self.vhosts.forget_until(slot)
                 + self.vhost_data.forget_until(slot);
-            if self.sample_bytes <= self.sample_bytes_max || !self.timeline.shorten() {
+            if self.sample_bytes <= self.sample_bytes_max
+                || !(std::mem::take(&mut skips_queues) || self.timeline.shorten())
+            {
                 break;
             }
         }

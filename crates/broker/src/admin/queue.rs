@@ -13,6 +13,7 @@ use broker_core::settings::QueueKind;
 use broker_core::time::Stopwatch;
 use broker_core::{ConsumerTag, Millis, Timestamp};
 
+use super::QueueSelection;
 use crate::base::clock;
 use crate::broker::Broker;
 use crate::queue::resident::ResidentCounts;
@@ -180,7 +181,7 @@ impl QueueIdRange {
 }
 
 /// Where the statistics of a queue come from. It is the same for all queues with the same driver.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StatsSource {
     pub(super) leader: Leader,
     /// Whether the leader is known, can be reached, and has a majority.
@@ -397,10 +398,18 @@ impl Broker {
 
     /// Calls `visit` with the counts of every queue, locking each queue briefly. The stores of
     /// delayed exchanges are skipped.
-    pub fn for_each_queue(&self, mut visit: impl FnMut(&LocalQueue)) {
+    pub fn for_each_queue(&self, visit: impl FnMut(&LocalQueue)) {
+        self.for_each_queue_in(&QueueSelection::All, visit);
+    }
+
+    /// Like [`Broker::for_each_queue`], for the selected queues.
+    pub fn for_each_queue_in(
+        &self,
+        selection: &QueueSelection,
+        mut visit: impl FnMut(&LocalQueue),
+    ) {
         let context = self.node().context();
-        let queues = context.queues.iter();
-        for queue in queues.filter(|queue| !queue.is_delay_store()) {
+        self.visit_queues(selection, |queue| {
             let (counts, traffic) = queue.local_stats();
             visit(&LocalQueue {
                 id: queue.id,
@@ -409,7 +418,7 @@ impl Broker {
                 counts,
                 traffic,
             });
-        }
+        });
     }
 
     /// Returns the number of messages waiting in a delayed exchange, or `None` for other exchanges.

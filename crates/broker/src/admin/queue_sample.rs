@@ -5,6 +5,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::QueueCounts;
 use rustc_hash::FxHashMap;
 
+use super::QueueSelection;
 use super::queue::QueueIdRange;
 use crate::base::clock;
 use crate::broker::Broker;
@@ -45,12 +46,15 @@ pub struct QueueSample {
 }
 
 impl Broker {
-    /// Calls `sample` for every queue, locking each queue briefly. Unlike
+    /// Calls `sample` for each selected queue, locking each queue briefly. Unlike
     /// [`Broker::for_each_queue`], it also has the counts of the queues that other nodes lead.
-    pub fn sample_queues(&self, mut sample: impl FnMut(&VhostName, QueueSample)) {
+    pub fn sample_queues(
+        &self,
+        selection: &QueueSelection,
+        mut sample: impl FnMut(&VhostName, QueueSample),
+    ) {
         let (mut sources, now) = (FxHashMap::default(), clock::now());
-        let queues = self.node().context().queues.iter();
-        for queue in queues.filter(|queue| !queue.is_delay_store()) {
+        self.visit_queues(selection, |queue| {
             let source = sources.entry(queue.driver);
             let source = *source.or_insert_with(|| self.stats_source(&queue));
             let leader = match source.leader {
@@ -83,6 +87,6 @@ impl Broker {
                     is_blocking,
                 },
             );
-        }
+        });
     }
 }

@@ -94,6 +94,7 @@ impl Engine {
     pub(crate) fn register_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
         self.context.queues.insert(queue.clone());
+        self.context.changes.record([id]);
         if let Some(stream) = queue.as_stream() {
             self.register_stream(stream);
         }
@@ -113,6 +114,7 @@ impl Engine {
         let Some(queue) = self.context.queues.remove(id) else {
             return;
         };
+        self.context.changes.invalidate();
         if queue.with_state(|state| state.is_deleting_if_empty()) == Some(true) {
             self.tombstones.add(id);
         }
@@ -178,7 +180,7 @@ impl Engine {
 
     /// Returns the queues of a replica group.
     pub(crate) fn queues_of(&self, stream: LogStreamId) -> Vec<Arc<Queue>> {
-        let is_in_group = |queue: &Arc<Queue>| queue.driver.group().map(stream_of) == Some(stream);
-        self.context.queues.iter().filter(is_in_group).collect()
+        let is_in_group = |driver: QueueDriver| driver.group().map(stream_of) == Some(stream);
+        self.context.queues.iter_where(is_in_group).collect()
     }
 }

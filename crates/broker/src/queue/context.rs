@@ -16,6 +16,7 @@ use rustc_hash::FxHashSet;
 use storage::{Location, SegmentBuffer, Storage, StoreId, Tier};
 use tokio::runtime::Handle;
 
+use super::changes::QueueChanges;
 use super::dead_letter::DeadLettersInFlight;
 use super::map::QueueMap;
 use super::peer_events::PeerEvents;
@@ -47,6 +48,7 @@ pub(crate) struct QueueContext {
     pub(crate) groups: GroupLogs,
     pub(crate) leaders: GroupLeadership,
     pub(crate) queues: QueueMap,
+    pub(crate) changes: QueueChanges,
     pub(crate) connections: DashMap<ConnectionId, Arc<ConnectionState>>,
     pub(crate) unacked_quotas: UnackedQuotas,
     pub(crate) redeliveries: Redeliveries,
@@ -87,6 +89,7 @@ impl QueueContext {
             groups: GroupLogs::default(),
             leaders: GroupLeadership::default(),
             queues: QueueMap::default(),
+            changes: QueueChanges::default(),
             connections: DashMap::new(),
             unacked_quotas: UnackedQuotas::default(),
             redeliveries: Redeliveries::default(),

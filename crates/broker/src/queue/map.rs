@@ -7,9 +7,9 @@ use std::sync::Arc;
 use broker_core::metadata::QueueId;
 use dashmap::DashMap;
 use parking_lot::RwLock;
-use rustc_hash::FxBuildHasher;
+use rustc_hash::{FxBuildHasher, FxHashSet};
 
-use super::Queue;
+use super::{Queue, QueueDriver};
 
 /// The queues that a pass takes at a time. They are still in the CPU's cache when it uses them, and
 /// a declaration waits for no more than these.
@@ -20,13 +20,15 @@ const QUEUES_PER_STEP: usize = 256;
 pub(crate) struct QueueMap {
     by_hash: DashMap<QueueId, Arc<Queue>, FxBuildHasher>,
     /// Queues are allocated roughly in the order of their ids, so a pass in that order is faster.
-    in_order: RwLock<BTreeMap<QueueId, Arc<Queue>>>,
+    /// The driver is repeated here, so that a pass over one group does not touch the other queues.
+    in_order: RwLock<BTreeMap<QueueId, (QueueDriver, Arc<Queue>)>>,
 }
 
 impl QueueMap {
     pub(crate) fn insert(&self, queue: Arc<Queue>) {
         // A pass that starts after a lookup has found the queue must find it too.
-        self.in_order.write().insert(queue.id, queue.clone());
+        let entry = (queue.driver, queue.clone());
+        self.in_order.write().insert(queue.id, entry);
         self.by_hash.insert(queue.id, queue);
     }
 
@@ -51,14 +53,31 @@ impl QueueMap {
     /// Returns the queues in the order of their ids, and holds no lock in between. Those that are
     /// declared or deleted meanwhile may or may not be among them.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Arc<Queue>> {
+        self.iter_where(|_| true)
+    }
+
+    /// Like `iter`, for the queues with a wanted driver.
+    pub(crate) fn iter_where(
+        &self,
+        mut is_wanted: impl FnMut(QueueDriver) -> bool,
+    ) -> impl Iterator<Item = Arc<Queue>> {
         let mut start = Bound::Unbounded;
         let steps = std::iter::from_fn(move || {
             let queues = self.in_order.read();
-            let step = queues.range((start, Bound::Unbounded));
-            let step = Vec::from_iter(step.take(QUEUES_PER_STEP).map(|(_, own)| own.clone()));
-            start = Bound::Excluded(step.last()?.id);
+            let (mut step, mut last) = (Vec::new(), None);
+            let range = queues.range((start, Bound::Unbounded));
+            for (id, (driver, queue)) in range.take(QUEUES_PER_STEP) {
+                last = Some(*id);
+                step.extend(is_wanted(*driver).then(|| queue.clone()));
+            }
+            start = Bound::Excluded(last?);
             Some(step)
         });
         steps.flatten()
+    }
+
+    pub(crate) fn one_of_each_driver(&self) -> impl Iterator<Item = Arc<Queue>> {
+        let mut seen = FxHashSet::default();
+        self.iter_where(move |driver| seen.insert(driver))
     }
 }

@@ -79,6 +79,7 @@ impl Service for Replication {
             .disk
             .set_remote(node.0, DiskHolds::default());
         self.remote_stats.forget(node);
+        self.context().changes.invalidate();
         self.remote_balances.forget(node);
         forget_stream_consumers(&self.engine, node);
         self.remote_channels.detach_all(&self.engine, node);
@@ -219,8 +220,11 @@ impl Replication {
                 messages,
                 bytes,
             } => self.on_queue_depth(QueueId(queue), messages, bytes),
-            Wire::QueueStats(stats) => self.remote_stats.receive(from, stats),
-            Wire::ExtendedQueueStats(stats) => self.remote_stats.receive_extended(from, stats),
+            Wire::QueueStats(stats) => {
+                let rows = stats.into_iter().map(|(queue, own)| (queue, own, [0; 4]));
+                self.on_queue_stats(from, &Vec::from_iter(rows));
+            }
+            Wire::ExtendedQueueStats(stats) => self.on_queue_stats(from, &stats),
             Wire::QueueBalances(rows) => self.remote_balances.receive(from, rows),
             Wire::ChannelBlocked { queue, channel_id } => {
                 if let Some(queue) = self.context().queue(QueueId(queue)) {

@@ -60,6 +60,11 @@ impl NodeRemovals {
         self.parked.lock().get(&queue).copied()
     }
 
+    /// Returns the queues for which [`Self::parked_for`] has counts.
+    pub(crate) fn queues_with_parked(&self) -> Vec<QueueId> {
+        self.parked.lock().keys().copied().collect()
+    }
+
     /// Adds dropped messages to the earlier ones of the same queue and reason.
     pub(crate) fn add_drop(&self, new: DroppedMessages) {
         let (mut drops, key) = (self.drops.lock(), (new.id, new.reason));

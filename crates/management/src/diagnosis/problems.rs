@@ -23,16 +23,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use broker::admin::ClusterNodeView;
+use broker::admin::QueueCursor;
 use broker_core::metadata::{QueueId, QueueRecord};
 use futures::future::join_all;
 use management_api::Problems;
 use serde_json::{Value, json};
-use tokio::time::MissedTickBehavior;
 
 pub(super) use self::describe::{REDRIVE_STEP, capacity_cause, dead_letter_step, redrive_command};
 pub(crate) use self::link_checks::explain_links;
 pub(super) use self::queue_checks::keeps_default_dead_letters;
 use crate::base::blocking::run_blocking;
+use crate::base::periodic::PassTimer;
 use crate::base::time::now_ms;
 use crate::cluster::peers::{self, PeerQuery, ProblemFilter};
 use crate::error::Result;
@@ -66,6 +67,7 @@ struct Check<'a> {
     api: &'a Api,
     onsets: &'a mut Onsets,
     backlogs: &'a mut Backlogs,
+    cursor: &'a mut QueueCursor,
     now_ms: u64,
     findings: Vec<Finding>,
 }
@@ -99,6 +101,7 @@ fn findings_within(api: &Api, age_max: Duration) -> Arc<Vec<Finding>> {
         api,
         onsets: &mut state.onsets,
         backlogs: &mut state.backlogs,
+        cursor: &mut state.cursor,
         now_ms: now_ms(),
         findings: Vec::new(),
     };
@@ -118,7 +121,6 @@ fn findings_within(api: &Api, age_max: Duration) -> Arc<Vec<Finding>> {
     }
     api.findings().set_local_kinds(kinds);
     state.onsets.end_check();
-    state.backlogs.end_check();
     state.findings = Arc::new(findings);
     state.checked_at = Some(Instant::now());
     state.findings.clone()
@@ -198,16 +200,16 @@ pub(crate) fn local_queue_kinds(api: &Api) -> Vec<Value> {
 
 /// Runs the periodic checks until the API state is dropped.
 pub(crate) async fn monitor(api: WeakApi) {
-    let mut ticks = tokio::time::interval(CHECK_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut timer = PassTimer::new(CHECK_INTERVAL);
     loop {
-        ticks.tick().await;
+        timer.begin_pass().await;
         let Some(api) = api.upgrade() else { return };
         let checked = api.clone();
         let check = tokio::task::spawn_blocking(move || drop(local_findings(&checked)));
         if let Err(error) = check.await {
             tracing::error!(%error, "failed to check for problems");
         }
+        timer.end_pass();
         let responses = query_reachable(&api, PeerQuery::QueueProblems).await;
         let rows = responses.iter().flat_map(|(_, rows)| rows);
         let kinds = rows.filter_map(parse_queue_kind).collect();

@@ -1,5 +1,6 @@
 //! Decides which of the queues without consumers are growing.
 
+use broker::admin::QueueSelection;
 use broker_core::metadata::QueueId;
 use rustc_hash::FxHashMap;
 
@@ -101,9 +102,15 @@ impl Backlogs {
         self.current.insert(queue, Backlog::steady(ready));
     }
 
-    /// Forgets the queues that this check did not observe.
-    pub(crate) fn end_check(&mut self) {
-        self.previous = Some(std::mem::take(&mut self.current));
+    /// Forgets the selected queues that this check did not observe.
+    pub(crate) fn end_check(&mut self, selection: &QueueSelection) {
+        let current = std::mem::take(&mut self.current);
+        if let (QueueSelection::Changed(queues), Some(previous)) = (selection, &mut self.previous) {
+            queues.iter().for_each(|queue| _ = previous.remove(queue));
+            previous.extend(current);
+        } else {
+            self.previous = Some(current);
+        }
     }
 }
 
@@ -115,11 +122,11 @@ mod tests {
     /// run for a while. Returns the growth at the last one, as its start and its messages.
     fn growth_after(checks: &[(u64, u64)]) -> Option<(u64, u64)> {
         let mut backlogs = Backlogs::default();
-        backlogs.end_check();
+        backlogs.end_check(&QueueSelection::All);
         let mut growth = None;
         for (at_s, ready) in checks {
             growth = backlogs.observe(QueueId(1), *ready, *ready, at_s * 1_000);
-            backlogs.end_check();
+            backlogs.end_check(&QueueSelection::All);
         }
         growth.map(|growth| (growth.since_ms / 1_000, growth.added))
     }
@@ -147,7 +154,7 @@ mod tests {
     fn the_messages_that_a_new_leader_had_as_a_follower_are_no_growth() {
         let mut backlogs = Backlogs::default();
         backlogs.observe_follower(QueueId(1), 5_000);
-        backlogs.end_check();
+        backlogs.end_check(&QueueSelection::All);
         assert_eq!(backlogs.observe(QueueId(1), 5_000, 5_000, 0), None);
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use broker::admin::{QueueLeader, QueueTraffic, QueueView};
+use broker::admin::{QueueLeader, QueueSelection, QueueTraffic, QueueView};
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::QueueKind;
 use rustc_hash::FxHashSet;
@@ -92,11 +92,12 @@ pub(super) fn labels(record: &QueueRecord) -> [(&str, &str); 2] {
 pub(super) fn views<'a>(api: &Api, scope: &'a Scope) -> &'a [QueueView] {
     scope.views.get_or_init(|| {
         let mut led = FxHashSet::default();
-        api.broker().sample_queues(|_, queue| {
-            if queue.leader == QueueLeader::Local && queue.is_known {
-                led.insert(queue.id);
-            }
-        });
+        api.broker()
+            .sample_queues(&QueueSelection::All, |_, queue| {
+                if queue.leader == QueueLeader::Local && queue.is_known {
+                    led.insert(queue.id);
+                }
+            });
         let records = records(api, scope, |record| led.contains(&record.id));
         let views = records.iter().map(|record| api.broker().queue_view(record));
         views.flatten().collect()

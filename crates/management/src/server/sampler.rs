@@ -1,16 +1,14 @@
 //! The task that samples statistics at a fixed interval.
 
-use tokio::time::MissedTickBehavior;
-
+use crate::base::periodic::PassTimer;
 use crate::state::WeakApi;
 use crate::statistics::{INTERVAL, sample};
 
 /// Takes samples until the API state is dropped.
 pub(crate) async fn run(api: WeakApi) {
-    let mut ticks = tokio::time::interval(INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut timer = PassTimer::new(INTERVAL);
     loop {
-        ticks.tick().await;
+        timer.begin_pass().await;
         let Some(api) = api.upgrade() else { return };
         // A pass over many queues takes milliseconds, so it runs on the blocking pool.
         let pass = tokio::task::spawn_blocking(move || {
@@ -19,5 +17,6 @@ pub(crate) async fn run(api: WeakApi) {
         if let Err(error) = pass.await {
             tracing::error!(%error, "failed to sample statistics");
         }
+        timer.end_pass();
     }
 }

@@ -40,8 +40,8 @@ impl MessageAges {
         notes.record(at_ms, ends);
     }
 
-    /// Forgets queues that the pass found empty.
-    pub(super) fn end_pass(&mut self) {
+    /// Forgets the queues that are empty. Call it after a pass over all queues.
+    pub(super) fn remove_unrecorded(&mut self) {
         let pass = self.pass;
         self.queues.retain(|_, notes| notes.pass == pass);
     }
@@ -107,7 +107,7 @@ mod tests {
                     newest: *newest,
                 },
             );
-            ages.end_pass();
+            ages.remove_unrecorded();
         }
         ages
     }
@@ -124,7 +124,7 @@ mod tests {
     fn message_ages_reset_after_the_queue_was_empty() {
         let mut ages = noted(&[(5, 1, 10)]);
         ages.begin_pass();
-        ages.end_pass();
+        ages.remove_unrecorded();
         assert_eq!(ages.since_ms(QUEUE, 10), None);
     }
 

@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use broker::Broker;
-use broker::admin::{QueueIdRange, QueueLeader, QueueSample};
+use broker::admin::{QueueCursor, QueueIdRange, QueueLeader, QueueSample, QueueSelection};
 use broker_core::VhostName;
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::QueueCounts;
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 
 use super::series::Series;
 use super::{Statistics, TRAFFIC_COUNTERS, VhostKey, churn_values, traffic_values};
@@ -28,18 +29,27 @@ pub(crate) fn sample(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statis
 }
 
 /// The sums of [`message_values`].
-type MessagesByVhost = HashMap<VhostName, [u64; 4]>;
+type MessagesByVhost = FxHashMap<VhostName, [u64; 4]>;
+
+/// What a pass leaves for the next one, so that it can be partial.
+#[derive(Debug, Default)]
+pub(super) struct Carried {
+    cursor: QueueCursor,
+    messages: MessagesByVhost,
+}
 
 /// The values of one pass.
 #[derive(Default)]
 pub(super) struct CounterSnapshot {
+    is_partial: bool,
+    carried: Carried,
     queues: Vec<(QueueId, QueueLeader, [u64; 15])>,
     /// The queues whose values are all zero, of which there may be thousands.
     unused_queues: Vec<(QueueId, QueueLeader)>,
     /// The queues whose values are unknown.
     unknown_queues: Vec<QueueId>,
     /// The total time overfull of each queue that has any or is blocking, and whether it is.
-    blocking: HashMap<QueueId, (u64, bool)>,
+    blocking: FxHashMap<QueueId, (u64, bool)>,
     /// The oldest and newest entry numbers of each queue that has messages.
     entry_ranges: Vec<(QueueId, QueueIdRange)>,
     channels: Vec<(u64, [u64; 15])>,
@@ -56,16 +66,34 @@ impl CounterSnapshot {
         // Read before the counters, so that a deleted vhost's counts are never attributed to its
         // successor.
         let generations = broker.vhost_generations();
-        let mut snapshot = Self::default();
-        let mut messages = MessagesByVhost::default();
-        broker.sample_queues(|vhost, queue| {
-            let values = if queue.is_known {
-                message_values(&queue.counts)
-            } else {
-                // In the sums it keeps its last known counts, so that it does not seem to be drained.
+        let Carried {
+            mut cursor,
+            mut messages,
+        } = std::mem::take(&mut statistics.lock().carried);
+        let selection = broker.select_queues(&mut cursor);
+        let is_partial = selection != QueueSelection::All;
+        if !is_partial {
+            messages.clear();
+        }
+        let mut snapshot = Self {
+            is_partial,
+            ..Self::default()
+        };
+        broker.sample_queues(&selection, |vhost, queue| {
+            let last_values = || {
                 let [.., messages, ready, unacked, bytes] = statistics.lock().last_values(queue.id);
                 [messages, ready, unacked, bytes]
             };
+            let mut values = if queue.is_known {
+                message_values(&queue.counts)
+            } else {
+                // In the sums it keeps its last known counts, so that it does not seem to be drained.
+                last_values()
+            };
+            if is_partial {
+                let last = last_values();
+                values = std::array::from_fn(|index| values[index].wrapping_sub(last[index]));
+            }
             match messages.get_mut(vhost) {
                 Some(sums) => add(sums, &values),
                 None => drop(messages.insert(vhost.clone(), values)),
@@ -73,6 +101,7 @@ impl CounterSnapshot {
             snapshot.add_queue(&queue);
         });
         snapshot.read_vhosts(broker, &generations, &messages);
+        snapshot.carried = Carried { cursor, messages };
         snapshot.read_clients(broker);
         snapshot.churn = churn_values(&broker.churn());
         let process = ProcessStats::read(data_dir);
@@ -152,14 +181,20 @@ fn message_values(counts: &QueueCounts) -> [u64; 4] {
     ]
 }
 
+/// A value may be the two's complement of a decrease.
 fn add(sums: &mut [u64], values: &[u64]) {
     for (sum, value) in sums.iter_mut().zip(values) {
-        *sum += value;
+        *sum = sum.wrapping_add(*value);
     }
 }
 
 impl Statistics {
     pub(super) fn record(&mut self, at_ms: u64, snapshot: CounterSnapshot) {
+        if snapshot.is_partial && self.timeline.slot == 0 {
+            // The statistics were reset during the pass. The next one visits all queues.
+            return;
+        }
+        self.carried = snapshot.carried;
         self.timeline.begin_pass(at_ms);
         let timeline = self.timeline;
         let unused = snapshot.unused_queues.into_iter();
@@ -173,7 +208,12 @@ impl Statistics {
             };
             self.queues
                 .sample_from(queue, source, TRAFFIC_COUNTERS, &timeline, values);
-            self.record_blocking(queue, leader, snapshot.blocking.get(&queue).copied());
+            let blocking = snapshot.blocking.get(&queue).copied();
+            self.record_blocking(queue, leader, blocking);
+            // Its rates return to zero only with another sample.
+            if blocking.is_some() || self.queues.idle_since_ms(&queue).is_none() {
+                self.carried.cursor.revisit(queue);
+            }
             if self.gaps.series(&queue).is_some_and(|gaps| !gaps.is_zero()) {
                 self.gaps.sample(queue, &timeline, [0]);
             }
@@ -185,12 +225,12 @@ impl Statistics {
             let blocking = snapshot.blocking.get(&queue).copied();
             self.record_blocking(queue, QueueLeader::Unknown, blocking);
             self.gaps.sample(queue, &timeline, [1]);
+            self.carried.cursor.revisit(queue);
         }
         self.ages.begin_pass();
         for (queue, ends) in snapshot.entry_ranges {
             self.ages.record(queue, at_ms, ends);
         }
-        self.ages.end_pass();
         for (channel, values) in snapshot.channels {
             self.channels.sample(channel, &timeline, values);
         }
@@ -214,7 +254,7 @@ impl Statistics {
         self.node.record(&timeline, snapshot.node);
         self.churn.record(&timeline, snapshot.churn);
         self.process.record(&timeline, snapshot.process);
-        self.end_pass();
+        self.end_pass(snapshot.is_partial);
     }
 
     fn last_values(&self, queue: QueueId) -> [u64; 15] {

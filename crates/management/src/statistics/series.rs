@@ -54,6 +54,10 @@ impl<const N: usize> Series<N> {
             changes.forget_until(slot);
         }
         self.changes.take_if(|changes| changes.is_empty());
+        self.sample_bytes()
+    }
+
+    pub(super) fn sample_bytes(&self) -> usize {
         self.changes
             .as_ref()
             .map_or(0, |changes| changes.memory_bytes())

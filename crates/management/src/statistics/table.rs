@@ -11,6 +11,8 @@ use super::timeline::Timeline;
 #[derive(Debug)]
 pub(super) struct SeriesTable<K, const N: usize> {
     rows: FxHashMap<K, Row<N>>,
+    /// The memory of the samples.
+    sample_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -31,13 +33,20 @@ impl<const N: usize> Row<N> {
         self.series.as_ref().map_or([0; N], |series| series.last())
     }
 
-    fn record(&mut self, timeline: &Timeline, values: [u64; N]) {
+    fn sample_bytes(&self) -> usize {
+        self.series.as_ref().map_or(0, |own| own.sample_bytes())
+    }
+
+    /// Returns the memory by which the samples have grown.
+    fn record(&mut self, timeline: &Timeline, values: [u64; N]) -> usize {
+        let bytes_before = self.sample_bytes();
         self.is_sampled = true;
         let is_unused = self.series.is_none() && values == [0; N];
         self.is_idle = is_unused || !self.series.get_or_insert_default().record(timeline, values);
         if !self.is_idle {
             self.changed_at_ms = timeline.at_ms;
         }
+        self.sample_bytes() - bytes_before
     }
 }
 
@@ -45,6 +54,7 @@ impl<K, const N: usize> Default for SeriesTable<K, N> {
     fn default() -> Self {
         Self {
             rows: FxHashMap::default(),
+            sample_bytes: 0,
         }
     }
 }
@@ -61,7 +71,7 @@ impl<K: Hash + Eq, const N: usize> SeriesTable<K, N> {
     }
 
     pub(super) fn sample(&mut self, key: K, timeline: &Timeline, values: [u64; N]) {
-        self.row(key, 0, timeline).record(timeline, values);
+        self.sample_bytes += self.row(key, 0, timeline).record(timeline, values);
     }
 
     /// Like [`SeriesTable::sample`], if the first `counters` values are counted by a `source` that
@@ -82,17 +92,15 @@ impl<K: Hash + Eq, const N: usize> SeriesTable<K, N> {
         if has_decreased || (is_other_source && before != now) {
             row.series.get_or_insert_default().restart_counters(now);
         }
-        row.record(timeline, values);
+        self.sample_bytes += row.record(timeline, values);
     }
 
     /// Like [`SeriesTable::sample`], given how much the values have grown since the last pass.
     pub(super) fn sample_growth(&mut self, key: K, timeline: &Timeline, growth: [u64; N]) {
         let row = self.row(key, 0, timeline);
         let last = row.last();
-        row.record(
-            timeline,
-            std::array::from_fn(|index| last[index] + growth[index]),
-        );
+        let values = std::array::from_fn(|index| last[index] + growth[index]);
+        self.sample_bytes += row.record(timeline, values);
     }
 
     fn row(&mut self, key: K, source: u32, timeline: &Timeline) -> &mut Row<N> {
@@ -105,7 +113,7 @@ impl<K: Hash + Eq, const N: usize> SeriesTable<K, N> {
         })
     }
 
-    /// Removes the rows of deleted objects. Call once at the end of each pass.
+    /// Removes the rows of deleted objects. Call it after a pass over all objects.
     pub(super) fn remove_unsampled(&mut self) {
         self.rows
             .retain(|_, row| std::mem::take(&mut row.is_sampled));
@@ -114,7 +122,12 @@ impl<K: Hash + Eq, const N: usize> SeriesTable<K, N> {
     /// Drops the samples before this slot, and returns the memory of the others.
     pub(super) fn forget_until(&mut self, slot: u64) -> usize {
         let all = self.rows.values_mut();
-        all.filter_map(|row| Some(row.series.as_mut()?.forget_until(slot)))
-            .sum()
+        let bytes = all.filter_map(|row| Some(row.series.as_mut()?.forget_until(slot)));
+        self.sample_bytes = bytes.sum();
+        self.sample_bytes
+    }
+
+    pub(super) fn sample_bytes(&self) -> usize {
+        self.sample_bytes
     }
 }

@@ -174,3 +174,40 @@ async fn invalid_and_oversized_ranges_are_refused() {
         answer.expect_status(status);
     }
 }
+
+/// With so many queues, most sampling passes and checks visit only those that have changed.
+#[tokio::test]
+async fn rates_sums_and_problems_follow_one_queue_among_thousands() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let idle = (0..2_100).map(|number| {
+        json!({"vhost": "/", "name": format!("idle{number}"), "durable": true,
+               "auto_delete": false, "arguments": {}})
+    });
+    let definitions = json!({"queues": Vec::from_iter(idle)});
+    admin.post("/api/definitions", definitions).await;
+    admin.publish("idle7", "stays").await;
+    let has_total = |messages| {
+        move |vhost: &Value| samples(&vhost["messages_details"]).first() == Some(&messages)
+    };
+    wait_for(&admin, "vhosts/%2F", has_total(1)).await;
+
+    declare_and_publish(&admin, 3).await;
+    let capacity = json!({"pattern": "^q$", "definition": {"capacity-messages": 2}});
+    admin.create("/api/policies/%2F/small", capacity).await;
+    wait_for(&admin, "vhosts/%2F", has_total(4)).await;
+    wait_for(&admin, "queues/%2F/q", |queue| {
+        let is_at_rest = queue["message_stats"]["publish_details"]["rate"] == 0.0;
+        is_at_rest && samples(&queue["messages_details"])[0] == 3
+    })
+    .await;
+    let problems = admin.get_json("/api/problems").await.to_string();
+    assert!(problems.contains("publishers-blocked"), "{problems}");
+
+    admin.remove("/api/queues/%2F/q/contents").await;
+    wait_for(&admin, "vhosts/%2F", has_total(1)).await;
+    let problems = admin.get_json("/api/problems").await.to_string();
+    assert!(!problems.contains("publishers-blocked"), "{problems}");
+    admin.remove("/api/queues/%2F/idle7").await;
+    wait_for(&admin, "vhosts/%2F", has_total(0)).await;
+}

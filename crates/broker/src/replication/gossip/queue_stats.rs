@@ -1,7 +1,7 @@
 //! Sends the counts and traffic of each queue from its leader to all other nodes, so that operators
 //! see the same statistics on every node. Changed statistics are sent once a second.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use broker_core::{Millis, Timestamp};
 use cluster::NodeId;
 use dashmap::DashMap;
 use parking_lot::Mutex;
-use rustc_hash::FxBuildHasher;
+use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -27,6 +27,8 @@ use crate::replication::rpc::Leader;
 use crate::stats::traffic::QueueTraffic;
 
 const SEND_INTERVAL: Duration = Duration::from_secs(1);
+/// After a long scan, the next one waits this many times as long.
+const PAUSE_FACTOR: u32 = 3;
 /// How long after a link comes up a queue without a report may still get one.
 const FIRST_REPORT_TIME: Duration = Duration::from_secs(3);
 /// The number of scans of only the changed queues between two full scans. A full scan also drops
@@ -149,14 +151,65 @@ impl WireQueueStats {
     }
 }
 
+/// [`WireQueueStats`] as variable-length integers, which typically take a sixth of the memory.
+#[derive(Debug, PartialEq, Eq)]
+struct PackedStats {
+    numbers: Box<[u8]>,
+    /// `None` if the queue was never at prefetch.
+    at_prefetch: Option<Box<Stopwatch>>,
+}
+
+impl PackedStats {
+    fn of(stats: &WireQueueStats) -> Self {
+        let numbers = postcard::to_stdvec(&(stats, resident_numbers(stats.resident)));
+        let has_time = stats.at_prefetch != Stopwatch::default();
+        Self {
+            numbers: numbers.expect("integers can be encoded").as_slice().into(),
+            at_prefetch: has_time.then(|| Box::new(stats.at_prefetch)),
+        }
+    }
+
+    fn unpack(&self) -> WireQueueStats {
+        let numbers = postcard::from_bytes(&self.numbers);
+        let (stats, resident) = numbers.expect("`of` has encoded them");
+        WireQueueStats {
+            resident: resident_counts(resident),
+            at_prefetch: self.at_prefetch(),
+            ..stats
+        }
+    }
+
+    fn at_prefetch(&self) -> Stopwatch {
+        self.at_prefetch.as_deref().copied().unwrap_or_default()
+    }
+}
+
+/// A row of `Wire::ExtendedQueueStats`: a queue, its statistics and its resident counts.
+type ExtendedRow = (u64, WireQueueStats, [u64; 4]);
+
+fn resident_numbers(own: ResidentCounts) -> [u64; 4] {
+    [own.messages, own.ready, own.unacked, own.bytes]
+}
+
+fn resident_counts([messages, ready, unacked, bytes]: [u64; 4]) -> ResidentCounts {
+    ResidentCounts {
+        messages,
+        ready,
+        unacked,
+        bytes,
+    }
+}
+
 /// The queue statistics received from, and sent to, other nodes. Each collection has at most one
 /// entry per queue.
 #[derive(Default)]
 pub(crate) struct RemoteStats {
-    received: DashMap<QueueId, (NodeId, WireQueueStats), FxBuildHasher>,
+    received: DashMap<QueueId, (NodeId, PackedStats), FxBuildHasher>,
     /// When the link to each reachable node came up.
     linked_at: DashMap<NodeId, Instant>,
-    last_sent: Mutex<LastSent>,
+    /// Only a scan locks this, because it holds the lock while it passes over the queues.
+    last_sent: Mutex<FxHashMap<QueueId, PackedStats>>,
+    schedule: Mutex<ScanSchedule>,
     /// The queues whose statistics have changed since the last scan, without duplicates.
     changed: Mutex<Vec<QueueId>>,
     /// Set during a scan. A scan of very many queues runs in the background, because the tick also
@@ -165,24 +218,53 @@ pub(crate) struct RemoteStats {
 }
 
 #[derive(Default)]
-struct LastSent {
-    stats: HashMap<QueueId, WireQueueStats>,
-    at: Option<Instant>,
+struct ScanSchedule {
+    due_at: Option<Instant>,
     /// The number of scans left before the next full scan.
     scans_until_full: u32,
+    /// Whether the next scan also sends the statistics that have been sent before.
+    resends: bool,
+}
+
+/// Which of the queues that this node leads a scan covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scan {
+    Changed,
+    All,
+    /// All, as if nothing had been sent.
+    Resend,
+}
+
+impl ScanSchedule {
+    fn take_due(&mut self, now: Instant) -> Option<Scan> {
+        if self.due_at.is_some_and(|at| now < at) {
+            return None;
+        }
+        self.due_at = Some(now + SEND_INTERVAL);
+        if std::mem::take(&mut self.resends) {
+            self.scans_until_full = SCANS_BETWEEN_FULL_SCANS;
+            return Some(Scan::Resend);
+        }
+        let left = self.scans_until_full.checked_sub(1);
+        self.scans_until_full = left.unwrap_or(SCANS_BETWEEN_FULL_SCANS);
+        Some(left.map_or(Scan::All, |_| Scan::Changed))
+    }
+
+    fn end_scan(&mut self, began: Instant) {
+        let rested_at = Instant::now() + began.elapsed() * PAUSE_FACTOR;
+        self.due_at = self.due_at.max(Some(rested_at));
+    }
 }
 
 impl RemoteStats {
     /// Makes the next scan send all statistics, for a node that has just connected.
     pub(in crate::replication) fn resend_all(&self) {
-        let mut last_sent = self.last_sent.lock();
-        last_sent.stats.clear();
-        last_sent.scans_until_full = 0;
+        self.schedule.lock().resends = true;
     }
 
     /// Makes the next scan a full one, because this node now leads different queues.
     pub(in crate::replication) fn request_full_scan(&self) {
-        self.last_sent.lock().scans_until_full = 0;
+        self.schedule.lock().scans_until_full = 0;
     }
 
     pub(in crate::replication) fn record_link_up(&self, node: NodeId) {
@@ -194,31 +276,15 @@ impl RemoteStats {
         self.received.retain(|_, (from, _)| *from != node);
     }
 
-    pub(in crate::replication) fn receive(&self, from: NodeId, stats: Vec<(u64, WireQueueStats)>) {
-        for (queue, stats) in stats {
-            self.received.insert(QueueId(queue), (from, stats));
-        }
-    }
-
-    pub(in crate::replication) fn receive_extended(
-        &self,
-        from: NodeId,
-        stats: Vec<(u64, WireQueueStats, [u64; 4])>,
-    ) {
-        for (queue, stats, [messages, ready, unacked, bytes]) in stats {
-            let resident = ResidentCounts {
-                messages,
-                ready,
-                unacked,
-                bytes,
-            };
+    fn receive(&self, from: NodeId, rows: &[ExtendedRow]) {
+        for &(queue, stats, resident) in rows {
             // The time at prefetch follows in its own message. Until then the last one is kept.
             let at_prefetch = self.time_at_prefetch(QueueId(queue), from);
-            let stats = WireQueueStats {
-                resident,
+            let stats = PackedStats::of(&WireQueueStats {
+                resident: resident_counts(resident),
                 at_prefetch: at_prefetch.unwrap_or_default(),
                 ..stats
-            };
+            });
             self.received.insert(QueueId(queue), (from, stats));
         }
     }
@@ -235,7 +301,8 @@ impl RemoteStats {
             if let Some(mut received) = self.received.get_mut(&QueueId(queue))
                 && received.0 == from
             {
-                received.1.at_prefetch = Stopwatch::showing(now, Millis(total_ms), is_running);
+                let watch = Stopwatch::showing(now, Millis(total_ms), is_running);
+                received.1.at_prefetch = Some(Box::new(watch));
             }
         }
     }
@@ -243,35 +310,33 @@ impl RemoteStats {
     fn time_at_prefetch(&self, queue: QueueId, leader: NodeId) -> Option<Stopwatch> {
         let received = self.received.get(&queue)?;
         let (from, stats) = &*received;
-        (*from == leader).then_some(stats.at_prefetch)
+        (*from == leader).then(|| stats.at_prefetch())
     }
 
-    /// Returns those of the given statistics that have to be sent, and records them as sent.
-    /// `stats` covers queues that this node leads, and `are_all` says whether it covers all of
-    /// them.
+    /// Returns those of the scanned statistics that have to be sent, and records them as sent.
     fn take_changed(
         &self,
         stats: impl Iterator<Item = (QueueId, WireQueueStats)>,
-        are_all: bool,
-    ) -> Vec<(u64, WireQueueStats)> {
+        scan: Scan,
+    ) -> Vec<(u64, PackedStats)> {
         let mut last_sent = self.last_sent.lock();
-        let mut gone = if are_all {
-            std::mem::take(&mut last_sent.stats)
-        } else {
-            HashMap::new()
-        };
+        let mut gone = FxHashMap::default();
+        match scan {
+            Scan::Changed => {}
+            Scan::All => gone = std::mem::take(&mut *last_sent),
+            Scan::Resend => last_sent.clear(),
+        }
         let mut to_send = Vec::new();
         for (queue, now) in stats {
             let was_led_elsewhere = self.received.remove(&queue).is_some();
-            let last = gone
-                .remove(&queue)
-                .or_else(|| last_sent.stats.remove(&queue));
-            let last = last.unwrap_or_default();
-            if now != last || was_led_elsewhere {
-                to_send.push((queue.0, now));
+            let last = gone.remove(&queue).or_else(|| last_sent.remove(&queue));
+            let is_same = now == last.as_ref().map(PackedStats::unpack).unwrap_or_default();
+            if !is_same || was_led_elsewhere {
+                to_send.push((queue.0, PackedStats::of(&now)));
             }
             if now != WireQueueStats::default() {
-                last_sent.stats.insert(queue, now);
+                let packed = last.filter(|_| is_same);
+                last_sent.insert(queue, packed.unwrap_or_else(|| PackedStats::of(&now)));
             }
         }
         to_send
@@ -289,22 +354,16 @@ impl RemoteStats {
     }
 }
 
-/// Returns a row of `Wire::ExtendedQueueStats`.
-fn extended_row(&(queue, stats): &(u64, WireQueueStats)) -> (u64, WireQueueStats, [u64; 4]) {
-    let ResidentCounts {
-        messages,
-        ready,
-        unacked,
-        bytes,
-    } = stats.resident;
-    (queue, stats, [messages, ready, unacked, bytes])
+fn extended_row((queue, packed): &(u64, PackedStats)) -> ExtendedRow {
+    let stats = packed.unpack();
+    (*queue, stats, resident_numbers(stats.resident))
 }
 
 /// Returns the rows of `Wire::TimeAtPrefetch`. Queues that were never at prefetch are left out.
-fn prefetch_rows(now: Timestamp, stats: &[(u64, WireQueueStats)]) -> Vec<(u64, u64, bool)> {
+fn prefetch_rows(now: Timestamp, stats: &[(u64, PackedStats)]) -> Vec<(u64, u64, bool)> {
     let watches = stats
         .iter()
-        .map(|(queue, queue_stats)| (*queue, queue_stats.at_prefetch));
+        .map(|(queue, queue_stats)| (*queue, queue_stats.at_prefetch()));
     watches
         .filter(|(_, watch)| *watch != Stopwatch::default())
         .map(|(queue, watch)| (queue, watch.total(now).0, watch.is_running()))
@@ -312,6 +371,13 @@ fn prefetch_rows(now: Timestamp, stats: &[(u64, WireQueueStats)]) -> Vec<(u64, u
 }
 
 impl Replication {
+    /// Stores what a leader has reported.
+    pub(in crate::replication) fn on_queue_stats(&self, from: NodeId, rows: &[ExtendedRow]) {
+        self.remote_stats.receive(from, rows);
+        let queues = rows.iter().map(|(queue, ..)| QueueId(*queue));
+        self.context().changes.record(queues);
+    }
+
     /// Returns the statistics that a queue's leader has reported. Returns `None` if this node leads
     /// the queue or the current leader has reported nothing. For a stream, every node reports a
     /// part, and the result is their sum.
@@ -336,8 +402,8 @@ impl Replication {
             return None;
         };
         let received = self.remote_stats.received.get(&queue.id)?;
-        let (from, stats) = &*received;
-        (*from == node).then(|| (stats.counts(), stats.traffic(), stats.resident))
+        let stats = (received.0 == node).then(|| received.1.unpack())?;
+        Some((stats.counts(), stats.traffic(), stats.resident))
     }
 
     /// Like `stats_from_leader`, for the time with every consumer at its prefetch.
@@ -353,22 +419,12 @@ impl Replication {
         if self.remote_stats.is_scanning.load(Ordering::Acquire) {
             return;
         }
-        let now = Instant::now();
-        let are_all = {
-            let mut last_sent = self.remote_stats.last_sent.lock();
-            if last_sent.at.is_some_and(|at| now < at + SEND_INTERVAL) {
-                return;
-            }
-            last_sent.at = Some(now);
-            let are_all = last_sent.scans_until_full == 0;
-            last_sent.scans_until_full = last_sent
-                .scans_until_full
-                .checked_sub(1)
-                .unwrap_or(SCANS_BETWEEN_FULL_SCANS);
-            are_all
+        let began = Instant::now();
+        let Some(scan) = self.remote_stats.schedule.lock().take_due(began) else {
+            return;
         };
         let changed = std::mem::take(&mut *self.remote_stats.changed.lock());
-        let count = if are_all {
+        let count = if scan != Scan::Changed {
             self.context().queues.len()
         } else {
             changed.len()
@@ -376,19 +432,35 @@ impl Replication {
         self.remote_stats.is_scanning.store(true, Ordering::Release);
         let this = Arc::clone(self);
         offload::in_background(Some(&Handle::current()), count as u64, move || {
-            this.send_queue_stats(&changed, are_all);
+            this.send_queue_stats(&changed, scan);
+            this.remote_stats.schedule.lock().end_scan(began);
             this.remote_stats
                 .is_scanning
                 .store(false, Ordering::Release);
         });
     }
 
+    /// Returns the queues that this node leads or has parked messages for. It touches no other queue.
+    fn queues_with_local_counts(&self) -> Vec<Arc<Queue>> {
+        let context = self.context();
+        let mut led = FxHashSet::default();
+        for queue in context.queues.one_of_each_driver() {
+            led.extend((self.queue_leader(&queue) == Leader::Local).then_some(queue.driver));
+        }
+        let parked = context.stats.removals.queues_with_parked().into_iter();
+        let parked = parked.filter_map(|id| context.queue(id));
+        let others = parked.filter(|queue| !led.contains(&queue.driver));
+        let led = context.queues.iter_where(|driver| led.contains(&driver));
+        led.chain(others).collect()
+    }
+
     /// Sends the statistics of the queues that this node leads, among the `changed` ones or all.
-    fn send_queue_stats(&self, changed: &[QueueId], are_all: bool) {
+    fn send_queue_stats(&self, changed: &[QueueId], scan: Scan) {
+        let are_all = scan != Scan::Changed;
         // A node that refuses parked messages lists their queue each time.
         let changed = BTreeSet::from_iter(changed.iter().copied());
         let queues: Vec<Arc<Queue>> = if are_all {
-            self.context().all_queues()
+            self.queues_with_local_counts()
         } else {
             changed
                 .iter()
@@ -415,7 +487,7 @@ impl Replication {
             });
             Some((queue.id, stats??))
         });
-        let to_send = self.remote_stats.take_changed(stats, are_all);
+        let to_send = self.remote_stats.take_changed(stats, scan);
         // After the queues are marked as unchanged, so that no later removal is missed.
         self.send_balances(&queues, are_all);
         for some in to_send.chunks(QUEUES_PER_MESSAGE) {
@@ -444,32 +516,54 @@ mod tests {
         WireQueueStats::of(&counts, &QueueTraffic::default())
     }
 
+    fn scanned(
+        remote_stats: &RemoteStats,
+        stats: Vec<(QueueId, WireQueueStats)>,
+        scan: Scan,
+    ) -> Vec<(u64, WireQueueStats)> {
+        let sent = remote_stats.take_changed(stats.into_iter(), scan);
+        sent.iter().map(|(id, own)| (*id, own.unpack())).collect()
+    }
+
     #[test]
     fn only_changed_stats_are_sent() {
         let remote_stats = RemoteStats::default();
         let (first, second) = (QueueId(1), QueueId(2));
-        let to_send = |stats: Vec<_>| remote_stats.take_changed(stats.into_iter(), true);
+        let to_send = |stats: Vec<_>| scanned(&remote_stats, stats, Scan::All);
         assert_eq!(
             to_send(vec![(first, ready(1)), (second, WireQueueStats::default())]),
             [(1, ready(1))]
         );
         assert_eq!(to_send(vec![(first, ready(1))]), []);
         assert_eq!(to_send(vec![(first, ready(2))]), [(1, ready(2))]);
-        remote_stats.resend_all();
-        assert_eq!(to_send(vec![(first, ready(2))]), [(1, ready(2))]);
-        let some = |stats: Vec<_>| remote_stats.take_changed(stats.into_iter(), false);
+        let resent = scanned(&remote_stats, vec![(first, ready(2))], Scan::Resend);
+        assert_eq!(resent, [(1, ready(2))]);
+        let some = |stats: Vec<_>| scanned(&remote_stats, stats, Scan::Changed);
         assert_eq!(some(vec![]), []);
         assert_eq!(some(vec![(first, ready(2))]), []);
         assert_eq!(some(vec![(first, ready(3))]), [(1, ready(3))]);
     }
 
     #[test]
+    fn a_scan_can_be_requested_while_another_runs() {
+        let remote_stats = RemoteStats::default();
+        let requesting = std::iter::once_with(|| {
+            remote_stats.request_full_scan();
+            remote_stats.resend_all();
+            (QueueId(1), ready(1))
+        });
+        remote_stats.take_changed(requesting, Scan::All);
+        let next = remote_stats.schedule.lock().take_due(Instant::now());
+        assert!(next == Some(Scan::Resend));
+    }
+
+    #[test]
     fn a_new_leader_replaces_the_stats_of_the_previous_one() {
         let remote_stats = RemoteStats::default();
-        remote_stats.receive(NodeId(2), vec![(1, ready(9))]);
+        remote_stats.receive(NodeId(2), &[(1, ready(9), [0; 4])]);
         let now = [(QueueId(1), WireQueueStats::default())];
         assert_eq!(
-            remote_stats.take_changed(now.into_iter(), true),
+            scanned(&remote_stats, now.to_vec(), Scan::All),
             [(1, WireQueueStats::default())]
         );
     }
@@ -486,7 +580,7 @@ mod tests {
     #[test]
     fn the_time_at_prefetch_is_kept_until_another_node_reports_the_queue() {
         let remote_stats = RemoteStats::default();
-        let report = |node| remote_stats.receive_extended(node, vec![(1, ready(9), [0; 4])]);
+        let report = |node| remote_stats.receive(node, &[(1, ready(9), [0; 4])]);
         let total = |node| {
             let watch = remote_stats.time_at_prefetch(QueueId(1), node);
             watch.map(|watch| watch.total(Timestamp(0)).0)
@@ -502,7 +596,10 @@ mod tests {
 
     #[test]
     fn queue_stats_round_trip() {
-        let stats = ready(3);
+        let mut stats = ready(3);
         assert_eq!(WireQueueStats::of(&stats.counts(), &stats.traffic()), stats);
+        stats.resident.bytes = u64::MAX;
+        stats.at_prefetch.set_running(Timestamp(5), true);
+        assert_eq!(PackedStats::of(&stats).unpack(), stats);
     }
 }

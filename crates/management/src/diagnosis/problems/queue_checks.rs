@@ -31,7 +31,8 @@ pub(super) fn run(check: &mut Check<'_>) {
     let broker = check.api.broker();
     let blocking = check_blocked_channels(check);
     let mut with_old_deliveries = Vec::new();
-    broker.for_each_queue(|queue| {
+    let selection = broker.select_queues(check.cursor);
+    broker.for_each_queue_in(&selection, |queue| {
         let (id, counts, traffic) = (queue.id, &queue.counts, &queue.traffic);
         if counts.messages() == 0 {
             return;
@@ -60,6 +61,8 @@ pub(super) fn run(check: &mut Check<'_>) {
         if counts.messages() == counts.ready {
             return;
         }
+        // The other messages can become a problem just by staying.
+        check.cursor.revisit(id);
         check_pinned_disk(check, &record);
         if counts.unacked > 0
             && let Some((unacked, since_ms)) =
@@ -83,6 +86,7 @@ pub(super) fn run(check: &mut Check<'_>) {
             with_old_deliveries.push(record);
         }
     });
+    check.backlogs.end_check(&selection);
     check_consumers(check, &with_old_deliveries);
     check_poison_loops(check);
 }
@@ -95,6 +99,7 @@ pub(crate) fn keeps_default_dead_letters(record: &QueueRecord) -> bool {
 
 /// Adds a finding that began at `since_ms`, unless the previous check has found it too.
 fn add(check: &mut Check<'_>, record: &Arc<QueueRecord>, condition: QueueCondition, since_ms: u64) {
+    check.cursor.revisit(record.id);
     let condition = Condition::Queue(record.clone(), condition);
     let tracked = Tracked::Queue(record.id, condition.kind());
     let since_ms = check.onsets.observe(tracked, since_ms);
@@ -214,9 +219,11 @@ fn check_overfull(check: &mut Check<'_>, record: &Arc<QueueRecord>, counts: &Que
         return;
     };
     let flow = check.api.broker().queue_flow(record.id);
-    if let Some(since_ms) = flow.and_then(|flow| flow.overfull_since_ms)
-        && check.elapsed_ms(since_ms) >= BLOCKED_MS
-    {
+    let Some(since_ms) = flow.and_then(|flow| flow.overfull_since_ms) else {
+        return;
+    };
+    check.cursor.revisit(record.id);
+    if check.elapsed_ms(since_ms) >= BLOCKED_MS {
         let condition = publishers_blocked(0, BlockCause::Capacity(limits), counts);
         add(check, record, condition, since_ms);
     }
