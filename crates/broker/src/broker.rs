@@ -21,6 +21,7 @@ use crate::base::error::OpenError;
 use crate::client::connection_state::{ConnectionState, SessionOptions};
 use crate::client::outbox;
 use crate::engine::apply::QueueGroupMachine;
+use crate::engine::apply_pool::ApplyPool;
 use crate::engine::event_exchange::EVENTS_PER_TICK_MAX;
 use crate::engine::metadata_machine::MetadataMachine;
 use crate::engine::{deadlines, flow_monitor};
@@ -206,6 +207,13 @@ impl Broker {
         let (storage, recovery) = data_loss::open_storage(&options)?;
         let node = Node::new(options.engine_options(), options.cluster, storage);
         let replayed = recovery::recover(&node, recovery)?;
+        if let Some(parallel) = options
+            .parallel_apply
+            .filter(|_| node.replication.is_none())
+        {
+            let pool = ApplyPool::start(parallel).map_err(OpenError::Thread)?;
+            node.engine.apply_pool.get_or_init(|| pool);
+        }
         let failing = node.engine.weak_engine.clone();
         let on_stop = move |why: &str| {
             if let Some(engine) = failing.upgrade() {

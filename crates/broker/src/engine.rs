@@ -16,6 +16,7 @@
 //! is released.
 
 pub(crate) mod apply;
+pub(crate) mod apply_pool;
 mod audit;
 mod back_pressure;
 pub(crate) mod backup_source;
@@ -58,12 +59,13 @@ mod unacked_quota;
 mod unpin;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use broker_core::flow::FlowPolicy;
 use broker_core::metadata::{ClusterDefaults, Metadata, NodeId};
 use storage::Storage;
 
+use self::apply_pool::ApplyPool;
 use self::backup_source::BackupSource;
 use self::default_dead_letters::WaitingDeadLetters;
 use self::direct_reply::DirectReplies;
@@ -122,6 +124,8 @@ pub(crate) struct Engine {
     pub(crate) disk_space: DiskSpace,
     pub(crate) age_index: AgeIndex,
     pub(crate) unpinner: Unpinner,
+    /// Set at the start of a standalone node that has enough cores.
+    pub(crate) apply_pool: OnceLock<ApplyPool>,
     streams: Streams,
     waiting_dead_letters: WaitingDeadLetters,
     pub(crate) weak_engine: Weak<Self>,
@@ -162,6 +166,7 @@ impl Engine {
             disk_space: DiskSpace::default(),
             age_index: AgeIndex::default(),
             unpinner: Unpinner::default(),
+            apply_pool: OnceLock::new(),
             streams: Streams::default(),
             waiting_dead_letters: WaitingDeadLetters::default(),
             weak_engine: weak_engine.clone(),

@@ -63,12 +63,14 @@ pub use broker::Broker;
 pub use client::connection_state::{SessionOptions, TlsDetails};
 pub use client::flow::FlowOptions;
 pub use client::outbox::{
-    InlineFlush, OUTBOX_HIGH_WATER, Outbox, OutboxStats, Outgoing, defer_flush, turn,
+    InlineFlush, OUTBOX_HIGH_WATER, Outbox, OutboxStats, Outgoing, defer_flush, set_worker_count,
+    turn,
 };
 pub use client::signals::Signal;
 pub use cluster::{
     DIVERGED, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing, TcpNetwork,
 };
+pub use engine::apply_pool::ParallelApply;
 pub use format::message_view::MessageView;
 pub use format::routing_key::RoutingKey;
 pub use lifecycle::check::{CheckError, DataReport, QueueReport, check_data};

@@ -10,6 +10,7 @@ use storage::{Disk, RealDisk};
 use crate::base::data_dir::DataDir;
 use crate::client::flow::FlowOptions;
 use crate::engine::EngineOptions;
+use crate::engine::apply_pool::ParallelApply;
 use crate::replication::ClusterOptions;
 
 /// The configuration of a node. Sizes are in bytes.
@@ -28,6 +29,8 @@ pub struct BrokerOptions {
     pub groups: u32,
     /// The number of threads that apply committed entries; at least 1.
     pub commit_threads: usize,
+    /// The threads that help them on a standalone node, if any. A cluster's groups run in parallel.
+    pub parallel_apply: Option<ParallelApply>,
     /// The queue settings that apply when neither an argument nor a policy sets them.
     pub defaults: ClusterDefaults,
     /// The limits and timeouts for blocking publishers.
@@ -48,6 +51,7 @@ impl BrokerOptions {
             storage: storage::Options::default(),
             groups: 8,
             commit_threads: 1,
+            parallel_apply: None,
             defaults: ClusterDefaults::default(),
             flow: FlowOptions::default(),
             flow_policy: FlowPolicy::default(),

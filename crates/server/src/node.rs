@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use amqp_server::{AmqpServer, ListenerTls, LiveOptions};
 use auth::FirstUser;
-use broker::{Broker, OpenError, Startup};
+use broker::{Broker, OpenError, ParallelApply, Startup};
 use management::{AuditFile, HttpServer, Management, ReloadHandle};
 use settings::{LoadedSettings, Settings, Sources};
 use tls::TlsAcceptor;
@@ -183,6 +183,9 @@ async fn open(
 ) -> Result<Broker, Failure> {
     let mut options =
         DescriptorBudget::of_process().limit_storage(wiring::broker_options(settings));
+    let workers = tokio::runtime::Handle::current().metrics().num_workers();
+    broker::set_worker_count(workers);
+    options.parallel_apply = ParallelApply::for_workers(workers);
     options.cluster = cluster(settings)?;
     match &mut options.cluster {
         Some(cluster) => cluster.force_new_cluster = forget_others,

@@ -4,9 +4,10 @@ mod amqp_sockets;
 mod process;
 mod restore;
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use broker::{Broker, BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret};
+use broker::{Broker, BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret, ParallelApply};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
@@ -131,6 +132,11 @@ impl Node {
         options.groups = if self.lacks_groups { 1 } else { self.groups };
         let settings = self.plan.settings_of(self.number);
         options.commit_threads = settings.commit_threads;
+        // Simulated batches are small.
+        options.parallel_apply = (settings.commit_threads > 1).then_some(ParallelApply {
+            threads: NonZeroUsize::MIN.saturating_add(1),
+            messages_min: 2,
+        });
         let file_bytes = settings.journal_file_bytes;
         options.storage.journal_file_bytes = file_bytes;
         options.storage.journal_bytes_max = 8 * file_bytes;

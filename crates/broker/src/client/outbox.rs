@@ -7,8 +7,8 @@
 //! outboxes are not flushed after each push, but once at the end.
 
 use std::cell::RefCell;
-use std::sync::{Arc, LazyLock};
-use std::thread;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::format::message_view::MessageView;
 
@@ -16,13 +16,18 @@ use crate::format::message_view::MessageView;
 /// writer tasks, which run in parallel.
 const INLINE_FLUSH_MAX: usize = 4;
 
-/// The same for small outboxes. With few cores, writer tasks have no idle core to run on, and waking
-/// them only adds work.
-static SMALL_INLINE_FLUSH_MAX: LazyLock<usize> =
-    LazyLock::new(|| match thread::available_parallelism().map(usize::from) {
-        Ok(..=4) => 64,
-        _ => INLINE_FLUSH_MAX,
-    });
+/// The same for small outboxes with few workers, where writer tasks have no idle core to run on, and
+/// waking them only adds work.
+const SMALL_INLINE_FLUSH_MAX: usize = 64;
+
+/// Whether the process has more than a few workers.
+static HAS_MANY_WORKERS: AtomicBool = AtomicBool::new(false);
+
+/// Tells all brokers of the process how many workers run the writer tasks. With more than four, a
+/// thread that has filled several outboxes leaves them to those tasks.
+pub fn set_worker_count(workers: usize) {
+    HAS_MANY_WORKERS.store(workers > 4, Ordering::Relaxed);
+}
 
 /// The pending bytes in an outbox above which no more deliveries are dispatched to its connection.
 pub const OUTBOX_HIGH_WATER: usize = 1 << 20;
@@ -138,7 +143,12 @@ struct TurnGuard;
 impl Drop for TurnGuard {
     fn drop(&mut self) {
         let mut filled = PENDING_FLUSHES.take().unwrap_or_default();
-        if filled.len() > *SMALL_INLINE_FLUSH_MAX {
+        let small_max = if HAS_MANY_WORKERS.load(Ordering::Relaxed) {
+            INLINE_FLUSH_MAX
+        } else {
+            SMALL_INLINE_FLUSH_MAX
+        };
+        if filled.len() > small_max {
             return filled.iter().for_each(|outbox| outbox.wake_writer());
         }
         // Flush the small outboxes first, so that a confirm unblocks its publisher while deliveries

@@ -17,8 +17,8 @@ use std::sync::{Arc, Weak};
 
 use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
-use broker_core::push_in_place;
 use broker_core::queue::EntryId;
+use broker_core::{Timestamp, push_in_place};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, ReplicaGroup, Staging, StateMachine};
 use storage::{LogStreamId, ReplayedRecord};
@@ -43,6 +43,14 @@ struct PublishedRun {
     meta: EntryMeta,
 }
 
+/// What all queues need to enqueue their messages of a batch.
+struct AppliedBatch<'a> {
+    index: u64,
+    now: Timestamp,
+    resident: &'a Arc<ResidentBatch>,
+    blobs: &'a [BlobSpan],
+}
+
 /// The parsed contents of a committed batch.
 struct BatchContents<'a> {
     placements: MessagesByQueue<'a, PublishedRun>,
@@ -50,6 +58,8 @@ struct BatchContents<'a> {
     blobs: Vec<BlobSpan>,
     /// The total size of the messages.
     bytes: usize,
+    /// The number of messages, each counted once for each of its queues.
+    enqueues: usize,
     /// The offset and a reference count for each message that goes to several queues.
     shared: Vec<(u32, AtomicU32)>,
     /// Delivery watermarks: the log index up to which each queue may deliver messages.
@@ -88,6 +98,7 @@ impl<'a> BatchContents<'a> {
             }
         }
         let ordinals = first..self.blobs.len();
+        self.enqueues += ordinals.len() * targets.iter().len();
         self.placements
             .add(targets, PublishedRun { ordinals, meta });
         Ok(())
@@ -200,7 +211,7 @@ impl Engine {
         stream: LogStreamId,
         entry: &CommittedEntry,
         completions: &[Completion],
-        enqueued: impl Fn(&Queue),
+        enqueued: impl Fn(&Queue) + Sync,
     ) -> Option<Vec<usize>> {
         let contents = self.read_batch(stream, entry, completion::message_count(completions));
         if let Err(error) = &contents {
@@ -216,6 +227,7 @@ impl Engine {
             mut placements,
             blobs,
             bytes,
+            enqueues,
             shared,
             delivery_watermarks: marks,
             delivery_states,
@@ -243,6 +255,20 @@ impl Engine {
         });
         let mut rejected: Vec<usize> = Vec::new();
         let mut streams = StreamBatch::default();
+        let applied = AppliedBatch {
+            index: entry.index,
+            now,
+            resident: &batch,
+            blobs: &blobs,
+        };
+        let enqueue = |queue: &Arc<Queue>, run, rejected: &mut Vec<usize>| {
+            self.enqueue_runs(queue, &applied, run, rejected);
+            enqueued(queue);
+        };
+        let pool = self.apply_pool.get();
+        let pool =
+            pool.filter(|pool| enqueues >= pool.messages_min && placements.has_several_queues());
+        let mut shares = Vec::new();
         for (queue, run) in placements.by_queue() {
             let id = QueueId(queue);
             self.journal_index.record(entry.at, stream, entry.index, id);
@@ -268,26 +294,15 @@ impl Engine {
                     continue;
                 }
             }
-            let mut deferred = Deferred::default();
-            let rows = run.clone().map(|new| IncomingRun {
-                first_id: Some(entry_id(entry.index, new.ordinals.start)),
-                meta: &new.meta,
-                blobs: &blobs[new.ordinals.clone()],
-            });
-            queue.enqueue(&self.context, now, &batch, rows, &mut deferred);
-            let ordinals = run.clone().flat_map(|new| new.ordinals.clone());
-            let mut ids = ordinals.map(|ordinal| entry_id(entry.index, ordinal));
-            if run
-                .clone()
-                .any(|new| !is_persisted(queue.kind, new.meta.persistent))
-                && let Some(first) = ids.next()
-            {
-                let last = ids.next_back().unwrap_or(first);
-                self.unpinner.track(&batch, queue.id, first, last, now);
+            match pool {
+                Some(_) => shares.push((queue, run)),
+                None => enqueue(&queue, run, &mut rejected),
             }
-            rejected.extend(deferred.refused.drain(..).map(ordinal));
-            self.run_deferred(&queue, deferred);
-            enqueued(&queue);
+        }
+        if let Some(pool) = pool {
+            rejected.extend(pool.run(&shares, |(queue, run), rejected| {
+                enqueue(queue, Clone::clone(run), rejected);
+            }));
         }
         for id in commanded_streams {
             let queue = self.context.queue(id);
@@ -309,6 +324,43 @@ impl Engine {
             });
         }
         Some(rejected)
+    }
+
+    /// Enqueues a queue's share of a batch, and adds the ordinals that it refuses to `rejected`.
+    #[inline]
+    fn enqueue_runs<'a>(
+        &self,
+        queue: &Arc<Queue>,
+        batch: &AppliedBatch<'a>,
+        runs: impl DoubleEndedIterator<Item = &'a PublishedRun> + Clone,
+        rejected: &mut Vec<usize>,
+    ) {
+        let mut deferred = Deferred::default();
+        let rows = runs.clone().map(|new| IncomingRun {
+            first_id: Some(entry_id(batch.index, new.ordinals.start)),
+            meta: &new.meta,
+            blobs: &batch.blobs[new.ordinals.clone()],
+        });
+        queue.enqueue(
+            &self.context,
+            batch.now,
+            batch.resident,
+            rows,
+            &mut deferred,
+        );
+        let ordinals = runs.clone().flat_map(|new| new.ordinals.clone());
+        let mut ids = ordinals.map(|ordinal| entry_id(batch.index, ordinal));
+        if runs
+            .clone()
+            .any(|new| !is_persisted(queue.kind, new.meta.persistent))
+            && let Some(first) = ids.next()
+        {
+            let last = ids.next_back().unwrap_or(first);
+            self.unpinner
+                .track(batch.resident, queue.id, first, last, batch.now);
+        }
+        rejected.extend(deferred.refused.drain(..).map(ordinal));
+        self.run_deferred(queue, deferred);
     }
 
     /// Fails the node, because its queues would lack the effects of a committed batch.
@@ -388,6 +440,7 @@ impl Engine {
             placements: MessagesByQueue::default(),
             blobs: Vec::with_capacity(publishes),
             bytes: 0,
+            enqueues: 0,
             shared: Vec::new(),
             delivery_watermarks: Vec::new(),
             delivery_states: Vec::new(),

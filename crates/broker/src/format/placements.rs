@@ -46,6 +46,14 @@ impl<'a, M> MessagesByQueue<'a, M> {
         self.ranges.extend(each);
     }
 
+    /// Returns whether the messages go to more than one queue.
+    pub(crate) fn has_several_queues(&self) -> bool {
+        let ended = self.ranges.iter().map(|(queue, _)| *queue);
+        let mut queues = ended.chain(self.targets.iter());
+        let first = queues.next();
+        queues.any(|queue| Some(queue) != first)
+    }
+
     /// Returns each queue once, with its messages in batch order.
     pub(crate) fn by_queue(
         &mut self,

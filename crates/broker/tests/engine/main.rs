@@ -9,6 +9,7 @@ mod flow;
 mod idle;
 mod messages;
 mod metadata;
+mod parallel_apply;
 mod quorum;
 mod streams;
 mod tenants;
