@@ -64,14 +64,18 @@ pub(crate) fn record_loss(completion: &Completion) {
     }
 }
 
-/// Answers a `tx.commit` whose last parked message has completed.
+/// Answers or continues a `tx.commit` whose last parked message has completed.
 fn finish_parked_commit(channel: &ChannelState, receipt: &CommitReceipt) {
     // The channel has closed, and a new one may be using its number.
     if channel.flow.lock().is_closed {
         return;
     }
     let session = &channel.connection;
-    if !receipt.was_refused() {
+    if receipt.has_settlements.load(Ordering::Acquire) {
+        session.signals.send(Signal::ResumeCommits {
+            channel: channel.number,
+        });
+    } else if !receipt.was_refused() {
         session
             .options
             .outbox

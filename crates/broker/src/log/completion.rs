@@ -144,10 +144,12 @@ impl Completion {
 
 /// Tracks whether every queue accepted the messages of a transaction commit, and decides who
 /// replies to the commit. That is the channel, unless a part had to wait for a queue: then it is
-/// the caller that completes the last part.
+/// the caller that completes the last part, or the channel again if it has deliveries to settle.
 #[derive(Debug)]
 pub(crate) struct CommitReceipt {
     pub(crate) refused: AtomicBool,
+    /// Whether the channel has to continue the commit after the last part.
+    pub(crate) has_settlements: AtomicBool,
     /// The parts without an outcome, plus one until the channel has submitted all parts.
     pending: AtomicU32,
 }
@@ -156,6 +158,7 @@ impl Default for CommitReceipt {
     fn default() -> Self {
         Self {
             refused: AtomicBool::new(false),
+            has_settlements: AtomicBool::new(false),
             pending: AtomicU32::new(1),
         }
     }
@@ -164,6 +167,10 @@ impl Default for CommitReceipt {
 impl CommitReceipt {
     pub(crate) fn was_refused(&self) -> bool {
         self.refused.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.pending.load(Ordering::Acquire) == 0
     }
 
     /// Records that a part has completed, or that the channel has submitted all parts. Returns

@@ -15,6 +15,7 @@ use broker_core::queue::Settlement;
 use super::transaction::Commit;
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
+use crate::log::completion::CommitReceipt;
 use crate::queue::Queue;
 use crate::queue::admission::Load;
 use crate::queue::commit_turn::{CommitTurn, TurnState};
@@ -27,6 +28,8 @@ pub(super) struct WaitingCommit {
     targets: Vec<CommitTarget>,
     /// The index of the target that the commit waits for, and its place there.
     turn: Option<(usize, Arc<CommitTurn>)>,
+    /// Set if only the settlements are left, which wait for the commit's parked messages.
+    published: Option<Arc<CommitReceipt>>,
 }
 
 /// A queue that a commit publishes to.
@@ -43,6 +46,15 @@ impl WaitingCommit {
             targets: targets_of(&commit),
             commit,
             turn: None,
+            published: None,
+        }
+    }
+
+    /// Creates the rest of a commit whose messages have been published with this receipt.
+    pub(super) fn after(published: Arc<CommitReceipt>, rest: Commit) -> Self {
+        Self {
+            published: Some(published),
+            ..Self::new(rest)
         }
     }
 
@@ -50,12 +62,20 @@ impl WaitingCommit {
     /// is to be called again.
     ///
     /// # Errors
-    /// The commit has waited for a queue until the hold timeout.
+    /// The commit has waited for a queue until the hold timeout, or a queue has refused one of its
+    /// messages.
     pub(super) fn seek_admission(
         &mut self,
         node: &Node,
         channel: &Arc<ChannelState>,
     ) -> Result<bool, Refusal> {
+        if let Some(receipt) = &self.published {
+            let is_complete = receipt.is_complete();
+            if is_complete && receipt.was_refused() {
+                return Err(Refusal::PartialTransaction);
+            }
+            return Ok(is_complete);
+        }
         let Some((at, turn)) = self.turn.clone() else {
             return Ok(!self.wait_for_next_queue(node, channel));
         };

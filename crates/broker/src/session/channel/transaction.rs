@@ -203,7 +203,7 @@ impl Channel {
     }
 
     /// Executes an admitted commit. Returns false if one of its messages is parked for lack of
-    /// memory, so that the reply is sent when the last one is stored.
+    /// memory, so that the settlements and the reply follow when the last one is stored.
     async fn execute_commit(&mut self, commit: Commit) -> Result<bool, Refusal> {
         let TransactionParts {
             publishes,
@@ -225,26 +225,42 @@ impl Channel {
                 }
             }
         }
-        if !settlements.is_empty() {
-            // rabbitmq: the published messages are in their queues before any message is requeued.
-            self.flush_and_wait().await;
-            // The acks would remove the only copy of a message that the client meant to pass on.
-            if receipt.was_refused() {
-                return Err(Refusal::PartialTransaction);
-            }
-        }
-        self.state.deliveries.lock().commit(commit.settled);
-        for (how, items) in settlements {
-            self.settles
-                .extend(items.iter().map(|item| (item.queue, item.entry, how)));
-        }
+        // rabbitmq: the published messages are in their queues before any message is requeued.
         self.flush_and_wait().await;
-        let done = receipt.complete_part();
-        if done && receipt.was_refused() {
-            Err(Refusal::PartialTransaction)
-        } else {
-            Ok(done)
+        let has_settlements = commit.settled > 0;
+        receipt
+            .has_settlements
+            .store(has_settlements, Ordering::Release);
+        let rest = Commit {
+            parts: TransactionParts {
+                publishes: Vec::new(),
+                settlements,
+            },
+            settled: commit.settled,
+            contents: None,
+        };
+        // Until the messages are stored, the acks could remove the only copy of a message that the
+        // client means to pass on.
+        if !receipt.complete_part() {
+            if has_settlements {
+                self.waiting_commits
+                    .push_front(WaitingCommit::after(receipt, rest));
+                self.update_waiting_counts();
+            }
+            return Ok(false);
         }
+        if receipt.was_refused() {
+            return Err(Refusal::PartialTransaction);
+        }
+        self.state.deliveries.lock().commit(rest.settled);
+        if has_settlements {
+            for (how, items) in rest.parts.settlements {
+                self.settles
+                    .extend(items.iter().map(|item| (item.queue, item.entry, how)));
+            }
+            self.flush_and_wait().await;
+        }
+        Ok(true)
     }
 
     /// Applies the acks for queues with deduplication that the commit also publishes to. Otherwise a

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use amqp::Value;
 use broker::{Broker, Signal};
 use broker_core::Refusal;
 use test_kit::wait::until;
@@ -166,4 +167,50 @@ async fn a_commit_does_not_wait_for_the_capacity_that_its_own_acks_free() {
     publish(&mut client, "q", 2, 1);
     assert!(client.channel.tx_commit().await.unwrap());
     assert_eq!(other.drain("q").await, numbers(1..3));
+}
+
+/// Commits the ack of the message in `source`, with far more publishes than fit into the memory of
+/// their queue. That refuses what exceeds `max_length`.
+async fn commit_beyond_memory(broker: &Broker, max_length: i32) -> (Client, Result<(), Refusal>) {
+    let mut client = transactional(broker);
+    let limits = [
+        ("x-memory-limit", Value::from(100_000)),
+        ("x-max-length", Value::from(max_length)),
+        ("x-overflow", Value::from("reject-publish")),
+    ];
+    client.declare("target", true, &limits).await;
+    let got = client.channel.get("source".into(), false).await;
+    let tag = got.unwrap().unwrap().delivery_tag;
+    client.channel.ack(tag, false).unwrap();
+    for _ in 0..50 {
+        client.publish("", "target", &"x".repeat(60_000));
+    }
+    let result = match client.channel.tx_commit().await {
+        Ok(false) => resume(&mut client).await,
+        answered => answered.map(drop),
+    };
+    (client, result)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_acks_of_a_commit_wait_for_its_messages_that_wait_for_memory() {
+    let (_dir, broker) = start().await;
+    fill(&broker, "source", "quorum", 1).await;
+    let (client, result) = commit_beyond_memory(&broker, 50).await;
+    assert_eq!(result, Ok(()));
+    assert_eq!(client.take_sent(1).await, [Sent::CommitOk]);
+    assert_eq!(
+        ["source", "target"].map(|queue| length(&broker, queue)),
+        [0, 50]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_that_is_refused_after_waiting_for_memory_cancels_the_acks() {
+    let (_dir, broker) = start().await;
+    let mut observer = fill(&broker, "source", "quorum", 1).await;
+    let (client, result) = commit_beyond_memory(&broker, 49).await;
+    assert_eq!(result, Err(Refusal::PartialTransaction));
+    client.channel.close().await;
+    assert_eq!(observer.drain("source").await, ["0"]);
 }
