@@ -190,6 +190,20 @@ fn a_waiting_shovel_reads_more_than_it_can_hold_and_then_takes_fewer_at_a_time()
 }
 
 #[test]
+fn the_default_delivery_limit_does_not_apply_to_a_buffer() {
+    own_broker(|| {
+        let broker = BrokerProcess::start();
+        let channel = broker.channel();
+        channel.declare(&QueueSpec::quorum("buffer").argument("x-internal-purpose", "federation"));
+        channel.put("buffer", "kept");
+        for _ in 0..25 {
+            let link = broker.channel();
+            assert_eq!(link.get_soon("buffer").text(), "kept");
+        }
+    });
+}
+
+#[test]
 fn a_quorum_buffer_replaces_one_that_has_a_delivery_limit() {
     own_broker(|| {
         let (up, down) = (BrokerProcess::start(), BrokerProcess::start());

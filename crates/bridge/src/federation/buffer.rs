@@ -14,7 +14,7 @@ use amqp::{ReplyCode, SHORT_STRING_BYTES_MAX, Table};
 use broker::{BindExchange, BindQueue, DeclareExchange, DeclareQueue, QueueDeclared};
 use broker_core::exchange::ExchangeKind;
 use broker_core::exchange::hops::HopRule;
-use broker_core::federation::INTERNAL_PURPOSE;
+use broker_core::federation::{FEDERATION_PURPOSE, INTERNAL_PURPOSE};
 use broker_core::metadata::Binding;
 use broker_core::{ExchangeName, QueueName};
 
@@ -24,7 +24,6 @@ use super::upstream::Upstream;
 use crate::endpoint::{BindingChange, Endpoint};
 use crate::error::LinkError;
 
-const PURPOSE: &str = "federation";
 const SUFFIXES: [&str; 2] = ["A", "B"];
 /// The suffix of the queue that collects messages while the buffer is replaced.
 const INTERIM_SUFFIX: &str = "T";
@@ -89,7 +88,7 @@ impl<'a> Buffer<'a> {
         let (expires, ttl) = (self.upstream.expires_ms, self.upstream.message_ttl_ms);
         arguments.extend(expires.map(|ms| ("x-expires", ms)));
         arguments.extend(ttl.map(|ms| ("x-message-ttl", ms)));
-        arguments.push(INTERNAL_PURPOSE, PURPOSE);
+        arguments.push(INTERNAL_PURPOSE, FEDERATION_PURPOSE);
         arguments.push("x-queue-type", self.upstream.queue_type);
         if self.upstream.queue_type == "quorum" {
             arguments.push("x-delivery-limit", DELIVERY_LIMIT);
@@ -161,7 +160,7 @@ impl<'a> Buffer<'a> {
         kind: ExchangeKind,
         mut arguments: Table,
     ) -> DeclareExchange {
-        arguments.push(INTERNAL_PURPOSE, PURPOSE);
+        arguments.push(INTERNAL_PURPOSE, FEDERATION_PURPOSE);
         DeclareExchange {
             exchange: self.exchange(suffix),
             exchange_type: kind.name().to_owned(),

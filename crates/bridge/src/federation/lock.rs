@@ -8,7 +8,7 @@
 use amqp::{ReplyCode, Table};
 use broker::DeclareQueue;
 use broker_core::QueueName;
-use broker_core::federation::INTERNAL_PURPOSE;
+use broker_core::federation::{FEDERATION_PURPOSE, INTERNAL_PURPOSE};
 
 use super::buffer::has_code;
 use crate::endpoint::Endpoint;
@@ -28,7 +28,7 @@ impl BufferLock {
     ) -> Result<Self, LinkError> {
         let queue = QueueName::new(format!("{buffer} L"));
         let arguments = [
-            (INTERNAL_PURPOSE, "federation"),
+            (INTERNAL_PURPOSE, FEDERATION_PURPOSE),
             ("x-queue-type", "classic"),
         ];
         let declare = DeclareQueue {

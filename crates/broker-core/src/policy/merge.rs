@@ -15,6 +15,7 @@ use super::stream_settings::stream_settings;
 use super::vhost_defaults::{DefaultsPrecedence, applicable_defaults};
 use super::work_settings::{rate_of, work_settings};
 use super::{Definition, Policy};
+use crate::federation::is_buffer;
 use crate::names::ExchangeName;
 use crate::policy_value::PolicyValue;
 use crate::settings::{
@@ -419,6 +420,8 @@ impl SettingsMerger<'_> {
     /// Returns the delivery limit. A negative value means unlimited, and an argument that is not an
     /// integer is ignored.
     fn delivery_limit(&mut self, default: Option<u32>) -> Option<u32> {
+        // rabbitmq: its link requeues at once what the downstream refuses, and declares no limit
+        let default = default.filter(|_| !is_buffer(self.arguments));
         let argument = self.argument("delivery-limit").and_then(Value::as_i64);
         let policy = self
             .policy("delivery-limit")
