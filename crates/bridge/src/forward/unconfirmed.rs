@@ -4,7 +4,7 @@
 //! them is accepted. A nack means that the destination is full, so nothing else is published during
 //! the delay, and the *window*, the number of publishes in flight, starts again at one. It grows
 //! with each ack. A return concerns one routing key, so other messages continue. So they do
-//! after a nack that names the queues behind a local exchange that have refused (`backlogs`).
+//! after a nack of an exchange, which may concern only some of its queues (`backlogs`).
 //!
 //! The nack of another broker names no queue. Each retry to one of its exchanges therefore copies the
 //! message to the queues that have it already, so that delay grows much further.
@@ -14,7 +14,7 @@ mod backlogs;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use broker::RefusedTargets;
+use broker::{PublishProgress, RefusedTargets};
 use broker_core::metadata::QueueId;
 use tokio::time::Instant;
 
@@ -36,8 +36,8 @@ const NACKED: &str = "the destination refuses messages, so they are kept and pub
 const NACKED_BY_SOME: &str = "a queue of the destination refuses messages, so they are kept for it, \
                               and the other queues wait too once the link can keep no more; check \
                               whether one of them is full or unavailable";
-const NACKED_WITH_COPIES: &str = "the destination refuses messages without naming a queue, so all its \
-                                  queues wait, and each retry copies a message to those that have \
+const NACKED_WITH_COPIES: &str = "the destination refuses messages without naming a queue, so they \
+                                  are kept, and each retry copies a message to the queues that have \
                                   it; check whether one of them is full or unavailable, then restart \
                                   the link or wait up to 5 minutes";
 const UNROUTABLE: &str = "the destination cannot route messages, so they are kept and published \
@@ -308,6 +308,9 @@ impl Unconfirmed {
         accepted: &mut impl FnMut(u64),
     ) {
         self.in_flight_count -= 1;
+        let is_routed = !entry.delivery.message.exchange.is_empty();
+        let is_from_unknown_queues = !is_ack && is_routed && self.is_destination_remote;
+        let refused = refused.or_else(|| is_from_unknown_queues.then(unknown_queues));
         let halts = !is_ack && refused.is_none();
         self.window = if halts {
             1
@@ -335,8 +338,7 @@ impl Unconfirmed {
         self.refused_count += 1;
         self.is_halted |= halts;
         self.refused_entries.0 += usize::from(!entry.was_refused);
-        let is_routed = !entry.delivery.message.exchange.is_empty();
-        self.may_duplicate |= halts && is_routed && self.is_destination_remote;
+        self.may_duplicate |= is_from_unknown_queues;
         self.refused_entries.1 = if self.may_duplicate {
             NACKED_WITH_COPIES
         } else if is_ack {
@@ -389,6 +391,15 @@ impl Unconfirmed {
                 "the broker returned a message that is not in flight",
             ))
         }
+    }
+}
+
+/// All that another broker's exchanges refuse shares one backlog, so that only one message is copied
+/// at each retry.
+fn unknown_queues() -> RefusedTargets {
+    RefusedTargets {
+        targets: Vec::new(),
+        progress: PublishProgress::default(),
     }
 }
 
@@ -503,10 +514,29 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_remote_exchange_gets_new_messages_and_only_the_oldest_refused_one_again() {
+        let mut unconfirmed = Unconfirmed::new(false);
+        unconfirmed.set_destination_remote(true);
+        let keyed = |tag: u64| NameCache::default().message(b"x", &tag.to_be_bytes(), false);
+        for tag in 1..=3 {
+            assert!(unconfirmed.may_publish());
+            let message = keyed(tag);
+            unconfirmed.add(Delivery { tag, message });
+            confirm(&mut unconfirmed, tag, false);
+        }
+        let_delay_pass(&mut unconfirmed);
+        assert_eq!(unconfirmed.next_retry(), Some(&keyed(1)));
+        assert_eq!(unconfirmed.next_retry(), None);
+        assert_eq!(confirm(&mut unconfirmed, 4, true), [1]);
+        assert_eq!(unconfirmed.next_retry(), Some(&keyed(2)));
+        assert_eq!(unconfirmed.next_retry(), Some(&keyed(3)));
+    }
+
     fn refuse(unconfirmed: &mut Unconfirmed, sequence: u64, queue: u64) {
         let by = Box::new(RefusedTargets {
             targets: vec![QueueId(queue)],
-            progress: broker::PublishProgress::default(),
+            progress: PublishProgress::default(),
         });
         let outcome = Outcome::Refused { sequence, by };
         let handled = unconfirmed.on_outcome(outcome, Instant::now(), drop);

@@ -1,4 +1,4 @@
-//! The messages that wait for particular queues of a local destination.
+//! The messages that wait for particular queues behind an exchange.
 //!
 //! Each set of refusing queues has its own backlog, so that a queue that stays full does not delay
 //! the messages for one that has recovered. Only the oldest message of a backlog is tried after a
