@@ -40,6 +40,27 @@ fn a_stated_limit_outlasts_restarts_of_the_node_and_an_early_resume() {
 }
 
 #[test]
+fn resuming_a_shovel_too_early_costs_no_delivery() {
+    own_broker(|| {
+        let (far, near) = (BrokerProcess::start(), BrokerProcess::start());
+        let source = far.channel();
+        source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 1));
+        source.put_all("in", texts(5, 0));
+        declare_full_queue(&near);
+        let api = near.http();
+        api.add_shovel("s", &json!({"src-uri": uri(&far), "src-delivery-limit": 1}));
+        api.expect_problem(STOPPED);
+        api.ok("PUT", "/api/shovels/vhost/%2F/s/resume", None);
+        for _ in 0..3 {
+            api.expect_problem("refuses messages");
+            source.expect_ready("in", 5);
+            api.delete("/api/shovels/vhost/%2F/s/restart");
+        }
+        expect_arrival(&near, &texts(5, 0));
+    });
+}
+
+#[test]
 fn a_node_that_crashes_soon_after_each_start_does_not_use_up_the_limit() {
     own_broker(|| {
         let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());

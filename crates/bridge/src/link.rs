@@ -31,6 +31,11 @@ pub trait Link: PartialEq + Sized + Send + Sync + 'static {
     /// stays down after a failure until it is restarted.
     fn reconnect_delay(&self) -> Option<Duration>;
 
+    /// Returns whether it takes over the probe of the definition that it replaces on the same node.
+    fn keeps_probe_of(&self, _earlier: &Self) -> bool {
+        false
+    }
+
     /// Makes one attempt: connects, and forwards until the link fails or is asked to stop.
     ///
     /// A link that is running has three seconds to return after [`LinkContext::stopped`]. One that

@@ -382,6 +382,17 @@ impl Link for Shovel {
         (!delay.is_zero()).then_some(delay)
     }
 
+    /// Each resume would otherwise cost a delivery of a message that has few left. An operator's own
+    /// pause drops the probe, so that a message that can never arrive can be removed from the source.
+    fn keeps_probe_of(&self, earlier: &Self) -> bool {
+        let cause = if self.is_paused {
+            self.pause_cause
+        } else {
+            earlier.pause_cause
+        };
+        cause == Some(PauseCause::DeliveryCount) && self.definition == earlier.definition
+    }
+
     async fn run(&self, context: &LinkContext) -> Result<(), LinkError> {
         let definition = self.definition.as_ref();
         let definition = definition.map_err(|invalid| LinkError::new(invalid.summary()))?;

@@ -20,6 +20,7 @@ use crate::events;
 use crate::link::{Inactive, Link};
 use crate::node::LinkNode;
 use crate::placement;
+use crate::redelivery::Probe;
 use crate::runner::Runner;
 use crate::status::{LinkCounts, LinkId, LinkState, LinkStatus, StatusCell};
 
@@ -151,10 +152,12 @@ impl<L: Link> Supervisor<L> {
             let slot = match self.slots.remove(&id) {
                 Some(slot) if slot.owner == owner && *slot.link == link => slot,
                 Some(slot) => {
+                    let keeps_probe = slot.owner == owner && link.keeps_probe_of(&slot.link);
+                    let probe = keeps_probe.then(|| self.probe_of(&id)).flatten();
                     self.stop(id.clone(), slot, StopReason::Replaced);
-                    self.add(&id, link, owner)
+                    self.add(&id, link, owner, probe)
                 }
-                None => self.add(&id, link, owner),
+                None => self.add(&id, link, owner, None),
             };
             self.slots.insert(id, slot);
         }
@@ -183,8 +186,13 @@ impl<L: Link> Supervisor<L> {
         }
     }
 
+    fn probe_of(&self, id: &LinkId) -> Option<Probe> {
+        let cell = self.node.cells.lock().get(id)?.clone();
+        cell.probe.lock().clone()
+    }
+
     /// Lists a link, and starts it if this node is its owner.
-    fn add(&mut self, id: &LinkId, link: L, owner: Option<u64>) -> Slot<L> {
+    fn add(&mut self, id: &LinkId, link: L, owner: Option<u64>, probe: Option<Probe>) -> Slot<L> {
         let this_node = self.node.broker.cluster_node();
         let is_local = owner.is_none_or(|owner| owner == this_node.unwrap_or(0));
         let description = link.describe();
@@ -216,6 +224,7 @@ impl<L: Link> Supervisor<L> {
             counts: LinkCounts::default(),
         };
         let cell = Arc::new(StatusCell::new(status, is_local));
+        *cell.probe.lock() = probe;
         self.node.cells.lock().insert(id.clone(), cell.clone());
         let link = Arc::new(link);
         let runs = is_local && state == LinkState::Starting;
