@@ -5,9 +5,6 @@ use std::collections::BTreeMap;
 use amqp::{Table, Value};
 use broker_core::federation::ASSUMED_DELIVERY_LIMIT;
 
-/// The first release of RabbitMQ that does not count a nack towards the limit.
-const FREE_NACKS_SINCE: (u32, u32) = (4, 3);
-
 /// How often a message may be returned to a queue, according to a link's definition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DeliveryLimit {
@@ -89,19 +86,6 @@ impl HeldCounts {
     }
 }
 
-/// Returns whether the broker with these properties leaves a nack out of the delivery count.
-/// SluiceMQ can announce RabbitMQ's product and version, and by default counts a nack.
-pub(crate) fn has_free_nacks(server_properties: &Table) -> bool {
-    let text = |name: &str| server_properties.get(name).and_then(|value| value.as_str());
-    let release = text("version").and_then(|version| {
-        let mut numbers = version.split('.').map(|part| part.parse::<u32>().ok());
-        Some((numbers.next()??, numbers.next()??))
-    });
-    text("product") == Some("RabbitMQ")
-        && text("sluicemq_version").is_none()
-        && release.is_some_and(|release| release >= FREE_NACKS_SINCE)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,19 +125,5 @@ mod tests {
         assert_eq!(counts.highest(), 3);
         counts.settle_through(3);
         assert_eq!(counts.highest(), 0);
-    }
-
-    #[test]
-    fn nacks_are_free_only_on_a_recent_rabbitmq() {
-        let is_free = |version: &str, other_key: &'static str| {
-            has_free_nacks(&Table::from_iter([
-                ("product", "RabbitMQ".to_owned()),
-                ("version", version.to_owned()),
-                (other_key, "0.3.0".to_owned()),
-            ]))
-        };
-        assert!(is_free("4.3.6", "platform") && is_free("4.10.0", "platform"));
-        assert!(!is_free("4.2.1", "platform") && !is_free("", "platform"));
-        assert!(!is_free("4.3.6", "sluicemq_version"));
     }
 }

@@ -9,13 +9,14 @@ use broker_core::arguments::QUORUM_CONSUMER_TIMEOUT;
 use broker_core::settings::TIME_MS_MAX;
 
 use super::overflow::Overflow;
+use super::rabbitmq_release::has_free_nacks;
 use super::request::Request;
 use super::{End, Endpoint};
-use crate::delivery_limit::{DeliveryLimit, Margin, has_free_nacks};
+use crate::delivery_limit::{DeliveryLimit, Margin};
 use crate::error::LinkError;
 
 /// The tag of the consumer that stands in for the link's own, so that an auto-delete queue remains.
-const PLACEHOLDER: &str = "sluicemq-link-placeholder";
+pub(super) const PLACEHOLDER: &str = "sluicemq-link-placeholder";
 
 pub(super) struct Intake {
     /// Whether the endpoint is in another broker, and acknowledges the messages of a named queue.
@@ -118,15 +119,6 @@ impl Endpoint {
         has_free_nacks(&self.server_properties)
     }
 
-    /// Declares the queue passively, which restarts its `x-expires` without taking a message.
-    // rabbitmq: not that of a quorum queue, which only a consumer or `basic.get` restarts
-    pub(crate) fn renew_queue(&mut self) -> Result<(), LinkError> {
-        match self.intake.passive_declaration.clone() {
-            Some(declare) if self.is_answered() => self.post(Request::DeclareQueue(declare)),
-            _ => Ok(()),
-        }
-    }
-
     pub(crate) fn has_discarded(&self) -> bool {
         self.inbox.with_overflow(|own| own.has_discarded()) == Some(true)
     }
@@ -197,7 +189,7 @@ impl Endpoint {
         self.intake.consume.clone().filter(|_| self.is_consuming())
     }
 
-    fn post_consume(&mut self, consume: Consume) -> Result<(), LinkError> {
+    pub(super) fn post_consume(&mut self, consume: Consume) -> Result<(), LinkError> {
         self.consumers.push(consume.consumer_tag.clone());
         self.post(Request::Consume(consume))
     }
@@ -210,7 +202,7 @@ impl Endpoint {
         self.post(Request::Cancel(tag))
     }
 
-    fn post(&mut self, request: Request) -> Result<(), LinkError> {
+    pub(super) fn post(&mut self, request: Request) -> Result<(), LinkError> {
         match &mut self.end {
             End::Local(_) => Ok(()),
             End::Remote(end) => end.post(request, false),

@@ -21,6 +21,7 @@ use amqp::{
     encode_nack,
 };
 use amqp_client::{ClientOptions, Endpoint};
+use broker_core::QueueName;
 use tokio::sync::oneshot;
 
 use self::member::close_method;
@@ -109,6 +110,14 @@ impl RemoteEnd {
         let reply = (!nowait).then(|| oneshot::channel().0);
         self.request(MESSAGE_CHANNEL, &method, &table, reply);
         Ok(())
+    }
+
+    /// Takes the first message of a queue, and requeues it in the same write, so that a connection
+    /// that fails cannot leave it unacknowledged. A refusal leaves the endpoint usable.
+    pub(super) async fn get_and_requeue(&mut self, queue: QueueName) -> Result<(), LinkError> {
+        let get = methods::get(queue)?;
+        let called = self.call_on(TOPOLOGY_CHANNEL, &get, &Table::new()).await;
+        called.map(drop)
     }
 
     pub(super) fn is_answered(&self) -> bool {

@@ -13,8 +13,8 @@
 //! The last two rules need a redelivery that shows a count, or a stated limit below 2. Other queues
 //! have no limit, and may be streams or be deleted when they have no consumer.
 //!
-//! A queue without a consumer can expire. So a link declares it again and again while it takes
-//! nothing, and leaves no probe where returning the messages costs nothing.
+//! A queue without a consumer can expire. So a link marks it as used while it takes nothing, and
+//! leaves no probe where returning the messages costs nothing.
 
 use std::time::Duration;
 
@@ -33,9 +33,6 @@ const HOLD_MAX: Duration = Duration::from_secs(600);
 
 /// The same for a message that is close to the delivery limit.
 const HOLD_NEAR_LIMIT_MAX: Duration = Duration::from_secs(1);
-
-/// How often a link that takes nothing marks its queue as used.
-const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
 const HELD_TOO_LONG: &str = "the destination has accepted no message for 10 minutes, so the link \
                              has returned its messages to the source; check the destination";
@@ -87,15 +84,16 @@ impl Forwarder<'_> {
         });
         self.unconfirmed.restart();
         self.restraint.is_probing = true;
-        let mut renew_at = Instant::now() + RENEW_INTERVAL;
+        let mut renewal = self.source.start_renewal().await?;
+        let mut renew_at = Instant::now() + renewal.interval();
         loop {
             let turn = self.turn()?;
             if self.unconfirmed.is_empty() {
                 break;
             }
             if renew_at <= Instant::now() {
-                self.source.renew_queue()?;
-                renew_at = Instant::now() + RENEW_INTERVAL;
+                renewal = self.source.renew(renewal).await?;
+                renew_at = Instant::now() + renewal.interval();
             }
             // Either way, the next turn follows.
             let _ = timeout_at(renew_at, self.wait(&turn)).await;
@@ -104,7 +102,7 @@ impl Forwarder<'_> {
         if let Some(probe) = self.context.cell.probe.lock().as_mut() {
             probe.is_accepted = true;
         }
-        Ok(())
+        self.source.end_renewal()
     }
 
     /// Returns the verdict on a rewritten message, which is `Drop` for the probe's original.

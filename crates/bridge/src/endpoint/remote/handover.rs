@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use amqp::protocol::AMQPClass;
-use amqp::{FrameEncoder, Table, encode_method_with_table};
+use amqp::protocol::{AMQPClass, basic};
+use amqp::{BasicNack, FrameEncoder, Table, encode_method_with_table, encode_nack};
 use amqp_client::Connection;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -104,6 +104,7 @@ impl Handover {
     }
 
     /// Sends a method. `reply` is dropped if the link has failed, or fails before the answer.
+    /// `basic.get` is followed by the requeue of its message, before a refusal can close the channel.
     pub(super) fn request(
         &self,
         channel: u16,
@@ -117,6 +118,15 @@ impl Handover {
         if let Some(member) = member.filter(|own| own.is_active) {
             member.on_request(channel, method, reply);
             encode_method_with_table(&mut state.out, channel, method, table);
+            if matches!(method, AMQPClass::Basic(basic::AMQPMethod::Get(_))) {
+                // amqp: with `multiple`, 0 means all
+                let all = BasicNack {
+                    delivery_tag: 0,
+                    multiple: true,
+                    requeue: true,
+                };
+                encode_nack(&mut state.out, channel, all);
+            }
         }
         drop(guard);
         self.wake();

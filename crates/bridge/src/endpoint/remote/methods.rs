@@ -89,6 +89,13 @@ pub(super) fn encode(request: Request) -> Result<Encoded, LinkError> {
     })
 }
 
+pub(super) fn get(queue: QueueName) -> Result<AMQPClass, LinkError> {
+    Ok(AMQPClass::Basic(basic::AMQPMethod::Get(basic::Get {
+        queue: short(queue)?,
+        no_ack: false,
+    })))
+}
+
 /// Asks the broker not to reply, if this is one of the methods that links send in that way.
 pub(super) fn set_nowait(method: &mut AMQPClass) {
     match method {

@@ -10,7 +10,7 @@ use crate::message::Message;
 
 /// The channel of deliveries and publishes, counted from the link's base.
 pub(super) const MESSAGE_CHANNEL: u16 = 1;
-/// The channel of declarations, bindings and deletions, counted in the same way.
+/// The channel of declarations, bindings, deletions and `basic.get`, counted in the same way.
 pub(super) const TOPOLOGY_CHANNEL: u16 = 2;
 
 /// The most memory that is reserved for a body before its bytes arrive.
@@ -78,6 +78,8 @@ impl Receiver {
             FrameKind::Method => return self.on_method(frame, inbox, out),
             FrameKind::Header if is_of_messages => self.on_header(frame.payload)?,
             FrameKind::Body if is_of_messages => self.on_body(frame.payload)?,
+            // This is the message of `basic.get`, which has been requeued.
+            _ if frame.channel != 0 => return Ok(None),
             _ => return Err(violation("content on a channel without messages")),
         }
         let is_complete =
@@ -167,6 +169,10 @@ impl Receiver {
                     .names
                     .message(exchange.as_bytes(), key.as_bytes(), false);
                 self.begin(Purpose::Return, message);
+            }
+            Method::BasicGetOk(_) if !is_of_messages => {
+                let reply = basic::AMQPMethod::GetOk(basic::GetOk::default());
+                return Ok(Some(Ok(AMQPClass::Basic(reply))));
             }
             _ => return Err(violation("a method that only clients send")),
         }
