@@ -35,6 +35,7 @@ class Node:
     ca: Path | None = None
     user: str = "guest"
     password: str = "guest"
+    metrics: str = ""
 
     def api(self, method: str, path: str, body: object = None) -> Any:
         login = base64.b64encode(f"{self.user}:{self.password}".encode()).decode()
@@ -172,7 +173,8 @@ def new_broker(directory: Path, count: int, *settings: str) -> Iterator[list[Nod
             home.mkdir(parents=True, exist_ok=True)
             options = (f"--set={setting}" for setting in own)
             at = stack.enter_context(running_broker(home, *options)).listeners
-            return Node(f"http://{at['management']}", f"amqp://{at['amqp']}")
+            metrics = f"http://{at['metrics']}/metrics"
+            return Node(f"http://{at['management']}", f"amqp://{at['amqp']}", metrics=metrics)
 
         # No node is ready before a majority has started.
         with ThreadPoolExecutor(count) as pool:
