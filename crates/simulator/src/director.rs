@@ -6,18 +6,19 @@ mod contents;
 mod finale;
 mod health;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::contents::{compare_members, compare_streams, is_pipeline_empty};
-use self::health::{has_new_message, health};
+use self::health::{has_new_message, health, is_source_read};
 use crate::clients::{self, Role};
 use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::faults;
 use crate::history::{self, Check, Event, Step};
 use crate::pipeline::{Action, FILL_TIME, Hop, Pipeline, Setting, StageKind};
-use crate::plan::{FaultKind, Finale, Machine, Plan, REMOTE};
+use crate::plan::{FaultKind, Finale, Machine, Plan, REMOTE, Scenario};
 use crate::queues::Queue;
 
 /// How long the cluster may take to reach a state that the director waits for.
@@ -57,6 +58,9 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
         cluster.run_until(now() + episode.calm / 2);
         cluster.aim_at(episode.target, &status);
         faults::run(cluster, episode, &status);
+        if plan.scenario == Some(Scenario::LargeBacklog) {
+            is_source_read(cluster)?;
+        }
         status = wait_for(cluster, health)?;
         history::record(Event::Recovered);
     }
@@ -108,6 +112,37 @@ fn wait_up_to<T>(
             }
         }
     }
+}
+
+/// Waits for [`RETRY_TIMEOUT`], and again as long as a message a second has left the pipeline. Busy
+/// publishers leave more than a link with a prefetch count of 1 moves in that time.
+fn wait_for_backlog(
+    cluster: &mut Cluster,
+    mut condition: impl FnMut(&Cluster) -> Result<(), Unmet>,
+) -> Result<(), Unmet> {
+    loop {
+        let before = history::read(acknowledged_in_pipeline);
+        let waited = wait_up_to(RETRY_TIMEOUT, cluster, &mut condition);
+        if waited.is_ok()
+            || history::read(acknowledged_in_pipeline) < before + RETRY_TIMEOUT.as_secs() as usize
+        {
+            return waited;
+        }
+    }
+}
+
+/// Returns how many different messages of the pipeline a client has acknowledged.
+fn acknowledged_in_pipeline(records: &[history::Record]) -> usize {
+    let acked = records.iter().filter_map(|record| match record.event {
+        Event::Message {
+            queue,
+            message,
+            step: Step::Acked,
+            ..
+        } if queue.is_in_pipeline() => Some(message),
+        _ => None,
+    });
+    BTreeSet::from_iter(acked).len()
 }
 
 fn not_live(text: String) -> Unmet {
@@ -212,9 +247,7 @@ fn drain_pipeline(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<(), Unme
     let (since, last) = (now(), pipeline.last().0);
     cluster.workload.set_probing(true);
     cluster.add_client(Role::Prober);
-    wait_up_to(RETRY_TIMEOUT, cluster, |_| {
-        has_new_message(last, Step::Acked, since)
-    })?;
+    wait_for_backlog(cluster, |_| has_new_message(last, Step::Acked, since))?;
     cluster.workload.set_probing(false);
     let has_stream = pipeline
         .stages
@@ -227,7 +260,7 @@ fn drain_pipeline(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<(), Unme
         POLL_INTERVAL
     };
     let mut empty_since = None;
-    wait_up_to(RETRY_TIMEOUT, cluster, |cluster| {
+    wait_for_backlog(cluster, |cluster| {
         let earlier = empty_since.take();
         if let Some(role) = cluster.active_writer() {
             return Err(not_live(format!("a client gets no answer: {role}")));

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-pub(crate) use self::declarations::{CONSUMER_TIMEOUT, DELAY, LINK_PASSWORD, map_of};
+pub(crate) use self::declarations::{CONSUMER_TIMEOUT, DELAY, EXPIRES, LINK_PASSWORD, map_of};
 use crate::queues::Queue;
 pub(crate) use crate::queues::Site;
 
@@ -39,6 +39,8 @@ pub(crate) enum Entrance {
     /// The same with a sibling that blocks its publishers.
     BlockingSibling,
     DelayedExchange,
+    /// A direct exchange, bound by the key with which messages were published to the first stage.
+    OriginalKey,
 }
 
 impl Entrance {
@@ -107,6 +109,10 @@ pub(crate) enum Setting {
     /// Its groups take turns.
     Groups,
     DeliveryRate,
+    /// It is deleted when it has not been used for [`EXPIRES`].
+    Expires,
+    /// Its shovel keeps each message's exchange and routing key.
+    KeepRoute,
 }
 
 /// How the first stage's publishers learn that a message is accepted.

@@ -6,6 +6,7 @@ mod choices;
 mod episodes;
 mod fault;
 mod pipelines;
+mod scenarios;
 mod work_queues;
 
 pub(crate) use self::episodes::LINK_DELAY_MS_MAX;
@@ -20,6 +21,7 @@ use self::choices::Choices;
 use self::episodes::EpisodePlanner;
 pub(crate) use self::episodes::FaultKind;
 pub(crate) use self::fault::{Alarm, Episode, Fault, Machine, REMOTE, Shape, Target};
+pub(crate) use self::scenarios::Scenario;
 use crate::environment::scheduler::Jitter;
 use crate::pipeline::Pipeline;
 use crate::queues::Queue;
@@ -82,6 +84,7 @@ pub(crate) struct Plan {
     /// The kinds of the episodes' faults.
     pub(crate) fault_kinds: Vec<FaultKind>,
     pub(crate) finale: Finale,
+    pub(crate) scenario: Option<Scenario>,
 }
 
 impl fmt::Display for Plan {
@@ -101,6 +104,9 @@ impl fmt::Display for Plan {
             self.finale,
             queues.join(", ")
         )?;
+        if let Some(scenario) = self.scenario {
+            write!(f, "; scenario {scenario:?}")?;
+        }
         self.pipeline
             .iter()
             .try_for_each(|own| write!(f, "; {own}"))
@@ -198,8 +204,10 @@ impl Plan {
                 (10 * usize::from(may_forget), Finale::ForgetTwoNodes),
                 (usize::from(has_same_nodes), Finale::RestoreAll),
             ]),
+            scenario: None,
         };
         work_queues::add(&mut plan, choices);
+        scenarios::apply(&mut plan, choices);
         plan
     }
 

@@ -23,6 +23,8 @@ const EDITS: i64 = 22;
 const EDIT_INTERVAL: Duration = Duration::from_millis(150);
 /// A link from another broker needs a second to see that it is held up.
 const REMOTE_EDIT_INTERVAL: Duration = Duration::from_millis(1_500);
+/// A link that stops waits two seconds for its confirms, and the edits meanwhile cause one restart.
+const BUFFER_EDIT_INTERVAL: Duration = Duration::from_millis(2_500);
 
 /// Runs actions until the workload finishes. The connection is to the last stage's virtual host, if
 /// that is in this cluster.
@@ -138,7 +140,9 @@ impl Administrator<'_> {
         let sources = &self.pipeline.stages[..self.pipeline.stages.len() - 1];
         let is_remote_quorum =
             |own: &Stage| (own.site, own.kind) == (Site::Remote, StageKind::Quorum);
-        let interval = if sources.iter().any(is_remote_quorum) {
+        let interval = if self.has_remote_quorum_buffer() {
+            BUFFER_EDIT_INTERVAL
+        } else if sources.iter().any(is_remote_quorum) {
             REMOTE_EDIT_INTERVAL
         } else {
             EDIT_INTERVAL
@@ -149,6 +153,12 @@ impl Administrator<'_> {
             self.connection.pause(interval).await?;
         }
         Ok(())
+    }
+
+    fn has_remote_quorum_buffer(&self) -> bool {
+        let first = &self.pipeline.stages[0];
+        (first.site, first.kind) == (Site::Remote, StageKind::Exchange)
+            && self.pipeline.buffer_type == "quorum"
     }
 
     async fn undo(&mut self, action: Action) -> Result<(), Refusal> {

@@ -46,15 +46,15 @@ pub(super) async fn declare(
     queue: Queue,
     stage: &Stage,
 ) -> Result<(), Refusal> {
-    let (exchange, _) = stage.route(queue);
+    let (exchange, key) = stage.route(queue);
     if !exchange.is_empty() {
         let is_delayed = stage.entrance == Entrance::DelayedExchange;
         let declaration = DeclareExchange {
             exchange: exchange.as_str().into(),
-            exchange_type: if is_delayed {
-                "x-delayed-message"
-            } else {
-                "fanout"
+            exchange_type: match stage.entrance {
+                Entrance::DelayedExchange => "x-delayed-message",
+                Entrance::OriginalKey => "direct",
+                _ => "fanout",
             }
             .to_owned(),
             passive: false,
@@ -91,7 +91,7 @@ pub(super) async fn declare(
             let binding = BindQueue {
                 queue: queue.name().into(),
                 exchange: exchange.as_str().into(),
-                binding_key: String::new(),
+                binding_key: key.to_owned(),
                 arguments: Table::default(),
             };
             connection.channel().await.bind_queue(binding).await?;

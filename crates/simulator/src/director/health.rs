@@ -7,11 +7,23 @@ use crate::checks::stalls;
 use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::history::{self, Check, Event, Place, Step};
-use crate::pipeline::{Pipeline, Setting};
+use crate::pipeline::{Pipeline, REMOTE_NODE, Setting};
 use crate::queues::Queue;
 
 /// In a healthy cluster, no publisher has waited longer than this for a confirm.
 const STALL_MAX: Duration = Duration::from_millis(500);
+/// A link "goes on reading after two seconds" (`docs/reference/shovels.md`).
+const UNREAD_MAX: Duration = Duration::from_millis(2_500);
+
+/// Succeeds if the links read their connections to the other broker. RabbitMQ closes one that is not
+/// read, which counts as a delivery of all that it holds.
+pub(super) fn is_source_read(cluster: &Cluster) -> Result<(), Unmet> {
+    let unread = cluster.network.unread_time(REMOTE_NODE);
+    let text = || format!("a link has not read from its source for {unread:.1?}");
+    (unread <= UNREAD_MAX)
+        .then_some(())
+        .ok_or_else(|| (Check::WaitCount, text()))
+}
 
 /// Returns the status on which all nodes agree, if the cluster is ready for another fault.
 pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {

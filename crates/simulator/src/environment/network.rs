@@ -39,6 +39,8 @@ pub(crate) enum LinkFault {
     Refuse,
     /// Packets take this much longer.
     Delay(Duration),
+    /// The first connection that carries these bytes loses its packets from there on.
+    HoldAt(&'static [u8]),
 }
 
 /// What a node's machine does with packets.
@@ -70,6 +72,8 @@ struct Endpoint {
     incoming: VecDeque<(Duration, Segment)>,
     incoming_bytes: usize,
     received: VecDeque<u8>,
+    /// Since when its process has left received bytes unread.
+    unread_since: Option<Duration>,
     is_closed: bool,
     is_peer_closed: bool,
     is_reset: bool,
@@ -98,6 +102,8 @@ struct State {
     receiving: BTreeSet<u64>,
     next_endpoint: u64,
     faults: Vec<(u64, u64, LinkFault)>,
+    /// The endpoint that gets nothing because of [`LinkFault::HoldAt`].
+    held: Option<u64>,
 }
 
 impl State {
@@ -123,10 +129,25 @@ impl State {
         self.latency.mul_f64(rand::random_range(0.5..1.5)) + delays.sum()
     }
 
+    fn starts_hold(&self, from: u64, to: u64, bytes: &[u8]) -> bool {
+        self.faults.iter().any(|fault| match *fault {
+            (a, b, LinkFault::HoldAt(mark)) if (a, b) == (from, to) => {
+                bytes.windows(mark.len()).any(|own| own == mark)
+            }
+            _ => false,
+        })
+    }
+
     /// Sends a segment from an endpoint to its peer.
     fn send(&mut self, from: u64, segment: Segment) {
         let Endpoint { node, peer, .. } = *self.endpoint(from);
         let earliest = scheduler::now() + self.travel_time(node, peer);
+        if let Segment::Data(bytes) = &segment
+            && self.held.is_none()
+            && self.starts_hold(node, peer, bytes)
+        {
+            self.held = Some(from ^ 1);
+        }
         let to = self.endpoint(from ^ 1);
         let bytes = match &segment {
             Segment::Data(bytes) => bytes.len(),
@@ -171,6 +192,7 @@ impl State {
             Some(Segment::Data(bytes)) => {
                 endpoint.incoming_bytes -= bytes.len();
                 endpoint.received.extend(&bytes);
+                endpoint.unread_since.get_or_insert(scheduler::now());
                 self.wake(id ^ 1, |endpoint| &mut endpoint.writer);
                 if is_closed {
                     self.send(id, Segment::Reset);
@@ -196,7 +218,8 @@ impl State {
         let arrivals = self.receiving.iter().filter_map(|id| {
             let endpoint = &self.endpoints[id];
             let (at, _) = endpoint.incoming.front()?;
-            (!self.drops(endpoint.peer, endpoint.node)).then_some((*at, *id))
+            let is_dropped = self.held == Some(*id) || self.drops(endpoint.peer, endpoint.node);
+            (!is_dropped).then_some((*at, *id))
         });
         arrivals.min()
     }
@@ -343,8 +366,21 @@ impl SimulatedNetwork {
             if let Some(at) = faults.position(|found| *found == (from, to, fault)) {
                 state.faults.remove(at);
             }
+            state
+                .held
+                .take_if(|_| matches!(fault, LinkFault::HoldAt(_)));
             state.on_conditions_changed();
         });
+    }
+
+    /// Returns for how long a connection to this node has not been read, at most.
+    pub(crate) fn unread_time(&self, peer: u64) -> Duration {
+        self.0.with(|state| {
+            let endpoints = state.endpoints.values();
+            let open = endpoints.filter(|own| own.peer == peer && !own.is_closed);
+            let since = open.filter_map(|own| own.unread_since).min();
+            since.map_or(Duration::ZERO, |since| scheduler::now() - since)
+        })
     }
 
     /// Returns whether each of the nodes has exactly one connection to each other, so that no
@@ -439,6 +475,7 @@ impl AsyncRead for Stream {
             let count = bytes.len().min(into.remaining());
             into.put_slice(&bytes[..count]);
             endpoint.received.drain(..count);
+            endpoint.unread_since = (!endpoint.received.is_empty()).then(scheduler::now);
             Poll::Ready(Ok(()))
         })
     }

@@ -16,6 +16,8 @@ use crate::queues::{GROUP_HEADER, LENGTH_LIMIT, Queue};
 pub(crate) const LINK_PASSWORD: &str = "guest";
 /// The delay of a delayed exchange and of a retry, and the TTL of [`Hop::Expiry`].
 pub(crate) const DELAY: Duration = Duration::from_millis(400);
+/// How long a stage with [`Setting::Expires`] may be unused.
+pub(crate) const EXPIRES: Duration = Duration::from_secs(10);
 const HOLD_TIMEOUT_MS: i64 = 700;
 /// Consumers sometimes take longer than this.
 pub(crate) const CONSUMER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -26,6 +28,7 @@ impl Stage {
     pub(crate) fn route(&self, queue: Queue) -> (String, &'static str) {
         match self.entrance {
             Entrance::DefaultExchange => (String::new(), queue.name()),
+            Entrance::OriginalKey => (format!("into-{}", queue.name()), Queue::Stage(0).name()),
             _ => (format!("into-{}", queue.name()), queue.name()),
         }
     }
@@ -64,7 +67,9 @@ impl Pipeline {
         {
             let (exchange, key) = target.route(next);
             table.push("x-dead-letter-exchange", exchange.as_str());
-            table.push("x-dead-letter-routing-key", key);
+            if target.entrance != Entrance::OriginalKey {
+                table.push("x-dead-letter-routing-key", key);
+            }
             if !stage.has(Setting::AtMostOnce) {
                 table.push("x-dead-letter-strategy", "at-least-once");
             }
@@ -123,10 +128,12 @@ impl Pipeline {
                     ("x-group-max-unacked", Value::I64(0)),
                 ],
                 Setting::DeliveryRate => &[("x-delivery-rate", Value::I64(50))],
+                Setting::Expires => &[("x-expires", Value::I64(EXPIRES.as_millis() as i64))],
                 // A quorum queue always has priorities.
                 Setting::Priorities
                 | Setting::Scheduled
                 | Setting::AtMostOnce
+                | Setting::KeepRoute
                 | Setting::StartAtNext => &[],
             };
             for (key, value) in arguments {
@@ -190,6 +197,7 @@ impl Pipeline {
                         ("src-prefetch-count", prefetch.into()),
                         ("dest-uri", uri(target.site)),
                         ("dest-predeclared", true.into()),
+                        ("dest-keep-route", source.has(Setting::KeepRoute).into()),
                     ];
                     keys.push(match target.entrance {
                         Entrance::DefaultExchange => ("dest-queue", to.name().into()),

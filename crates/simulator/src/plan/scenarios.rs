@@ -1,0 +1,145 @@
+//! Plans for the losses that need a long chain of events, which random choices rarely give.
+//!
+//! A scenario replaces the pipeline and the episodes of a plan. The rest stays random.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+use super::choices::Choices;
+use super::{Episode, Fault, Finale, Load, Plan, Shape, Target};
+use crate::environment::network::LinkFault;
+use crate::pipeline::{
+    Action, EXPIRES, Entrance, FILL_TIME, Hop, Pipeline, Publishing, Setting, Site, Stage,
+    StageKind,
+};
+
+/// The class and method ids of `exchange.delete`.
+const EXCHANGE_DELETE: &[u8] = &[0, 40, 0, 20];
+/// More crashes than a low delivery limit of the other broker allows.
+const CRASHES: u32 = 10;
+/// A node needs less than this to start and to have its link held back.
+const CRASH_INTERVAL_MS: Range<u64> = 700..1_600;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Scenario {
+    /// A node crashes again and again while its shovel waits with a low delivery limit.
+    CrashLoop,
+    /// A waiting shovel loses its source twice, and then waits for longer than that may be unused.
+    ExpiringSource,
+    /// A waiting shovel is sent more than it can hold.
+    LargeBacklog,
+    /// A request of a federation link arrives after the link has been restarted.
+    LateRequest,
+    /// A federation link is restarted more often than the default delivery limit allows.
+    BlockedBuffer,
+    /// A shovel fills a queue that dead-letters by each message's own key, as after `migrate`.
+    Migration,
+}
+
+type Faults = Vec<(Range<Duration>, Fault)>;
+
+/// Gives some plans a scenario.
+pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
+    use Scenario::*;
+    let possible: &[Scenario] = match (plan.load, plan.machines) {
+        (Load::Usual, 1) => Scenario::value_variants(),
+        (Load::Usual, _) => &[LateRequest, BlockedBuffer, Migration],
+        _ => return,
+    };
+    if !choices.chance(if plan.machines == 1 { 0.2 } else { 0.03 }) {
+        return;
+    }
+    let scenario = choices.pick(possible);
+    plan.scenario = Some(scenario);
+    plan.pipeline = Some(pipeline(scenario, choices));
+    if scenario == LargeBacklog {
+        plan.body_bytes_max = 600_000;
+        plan.queues.retain(|queue| queue.consumers() == 0);
+        for settings in &mut plan.node_settings {
+            settings.journal_file_bytes = 8 << 20;
+        }
+    }
+    if let Some(faults) = faults(scenario, choices) {
+        (plan.fault_kinds, plan.finale) = (Vec::new(), Finale::Nothing);
+        plan.episodes = vec![Episode {
+            calm: choices.millis(300..1_500),
+            target: Target::QueueLeader,
+            faults,
+        }];
+    }
+}
+
+fn pipeline(scenario: Scenario, choices: &mut Choices) -> Pipeline {
+    use Entrance::{DefaultExchange, Fanout, OriginalKey};
+    use Setting::{Capacity, Expires, FlowControl, KeepRoute, LowDeliveryLimit, RejectPublish};
+    let stage = |site, entrance, settings: &[Setting], hop| Stage {
+        site,
+        kind: StageKind::Quorum,
+        entrance,
+        settings: settings.to_vec(),
+        hop,
+    };
+    let source = |settings| stage(Site::Remote, DefaultExchange, settings, Some(Hop::Shovel));
+    let limit = choices.pick(&[Capacity, FlowControl, RejectPublish]);
+    let last = |entrance| stage(Site::East, entrance, &[limit], None);
+    let exchange = Stage {
+        kind: StageKind::Exchange,
+        ..stage(Site::Remote, Fanout, &[], Some(Hop::FederatedExchange))
+    };
+    let (stages, actions) = match scenario {
+        Scenario::CrashLoop => (vec![source(&[LowDeliveryLimit]), last(Fanout)], vec![]),
+        Scenario::ExpiringSource => (vec![source(&[Expires]), last(DefaultExchange)], vec![]),
+        Scenario::LargeBacklog => (vec![source(&[]), last(DefaultExchange)], vec![]),
+        Scenario::LateRequest => (vec![exchange, last(Fanout)], vec![Action::EditLink]),
+        Scenario::BlockedBuffer => (vec![exchange, last(Fanout)], vec![Action::EditLinkOften]),
+        Scenario::Migration => {
+            let hop = choices.pick(&[Hop::Expiry, Hop::Rejection]);
+            let retry = stage(Site::East, DefaultExchange, &[], Some(hop));
+            let work = stage(Site::East, OriginalKey, &[], None);
+            (vec![source(&[KeepRoute]), retry, work], vec![])
+        }
+    };
+    Pipeline {
+        publishing: Publishing::Confirms,
+        stages,
+        actions,
+        action_time: choices.millis(300..1_500),
+        link_prefetch: match scenario {
+            Scenario::LargeBacklog => 1_000,
+            _ => choices.pick(&[1, 5, 1_000]),
+        },
+        buffer_type: "quorum",
+        replicas_max: 0,
+    }
+}
+
+/// Returns the faults of the only episode, or `None` if the plan keeps its random ones.
+fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
+    let seconds = Duration::from_secs;
+    let blocked_until = |end| (Duration::ZERO..end, Fault::ConsumersAway);
+    let mut faults = Faults::new();
+    match scenario {
+        Scenario::CrashLoop => {
+            let interval = choices.millis(CRASH_INTERVAL_MS);
+            let at = |crash| 2 * FILL_TIME + interval * crash;
+            faults.extend((0..CRASHES).map(|crash| (at(crash)..at(crash), Fault::Kill(0))));
+            faults.push(blocked_until(at(CRASHES)));
+        }
+        Scenario::ExpiringSource => {
+            for at in [seconds(4), seconds(6)] {
+                let reset = Fault::Network(Shape::Remote, LinkFault::Refuse);
+                faults.push((at..at + Duration::from_millis(1), reset));
+            }
+            faults.push(blocked_until(seconds(10) + EXPIRES));
+        }
+        Scenario::LargeBacklog => faults.push(blocked_until(seconds(11))),
+        Scenario::LateRequest => {
+            let hold = Fault::Network(Shape::Remote, LinkFault::HoldAt(EXCHANGE_DELETE));
+            faults.push((Duration::ZERO..choices.millis(2_000..6_000), hold));
+        }
+        Scenario::BlockedBuffer | Scenario::Migration => return None,
+    }
+    Some(faults)
+}
