@@ -60,13 +60,21 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Returns the unacked messages that were delivered at or after `from` and before `until`, in
     /// id order. Costs a pass over the consumers and over the deliveries since `from`.
-    pub fn delivered_between(&self, from: Timestamp, until: Timestamp) -> Vec<EntryId> {
+    ///
+    /// It includes those with a time after `now`. When the clock is set back, a consumer's new
+    /// deliveries get the time of its older ones.
+    pub fn delivered_between(
+        &self,
+        from: Timestamp,
+        until: Timestamp,
+        now: Timestamp,
+    ) -> Vec<EntryId> {
         let mut ids = Vec::new();
         for (_, slot) in self.slots.iter() {
             let recent = self.unacked_slab.newest_first(&slot.unacked);
             let found = recent
-                .take_while(|delivery| delivery.since >= from)
-                .filter(|delivery| delivery.since < until);
+                .take_while(|delivery| delivery.since >= from.min(until))
+                .filter(|delivery| delivery.since < until || delivery.since > now);
             ids.extend(found.filter_map(|delivery| self.table.id_at(delivery.position)));
         }
         ids.sort_unstable();
@@ -251,8 +259,10 @@ mod tests {
             machine.dispatch(Timestamp(at), &mut budget, &mut out);
         }
         assert_eq!(machine.free_credit(), 1);
-        let found = machine.delivered_between(Timestamp(20), Timestamp(30));
+        let found = machine.delivered_between(Timestamp(20), Timestamp(30), Timestamp(100));
         assert_eq!(found, [EntryId(1)]);
+        let after_step_back = machine.delivered_between(Timestamp(40), Timestamp(5), Timestamp(15));
+        assert_eq!(after_step_back, [EntryId(1), EntryId(2)]);
         machine.requeue_lost(Timestamp(40), EntryId(1), 0, &mut out);
         assert_eq!(upcoming(&machine), [3, 4]);
     }

@@ -239,7 +239,7 @@ impl Queue {
         let from = std::mem::replace(&mut state.unacked_records().checked_until, until);
         let tracks_unacked = state.machine.has_delivery_limit() && state.machine.has_unacked();
         if tracks_unacked {
-            let ids = state.machine.delivered_between(from, until);
+            let ids = state.machine.delivered_between(from, until, now);
             state.unacked_records().due.extend(ids);
             self.record_due(context, state);
         } else {
