@@ -6,10 +6,12 @@ mod conservation;
 mod deliveries;
 mod publishes;
 mod queues;
+mod restarts;
 mod streams;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod wait_counts;
 mod work_queues;
 
 use std::time::Duration;

@@ -72,15 +72,21 @@ pub(crate) struct BranchRecorder;
 
 impl<S: tracing::Subscriber> Layer<S> for BranchRecorder {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        let mut message = String::new();
-        event.record(&mut |field: &Field, value: &dyn Debug| {
-            if field.name() == "message" {
-                write!(message, "{value:?}").expect("a string takes any text");
-            }
-        });
+        let message = text_of(event, "message");
         let found = BRANCHES.iter().filter(|(_, text)| message.contains(text));
         LOGGED.with(|logged| logged.extend(found.map(|(name, _)| *name)));
     }
+}
+
+/// Returns a field of a log event, or an empty text.
+pub(crate) fn text_of(event: &tracing::Event<'_>, name: &str) -> String {
+    let mut text = String::new();
+    event.record(&mut |field: &Field, value: &dyn Debug| {
+        if field.name() == name {
+            write!(text, "{value:?}").expect("a string takes any text");
+        }
+    });
+    text
 }
 
 fn name(subject: &str, value: &impl ValueEnum) -> String {

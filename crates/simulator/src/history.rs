@@ -122,6 +122,9 @@ pub(crate) enum Step {
     },
     /// The dead letter that is delivered next has exceeded the delivery limit of this stage.
     Exhausted(u8),
+    /// A worker publishes it to the next stage, and waits until `Answered`.
+    Forwarding,
+    Answered,
     /// A worker begins the commit that acks it and publishes it to the next stage.
     Committing,
     Committed,
@@ -187,6 +190,11 @@ pub(crate) enum Event {
         group: u32,
         term: u64,
         leader: u64,
+    },
+    /// A link has begun to run on this node.
+    LinkRuns {
+        link: String,
+        node: u64,
     },
     /// The administrator begins an action on the pipeline.
     ActionBegan(Action),
@@ -257,6 +265,7 @@ impl fmt::Display for Record {
                 term,
                 leader,
             } => write!(f, "node {leader} leads group {group} in term {term}"),
+            Event::LinkRuns { link, node } => write!(f, "{link} runs on node {node}"),
             Event::ActionBegan(action) => write!(f, "administrator: {action:?}"),
             Event::ActionEnded => write!(f, "administrator: done"),
             Event::Removed(counts) => write!(f, "a process has removed {counts:?}"),

@@ -31,6 +31,7 @@ mod director;
 mod environment;
 mod faults;
 mod history;
+mod link_starts;
 mod node;
 mod pipeline;
 mod plan;

@@ -104,6 +104,7 @@ impl fmt::Display for Plan {
             self.finale,
             queues.join(", ")
         )?;
+        write!(f, "; faults {:?}", self.fault_kinds)?;
         if let Some(scenario) = self.scenario {
             write!(f, "; scenario {scenario:?}")?;
         }

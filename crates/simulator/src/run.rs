@@ -18,6 +18,7 @@ use crate::coverage::{self, BranchRecorder};
 use crate::director;
 use crate::environment::scheduler;
 use crate::history::{self, Check, Event, Record, Step};
+use crate::link_starts::LinkStartRecorder;
 use crate::plan::Plan;
 
 /// The real time after which a run is taken to be spinning or deadlocked.
@@ -213,7 +214,11 @@ fn read_logs(filter: Option<Targets>) {
     };
     let branches = without_openraft(Targets::new().with_default(LevelFilter::INFO));
     tracing_subscriber::registry()
-        .with(BranchRecorder.with_filter(branches))
+        .with(
+            BranchRecorder
+                .and_then(LinkStartRecorder)
+                .with_filter(branches),
+        )
         .with(lines.with_filter(without_openraft(filter.unwrap_or_default())))
         .init();
 }

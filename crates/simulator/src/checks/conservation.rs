@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use broker_core::queue::RemovalReason;
 
-use super::Violation;
+use super::restarts::may_repeat;
 use super::timeline::{Entry, NEVER, Timeline};
+use super::{Violation, wait_counts};
 use crate::history::{Check, Step};
-use crate::pipeline::{
-    Action, CONSUMER_TIMEOUT, DELAY, Entrance, Hop, Pipeline, Setting, Site, Stage, StageKind,
-};
+use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, Stage};
 use crate::queues::{Queue, scheduled_delay};
 
 /// Clocks are read in whole milliseconds, once for each delay.
@@ -51,8 +50,8 @@ pub(super) fn check(
             published,
         };
         message.check_copies(violations);
-        message.check_waits(violations);
-        message.check_worker_counts(violations);
+        message.check_delays(violations);
+        wait_counts::check(timeline, pipeline, entries, violations);
         if is_drained {
             fates.push(message.check_fate(violations));
         }
@@ -186,7 +185,7 @@ impl Message<'_> {
                 self.published.at.saturating_sub(LINK_MOVE_TIME)
             };
             if let Some(again) = later.find(|own| matches!(own.step, Step::Delivered { .. }))
-                && !self.timeline.has_restart(since..again.at)
+                && !may_repeat(self.timeline, self.pipeline, since..again.at)
             {
                 let text = "was delivered again after its ack, although nothing has failed";
                 violations.push(Violation::of_message(Check::Duplicate, again, text));
@@ -194,21 +193,7 @@ impl Message<'_> {
         }
     }
 
-    fn check_waits(&self, violations: &mut Vec<Violation>) {
-        let exhausted = self.entries.iter().find_map(|own| match own.step {
-            Step::Exhausted(stage) => Some((own, Queue::Stage(stage))),
-            _ => None,
-        });
-        if let Some((entry, queue)) = exhausted
-            && !self.may_exhaust(queue, entry.at)
-        {
-            let text = format!(
-                "has used up the delivery limit of {} by waiting",
-                queue.name()
-            );
-            violations.push(Violation::of_message(Check::WaitCount, entry, &text));
-        }
-
+    fn check_delays(&self, violations: &mut Vec<Violation>) {
         let delays = self.pipeline.stages.iter().map(|stage| {
             let expires = stage.hop == Some(Hop::Expiry) && !stage.has(Setting::DropHead);
             u32::from(expires) + u32::from(stage.entrance == Entrance::DelayedExchange)
@@ -226,81 +211,6 @@ impl Message<'_> {
         {
             let text = format!("was delivered {:?} early", earliest - delivery.at);
             violations.push(Violation::of_message(Check::TooEarly, delivery, &text));
-        }
-    }
-
-    /// A worker loses a delivery only to flow control or to a fault, and only a fault counts.
-    fn check_worker_counts(&self, violations: &mut Vec<Violation>) {
-        for (queue, stage) in self.pipeline.stages() {
-            let has_worker = matches!(stage.hop, Some(Hop::ConfirmThenAck | Hop::Transaction));
-            let next = self.pipeline.after(queue).filter(|_| has_worker);
-            if stage.kind != StageKind::Quorum
-                || next.is_none_or(|(_, next)| self.pipeline.may_refuse(next))
-            {
-                continue;
-            }
-            let own = self.entries.iter().filter(|own| own.queue == queue);
-            let counts = own.filter_map(|entry| match entry.step {
-                Step::Delivered { count, redelivered } => {
-                    Some((entry, count * u32::from(redelivered)))
-                }
-                _ => None,
-            });
-            for ((first, before), (second, after)) in counts.clone().zip(counts.skip(1)) {
-                // Redeliveries pile up behind each other, and then time out although nothing blocks.
-                let is_behind = stage.has(Setting::TimeoutReturn)
-                    && matches!(
-                        first.step,
-                        Step::Delivered {
-                            redelivered: true,
-                            ..
-                        }
-                    );
-                // A worker that a timeout has cancelled closes with its newer deliveries.
-                let has_closed = stage.has(Setting::TimeoutCancel)
-                    && self.timeline.connection(first).closing < first.at + CONSUMER_TIMEOUT;
-                // A worker that keeps finishing earlier deliveries is slow, and not blocked. If one of
-                // them times out, the channel closes with the newer ones.
-                let closing = self.timeline.connection(first).closing;
-                let lost_at = closing.min(first.at + CONSUMER_TIMEOUT);
-                let until_timeout = lost_at.saturating_sub(CONSUMER_TIMEOUT)..lost_at;
-                let is_slow = stage.has_consumer_timeout()
-                    && self.timeline.finished_by(first, until_timeout) >= 3;
-                // Another copy of the message has a count of its own.
-                if after > before
-                    && !is_behind
-                    && !has_closed
-                    && !is_slow
-                    && !self.timeline.has_restart(self.published.at..second.at)
-                {
-                    let text = format!("has counted c{}'s wait as a delivery", first.connection);
-                    violations.push(Violation::of_message(Check::WaitCount, second, &text));
-                }
-            }
-        }
-    }
-
-    /// Returns whether requeues that count can have happened in this stage.
-    fn may_exhaust(&self, queue: Queue, at: Duration) -> bool {
-        let (Some(stage), Some((_, next))) =
-            (self.pipeline.stage(queue), self.pipeline.after(queue))
-        else {
-            // The consumers of the last stage requeue.
-            return true;
-        };
-        let is_refused = self.pipeline.may_refuse(next);
-        match stage.hop {
-            Some(Hop::Rejection) => true,
-            // Only flow control stops a delivery's timeout from counting.
-            Some(Hop::ConfirmThenAck) if is_refused && stage.has_consumer_timeout() => true,
-            // Redeliveries pile up at a worker, and then time out although nothing blocks it.
-            Some(Hop::ConfirmThenAck | Hop::Transaction) if stage.has(Setting::TimeoutReturn) => {
-                true
-            }
-            // A link stops before it reaches the limit of another broker.
-            _ if stage.site == Site::Remote => false,
-            // "Unless a node crashes or becomes unreachable" (`docs/reference/shovels.md`).
-            _ => self.timeline.has_disturbance(self.published.at..at),
         }
     }
 }
@@ -351,7 +261,7 @@ fn check_counts(
     // A drop of a second copy is counted too.
     let is_exact = !pipeline.may_duplicate()
         && !pipeline.may_purge_original()
-        && !timeline.has_restart(Duration::ZERO..NEVER);
+        && !may_repeat(timeline, pipeline, Duration::ZERO..NEVER);
     if is_exact && counted > missing {
         report(format!(
             "the brokers count {counted} drops, but only {missing} messages are gone"

@@ -84,6 +84,8 @@ pub(super) struct Timeline {
     /// The administrator's actions, each until it was undone.
     actions: Vec<(Action, Range<Duration>)>,
     clock_jumps: Vec<Duration>,
+    /// For each link, when it has begun to run, and on which node.
+    link_starts: BTreeMap<String, Vec<(Duration, u64)>>,
     connections: BTreeMap<ConnectionId, Connection>,
     /// For each episode, the nodes whose publishers may stall.
     pub(super) episodes: Vec<Period>,
@@ -187,6 +189,12 @@ impl Timeline {
                 group,
                 leader,
             }),
+            Event::LinkRuns { ref link, node } => {
+                self.link_starts
+                    .entry(link.clone())
+                    .or_default()
+                    .push((at, node));
+            }
             Event::ActionBegan(action) => self.actions.push((action, at..NEVER)),
             Event::ActionEnded => {
                 for (_, time) in &mut self.actions {
@@ -290,7 +298,7 @@ impl Timeline {
         periods.flat_map(|own| own.nodes.iter().copied()).collect()
     }
 
-    pub(super) fn has_disturbance(&self, time: Range<Duration>) -> bool {
+    fn has_disturbance(&self, time: Range<Duration>) -> bool {
         !self.disturbed(&time).is_empty()
     }
 
@@ -310,12 +318,21 @@ impl Timeline {
         self.group_size > 1 && self.disturbed(&time).len() >= self.group_size.div_ceil(2)
     }
 
-    /// Returns how many messages the entry's worker has finished in this time.
-    pub(super) fn finished_by(&self, entry: &Entry, time: Range<Duration>) -> usize {
+    /// Returns the longest part of this time in which the entry's worker waited for one answer of
+    /// its destination.
+    pub(super) fn longest_wait(&self, entry: &Entry, time: Range<Duration>) -> Duration {
         let steps = self.in_pipeline.values().flatten();
-        let own = steps.filter(|own| own.connection == entry.connection && time.contains(&own.at));
-        own.filter(|own| matches!(own.step, Step::Acked | Step::Committed))
-            .count()
+        let mut steps = Vec::from_iter(steps.filter(|own| own.connection == entry.connection));
+        steps.sort_by_key(|own| own.at);
+        let waits = steps.iter().enumerate().filter_map(|(at, step)| {
+            matches!(step.step, Step::Forwarding | Step::Committing).then(|| {
+                let mut later = steps[at..].iter();
+                let answer = later.find(|own| matches!(own.step, Step::Answered | Step::Committed));
+                let end = answer.map_or(self.connection(entry).closing, |own| own.at);
+                end.min(time.end).saturating_sub(step.at.max(time.start))
+            })
+        });
+        waits.max().unwrap_or_default()
     }
 
     /// Returns whether a fault may have kept a request of the entry's client from being committed in
@@ -342,30 +359,52 @@ impl Timeline {
             || handovers.any(|own| own.overlaps(&time) && may_lead(own))
     }
 
-    /// Returns whether a node, a leader or a link may have been restarted or moved in this time.
-    pub(super) fn has_restart(&self, time: Range<Duration>) -> bool {
-        let restarts_link = |action| {
-            matches!(
-                action,
-                Action::PauseLink
-                    | Action::EditLink
-                    | Action::EditLinkOften
-                    | Action::Redeclare
-                    | Action::RedeclareExchange
-            )
-        };
-        let (mut actions, mut elections) = (self.actions.iter(), self.elections.iter());
+    /// Returns whether a fault, an election or a transfer has touched the queue in this time: its
+    /// leader, a majority of its members, or the node of a client that takes its messages.
+    pub(super) fn is_touched(&self, queue: Queue, time: Range<Duration>) -> bool {
+        let (disturbed, of_queue) = (self.disturbed(&time), format!(" of {}", queue.name()));
+        let clients = self.connections.values();
+        let mut clients = clients.filter(|own| own.role.ends_with(&of_queue));
+        let is_replicated = !matches!(self.places.get(&queue), Some(Place::Node(_)));
+        self.has_failover(queue, time.clone())
+            || self.has_transfer(queue, time.clone())
+            || is_replicated && self.may_lack_majority(time.clone())
+            || clients.any(|own| {
+                disturbed.contains(&own.node) && overlap(&(own.opened..own.closed), &time)
+            })
+    }
+
+    /// Returns whether a fault has disturbed the node of a link in this time.
+    pub(super) fn has_disturbed_link(&self, time: Range<Duration>) -> bool {
+        let disturbed = self.disturbed(&time);
+        self.link_starts.values().any(|starts| {
+            let first = starts.partition_point(|(at, _)| *at < time.start);
+            let runs = starts[first.saturating_sub(1)..].iter();
+            let mut runs = runs.take_while(|(at, _)| *at <= time.end);
+            runs.any(|(_, node)| disturbed.contains(node))
+        })
+    }
+
+    /// Returns whether a link has started again in this time.
+    pub(super) fn has_link_restart(&self, time: Range<Duration>) -> bool {
+        let mut starts = self.link_starts.values().flat_map(|own| &own[1..]);
+        starts.any(|(at, _)| time.contains(at))
+    }
+
+    /// Returns whether a fault, an election or a transfer has touched any node in this time.
+    pub(super) fn is_any_node_touched(&self, time: Range<Duration>) -> bool {
         // The first elections precede all clients.
-        let started = self
-            .connections
-            .values()
-            .map(|own| own.opened)
-            .min()
-            .unwrap_or(NEVER);
-        actions.any(|(action, own)| restarts_link(*action) && overlap(own, &time))
-            || elections.any(|own| own.time.end > started && overlap(&own.time, &time))
+        let opened = self.connections.values().map(|own| own.opened);
+        let (started, mut elections) = (opened.min().unwrap_or(NEVER), self.elections.iter());
+        elections.any(|own| own.time.end > started && overlap(&own.time, &time))
             || self.handovers.iter().any(|own| own.overlaps(&time))
             || self.has_disturbance(time)
+    }
+
+    /// Returns whether the administrator was busy with this action at some point of this time.
+    pub(super) fn has_action(&self, action: Action, time: Range<Duration>) -> bool {
+        let mut actions = self.actions.iter();
+        actions.any(|(own, during)| *own == action && overlap(during, &time))
     }
 
     /// Returns whether this action may have taken effect after this time.

@@ -113,7 +113,7 @@ fn check_rate(timeline: &Timeline, violations: &mut Vec<Violation>) {
         let sent_after = first
             .at
             .saturating_sub(TRANSIT_JITTER + Duration::from_millis(LINK_DELAY_MS_MAX));
-        if timeline.has_disturbance(sent_after..first.at) {
+        if timeline.is_touched(Queue::Throttled, sent_after..first.at) {
             continue;
         }
         let exceeds = |(count, last): &(u32, &&Entry)| {

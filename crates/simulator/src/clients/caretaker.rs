@@ -10,6 +10,8 @@ use crate::history::{self, Event};
 use crate::pipeline::{Action, Entrance, Hop, Pipeline, Site};
 
 const INTERVAL: Duration = Duration::from_secs(2);
+/// A node reads several changes at once, and would not restart a link whose pause it has not seen.
+const PAUSE_TIME: Duration = Duration::from_millis(500);
 /// The prefix of the global parameter that keeps the link of a federated queue stopped.
 const FEDERATION_STOP: &str = "sluicemq_federation_stop.";
 
@@ -70,13 +72,11 @@ async fn resume_stopped_links(broker: &Broker, pipeline: &Pipeline) -> Result<()
     };
     if is_paused || !stops.is_empty() {
         history::record(Event::ActionBegan(Action::PauseLink));
-        for change in [
-            pipeline.link_pauses(true),
-            stops,
-            pipeline.link_pauses(false),
-        ]
-        .concat()
-        {
+        for change in [pipeline.link_pauses(true), stops].concat() {
+            broker.apply(&change).await?;
+        }
+        tokio::time::sleep(PAUSE_TIME).await;
+        for change in pipeline.link_pauses(false) {
             broker.apply(&change).await?;
         }
         history::record(Event::ActionEnded);

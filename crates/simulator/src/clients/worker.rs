@@ -61,7 +61,10 @@ pub(super) async fn confirm_then_ack(
                 connection
                     .publish(message, body_bytes(workload), None)
                     .await?;
-                if connection.await_answers().await?.is_empty() {
+                connection.record(message, Step::Forwarding);
+                let refused = connection.await_answers().await?;
+                connection.record(message, Step::Answered);
+                if refused.is_empty() {
                     connection.channel_now().ack(tag, false)?;
                     connection.record(message, Step::Acked);
                     break;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use broker_core::queue::RemovalReason;
 
-use super::{FIRST, History};
+use super::{FIRST, History, again};
 use crate::checks::{Setup, judge};
-use crate::history::Step::{Acked, Committed, Committing, Exhausted};
+use crate::history::Step::{Acked, Answered, Committed, Committing, Exhausted, Forwarding};
 use crate::history::{Check, Event};
 use crate::pipeline::{
     Action, Entrance, Hop, Pipeline, Publishing, Setting, Site, Stage, StageKind,
@@ -106,6 +106,40 @@ fn a_second_copy_needs_a_restart() {
     let again = |history: History| violated(&plain, &history.steps(3, 1, &[FIRST, Acked]));
     assert_eq!(again(arrived()), [Check::Duplicate]);
     assert_eq!(again(arrived().fault(1)), []);
+}
+
+#[test]
+fn a_fault_explains_a_second_copy_only_on_the_node_of_a_queue_a_client_or_a_link() {
+    let plain = pipeline(Hop::Shovel, &[]);
+    let link_on = |node| Event::LinkRuns {
+        link: "shovel".to_owned(),
+        node,
+    };
+    let again = |history: History| violated(&plain, &history.steps(3, 1, &[FIRST, Acked]));
+    assert_eq!(
+        again(arrived().then(link_on(5)).fault(4)),
+        [Check::Duplicate]
+    );
+    assert_eq!(again(arrived().then(link_on(4)).fault(4)), []);
+    assert_eq!(again(arrived().then(link_on(5)).then(link_on(5))), []);
+}
+
+#[test]
+fn a_timeout_counts_only_at_a_worker_that_is_not_blocked() {
+    let worker = pipeline(Hop::ConfirmThenAck, &[Setting::TimeoutReturn]);
+    let after_wait_of = |ms| {
+        let waited = accepted()
+            .steps(2, 1, &[FIRST, Forwarding])
+            .wait(ms)
+            .steps(2, 1, &[Answered]);
+        let counted = waited.wait(1_000).steps(3, 1, &[again(1), Acked]);
+        violated(
+            &worker,
+            &counted.in_queue(LAST).steps(3, 1, &[FIRST, Acked]),
+        )
+    };
+    assert_eq!(after_wait_of(100), []);
+    assert_eq!(after_wait_of(600), [Check::WaitCount]);
 }
 
 #[test]

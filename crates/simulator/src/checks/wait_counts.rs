@@ -1,0 +1,149 @@
+//! The rule that waiting for a destination does not count towards a delivery limit. The quotations
+//! are from `docs/reference/quorum-queues.md`, unless they name another page.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::Violation;
+use super::restarts::{is_stage_touched, may_repeat};
+use super::timeline::{Entry, Timeline};
+use crate::history::{Check, Step};
+use crate::pipeline::{CONSUMER_TIMEOUT, Hop, Pipeline, Site, Stage, StageKind};
+use crate::queues::Queue;
+
+/// Without a fault, only flow control makes a worker wait this long for one answer. It is also time
+/// enough for the worker's node to tell the queue's leader.
+const BLOCKED_AFTER: Duration = Duration::from_millis(500);
+
+/// Judges the entries of one message.
+pub(super) fn check(
+    timeline: &Timeline,
+    pipeline: &Pipeline,
+    entries: &[Entry],
+    violations: &mut Vec<Violation>,
+) {
+    for (queue, stage) in pipeline.stages() {
+        // The consumers of the last stage requeue.
+        let Some((next, target)) = pipeline.after(queue) else {
+            continue;
+        };
+        let hop = HopOfMessage {
+            timeline,
+            pipeline,
+            entries,
+            queue,
+            stage,
+            next,
+            may_refuse: pipeline.may_refuse(target),
+        };
+        hop.check_exhaustion(violations);
+        hop.check_worker_counts(violations);
+    }
+}
+
+/// The way of one message from a stage to the next.
+struct HopOfMessage<'a> {
+    timeline: &'a Timeline,
+    pipeline: &'a Pipeline,
+    entries: &'a [Entry],
+    queue: Queue,
+    stage: &'a Stage,
+    next: Queue,
+    /// Whether something else than flow control can refuse the message at the next stage.
+    may_refuse: bool,
+}
+
+impl HopOfMessage<'_> {
+    fn has_worker(&self) -> bool {
+        matches!(self.stage.hop, Some(Hop::ConfirmThenAck | Hop::Transaction))
+    }
+
+    /// Returns the deliveries to the stage's clients, each with its count.
+    fn deliveries(&self) -> impl Iterator<Item = (&Entry, u32)> + Clone {
+        let own = self.entries.iter().filter(|own| own.queue == self.queue);
+        own.filter_map(|entry| match entry.step {
+            Step::Delivered { count, redelivered } => Some((entry, count * u32::from(redelivered))),
+            _ => None,
+        })
+    }
+
+    fn check_exhaustion(&self, violations: &mut Vec<Violation>) {
+        let exhausted = self.entries.iter().find(
+            |own| matches!(own.step, Step::Exhausted(stage) if Queue::Stage(stage) == self.queue),
+        );
+        let Some(entry) = exhausted else {
+            return;
+        };
+        let time = self.entries[0].at..entry.at;
+        let is_explained = match self.stage.hop {
+            Some(Hop::Rejection) => true,
+            _ if self.has_worker() => {
+                let mut held = self.deliveries().filter(|(own, _)| own.at < entry.at);
+                self.has_fault(time) || held.any(|(own, _)| self.may_time_out(own))
+            }
+            // A link stops before it reaches the limit of another broker.
+            _ if self.stage.site == Site::Remote => false,
+            // "Unless a node of the source crashes or becomes unreachable" (`docs/reference/shovels.md`).
+            _ => {
+                is_stage_touched(self.timeline, self.pipeline, self.queue, time.clone())
+                    || self.timeline.has_disturbed_link(time)
+            }
+        };
+        if !is_explained {
+            let name = self.queue.name();
+            let text = format!("has used up the delivery limit of {name} by waiting");
+            violations.push(Violation::of_message(Check::WaitCount, entry, &text));
+        }
+    }
+
+    fn check_worker_counts(&self, violations: &mut Vec<Violation>) {
+        if !self.has_worker() || self.stage.kind != StageKind::Quorum || self.may_refuse {
+            return;
+        }
+        let deliveries = self.deliveries();
+        for ((first, before), (second, after)) in deliveries.clone().zip(deliveries.skip(1)) {
+            if after > before
+                && !self.may_time_out(first)
+                && !self.has_fault(first.at..second.at)
+                && !self.may_be_copies(second)
+            {
+                let text = format!("has counted c{}'s wait as a delivery", first.connection);
+                violations.push(Violation::of_message(Check::WaitCount, second, &text));
+            }
+        }
+    }
+
+    /// Returns whether the worker may have lost its deliveries to a fault, or was kept waiting or
+    /// refused by one. Only flow control makes a connection "blocked".
+    fn has_fault(&self, time: Range<Duration>) -> bool {
+        let is_touched =
+            |queue| is_stage_touched(self.timeline, self.pipeline, queue, time.clone());
+        let has_sibling = self
+            .pipeline
+            .stage(self.next)
+            .is_some_and(|own| own.entrance.has_sibling());
+        is_touched(self.queue) || is_touched(self.next) || has_sibling && is_touched(Queue::Sibling)
+    }
+
+    /// Returns whether a consumer timeout may have counted against this delivery. Exempt is only
+    /// "the timeout of a delivery during which its connection was blocked".
+    fn may_time_out(&self, delivery: &Entry) -> bool {
+        // The timeout of an older delivery can end the connection, with all that it holds.
+        let closing = self.timeline.connection(delivery).closing;
+        let lost_at = closing.min(delivery.at + CONSUMER_TIMEOUT);
+        let time = lost_at.saturating_sub(CONSUMER_TIMEOUT)..lost_at;
+        self.stage.has_consumer_timeout()
+            && (self.may_refuse || self.timeline.longest_wait(delivery, time) < BLOCKED_AFTER)
+    }
+
+    /// Returns whether the stage may have got the message twice. Each copy has a count of its own.
+    fn may_be_copies(&self, until: &Entry) -> bool {
+        let stages = self.pipeline.stages();
+        let mut earlier = stages
+            .take_while(|(queue, _)| *queue != self.queue)
+            .peekable();
+        earlier.peek().is_some()
+            && (earlier.any(|(_, stage)| stage.has_consumer_timeout())
+                || may_repeat(self.timeline, self.pipeline, self.entries[0].at..until.at))
+    }
+}
