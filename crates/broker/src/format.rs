@@ -14,6 +14,7 @@ pub(crate) mod ids;
 pub(crate) mod journal_index;
 pub(crate) mod message_ref;
 pub(crate) mod message_view;
+pub(crate) mod outcome;
 pub(crate) mod placements;
 pub(crate) mod routing_key;
 pub(crate) mod stream_block;

@@ -37,6 +37,7 @@ mod protocol_key;
 mod protocol_validate;
 pub(crate) mod proxy;
 pub(crate) mod queue_group;
+mod remote_outcomes;
 pub(crate) mod rpc;
 mod snapshot;
 mod start;

@@ -33,6 +33,7 @@ use crate::format::batch::{
 use crate::format::delivery_state::{DeliveryState, RequeueState};
 use crate::format::ids::{entry_id, group_of, ordinal};
 use crate::format::message_ref::ResidentBatch;
+use crate::format::outcome::QUEUE_DELETED;
 use crate::format::placements::MessagesByQueue;
 use crate::log::completion::{self, Completion};
 use crate::queue::{Deferred, IncomingRun, Queue, QueueRole};
@@ -204,15 +205,15 @@ impl Engine {
     }
 
     /// Enqueues the messages of a batch and reports their outcomes to `completions`. `enqueued` is
-    /// called after each queue. Returns the sorted ordinals of the messages that a queue refused,
-    /// or `None` if the node has failed and nothing was applied.
+    /// called after each queue. Returns the answer for the node that has forwarded the batch
+    /// (`format::outcome`), or `None` if this node has failed and nothing was applied.
     pub(crate) fn apply_batch(
         &self,
         stream: LogStreamId,
         entry: &CommittedEntry,
         completions: &[Completion],
         enqueued: impl Fn(&Queue) + Sync,
-    ) -> Option<Vec<usize>> {
+    ) -> Option<Vec<u32>> {
         let contents = self.read_batch(stream, entry, completion::message_count(completions));
         if let Err(error) = &contents {
             self.fail_to_apply(entry.index, error);
@@ -254,6 +255,7 @@ impl Engine {
             shared: shared.into(),
         });
         let mut rejected: Vec<usize> = Vec::new();
+        let mut undeliverable: Vec<usize> = Vec::new();
         let mut streams = StreamBatch::default();
         let applied = AppliedBatch {
             index: entry.index,
@@ -277,8 +279,11 @@ impl Engine {
                 .queue(id)
                 .or_else(|| self.defer_batch(stream, entry, id))
             else {
+                let ordinals = run.flat_map(|new| new.ordinals.clone());
                 if self.tombstones.contains(id) {
-                    rejected.extend(run.flat_map(|new| new.ordinals.clone()));
+                    rejected.extend(ordinals);
+                } else if self.is_known_queue(id) {
+                    undeliverable.extend(ordinals);
                 }
                 continue;
             };
@@ -323,7 +328,16 @@ impl Engine {
                 }
             });
         }
-        Some(rejected)
+        let marked = undeliverable
+            .into_iter()
+            .map(|at| at as u32 | QUEUE_DELETED);
+        Some(
+            rejected
+                .into_iter()
+                .map(|at| at as u32)
+                .chain(marked)
+                .collect(),
+        )
     }
 
     /// Enqueues a queue's share of a batch, and adds the ordinals that it refuses to `rejected`.

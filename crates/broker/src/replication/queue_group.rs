@@ -17,6 +17,7 @@ use crate::engine::complete;
 use crate::engine::restore::restore_batch;
 use crate::format::batch::{BatchCommand, BatchCommands, message_bytes, publishes_max};
 use crate::format::ids::{ENTRY_ID_MAX, group_of};
+use crate::format::outcome;
 use crate::log::completion::Completion;
 use crate::log::leadership::Leadership;
 use crate::queue::{Queue, QueueDriver};
@@ -91,7 +92,7 @@ impl ReplicatedGroup {
         if entry.forwarded {
             apply_previous_leader_commands(replication, &entry.payload);
         }
-        let rejected = replication
+        let answer = replication
             .engine
             .apply_batch(self.stream(), entry, completions, |queue| {
                 if entry.forwarded {
@@ -101,8 +102,8 @@ impl ReplicatedGroup {
         if !completions.is_empty() {
             return Bytes::new();
         }
-        let all = || Vec::from_iter(0..publishes_max(&entry.payload));
-        encode_rejected(&rejected.unwrap_or_else(all))
+        let all = || Vec::from_iter(0..publishes_max(&entry.payload) as u32);
+        outcome::encode(&answer.unwrap_or_else(all))
     }
 
     /// Applies a committed batch as a follower, which records the leader's decisions and runs no
@@ -191,14 +192,7 @@ impl StateMachine for ReplicatedGroup {
             .engine
             .mark_removals_committed(self.stream(), &completions);
         self.complete_as_non_member(&replication, &payload);
-        let refused = decode_rejected(&response);
-        complete::report_outcomes(&replication.engine, &completions, |publish| {
-            if refused.contains(&publish) {
-                PublishOutcome::Rejected
-            } else {
-                PublishOutcome::Stored
-            }
-        });
+        replication.report_remote_outcomes(&completions, &outcome::decode(&response));
     }
 
     /// Asks a follower without a metadata lease to wait, because a message gets the TTL that its
@@ -318,18 +312,4 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
             | BatchCommand::Stream { .. } => {}
         }
     }
-}
-
-/// Decodes the leader's response to a forwarded batch: the positions of the rejected messages.
-pub(crate) fn decode_rejected(response: &Bytes) -> Vec<usize> {
-    response
-        .chunks_exact(4)
-        .filter_map(|place| place.first_chunk::<4>())
-        .map(|place| u32::from_le_bytes(*place) as usize)
-        .collect()
-}
-
-pub(crate) fn encode_rejected(places: &[usize]) -> Bytes {
-    let bytes = places.iter().map(|place| (*place as u32).to_le_bytes());
-    bytes.flatten().collect::<Vec<u8>>().into()
 }

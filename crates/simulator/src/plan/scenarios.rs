@@ -36,6 +36,8 @@ pub(crate) enum Scenario {
     BlockedBuffer,
     /// A shovel fills a queue that dead-letters by each message's own key, as after `migrate`.
     Migration,
+    /// A queue is deleted and declared again while a node with publishers is cut off.
+    StaleRoute,
 }
 
 type Faults = Vec<(Range<Duration>, Fault)>;
@@ -44,11 +46,24 @@ type Faults = Vec<(Range<Duration>, Fault)>;
 pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
     use Scenario::*;
     let possible: &[Scenario] = match (plan.load, plan.machines) {
-        (Load::Usual, 1) => Scenario::value_variants(),
-        (Load::Usual, _) => &[LateRequest, BlockedBuffer, Migration],
+        (Load::Usual, 1) => &[
+            CrashLoop,
+            ExpiringSource,
+            LargeBacklog,
+            LateRequest,
+            BlockedBuffer,
+            Migration,
+        ],
+        (Load::Usual, _) => &[
+            LateRequest,
+            BlockedBuffer,
+            Migration,
+            StaleRoute,
+            StaleRoute,
+        ],
         _ => return,
     };
-    if !choices.chance(if plan.machines == 1 { 0.2 } else { 0.03 }) {
+    if !choices.chance(if plan.machines == 1 { 0.2 } else { 0.04 }) {
         return;
     }
     let scenario = choices.pick(possible);
@@ -60,6 +75,11 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         for settings in &mut plan.node_settings {
             settings.journal_file_bytes = 8 << 20;
         }
+    }
+    if scenario == StaleRoute {
+        // The node is stale only from the return of its links until it has caught up.
+        plan.publish_interval = choices.millis(30..80);
+        plan.queues.retain(|queue| queue.consumers() == 0);
     }
     if let Some(faults) = faults(scenario, choices) {
         (plan.fault_kinds, plan.finale) = (Vec::new(), Finale::Nothing);
@@ -100,12 +120,25 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Pipeline {
             let work = stage(Site::East, OriginalKey, &[], None);
             (vec![source(&[KeepRoute]), retry, work], vec![])
         }
+        Scenario::StaleRoute => {
+            let only = Stage {
+                kind: choices.pick(&[StageKind::Classic, StageKind::Quorum]),
+                ..stage(Site::East, DefaultExchange, &[], None)
+            };
+            (vec![only], vec![Action::Redeclare])
+        }
     };
     Pipeline {
-        publishing: Publishing::Confirms,
+        publishing: match scenario {
+            Scenario::StaleRoute => choices.pick(Publishing::value_variants()),
+            _ => Publishing::Confirms,
+        },
         stages,
         actions,
-        action_time: choices.millis(300..1_500),
+        action_time: match scenario {
+            Scenario::StaleRoute => choices.millis(3_000..4_000),
+            _ => choices.millis(300..1_500),
+        },
         link_prefetch: match scenario {
             Scenario::LargeBacklog => 1_000,
             _ => choices.pick(&[1, 5, 1_000]),
@@ -138,6 +171,13 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
         Scenario::LateRequest => {
             let hold = Fault::Network(Shape::Remote, LinkFault::HoldAt(EXCHANGE_DELETE));
             faults.push((Duration::ZERO..choices.millis(2_000..6_000), hold));
+        }
+        Scenario::StaleRoute => {
+            let shape = Shape::Split(vec![choices.number(1..3)]);
+            faults.push((
+                Duration::ZERO..seconds(7),
+                Fault::Network(shape, LinkFault::Refuse),
+            ));
         }
         Scenario::BlockedBuffer | Scenario::Migration => return None,
     }

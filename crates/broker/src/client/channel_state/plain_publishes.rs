@@ -62,6 +62,15 @@ impl PlainPublishes {
     }
 }
 
+/// Returns the error for plain publishes that may have missed a queue which their node does not know.
+pub(crate) fn routed_while_cut_off(channel: u16) -> Refusal {
+    let what = format!(
+        "messages published on channel {channel} may have missed a queue: this node was cut off \
+         from the cluster majority; publish them again through another node"
+    );
+    Refusal::NoMajority { what: what.into() }
+}
+
 /// Returns the error for plain publishes whose queue did not report that it has stored them.
 pub(crate) fn unconfirmed_by_queue(channel: u16) -> Refusal {
     let what = format!(

@@ -31,6 +31,9 @@ const CATCHING_UP_MAX: Duration = Duration::from_secs(4);
 /// dropped and a new one is requested.
 const PENDING_GRANT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long a batch that was routed while the node was cut off may be under way.
+const STALE_BATCH_AGE_MAX: Duration = Duration::from_secs(60);
+
 /// This node's metadata lease.
 pub(crate) struct MetadataLease {
     /// The instant that the timestamps in lease requests are relative to.
@@ -50,6 +53,8 @@ struct LeaseState {
     pending_grant: Option<PendingGrant>,
     /// How long the node has been trying to get a lease without success.
     failing_for: Duration,
+    /// The last time at which the node was cut off.
+    cut_off_at: Option<Instant>,
 }
 
 /// A grant that takes effect once this node has applied the log up to `last_index`.
@@ -83,6 +88,9 @@ impl LeaseState {
         // shorter.
         self.pending_grant
             .take_if(|own| own.term != term || now >= own.requested_at + PENDING_GRANT_TIMEOUT);
+        if self.is_cut_off() {
+            self.cut_off_at = Some(now);
+        }
         let before = self.updated_at.replace(now).unwrap_or(now);
         self.failing_for = if self.is_younger_than(LEASE_DURATION, now) {
             Duration::ZERO
@@ -148,6 +156,13 @@ impl MetadataLease {
     /// Returns whether the node serves although it may have missed changes.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.is_cut_off.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a batch that is answered now may have been routed while the node was cut off.
+    pub(crate) fn was_cut_off_recently(&self) -> bool {
+        let state = self.state.lock();
+        let is_recent = |at: Instant| at.elapsed() < STALE_BATCH_AGE_MAX;
+        state.is_cut_off() || state.cut_off_at.is_some_and(is_recent)
     }
 }
 

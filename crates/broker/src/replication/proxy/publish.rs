@@ -23,15 +23,12 @@ use crate::engine::transient::TransientBatch;
 use crate::format::batch::{
     BatchCommand, BatchCommands, BatchError, Blob, message_bytes, publishes_max,
 };
+use crate::format::outcome::{LOST, QUEUE_DELETED};
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::gossip::queue_depth::on_remote_batch_completed;
 use crate::replication::protocol::Wire;
-
-/// A message that is not rejected by a rule of its queue is listed a second time, with this bit set in
-/// its position. Release 0.2.0 neither sets it nor looks for it.
-const LOST: u32 = 1 << 31;
 
 /// A stand-in for a replica group that forwards batches to the classic queues of one other node. It
 /// has no log of its own, because the other node logs the messages.
@@ -276,12 +273,12 @@ impl Replication {
                 .filter_map(|queue| self.context().queue(QueueId(queue)));
             let route = Arc::new(Route::of(queues));
             receipt.add_limited_queues(&route);
-            let is_late = route.queues().count() < targets.iter().len()
-                && targets
-                    .iter()
-                    .any(|queue| self.engine.tombstones.contains(QueueId(queue)));
-            if is_late {
-                receipt.reject_as_lost(own);
+            if route.queues().count() < targets.iter().len() {
+                receipt.rejected.lock().push(own | QUEUE_DELETED);
+                let mut ids = targets.iter().map(QueueId);
+                if ids.any(|queue| self.engine.tombstones.contains(queue)) {
+                    receipt.reject_as_lost(own);
+                }
             }
             receipt
                 .pending
@@ -307,24 +304,7 @@ impl Replication {
             .write_backlog
             .remove(message_bytes(&sent.payload));
         on_remote_batch_completed(&self.engine, &sent.payload);
-        let mut first = 0;
-        for completion in &sent.completions {
-            let places = first..first + completion.message_count() as u32;
-            first = places.end;
-            if refused
-                .iter()
-                .any(|own| own & LOST != 0 && places.contains(&(own & !LOST)))
-            {
-                complete::record_loss(completion);
-            }
-        }
-        complete::report_outcomes(&self.engine, &sent.completions, |place| {
-            if refused.contains(&(place as u32)) {
-                PublishOutcome::Rejected
-            } else {
-                PublishOutcome::Stored
-            }
-        });
+        self.report_remote_outcomes(&sent.completions, refused);
         sent.group.on_batch_completed();
     }
 

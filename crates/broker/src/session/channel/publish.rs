@@ -20,6 +20,7 @@ use super::Channel;
 use super::prepare::PreparedPublish;
 use super::publish_cache::PublishCache;
 use super::publish_counts::Unroutable;
+use crate::client::channel_state::plain_publishes::routed_while_cut_off;
 use crate::client::outbox::Outgoing;
 use crate::client::trace::TraceCopy;
 use crate::engine::{complete, firehose};
@@ -267,8 +268,13 @@ impl Channel {
     ) {
         self.flush_batch();
         let message = prepared.message(publish);
-        if prepared.route_may_be_stale && self.mode != ChannelMode::Plain {
-            return self.reject_stale_route(receipt);
+        if prepared.route_may_be_stale {
+            if self.mode != ChannelMode::Plain {
+                return self.reject_stale_route(receipt);
+            }
+            // The queues that this node knows still get it, but `close-ok` would confirm it.
+            let (publishes, number) = (&self.state.plain_publishes, self.state.number);
+            publishes.record_loss(|| routed_while_cut_off(number));
         }
         self.record_in_histories(&message, &prepared.histories);
         let route = &prepared.route;
