@@ -80,8 +80,10 @@ impl Queue {
         };
         self.withdraw_unused(context, &mut state, |_, _| true);
         // An unloaded queue keeps the watermark of the previous run. A queue with remote channels
-        // keeps its watermark too, and so does one whose `redelivered` flags depend on it.
+        // keeps its watermark too, and so does one whose `redelivered` flags depend on it, such as
+        // those of a connection that has not closed in time.
         if state.unloaded.is_none()
+            && !state.machine.has_unacked()
             && !state.has_unlogged_marks()
             && !state
                 .clients

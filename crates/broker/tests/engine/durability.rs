@@ -66,6 +66,24 @@ async fn acked_messages_stay_gone_and_returned_ones_keep_their_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delivery_that_is_still_held_at_a_stop_is_flagged_afterwards() {
+    let (dir, broker, mut client) = start_with_client().await;
+    client.declare("q", true, &[]).await;
+    client.channel.confirm_select().unwrap();
+    client.publish("", "q", "held");
+    client.channel.end_turn();
+    client.confirmed(1).await;
+    let held = client.channel.get(QueueName::new("q"), false).await;
+    assert!(held.unwrap().is_some());
+    broker.shutdown().await.unwrap();
+    drop((client, broker));
+
+    let broker = open(dir.path()).await;
+    let mut client = Client::connect(&broker);
+    assert_eq!(client.get("q").await, Some(("held".into(), true)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_writes_the_acks_that_wait_behind_another_write() {
     let (dir, broker, mut client) = start_with_client().await;
     client.declare("q", true, &quorum()).await;
