@@ -241,14 +241,24 @@ impl<C: ContentHandle> QueueMachine<C> {
         if leases.is_empty() {
             return;
         }
+        let mut timed_out = Vec::new();
         for at in &leases {
-            if self.slots.get(*at).consumer().is_some() {
-                self.last_used = self.last_used.max(now);
+            match self.slots.get(*at).role {
+                SlotRole::Consumer(_) => self.last_used = self.last_used.max(now),
+                SlotRole::Cancelled { by_timeout: true } => timed_out.push(*at),
+                _ => {}
             }
             self.cancel_consumer(*at, false);
         }
         for at in leases {
             for place in self.unacked_positions(at) {
+                // A client that a timeout has cancelled while it was blocked closes for that reason.
+                let is_exempt = timed_out.contains(&at) && self.was_blocked_during(place);
+                let cause = if is_exempt {
+                    ReturnCause::Broker
+                } else {
+                    cause
+                };
                 self.requeue(now, place, cause, out);
             }
         }

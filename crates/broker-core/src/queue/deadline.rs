@@ -286,6 +286,10 @@ impl<C: ContentHandle> QueueMachine<C> {
             action,
             was_blocked: self.was_blocked_during(oldest.position),
         };
+        if report.was_blocked && action == TimeoutAction::CancelConsumer {
+            // Its newer deliveries have waited behind this one.
+            self.slots.get_mut(at).blocked_at = now;
+        }
         // Stop deliveries to the offender before requeuing, so that it does not get the messages
         // again.
         self.apply_timeout_action(at, action, out);

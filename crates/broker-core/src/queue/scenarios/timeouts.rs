@@ -42,6 +42,23 @@ fn a_timeout_tells_whether_the_client_was_blocked_while_it_held_the_delivery() {
 }
 
 #[test]
+fn the_close_of_a_client_that_was_cancelled_while_blocked_does_not_count() {
+    check(
+        "
+        queue quorum timeout=600 action=cancel
+        consumer c1 on=h
+        publish a => c1:a
+        block h
+        advance 300
+        publish b => c1:b
+        advance 300 => c1!cancelled a^ late(c1,a,1,cancel,blocked)
+        close h => b^
+        consumer c2 => c2:a*(0,1) c2:b*(0,1)
+        ",
+    );
+}
+
+#[test]
 fn only_overdue_deliveries_return_and_a_settled_one_is_not_late() {
     check(
         "
