@@ -413,7 +413,9 @@ impl Replication {
         group: u32,
         barrier_id: u64,
     ) {
-        if self.group_leader(group) != Some(self.me()) {
+        if self.group_leader(group) != Some(self.me())
+            || self.is_shutting_down.load(Ordering::Acquire)
+        {
             // The settlements before the barrier were not accepted either. The next leader collects
             // them in its resync.
             return;
