@@ -154,9 +154,19 @@ impl Broker {
 async fn groups_without_majority(replication: &Replication, node: NodeId) -> Vec<(u32, Survey)> {
     let mut remaining = replication.other_nodes();
     remaining.retain(|other| *other != node);
-    let numbers = Vec::from_iter(1..=replication.used_group_count());
+    let used = replication.used_group_count();
+    let required = replication
+        .engine
+        .metadata
+        .read()
+        .replica_groups()
+        .required();
+    let numbers = Vec::from_iter(1..=used.max(required));
     let mut surveys = replication.survey_groups(numbers, &remaining).await;
-    surveys.retain(|(_, survey)| !survey.keeps_majority());
+    // A planned group of which no log remains is founded again instead.
+    surveys.retain(|(group, survey)| {
+        !survey.keeps_majority() && (*group <= used || survey.is_founded())
+    });
     surveys
 }
 

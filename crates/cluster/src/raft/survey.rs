@@ -95,6 +95,11 @@ impl Survey {
             || (self.members.iter().any(is_silent) && is_majority(&self.members, votes))
     }
 
+    /// Returns whether a node that replied has a log with members.
+    pub fn is_founded(&self) -> bool {
+        self.replies().any(|(_, own)| !own.voter_sets.is_empty())
+    }
+
     /// Returns whether the newest log is that of a member that kept up. That of a former member can
     /// be of any age.
     pub fn has_replica(&self) -> bool {
@@ -255,6 +260,7 @@ mod tests {
         let none = survey([report(0, &[]), report(0, &[]), report(0, &[])]);
         assert_eq!(none.result(), lost(1));
         assert!(!none.has_replica());
+        assert!(two.is_founded() && !none.is_founded());
         let (first, last) = (report(3, &[&[1, 2, 4]]), report(7, &[&[2, 4], &[4]]));
         let former = survey([first, last, report(0, &[])]);
         assert_eq!(former.result(), lost(2));

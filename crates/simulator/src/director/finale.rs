@@ -1,5 +1,6 @@
 //! The disasters that can end a run: the loss of two nodes, and a restore of all nodes.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use broker::RestoreAs;
@@ -9,13 +10,21 @@ use super::contents::compare_members;
 use super::health::health;
 use super::{Unmet, not_live, wait_for};
 use crate::cluster::{Cluster, Command, Contents, Status};
+use crate::environment::scheduler::now;
 use crate::history::{self, Check, Event, Step};
 use crate::node::restored_image;
+use crate::plan::Scenario;
 use crate::queues::Queue;
+
+/// When a new group has some of its members and is not in use yet, counted from the end of the load.
+const GROWING: Range<Duration> = Duration::from_millis(1_500)..Duration::from_millis(3_500);
 
 /// Replaces two of five nodes. Every group keeps a replica, and all replicas are equal, so nothing
 /// may be lost.
 pub(super) fn forget_two_nodes(cluster: &mut Cluster) -> Result<(), Unmet> {
+    if cluster.plan.scenario == Some(Scenario::LossWhileGrowing) {
+        cluster.run_until(now() + rand::random_range(GROWING));
+    }
     let (numbers, first) = (
         cluster.numbers(),
         rand::random_range(0..cluster.nodes.len() - 1),

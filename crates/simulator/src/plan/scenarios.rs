@@ -38,6 +38,8 @@ pub(crate) enum Scenario {
     Migration,
     /// A queue is deleted and declared again while a node with publishers is cut off.
     StaleRoute,
+    /// Two nodes are lost while a new replica group gets its members.
+    LossWhileGrowing,
 }
 
 type Faults = Vec<(Range<Duration>, Fault)>;
@@ -45,30 +47,37 @@ type Faults = Vec<(Range<Duration>, Fault)>;
 /// Gives some plans a scenario.
 pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
     use Scenario::*;
-    let possible: &[Scenario] = match (plan.load, plan.machines) {
-        (Load::Usual, 1) => &[
-            CrashLoop,
-            ExpiringSource,
-            LargeBacklog,
-            LateRequest,
-            BlockedBuffer,
-            Migration,
-        ],
-        (Load::Usual, _) => &[
-            LateRequest,
-            BlockedBuffer,
-            Migration,
-            StaleRoute,
-            StaleRoute,
-        ],
+    let (probability, possible): (f64, &[Scenario]) = match (plan.load, plan.machines) {
+        (Load::Usual, 1) => (
+            0.2,
+            &[
+                CrashLoop,
+                ExpiringSource,
+                LargeBacklog,
+                LateRequest,
+                BlockedBuffer,
+                Migration,
+            ],
+        ),
+        (Load::Usual, _) if plan.finale == Finale::ForgetTwoNodes => (0.2, &[LossWhileGrowing]),
+        (Load::Usual, _) => (
+            0.04,
+            &[
+                LateRequest,
+                BlockedBuffer,
+                Migration,
+                StaleRoute,
+                StaleRoute,
+            ],
+        ),
         _ => return,
     };
-    if !choices.chance(if plan.machines == 1 { 0.2 } else { 0.04 }) {
+    if !choices.chance(probability) {
         return;
     }
     let scenario = choices.pick(possible);
     plan.scenario = Some(scenario);
-    plan.pipeline = Some(pipeline(scenario, choices));
+    plan.pipeline = pipeline(scenario, choices);
     if scenario == LargeBacklog {
         plan.body_bytes_max = 600_000;
         plan.queues.retain(|queue| queue.consumers() == 0);
@@ -82,7 +91,10 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         plan.queues.retain(|queue| queue.consumers() == 0);
     }
     if let Some(faults) = faults(scenario, choices) {
-        (plan.fault_kinds, plan.finale) = (Vec::new(), Finale::Nothing);
+        plan.fault_kinds.clear();
+        if scenario != LossWhileGrowing {
+            plan.finale = Finale::Nothing;
+        }
         plan.episodes = vec![Episode {
             calm: choices.millis(300..1_500),
             target: Target::QueueLeader,
@@ -91,7 +103,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
     }
 }
 
-fn pipeline(scenario: Scenario, choices: &mut Choices) -> Pipeline {
+fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
     use Entrance::{DefaultExchange, Fanout, OriginalKey};
     use Setting::{Capacity, Expires, FlowControl, KeepRoute, LowDeliveryLimit, RejectPublish};
     let stage = |site, entrance, settings: &[Setting], hop| Stage {
@@ -127,8 +139,9 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Pipeline {
             };
             (vec![only], vec![Action::Redeclare])
         }
+        Scenario::LossWhileGrowing => return None,
     };
-    Pipeline {
+    Some(Pipeline {
         publishing: match scenario {
             Scenario::StaleRoute => choices.pick(Publishing::value_variants()),
             _ => Publishing::Confirms,
@@ -145,7 +158,7 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Pipeline {
         },
         buffer_type: "quorum",
         replicas_max: 0,
-    }
+    })
 }
 
 /// Returns the faults of the only episode, or `None` if the plan keeps its random ones.
@@ -178,6 +191,13 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
                 Duration::ZERO..seconds(7),
                 Fault::Network(shape, LinkFault::Refuse),
             ));
+        }
+        Scenario::LossWhileGrowing => {
+            let interval = choices.millis(500..1_500);
+            let at = |machine| interval * machine as u32;
+            faults.extend(
+                (0..5).map(|machine| (at(machine)..at(machine), Fault::MoreGroups(machine))),
+            );
         }
         Scenario::BlockedBuffer | Scenario::Migration => return None,
     }
