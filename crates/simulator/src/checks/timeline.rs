@@ -324,15 +324,16 @@ impl Timeline {
         let steps = self.in_pipeline.values().flatten();
         let mut steps = Vec::from_iter(steps.filter(|own| own.connection == entry.connection));
         steps.sort_by_key(|own| own.at);
-        let waits = steps.iter().enumerate().filter_map(|(at, step)| {
-            matches!(step.step, Step::Forwarding | Step::Committing).then(|| {
+        let mut waits = Vec::new();
+        for (at, step) in steps.iter().enumerate() {
+            if matches!(step.step, Step::Forwarding | Step::Committing) {
                 let mut later = steps[at..].iter();
                 let answer = later.find(|own| matches!(own.step, Step::Answered | Step::Committed));
                 let end = answer.map_or(self.connection(entry).closing, |own| own.at);
-                end.min(time.end).saturating_sub(step.at.max(time.start))
-            })
-        });
-        waits.max().unwrap_or_default()
+                waits.push(end.min(time.end).saturating_sub(step.at.max(time.start)));
+            }
+        }
+        waits.into_iter().max().unwrap_or_default()
     }
 
     /// Returns whether a fault may have kept a request of the entry's client from being committed in
