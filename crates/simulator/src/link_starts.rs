@@ -1,21 +1,41 @@
-//! Records where and when links start, so that the checks know which link a fault has touched.
+//! Records where and when links start, so that the checks know which link a fault has touched, and
+//! which links wait for an operator.
 //!
 //! It reads the log, because a link can start and end between two looks at its status.
+
+use std::collections::BTreeSet;
 
 use tracing_subscriber::layer::{Context, Layer};
 
 use crate::coverage::text_of;
 use crate::environment::scheduler::current_node;
+use crate::environment::shared::Shared;
 use crate::history::{self, Event};
+
+/// A part of the error of a link that has stopped to protect its source.
+const NEAR_LIMIT: &str = "could use up the delivery limit of the source";
+
+static STOPPED: Shared<BTreeSet<String>> = Shared::new(BTreeSet::new());
 
 pub(crate) struct LinkStartRecorder;
 
 impl<S: tracing::Subscriber> Layer<S> for LinkStartRecorder {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        let is_of_links = event.metadata().target().starts_with("bridge");
-        if is_of_links && text_of(event, "message") == "link is running" {
-            let (link, node) = (text_of(event, "link"), current_node());
+        if !event.metadata().target().starts_with("bridge") {
+            return;
+        }
+        let (link, node) = (text_of(event, "link"), current_node());
+        if text_of(event, "message") == "link is running" {
+            STOPPED.with(|stopped| stopped.remove(&link));
             history::record(Event::LinkRuns { link, node });
+        } else if text_of(event, "error").contains(NEAR_LIMIT) {
+            STOPPED.with(|stopped| stopped.insert(link));
         }
     }
+}
+
+/// Returns whether a link has stopped near its source's delivery limit since the last call, and has
+/// not run again.
+pub(crate) fn take_stopped() -> bool {
+    !STOPPED.with(std::mem::take).is_empty()
 }

@@ -7,6 +7,7 @@ use broker_core::{MetadataChange, Refusal, VhostName};
 
 use super::Workload;
 use crate::history::{self, Event};
+use crate::link_starts;
 use crate::pipeline::{Action, Entrance, Hop, Pipeline, Site};
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -70,7 +71,8 @@ async fn resume_stopped_links(broker: &Broker, pipeline: &Pipeline) -> Result<()
             Vec::from_iter(stops.map(clear)),
         )
     };
-    if is_paused || !stops.is_empty() {
+    // A link that has moved stays down although its predecessor has recovered and cleared the stop.
+    if link_starts::take_stopped() || is_paused || !stops.is_empty() {
         history::record(Event::ActionBegan(Action::PauseLink));
         for change in [pipeline.link_pauses(true), stops].concat() {
             broker.apply(&change).await?;
