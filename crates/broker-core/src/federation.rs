@@ -3,8 +3,7 @@
 //!
 //! The links that connect to the upstreams are in the crate `bridge`.
 
-use amqp::{Table, Value};
-
+pub use crate::internal_purpose::{FEDERATION_PURPOSE, INTERNAL_PURPOSE};
 use crate::metadata::{ExchangeRecord, QueueRecord, Vhost};
 use crate::pattern::Pattern;
 use crate::policy::{Definition, PolicyScope};
@@ -16,24 +15,12 @@ const UPSTREAM: &str = "federation-upstream";
 const UPSTREAM_SET: &str = "federation-upstream-set";
 const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
 
-/// The argument that marks what links declare on their upstreams.
-pub const INTERNAL_PURPOSE: &str = "x-internal-purpose";
-
-/// Its value for the queues and exchanges of federation.
-pub const FEDERATION_PURPOSE: &str = "federation";
-
 /// The most links of one connection. They fail together, and one task reads for all of them.
 pub const LINKS_PER_CONNECTION: u16 = 100;
 
 /// The delivery limit that a link assumes for a remote queue unless its definition states one. It
 /// is the default of RabbitMQ and of SluiceMQ.
 pub const ASSUMED_DELIVERY_LIMIT: u64 = 20;
-
-/// Returns whether a queue with these arguments is the buffer of a federated exchange.
-pub(crate) fn is_buffer(arguments: &Table) -> bool {
-    let purpose = arguments.get(INTERNAL_PURPOSE);
-    purpose.and_then(Value::as_str) == Some(FEDERATION_PURPOSE)
-}
 
 /// The upstreams that a policy selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

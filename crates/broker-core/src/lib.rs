@@ -20,6 +20,7 @@ pub mod federation;
 pub mod flow;
 pub mod grants;
 mod ids;
+mod internal_purpose;
 mod message_view;
 pub mod metadata;
 pub mod names;

@@ -15,7 +15,7 @@ use super::stream_settings::stream_settings;
 use super::vhost_defaults::{DefaultsPrecedence, applicable_defaults};
 use super::work_settings::{rate_of, work_settings};
 use super::{Definition, Policy};
-use crate::federation::is_buffer;
+use crate::internal_purpose::is_buffer;
 use crate::names::ExchangeName;
 use crate::policy_value::PolicyValue;
 use crate::settings::{
