@@ -6,7 +6,6 @@ mod contents;
 mod finale;
 mod health;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,37 +113,6 @@ fn wait_up_to<T>(
     }
 }
 
-/// Waits for [`RETRY_TIMEOUT`], and again as long as a message a second has left the pipeline. Busy
-/// publishers leave more than a link with a prefetch count of 1 moves in that time.
-fn wait_for_backlog(
-    cluster: &mut Cluster,
-    mut condition: impl FnMut(&Cluster) -> Result<(), Unmet>,
-) -> Result<(), Unmet> {
-    loop {
-        let before = history::read(acknowledged_in_pipeline);
-        let waited = wait_up_to(RETRY_TIMEOUT, cluster, &mut condition);
-        if waited.is_ok()
-            || history::read(acknowledged_in_pipeline) < before + RETRY_TIMEOUT.as_secs() as usize
-        {
-            return waited;
-        }
-    }
-}
-
-/// Returns how many different messages of the pipeline a client has acknowledged.
-fn acknowledged_in_pipeline(records: &[history::Record]) -> usize {
-    let acked = records.iter().filter_map(|record| match record.event {
-        Event::Message {
-            queue,
-            message,
-            step: Step::Acked,
-            ..
-        } if queue.is_in_pipeline() => Some(message),
-        _ => None,
-    });
-    BTreeSet::from_iter(acked).len()
-}
-
 fn not_live(text: String) -> Unmet {
     (Check::Liveness, text)
 }
@@ -247,7 +215,9 @@ fn drain_pipeline(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<(), Unme
     let (since, last) = (now(), pipeline.last().0);
     cluster.workload.set_probing(true);
     cluster.add_client(Role::Prober);
-    wait_for_backlog(cluster, |_| has_new_message(last, Step::Acked, since))?;
+    wait_up_to(RETRY_TIMEOUT, cluster, |_| {
+        has_new_message(last, Step::Acked, since)
+    })?;
     cluster.workload.set_probing(false);
     let has_stream = pipeline
         .stages
@@ -260,7 +230,7 @@ fn drain_pipeline(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<(), Unme
         POLL_INTERVAL
     };
     let mut empty_since = None;
-    wait_for_backlog(cluster, |cluster| {
+    wait_up_to(RETRY_TIMEOUT, cluster, |cluster| {
         let earlier = empty_since.take();
         if let Some(role) = cluster.active_writer() {
             return Err(not_live(format!("a client gets no answer: {role}")));
