@@ -62,6 +62,17 @@ pub(super) struct Conditions {
     pub(super) uses_clock: bool,
 }
 
+/// Restarts one node after the other with another replica group.
+pub(super) fn add_group_everywhere(
+    choices: &mut Choices,
+    machines: usize,
+) -> Vec<(Range<Duration>, Fault)> {
+    let interval = choices.millis(500..1_500);
+    let at = |machine: Machine| interval * machine as u32;
+    let restart = |machine| (at(machine)..at(machine), Fault::MoreGroups(machine));
+    (0..machines).map(restart).collect()
+}
+
 pub(super) struct EpisodePlanner<'a> {
     choices: &'a mut Choices,
     conditions: Conditions,
@@ -254,10 +265,7 @@ impl<'a> EpisodePlanner<'a> {
                 return (0..self.conditions.machines).map(down).collect();
             }
             FaultKind::MoreGroups if self.choices.chance(0.5) => {
-                let interval = self.choices.millis(500..1_500);
-                let at = |machine: Machine| interval * machine as u32;
-                let restart = |machine| (at(machine)..at(machine), Fault::MoreGroups(machine));
-                return (0..self.conditions.machines).map(restart).collect();
+                return add_group_everywhere(self.choices, self.conditions.machines);
             }
             FaultKind::MoreGroups => Fault::MoreGroups(machine),
             FaultKind::FewerGroups => {

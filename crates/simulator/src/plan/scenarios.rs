@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use super::choices::Choices;
+use super::episodes::add_group_everywhere;
 use super::{Episode, Fault, Finale, Load, Plan, Shape, Target};
 use crate::environment::network::LinkFault;
 use crate::pipeline::{
@@ -192,13 +193,7 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
                 Fault::Network(shape, LinkFault::Refuse),
             ));
         }
-        Scenario::LossWhileGrowing => {
-            let interval = choices.millis(500..1_500);
-            let at = |machine| interval * machine as u32;
-            faults.extend(
-                (0..5).map(|machine| (at(machine)..at(machine), Fault::MoreGroups(machine))),
-            );
-        }
+        Scenario::LossWhileGrowing => faults = add_group_everywhere(choices, 5),
         Scenario::BlockedBuffer | Scenario::Migration => return None,
     }
     Some(faults)

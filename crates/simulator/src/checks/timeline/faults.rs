@@ -1,0 +1,171 @@
+//! Decides which queues, clients and links a fault or an election has touched at a given time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use super::{Election, Entry, NEVER, Period, Timeline, overlap};
+use crate::history::Place;
+use crate::queues::Queue;
+
+impl Timeline {
+    /// Returns the elections of the queue's group. Those of any group count for a queue that the
+    /// broker has declared itself.
+    fn elections_of(&self, queue: Queue) -> impl Iterator<Item = &Election> {
+        let place = self.places.get(&queue);
+        let elections = self.elections.iter();
+        elections.filter(move |own| place.is_none_or(|place| *place == Place::Group(own.group)))
+    }
+
+    /// Returns whether a quorum queue is on a standalone node.
+    pub(in crate::checks) fn is_standalone(&self, queue: Queue) -> bool {
+        let place = self.places.get(&queue).or(self.places.get(&Queue::Backlog));
+        matches!(place, Some(Place::Node(_)))
+    }
+
+    /// Returns the nodes that have led the queue in this time.
+    fn leaders_of(&self, queue: Queue, time: &Range<Duration>) -> Vec<u64> {
+        if let Some(Place::Node(home)) =
+            self.places.get(&queue).or(self.places.get(&Queue::Backlog))
+        {
+            return vec![*home];
+        }
+        let (mut earlier, mut leaders) = (BTreeMap::new(), Vec::new());
+        for election in self.elections_of(queue) {
+            if overlap(&election.time, time) {
+                leaders.push(election.leader);
+            } else if election.time.end < time.start {
+                earlier.insert(election.group, election.leader);
+            }
+        }
+        leaders.extend(earlier.into_values());
+        leaders
+    }
+
+    /// Returns the nodes that faults have disturbed in this time.
+    fn disturbed(&self, time: &Range<Duration>) -> BTreeSet<u64> {
+        let periods = self.disturbances.iter().filter(|own| own.overlaps(time));
+        periods.flat_map(|own| own.nodes.iter().copied()).collect()
+    }
+
+    fn has_disturbance(&self, time: Range<Duration>) -> bool {
+        !self.disturbed(&time).is_empty()
+    }
+
+    /// Returns whether the queue has had an election, or a disturbed leader, in this time.
+    pub(in crate::checks) fn has_failover(&self, queue: Queue, time: Range<Duration>) -> bool {
+        let disturbed = self.disturbed(&time);
+        let mut leaders = self.leaders_of(queue, &time).into_iter();
+        leaders.any(|node| disturbed.contains(&node))
+            || self
+                .elections_of(queue)
+                .any(|own| overlap(&own.time, &time))
+    }
+
+    /// Returns whether enough members were disturbed in this time for a leader to lose its majority.
+    /// It then steps down as in a failover, even if it leads again in the same term.
+    pub(in crate::checks) fn may_lack_majority(&self, time: Range<Duration>) -> bool {
+        self.group_size > 1 && self.disturbed(&time).len() >= self.group_size.div_ceil(2)
+    }
+
+    /// Returns whether a fault may have kept a request of the entry's client from being committed in
+    /// the queue in this time. That takes its own node, the leader, or enough other members.
+    pub(in crate::checks) fn is_impaired(
+        &self,
+        entry: &Entry,
+        queue: Queue,
+        time: Range<Duration>,
+    ) -> bool {
+        let disturbed = self.disturbed(&time);
+        disturbed.contains(&self.connection(entry).node)
+            || disturbed.len() >= self.group_size.div_ceil(2).max(1)
+            || self.has_failover(queue, time)
+    }
+
+    /// Returns whether the operator has caused a transfer of the queue's leadership in this time.
+    pub(in crate::checks) fn has_transfer(&self, queue: Queue, time: Range<Duration>) -> bool {
+        let is_own = |group| self.places.get(&queue) == Some(&Place::Group(group));
+        let mut transfers = self.transfers.iter();
+        let (leaders, mut handovers) = (self.leaders_of(queue, &time), self.handovers.iter());
+        // A node that is stopping can win an election and hand over before it is seen to lead.
+        let may_lead = |own: &Period| {
+            let mut elections = self.elections_of(queue);
+            leaders.contains(&own.nodes[0])
+                || elections.any(|won| overlap(&won.time, &time) && own.overlaps(&won.time))
+        };
+        transfers.any(|(at, group)| time.contains(at) && is_own(*group))
+            || handovers.any(|own| own.overlaps(&time) && may_lead(own))
+    }
+
+    /// Returns whether a fault, an election or a transfer has touched the queue in this time: its
+    /// leader, a majority of its members, or the node of a client that takes its messages.
+    pub(in crate::checks) fn is_touched(&self, queue: Queue, time: Range<Duration>) -> bool {
+        let (disturbed, of_queue) = (self.disturbed(&time), format!(" of {}", queue.name()));
+        let clients = self.connections.values();
+        let mut clients = clients.filter(|own| own.role.ends_with(&of_queue));
+        let is_replicated = !matches!(self.places.get(&queue), Some(Place::Node(_)));
+        self.has_failover(queue, time.clone())
+            || self.has_transfer(queue, time.clone())
+            || is_replicated && self.may_lack_majority(time.clone())
+            || clients.any(|own| {
+                disturbed.contains(&own.node) && overlap(&(own.opened..own.closed), &time)
+            })
+    }
+
+    /// Returns whether a fault has disturbed the node of a link in this time.
+    pub(in crate::checks) fn has_disturbed_link(&self, time: Range<Duration>) -> bool {
+        let disturbed = self.disturbed(&time);
+        self.link_starts.values().any(|starts| {
+            let first = starts.partition_point(|(at, _)| *at < time.start);
+            let runs = starts[first.saturating_sub(1)..].iter();
+            let mut runs = runs.take_while(|(at, _)| *at <= time.end);
+            runs.any(|(_, node)| disturbed.contains(node))
+        })
+    }
+
+    /// Returns whether a link has started again in this time.
+    pub(in crate::checks) fn has_link_restart(&self, time: Range<Duration>) -> bool {
+        let mut starts = self.link_starts.values().flat_map(|own| &own[1..]);
+        starts.any(|(at, _)| time.contains(at))
+    }
+
+    /// Returns whether a fault, an election or a transfer has touched any node in this time.
+    pub(in crate::checks) fn is_any_node_touched(&self, time: Range<Duration>) -> bool {
+        // The first elections precede all clients.
+        let opened = self.connections.values().map(|own| own.opened);
+        let (started, mut elections) = (opened.min().unwrap_or(NEVER), self.elections.iter());
+        elections.any(|own| own.time.end > started && overlap(&own.time, &time))
+            || self.handovers.iter().any(|own| own.overlaps(&time))
+            || self.has_disturbance(time)
+    }
+
+    /// Returns whether a fault may have separated the entry's client from its queue in this time. A
+    /// queue that is on one node does not survive a fault of that node, and one whose leader and
+    /// majority are disturbed may stay on their side of a partition.
+    pub(in crate::checks) fn is_disturbed(&self, entry: &Entry, time: Range<Duration>) -> bool {
+        let disturbed = self.disturbed(&time);
+        let is_on_one_node = self.group_size == 1 || entry.queue == Queue::Classic;
+        let mut homes = self.leaders_of(entry.queue, &time).into_iter();
+        disturbed.contains(&self.connection(entry).node)
+            || (is_on_one_node || self.may_lack_majority(time.clone()))
+                && homes.any(|home| disturbed.contains(&home))
+            || self.has_isolated_winner(entry.queue, &time)
+    }
+
+    /// Returns whether a node that was cut off in this time has become the queue's leader before it
+    /// had recovered. To that leader, the other nodes are the ones that are cut off.
+    fn has_isolated_winner(&self, queue: Queue, time: &Range<Duration>) -> bool {
+        let mut elections = self.elections_of(queue);
+        elections.any(|election| {
+            let mut isolations = self.isolations.iter();
+            overlap(&election.time, time)
+                && self.disturbed(&election.time).contains(&election.leader)
+                && isolations.any(|(node, own)| *node == election.leader && overlap(own, time))
+        })
+    }
+
+    /// Returns whether a delivery may have left its queue before `time` and been delayed.
+    pub(in crate::checks) fn may_predate(&self, delivery: &Entry, time: Duration) -> bool {
+        self.connection(delivery).opened < time && self.is_disturbed(delivery, time..delivery.at)
+    }
+}
