@@ -37,6 +37,7 @@ use broker_core::channel::{ChannelMode, Prefetch, SettledTags, Transaction};
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ConsumerId, EntryId, ReturnCause, Settlement};
 use broker_core::{ConsumerTag, QueueName, Refusal, Timestamp};
+use smallvec::SmallVec;
 use tokio::time::timeout;
 
 use self::commit_wait::WaitingCommit;
@@ -48,7 +49,6 @@ use crate::base::clock;
 use crate::client::channel_state::ChannelState;
 use crate::engine::route_cache::RouteCache;
 use crate::engine::transient::TransientBatch;
-use crate::log::LOCAL_GROUP;
 use crate::queue::Queue;
 use crate::replication::failover::settle_replay::LastSettlements;
 
@@ -59,7 +59,7 @@ pub use self::publish_parts::{PublishParts, PublishProgress, RefusedTargets};
 pub use self::reserve::PlannedMove;
 pub use self::topology::{BindExchange, BindQueue, DeclareExchange, DeclareQueue, QueueDeclared};
 
-/// How long a closing channel waits for its acks in classic queues to be logged.
+/// How long a closing channel waits for its acks in unreplicated queues to be logged.
 const SETTLE_LOG_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// An AMQP channel of a session. Its owner must call [`Channel::close`] when it ends.
@@ -104,9 +104,8 @@ pub struct Channel {
     waiting_commits: VecDeque<WaitingCommit>,
     /// The channel's latest settlements in replicated queues.
     last_settles: LastSettlements,
-    /// Whether the channel has settled a delivery of a durable classic queue on this node while in
-    /// a cluster.
-    has_settled_locally: bool,
+    /// The unreplicated groups in whose queues the channel has settled a delivery.
+    settled_groups: SmallVec<[u32; 2]>,
     /// Whether publishes may carry the `user_id` of any user.
     trusts_user_ids: bool,
     /// The queue that all publishes enter instead of being routed, if there is one.
@@ -146,7 +145,7 @@ impl Channel {
             uncommitted: None,
             waiting_commits: VecDeque::new(),
             last_settles: LastSettlements::default(),
-            has_settled_locally: false,
+            settled_groups: SmallVec::new(),
             trusts_user_ids: false,
             only_queue: None,
             move_source: None,
@@ -267,12 +266,11 @@ impl Channel {
     /// node dies a moment later.
     async fn wait_for_settlements(&mut self) {
         let (node, channel) = (&self.node, &self.state);
-        if self.has_settled_locally {
-            node.context().groups.channel_barrier(
-                LOCAL_GROUP,
-                &node.context().write_backlog,
-                channel,
-            );
+        let (groups, backlog) = (&node.context().groups, &node.context().write_backlog);
+        for group in &self.settled_groups {
+            groups.channel_barrier(*group, backlog, channel);
+        }
+        if !self.settled_groups.is_empty() {
             // The timeout keeps a full disk from blocking the close.
             let _ = timeout(SETTLE_LOG_WAIT_MAX, channel.connection.wait_all_completed()).await;
         }

@@ -105,6 +105,29 @@ async fn a_stop_writes_the_acks_that_wait_behind_another_write() {
     assert_eq!(body.len(), 15 << 20);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ack_survives_a_crash_once_its_channel_has_closed() {
+    for arguments in [&quorum()[..], &[]] {
+        let (dir, broker, mut client) = start_with_client().await;
+        client.declare("q", true, arguments).await;
+        client.channel.confirm_select().unwrap();
+        client.publish("", "q", "acked");
+        client.channel.end_turn();
+        client.confirmed(1).await;
+        let queue = QueueName::new("q");
+        client.channel.get(queue, false).await.unwrap();
+        client.channel.ack(1, false).unwrap();
+        client.channel.close().await;
+
+        let crashed = tempfile::tempdir().unwrap();
+        copy_files(dir.path(), crashed.path());
+        copy_files(&dir.path().join("journal"), &crashed.path().join("journal"));
+        let restarted = open(crashed.path()).await;
+        assert_eq!(Client::connect(&restarted).get("q").await, None);
+        broker.shutdown().await.unwrap();
+    }
+}
+
 /// Small files, so that a few thousand messages pass through all of storage.
 fn small_files(dir: &std::path::Path) -> BrokerOptions {
     let mut options = BrokerOptions::new(dir);

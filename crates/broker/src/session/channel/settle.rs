@@ -11,7 +11,6 @@ use smallvec::SmallVec;
 
 use super::Channel;
 use crate::client::channel_state::ChannelDeliveries;
-use crate::log::LOCAL_GROUP;
 use crate::queue::QueueDriver;
 use crate::stats::traffic::QueueTraffic;
 
@@ -152,8 +151,11 @@ impl Channel {
                 };
                 self.state.deliveries.lock().stats.add(queue.id, acked);
             }
-            self.has_settled_locally |= queue.driver == QueueDriver::Logged(LOCAL_GROUP)
-                && self.node.context().is_clustered();
+            if let QueueDriver::Logged(group) = queue.driver
+                && !self.settled_groups.contains(&group)
+            {
+                self.settled_groups.push(group);
+            }
             let entries: SmallVec<[_; 64]> = run.iter().map(|(_, entry, _)| *entry).collect();
             self.node.settle_deliveries(
                 &queue,
