@@ -2,7 +2,7 @@
 
 use std::sync::Barrier;
 
-use integration_tests::request::queue_declare;
+use integration_tests::request::{channel_close, queue_declare};
 use integration_tests::{Channel, ExchangeSpec, Publication, QueueSpec, expect_soon};
 
 use crate::local_cluster::{NODES, TestCluster};
@@ -62,6 +62,11 @@ fn a_node_that_is_cut_off_confirms_nothing_that_bindings_route_and_reports_why()
     assert_eq!(channel.ready("own"), stored + 1);
     let why = cluster.http(2).get("/api/publishers/127.0.0.1/why");
     assert!(why["reasons"].to_string().contains("cut off"), "{why}");
+    let unconfirmed = cluster.channel(2);
+    unconfirmed.publish(&Publication::new("amq.fanout", "", "!"));
+    unconfirmed.send(&channel_close());
+    let close = unconfirmed.expect_close();
+    assert!(close.text.contains("may have missed a queue"), "{close:?}");
     cluster.restart(&[1]);
     expect_soon("a confirm", &true, publish);
 }
