@@ -41,6 +41,8 @@ mod remote_outcomes;
 pub(crate) mod rpc;
 mod snapshot;
 mod start;
+#[cfg(test)]
+mod testing;
 mod tick;
 
 use std::collections::{BTreeSet, HashMap};

@@ -14,7 +14,8 @@ use super::{DefaultQueueSettings, Metadata};
 #[serde(rename_all = "snake_case")]
 pub enum Feature {
     /// Since 0.3.0: default dead-letter queues, requeues that are marked as caused by the broker,
-    /// classic queues that ignore the consumer timeout, and work queues.
+    /// classic queues that ignore the consumer timeout, work queues, and delivery watermarks in
+    /// snapshots.
     MessageAccounting,
 }
 

@@ -55,7 +55,7 @@ impl Queue {
         Some(group)
     }
 
-    /// Logs the current watermark again, for a member that receives a snapshot and so misses the
+    /// Logs the current watermark again, for a member whose snapshot lacks it and that misses the
     /// original entry.
     pub(crate) fn log_watermark_again(&self, context: &QueueContext) {
         let watermark = self.with_state(|state| state.checkpoint.watermark());

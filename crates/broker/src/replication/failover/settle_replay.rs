@@ -477,7 +477,10 @@ impl PeerReceipt for BarrierReceipt {
 
 #[cfg(test)]
 mod tests {
+    use test_kit::wait::until;
+
     use super::*;
+    use crate::replication::testing::leading_node;
 
     const ENTRIES: [EntryId; 2] = [EntryId(1), EntryId(2)];
     const LEADER: NodeId = NodeId(1);
@@ -547,6 +550,29 @@ mod tests {
         settled.reset(1);
         settled.on_barrier_committed(1, barrier_id);
         assert_eq!(sent_count(&settled, LEADER), 2);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_leader_that_ignores_settlements_because_it_stops_confirms_no_barrier() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = leading_node(dir.path()).await;
+        let replication = broker.node().replication.clone().unwrap();
+        let buffer = &replication.settlement_buffer;
+        let send = || {
+            let run = keep(buffer, &ENTRIES);
+            buffer.mark_sent(&buffer.ticket(1, run, Some(LEADER)));
+            run
+        };
+        let is_buffered = |run| buffer.groups.get(&1).unwrap().contains(run);
+        let accepted = send();
+        until("a barrier is confirmed", || !is_buffered(accepted)).await;
+
+        replication.is_shutting_down.store(true, Ordering::Release);
+        let ignored = send();
+        let last = LastSettlements(BTreeMap::from([(1, ignored)]));
+        replication.wait_for_settlements(&last).await;
+        assert!(is_buffered(ignored), "the next leader must get it");
+        broker.shutdown().await.unwrap();
     }
 
     #[test]

@@ -17,7 +17,7 @@ use broker_core::refusal::Tenant;
 use bytes::Bytes;
 use storage::{AppendixUpdate, Item, Location, LogStreamId, StorageError, Tier};
 
-use super::send::{SnapshotError, SnapshotMessage, WORK_RECORDS_ENTRY, newest_on_disk};
+use super::send::{SnapshotError, SnapshotMessage, WATERMARK_ENTRY, newest_on_disk};
 use crate::base::clock;
 use crate::engine::{Engine, delayed};
 use crate::format::attributes::{Attributes, uncounted};
@@ -243,6 +243,7 @@ fn install_queue(
         state,
         machine: QueueMachine::new(queue.kind, &engine.settings_of(queue), clock::now()),
         delivery_states: Vec::new(),
+        watermark: 0,
     };
     let (checkpoint, appendix) = segments.without_compaction(|| {
         for run in runs {
@@ -277,26 +278,36 @@ struct QueueBuilder<'a> {
     machine: QueueMachine<MessageRef>,
     /// The delivery state of the messages that have been requeued or are being dead-lettered.
     delivery_states: Vec<(EntryId, DeliveryState)>,
+    watermark: u64,
 }
 
 impl QueueBuilder<'_> {
-    /// Adds messages, and applies the work queue records among them.
+    /// Adds messages, and applies the other state among them.
     fn add(&mut self, run: &[SnapshotMessage]) -> Result<(), SnapshotError> {
-        for part in run.split_inclusive(|message| message.entry == WORK_RECORDS_ENTRY) {
-            let records = part.last().filter(|last| last.entry == WORK_RECORDS_ENTRY);
-            let messages = &part[..part.len() - usize::from(records.is_some())];
+        for part in run.split_inclusive(|message| !message.is_message()) {
+            let other = part.last().filter(|last| !last.is_message());
+            let messages = &part[..part.len() - usize::from(other.is_some())];
             if !messages.is_empty() {
                 self.add_messages(messages)?;
             }
-            if let Some(records) = records {
-                let records = work_records::read(&records.blob)
-                    .ok_or(SnapshotError::WorkRecords(records.queue))?;
-                records
-                    .into_iter()
-                    .for_each(|record| self.machine.restore_record(record));
+            if let Some(other) = other {
+                self.add_state(other)
+                    .ok_or(SnapshotError::QueueState(other.queue))?;
             }
         }
         Ok(())
+    }
+
+    /// Applies a watermark or work queue records. Returns `None` if they are invalid.
+    fn add_state(&mut self, state: &SnapshotMessage) -> Option<()> {
+        if state.entry == WATERMARK_ENTRY {
+            self.watermark = u64::from_le_bytes(state.blob[..].try_into().ok()?);
+        } else {
+            for record in work_records::read(&state.blob)? {
+                self.machine.restore_record(record);
+            }
+        }
+        Some(())
     }
 
     /// Adds messages, and writes those that are not in a segment yet to one. A copy in the journal
@@ -342,6 +353,7 @@ impl QueueBuilder<'_> {
     fn finish(self, state: &mut QueueState, index: u64) -> (Vec<u8>, AppendixUpdate) {
         // Keep the record of removed messages, because their bytes are still in the segments.
         let mut checkpoint_state = state.checkpoint.removed_only();
+        checkpoint_state.restore_watermark(self.watermark);
         for old in state.machine.live_from(EntryId(0)) {
             state.memory.remove(&old.content);
             let new = self.machine.entry(old.id);
@@ -408,7 +420,60 @@ fn entry_of(queue: &Queue, message: &SnapshotMessage, content: MessageRef) -> En
 
 #[cfg(test)]
 mod tests {
+    use broker_core::MetadataChange;
+    use broker_core::metadata::{Feature, QueueDeclaration, initial_changes};
+    use cluster::{ReplicaGroup, SnapshotMachine};
+    use test_kit::wait::until;
+
     use super::*;
+    use crate::replication::testing::leading_node;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_snapshot_carries_the_delivery_watermark() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = leading_node(dir.path()).await;
+        let has_feature = || broker.metadata().has_feature(Feature::MessageAccounting);
+        until("the feature is enabled", has_feature).await;
+        let declaration = MetadataChange::DeclareQueue(QueueDeclaration {
+            vhost: "/".into(),
+            queue: "q".into(),
+            server_named: false,
+            durable: true,
+            exclusive: false,
+            auto_delete: false,
+            arguments: [("x-queue-type", "quorum")].into_iter().collect(),
+            connection: None,
+            user: None,
+            node: broker_core::metadata::NodeId(1),
+            groups: 1,
+            group: None,
+        });
+        let first_run = initial_changes(&"/".into(), &"guest".into(), "".into(), "".into());
+        for change in first_run.into_iter().chain([declaration]) {
+            broker.apply(&change).await.unwrap();
+        }
+        let queue = broker.node().context().all_queues().remove(0);
+        queue.with_state(|state| state.checkpoint.raise_watermark(500));
+
+        let replication = broker.node().replication.clone().unwrap();
+        let (group, mut chunks) = (replication.group(1).unwrap(), Vec::new());
+        let keep = &mut |chunk| {
+            chunks.push(Ok(chunk));
+            true
+        };
+        group.machine().snapshot(keep).unwrap();
+        queue.with_state(|state| state.checkpoint.restore_watermark(0));
+        let index = group.status().applied_index;
+        group
+            .machine()
+            .install(index, &mut chunks.into_iter())
+            .unwrap();
+        assert_eq!(
+            queue.with_state(|state| state.checkpoint.watermark()),
+            Some(500)
+        );
+        broker.shutdown().await.unwrap();
+    }
 
     #[test]
     fn a_snapshot_with_an_impossible_message_id_is_refused() {

@@ -1,8 +1,8 @@
 //! Creates snapshots for a member whose log is too far behind.
 //!
 //! A metadata snapshot is a metadata checkpoint. The snapshot of a queue group lists the live
-//! messages of one queue after another, each with its id and delivery state. `install` applies
-//! them.
+//! messages of one queue after another, each with its id and delivery state, and the queue's delivery
+//! watermark. `install` applies them.
 //!
 //! A message whose removal is not committed counts as live. If this node fails, the other members
 //! keep it, and a receiver that lacked it would never log its removal for them.
@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 
 use amqp::Properties;
 use broker_core::Timestamp;
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{Feature, QueueId};
 use broker_core::queue::{EntryId, EntryState, EntryView, QUORUM_PRIORITY_DEFAULT};
 use bytes::Bytes;
 use cluster::{NodeId, Scratch, SnapshotMachine};
@@ -57,10 +57,8 @@ pub(crate) enum SnapshotError {
     EntryId(u64),
     #[error("the snapshot received from another member has invalid data for stream number {0}")]
     Stream(u64),
-    #[error(
-        "the snapshot received from another member has invalid work queue records for queue number {0}"
-    )]
-    WorkRecords(u64),
+    #[error("the snapshot received from another member has an invalid state for queue number {0}")]
+    QueueState(u64),
     #[error(
         "cannot send a snapshot yet: this node has messages for queues whose declarations it has not received"
     )]
@@ -83,20 +81,39 @@ pub(super) struct SnapshotMessage {
 /// the messages before it. Only a cluster whose nodes all know them has such records.
 pub(super) const WORK_RECORDS_ENTRY: u64 = 0;
 
+/// The entry id of a [`SnapshotMessage`] whose blob is the queue's delivery watermark, as a
+/// little-endian `u64`. It is sent once the cluster has [`Feature::MessageAccounting`].
+pub(super) const WATERMARK_ENTRY: u64 = 1;
+
 /// The number of remembered keys read each time the queue's lock is taken.
 const KEYS_PER_LOCK: usize = 16_384;
 
 impl SnapshotMessage {
     fn of_work_records(queue: &Queue, records: Vec<u8>) -> Option<Self> {
-        (!records.is_empty()).then(|| Self {
+        (!records.is_empty()).then(|| Self::of_state(queue, WORK_RECORDS_ENTRY, records))
+    }
+
+    fn of_watermark(queue: &Queue) -> Option<Self> {
+        let watermark = queue.with_state(|state| state.checkpoint.watermark())?;
+        (watermark > 0)
+            .then(|| Self::of_state(queue, WATERMARK_ENTRY, watermark.to_le_bytes().into()))
+    }
+
+    fn of_state(queue: &Queue, entry: u64, blob: Vec<u8>) -> Self {
+        Self {
             queue: queue.id.0,
-            entry: WORK_RECORDS_ENTRY,
+            entry,
             priority: 0,
             persistent: true,
             expires_at: None,
             delivery_state: Vec::new(),
-            blob: records.into(),
-        })
+            blob: blob.into(),
+        }
+    }
+
+    /// Returns whether it is a message, and not other state of its queue.
+    pub(super) fn is_message(&self) -> bool {
+        !matches!(self.entry, WORK_RECORDS_ENTRY | WATERMARK_ENTRY)
     }
 
     pub(super) fn delivery_state(&self) -> DeliveryState {
@@ -139,6 +156,8 @@ impl ReplicatedGroup {
         if !knows_all || replication.early_batches.has_any(self.stream()) {
             return Err(SnapshotError::UndeclaredQueues);
         }
+        let metadata = &replication.engine.metadata;
+        let sends_watermarks = metadata.read().has_feature(Feature::MessageAccounting);
         let mut out = ChunkWriter::default();
         for queue in replication.engine.queues_of(self.stream()) {
             if let Some(own) = queue.as_stream() {
@@ -148,7 +167,13 @@ impl ReplicatedGroup {
                 }
                 continue;
             }
-            queue.log_watermark_again(replication.context());
+            if !sends_watermarks {
+                queue.log_watermark_again(replication.context());
+            } else if let Some(watermark) = SnapshotMessage::of_watermark(&queue)
+                && !out.add(watermark, chunk)?
+            {
+                return Ok(0);
+            }
             let mut from = 0;
             loop {
                 let (slice, records) = next_messages(&replication, &queue, from);
