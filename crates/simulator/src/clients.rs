@@ -20,7 +20,7 @@ use broker_core::Refusal;
 
 pub(crate) use self::backup::Archive;
 use self::connection::Connection;
-pub(crate) use self::connection::{VHOST, message_of};
+pub(crate) use self::connection::message_of;
 pub(crate) use self::topology::set_up;
 use crate::environment::scheduler::now;
 use crate::environment::shared::Shared;
@@ -28,6 +28,7 @@ use crate::history::{self, Event};
 use crate::pipeline::{Hop, Pipeline, Publishing, Site};
 use crate::plan::Plan;
 use crate::queues::Queue;
+use crate::queues::VHOST;
 
 const RECONNECT_AFTER_ERROR: Duration = Duration::from_millis(300);
 /// The longest average time between two bursts of a publisher once the faults are over.

@@ -128,12 +128,7 @@ fn set_up(cluster: &mut Cluster) -> Result<Status, Unmet> {
     if let Some(pipeline) = &plan.pipeline {
         wait_for_subscriptions(cluster, pipeline)?;
     }
-    let status = wait_for(cluster, health)?;
-    let remote = cluster.query_remote(Status::of).map_err(not_live)?;
-    for (queue, place) in remote.iter().chain([&status]).flat_map(|own| &own.places) {
-        history::record(Event::Placed(*queue, *place));
-    }
-    Ok(status)
+    wait_for(cluster, health)
 }
 
 /// Waits for the links that get only what is published after their first start.

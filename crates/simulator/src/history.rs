@@ -138,7 +138,7 @@ pub(crate) enum Step {
 }
 
 /// Where a queue's messages are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Place {
     Group(u32),
     /// Only on this node.
@@ -183,7 +183,7 @@ pub(crate) enum Event {
     HandsOver(u64),
     /// The wall clock of a node has jumped.
     ClockJumped,
-    /// Where a queue has been declared.
+    /// A node has noticed where a queue is, up to [`LEADER_POLL_INTERVAL`] after its declaration.
     Placed(Queue, Place),
     /// A node has noticed a leader, up to [`LEADER_POLL_INTERVAL`] after its election.
     Elected {
@@ -196,6 +196,8 @@ pub(crate) enum Event {
         link: String,
         node: u64,
     },
+    /// A link has stopped to protect the delivery limit of its source.
+    LinkStopped(String),
     /// The administrator begins an action on the pipeline.
     ActionBegan(Action),
     /// The broker has answered the action that the administrator began last, or its undoing.
@@ -266,6 +268,7 @@ impl fmt::Display for Record {
                 leader,
             } => write!(f, "node {leader} leads group {group} in term {term}"),
             Event::LinkRuns { link, node } => write!(f, "{link} runs on node {node}"),
+            Event::LinkStopped(link) => write!(f, "{link} stops near a delivery limit"),
             Event::ActionBegan(action) => write!(f, "administrator: {action:?}"),
             Event::ActionEnded => write!(f, "administrator: done"),
             Event::Removed(counts) => write!(f, "a process has removed {counts:?}"),

@@ -14,6 +14,7 @@
 //! | `node` | One broker process with its disk |
 //! | `clients` | Publishers, consumers, workers and administrators |
 //! | `accounting` | The rules for the counts that a node reports |
+//! | `places`, `link_starts` | Record where queues are and where links run |
 //! | `checks` | The rules, as functions of the history |
 //! | `history` | What the clients saw and which faults happened |
 //! | `plan` | The configuration, workloads and faults of a seed |
@@ -34,6 +35,7 @@ mod history;
 mod link_starts;
 mod node;
 mod pipeline;
+mod places;
 mod plan;
 mod queues;
 mod run;

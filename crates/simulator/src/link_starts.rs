@@ -29,6 +29,7 @@ impl<S: tracing::Subscriber> Layer<S> for LinkStartRecorder {
             STOPPED.with(|stopped| stopped.remove(&link));
             history::record(Event::LinkRuns { link, node });
         } else if text_of(event, "error").contains(NEAR_LIMIT) {
+            history::record(Event::LinkStopped(link.clone()));
             STOPPED.with(|stopped| stopped.insert(link));
         }
     }

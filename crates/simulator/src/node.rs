@@ -88,9 +88,15 @@ impl Node {
     /// Does what a service manager does: collects an exited process, and starts a missing one.
     /// `members` is the node list of its configuration.
     pub(crate) fn supervise(&mut self, members: &[u64]) {
-        let has_exited = |own: &Process| own.control.phase.with(|own| matches!(own, Phase::Exited));
-        if self.process.as_ref().is_some_and(has_exited) {
+        let is = |is_phase: fn(&mut Phase) -> bool| {
+            let process = self.process.as_ref();
+            process.is_some_and(|own| own.control.phase.with(is_phase))
+        };
+        if is(|phase| matches!(phase, Phase::Exited)) {
             self.kill();
+        } else if is(|phase| matches!(phase, Phase::Damaged)) {
+            // Its operator lets it copy everything from the others.
+            self.replace_disk(DiskImage::new());
         }
         if self.process.is_some() || self.outages > 0 {
             return;

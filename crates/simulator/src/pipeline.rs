@@ -228,6 +228,7 @@ impl Pipeline {
         match queue {
             Queue::Sibling => Some(self.last().1.site),
             Queue::SiteDeadLetters(site) => Some(site),
+            Queue::DelayStore(stage) => self.site_of(Queue::Stage(stage)),
             _ => self.stage(queue).map(|stage| stage.site),
         }
     }

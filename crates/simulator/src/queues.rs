@@ -5,6 +5,9 @@ use std::time::Duration;
 use amqp::{Table, Value};
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 
+/// The virtual host of the queues outside the pipeline.
+pub(crate) const VHOST: &str = "/";
+
 /// The virtual host of a stage of the pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, clap::ValueEnum)]
 pub(crate) enum Site {
@@ -98,6 +101,8 @@ pub(crate) enum Queue {
     TrimmedStream,
     /// The stage of the [pipeline](crate::pipeline) with this number. Its plan has its settings.
     Stage(u8),
+    /// The messages that wait in the delayed exchange of the stage with this number. No client sees it.
+    DelayStore(u8),
     /// Gets a copy of what enters the last stage, and has a slow consumer.
     Sibling,
     /// The default dead-letter queue of one of the pipeline's virtual hosts.
@@ -161,6 +166,7 @@ impl Queue {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Backlog => "backlog",
+            Self::DelayStore(_) => "a delayed exchange",
             Self::Work => "work",
             Self::Reconnects => "reconnects",
             Self::Classic => "classic",

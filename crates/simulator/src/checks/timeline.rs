@@ -81,13 +81,16 @@ pub(super) struct Timeline {
     pub(super) in_pipeline: BTreeMap<MessageId, Vec<Entry>>,
     /// The sum of what all processes have counted.
     pub(super) removed: RemovalCounts,
-    places: BTreeMap<Queue, Place>,
+    /// For each queue, its places, each with the time in which it may have been there.
+    places: BTreeMap<Queue, Vec<(Place, Range<Duration>)>>,
     elections: Vec<Election>,
     /// The administrator's actions, each until it was undone.
     actions: Vec<(Action, Range<Duration>)>,
     clock_jumps: Vec<Duration>,
     /// For each link, when it has begun to run, and on which node.
     link_starts: BTreeMap<String, Vec<(Duration, u64)>>,
+    /// When a link has stopped near the delivery limit of its source.
+    pub(super) link_stops: Vec<(Duration, String)>,
     connections: BTreeMap<ConnectionId, Connection>,
     /// For each episode, the nodes whose publishers may stall.
     pub(super) episodes: Vec<Period>,
@@ -185,7 +188,14 @@ impl Timeline {
             Event::TransferRequested(group) => self.transfers.push((at, group)),
             Event::HandsOver(node) => self.handovers.push(period(&[node])),
             Event::ClockJumped => self.clock_jumps.push(at),
-            Event::Placed(queue, place) => drop(self.places.insert(queue, place)),
+            Event::Placed(queue, place) => {
+                let places = self.places.entry(queue).or_default();
+                if let Some((_, time)) = places.last_mut() {
+                    time.end = at;
+                }
+                places.push((place, at.saturating_sub(LEADER_POLL_INTERVAL)..NEVER));
+            }
+            Event::LinkStopped(ref link) => self.link_stops.push((at, link.clone())),
             Event::Elected { group, leader, .. } => self.elections.push(Election {
                 time: at.saturating_sub(LEADER_POLL_INTERVAL)..at,
                 group,

@@ -41,6 +41,27 @@ pub(super) fn check(
     }
 }
 
+/// A link that only waits gives its source no reason to count, so it never gets near the limit.
+pub(super) fn check_link_stops(
+    timeline: &Timeline,
+    pipeline: &Pipeline,
+    violations: &mut Vec<Violation>,
+) {
+    // A link returns what its destination refuses, and obeys a timeout that its operator has set.
+    let mut stages = pipeline.stages.iter();
+    if stages.any(|stage| pipeline.may_refuse(stage) || stage.has_link_timeout()) {
+        return;
+    }
+    // The other broker counts each connection that ends.
+    if let Some((at, link)) = timeline.link_stops.first()
+        && !timeline.has_disturbance(Duration::ZERO..*at)
+        && !timeline.has_link_restart(Duration::ZERO..*at)
+    {
+        let text = format!("{link} has got near the delivery limit of its source by waiting");
+        violations.push(Violation::of_run(Check::WaitCount, *at, text));
+    }
+}
+
 /// The way of one message from a stage to the next.
 struct HopOfMessage<'a> {
     timeline: &'a Timeline,
@@ -85,7 +106,7 @@ impl HopOfMessage<'_> {
             _ if self.stage.site == Site::Remote => false,
             // "Unless a node of the source crashes or becomes unreachable" (`docs/reference/shovels.md`).
             _ => {
-                is_stage_touched(self.timeline, self.pipeline, self.queue, time.clone())
+                is_stage_touched(self.timeline, self.queue, time.clone())
                     || self.timeline.has_disturbed_link(time)
             }
         };
@@ -116,8 +137,7 @@ impl HopOfMessage<'_> {
     /// Returns whether the worker may have lost its deliveries to a fault, or was kept waiting or
     /// refused by one. Only flow control makes a connection "blocked".
     fn has_fault(&self, time: Range<Duration>) -> bool {
-        let is_touched =
-            |queue| is_stage_touched(self.timeline, self.pipeline, queue, time.clone());
+        let is_touched = |queue| is_stage_touched(self.timeline, queue, time.clone());
         let has_sibling = self
             .pipeline
             .stage(self.next)

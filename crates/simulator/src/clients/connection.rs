@@ -17,11 +17,11 @@ use crate::environment::scheduler::{current_node, now};
 use crate::environment::shared::Shared;
 use crate::history::{self, Check, ConnectionId, Event, MessageId, Step};
 use crate::pipeline::{DELAY, Entrance, STAGES_MAX, Setting, Site};
+use crate::queues::VHOST;
 use crate::queues::{EXCHANGE, GROUP_COUNT, GROUP_HEADER, Queue, scheduled_delay};
 use broker_core::work_queue::DELIVERY_TIME_HEADER;
 
 pub(super) const USER: &str = "guest";
-pub(crate) const VHOST: &str = "/";
 /// An answer wakes its client, so this only bounds one wait.
 const ANSWER_WAIT: Duration = Duration::from_secs(60);
 

@@ -7,11 +7,12 @@ use broker::{BindQueue, Broker, DeclareExchange, DeclareQueue};
 use broker_core::metadata::initial_changes;
 use broker_core::{Refusal, UserName, VhostName};
 
-use super::connection::{Connection, USER, VHOST};
+use super::connection::{Connection, USER};
 use super::{Role, Workload, around, pipeline_setup};
 use crate::environment::scheduler::current_node;
 use crate::history::{self, Event};
 use crate::pipeline::REMOTE_NODE;
+use crate::queues::VHOST;
 use crate::queues::{EXCHANGE, Queue};
 
 const BOUND_TIME: Duration = Duration::from_millis(700);

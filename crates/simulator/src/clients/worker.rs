@@ -8,11 +8,12 @@ use broker::admin::{MessageState, MessageStateFilter};
 use broker::{Broker, Publish};
 use broker_core::{Refusal, VhostName};
 
-use super::connection::{Connection, VHOST, message_of};
+use super::connection::{Connection, message_of};
 use super::publisher::body_bytes;
 use super::{Workload, around, consumer};
 use crate::history::Step;
 use crate::pipeline::Pipeline;
+use crate::queues::VHOST;
 use crate::queues::{PREFETCH, Queue};
 
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);

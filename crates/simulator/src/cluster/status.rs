@@ -1,20 +1,18 @@
 //! What the director reads from a node, through the interface of the management API.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use broker::Broker;
 use broker::admin::{GroupView, MessageState, MessageStateFilter, NotReady, QueuedMessage};
 use broker_core::VhostName;
-use broker_core::metadata::{Feature, MetadataSnapshot, QueueRecord};
+use broker_core::metadata::{Feature, MetadataSnapshot};
 
-use crate::accounting;
-use crate::clients::{VHOST, message_of};
-use crate::environment::scheduler::current_node;
+use crate::clients::message_of;
 use crate::history::{MessageId, Place};
 use crate::pipeline::Pipeline;
 use crate::plan::Plan;
-use crate::queues::{Queue, Site};
+use crate::queues::{Queue, VHOST};
+use crate::{accounting, places};
 
 /// A node's view of the cluster.
 pub(crate) struct Status {
@@ -36,11 +34,16 @@ impl Status {
         accounting::check(broker, plan);
         let has_message_accounting = broker.metadata().has_feature(Feature::MessageAccounting);
         let groups = broker.metadata_group().into_iter();
+        let places = places::of(
+            broker,
+            plan,
+            plan.queues.iter().copied().chain(stages(plan)),
+        );
         Self {
             readiness: broker.readiness(),
             has_message_accounting,
             groups: groups.chain(broker.queue_groups()).collect(),
-            places: places(broker, plan),
+            places: Vec::from_iter(places.into_iter().map(|(queue, _, place)| (queue, place))),
             read_streams: read_streams(broker, plan),
             is_entrance_bound: plan.pipeline.as_ref().is_some_and(|pipeline| {
                 let (first, metadata) = (&pipeline.stages[0], broker.metadata());
@@ -57,32 +60,13 @@ fn stages(plan: &Plan) -> impl Iterator<Item = Queue> {
     stages.map(|(queue, _)| queue)
 }
 
-fn record_of(broker: &Broker, plan: &Plan, queue: Queue) -> Option<Arc<QueueRecord>> {
-    let site = plan.pipeline.as_ref().and_then(|own| own.site_of(queue));
-    let vhost = VhostName::new(site.map_or(VHOST, Site::vhost));
-    let metadata = broker.metadata();
-    metadata.vhost(&vhost).ok()?.queue(queue.name()).cloned()
-}
-
-fn places(broker: &Broker, plan: &Plan) -> Vec<(Queue, Place)> {
-    let place = |queue: Queue| {
-        let record = record_of(broker, plan, queue)?;
-        Some(match (broker.group_of(record.id), broker.cluster_node()) {
-            (_, None) => (queue, Place::Node(current_node())),
-            (Some(group), _) => (queue, Place::Group(group.group)),
-            (None, _) => (queue, Place::Node(record.home.0)),
-        })
-    };
-    let queues = plan.queues.iter().copied().chain(stages(plan));
-    queues.filter_map(place).collect()
-}
-
 fn read_streams(broker: &Broker, plan: &Plan) -> Vec<Queue> {
-    let is_read = |queue: &Queue| {
-        let view = record_of(broker, plan, *queue).and_then(|own| broker.stream_view(own.id));
-        view.is_some_and(|view| view.readers.values().any(|readers| *readers > 0))
+    let if_read = |(queue, id, _)| {
+        let view = broker.stream_view(id)?;
+        view.readers.values().any(|own| *own > 0).then_some(queue)
     };
-    stages(plan).filter(is_read).collect()
+    let stages = places::of(broker, plan, stages(plan));
+    stages.into_iter().filter_map(if_read).collect()
 }
 
 /// The data that a node holds.

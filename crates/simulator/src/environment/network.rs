@@ -41,6 +41,8 @@ pub(crate) enum LinkFault {
     Delay(Duration),
     /// The first connection that carries these bytes loses its packets from there on.
     HoldAt(&'static [u8]),
+    /// The four bytes after these are overwritten once, as by faulty memory.
+    DamageAfter(&'static [u8]),
 }
 
 /// What a node's machine does with packets.
@@ -138,9 +140,26 @@ impl State {
         })
     }
 
+    fn damage(&mut self, from: u64, to: u64, bytes: &mut [u8]) {
+        self.faults.retain(|fault| {
+            if let (a, b, LinkFault::DamageAfter(mark)) = *fault
+                && (a, b) == (from, to)
+                && let Some(at) = bytes.windows(mark.len()).position(|own| own == mark)
+                && let Some(next) = bytes[at + mark.len()..].first_chunk_mut()
+            {
+                *next = [u8::MAX; 4];
+                return false;
+            }
+            true
+        });
+    }
+
     /// Sends a segment from an endpoint to its peer.
-    fn send(&mut self, from: u64, segment: Segment) {
+    fn send(&mut self, from: u64, mut segment: Segment) {
         let Endpoint { node, peer, .. } = *self.endpoint(from);
+        if let Segment::Data(bytes) = &mut segment {
+            self.damage(node, peer, bytes);
+        }
         let earliest = scheduler::now() + self.travel_time(node, peer);
         if let Segment::Data(bytes) = &segment
             && self.held.is_none()

@@ -12,12 +12,12 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 
 use super::amqp_sockets::{self, SimulatedDialer};
-use crate::accounting;
 use crate::environment::disk::SimulatedDisk;
 use crate::environment::shared::Shared;
 use crate::history::{self, Check, Event, LEADER_POLL_INTERVAL};
 use crate::pipeline::REMOTE_NODE;
-use crate::plan::{Alarm, Plan};
+use crate::plan::{Alarm, Plan, Scenario};
+use crate::{accounting, places};
 
 /// The longest time between binding the cluster port and opening the data directory.
 const START_TIME_MAX: Duration = Duration::from_millis(200);
@@ -27,6 +27,8 @@ const CLOSE_TIME: Duration = Duration::from_millis(100);
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// A `storage.store_limit` that a few messages reach.
 const SMALL_STORE_LIMIT: u64 = 4 << 10;
+/// A part of the reason for which a node with a damaged log fails.
+const UNAPPLIED_ENTRY: &str = "cannot be applied";
 
 #[derive(Default)]
 pub(super) enum Phase {
@@ -35,6 +37,8 @@ pub(super) enum Phase {
     Serving(Broker, Handle),
     Stopping,
     Exited,
+    /// It has exited because its log is damaged.
+    Damaged,
 }
 
 /// What the director shares with a process.
@@ -83,6 +87,11 @@ impl Process {
             let text = format!("node {} failed: {why}", self.number);
             // A start needs free space, and a stop does not wait for it.
             let lacks_space = why.contains(&std::io::ErrorKind::StorageFull.to_string());
+            if self.plan.scenario == Some(Scenario::DamagedBatch) && why.contains(UNAPPLIED_ENTRY) {
+                history::note(text);
+                self.set_phase(Phase::Damaged);
+                return std::future::pending().await;
+            }
             if opened.is_err() && (was_full || self.disk.is_full())
                 || is_stopping && lacks_space
                 || self.lacks_groups && (why.contains(GROUPS_DIFFER) || opened.is_err())
@@ -115,6 +124,9 @@ impl Process {
             why = follow_alarms(broker, &self.control) => Err(why),
             why = accepting, if self.number == REMOTE_NODE => Err(why),
             () = record_elections(broker), if broker.cluster_node().is_some() => {
+                unreachable!("it never returns")
+            }
+            () = places::record_periodically(broker, &self.plan) => {
                 unreachable!("it never returns")
             }
             () = accounting::check_periodically(broker, &self.plan) => {

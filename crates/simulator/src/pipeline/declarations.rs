@@ -42,6 +42,14 @@ impl Stage {
         }
     }
 
+    /// Returns whether its shovel asks for the queue's consumer timeout. That stands for a RabbitMQ
+    /// which applies the timeout to a link, and closes or cancels.
+    pub(crate) fn has_link_timeout(&self) -> bool {
+        (self.site, self.hop) == (Site::Remote, Some(Hop::Shovel))
+            && self.has_consumer_timeout()
+            && !self.has(Setting::TimeoutReturn)
+    }
+
     /// Returns the arguments of [`Queue::Sibling`].
     pub(crate) fn sibling_arguments(&self) -> Table {
         if self.entrance == Entrance::RejectingSibling {
@@ -208,11 +216,7 @@ impl Pipeline {
                         let arguments = map_of([("x-stream-offset", "first".into())]);
                         keys.push(("src-consumer-args", arguments));
                     }
-                    // RabbitMQ applies the queue's timeout to a link, and closes or cancels.
-                    if source.site == Site::Remote
-                        && source.has_consumer_timeout()
-                        && !source.has(Setting::TimeoutReturn)
-                    {
+                    if source.has_link_timeout() {
                         let arguments =
                             map_of([("x-consumer-timeout", CONSUMER_TIMEOUT_MS.into())]);
                         keys.push(("src-consumer-args", arguments));

@@ -15,9 +15,13 @@ use crate::pipeline::{
     Action, EXPIRES, Entrance, FILL_TIME, Hop, Pipeline, Publishing, Setting, Site, Stage,
     StageKind,
 };
+use crate::queues::Queue;
 
 /// The class and method ids of `exchange.delete`.
 const EXCHANGE_DELETE: &[u8] = &[0, 40, 0, 20];
+/// The exchange and the routing key of a stored message of [`Queue::Backlog`], each with its length.
+/// The length of its properties follows.
+const BACKLOG_ROUTE: &[u8] = b"\x00\x07backlog";
 /// More crashes than a low delivery limit of the other broker allows.
 const CRASHES: u32 = 10;
 /// A node needs less than this to start and to have its link held back.
@@ -41,6 +45,10 @@ pub(crate) enum Scenario {
     StaleRoute,
     /// Two nodes are lost while a new replica group gets its members.
     LossWhileGrowing,
+    /// A shovel waits for many consumer timeouts of a source with a low delivery limit.
+    SourceTimeout,
+    /// A follower receives a batch that it cannot parse.
+    DamagedBatch,
 }
 
 type Faults = Vec<(Range<Duration>, Fault)>;
@@ -58,6 +66,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
                 LateRequest,
                 BlockedBuffer,
                 Migration,
+                SourceTimeout,
             ],
         ),
         (Load::Usual, _) if plan.finale == Finale::ForgetTwoNodes => (0.2, &[LossWhileGrowing]),
@@ -69,6 +78,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
                 Migration,
                 StaleRoute,
                 StaleRoute,
+                DamagedBatch,
             ],
         ),
         _ => return,
@@ -91,6 +101,10 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         plan.publish_interval = choices.millis(30..80);
         plan.queues.retain(|queue| queue.consumers() == 0);
     }
+    if scenario == DamagedBatch {
+        (plan.machines, plan.groups, plan.group_size) = (3, 1, 3);
+        plan.queues = vec![Queue::Backlog];
+    }
     if let Some(faults) = faults(scenario, choices) {
         plan.fault_kinds.clear();
         if scenario != LossWhileGrowing {
@@ -98,7 +112,10 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         }
         plan.episodes = vec![Episode {
             calm: choices.millis(300..1_500),
-            target: Target::QueueLeader,
+            target: match scenario {
+                DamagedBatch => Target::Leader(1),
+                _ => Target::QueueLeader,
+            },
             faults,
         }];
     }
@@ -140,7 +157,14 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
             };
             (vec![only], vec![Action::Redeclare])
         }
-        Scenario::LossWhileGrowing => return None,
+        Scenario::SourceTimeout => {
+            let source = source(&[LowDeliveryLimit, Setting::TimeoutReturn]);
+            (
+                vec![source, stage(Site::East, Fanout, &[Capacity], None)],
+                vec![],
+            )
+        }
+        Scenario::LossWhileGrowing | Scenario::DamagedBatch => return None,
     };
     Some(Pipeline {
         publishing: match scenario {
@@ -181,7 +205,17 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
             }
             faults.push(blocked_until(seconds(10) + EXPIRES));
         }
-        Scenario::LargeBacklog => faults.push(blocked_until(seconds(11))),
+        Scenario::LargeBacklog | Scenario::SourceTimeout => faults.push(blocked_until(seconds(11))),
+        Scenario::DamagedBatch => {
+            let (to_follower, damage) = (
+                Shape::Links(vec![(0, 1)]),
+                LinkFault::DamageAfter(BACKLOG_ROUTE),
+            );
+            faults.push((
+                Duration::ZERO..seconds(1),
+                Fault::Network(to_follower, damage),
+            ));
+        }
         Scenario::LateRequest => {
             let hold = Fault::Network(Shape::Remote, LinkFault::HoldAt(EXCHANGE_DELETE));
             faults.push((Duration::ZERO..choices.millis(2_000..6_000), hold));

@@ -7,7 +7,7 @@ use broker_core::queue::RemovalReason;
 use super::{FIRST, History, again};
 use crate::checks::{Setup, judge};
 use crate::history::Step::{Acked, Answered, Committed, Committing, Exhausted, Forwarding};
-use crate::history::{Check, Event};
+use crate::history::{Check, Event, Place};
 use crate::pipeline::{
     Action, Entrance, Hop, Pipeline, Publishing, Setting, Site, Stage, StageKind,
 };
@@ -122,6 +122,36 @@ fn a_fault_explains_a_second_copy_only_on_the_node_of_a_queue_a_client_or_a_link
     );
     assert_eq!(again(arrived().then(link_on(4)).fault(4)), []);
     assert_eq!(again(arrived().then(link_on(5)).then(link_on(5))), []);
+}
+
+#[test]
+fn a_fault_explains_a_second_copy_only_where_a_queue_or_its_delayed_exchange_then_is() {
+    let plain = pipeline(Hop::Shovel, &[]);
+    let on = |queue, node| Event::Placed(queue, Place::Node(node));
+    let again = |earlier: &[Event]| {
+        let history = History::of(Queue::Stage(0));
+        let history = earlier.iter().cloned().fold(history, History::then);
+        let history = history.wait(2_000).confirmed(1).in_queue(LAST);
+        let history = history.steps(2, 1, &[FIRST, Acked]).fault(4);
+        violated(&plain, &history.steps(3, 1, &[FIRST, Acked]))
+    };
+    assert_eq!(again(&[on(LAST, 5), on(LAST, 4)]), []);
+    assert_eq!(again(&[on(LAST, 4), on(LAST, 5)]), [Check::Duplicate]);
+    assert_eq!(again(&[on(Queue::DelayStore(1), 4)]), []);
+    assert_eq!(again(&[on(Queue::DelayStore(1), 5)]), [Check::Duplicate]);
+}
+
+#[test]
+fn a_link_gets_near_a_delivery_limit_only_by_a_fault() {
+    let plain = pipeline(Hop::Shovel, &[]);
+    let stops = |history: History| {
+        violated(
+            &plain,
+            &history.then(Event::LinkStopped("shovel".to_owned())),
+        )
+    };
+    assert_eq!(stops(arrived()), [Check::WaitCount]);
+    assert_eq!(stops(arrived().fault(1)), []);
 }
 
 #[test]

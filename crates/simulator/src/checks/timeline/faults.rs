@@ -1,6 +1,6 @@
 //! Decides which queues, clients and links a fault or an election has touched at a given time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -9,36 +9,49 @@ use crate::history::Place;
 use crate::queues::Queue;
 
 impl Timeline {
-    /// Returns the elections of the queue's group. Those of any group count for a queue that the
-    /// broker has declared itself.
-    fn elections_of(&self, queue: Queue) -> impl Iterator<Item = &Election> {
-        let place = self.places.get(&queue);
-        let elections = self.elections.iter();
-        elections.filter(move |own| place.is_none_or(|place| *place == Place::Group(own.group)))
+    /// Returns where the queue may have been in this time.
+    fn places_of(&self, queue: Queue, time: &Range<Duration>) -> impl Iterator<Item = Place> {
+        let places = self.places.get(&queue).into_iter().flatten();
+        places.filter_map(|(place, own)| overlap(own, time).then_some(*place))
+    }
+
+    fn is_in_group(&self, queue: Queue, group: u32, time: &Range<Duration>) -> bool {
+        let mut places = self.places_of(queue, time);
+        places.any(|place| place == Place::Group(group))
+    }
+
+    /// Returns the elections in this time of the group that the queue was then in.
+    fn elections_of(
+        &self,
+        queue: Queue,
+        time: &Range<Duration>,
+    ) -> impl Iterator<Item = &Election> {
+        self.elections.iter().filter(move |own| {
+            overlap(&own.time, time) && self.is_in_group(queue, own.group, &own.time)
+        })
     }
 
     /// Returns whether a quorum queue is on a standalone node.
     pub(in crate::checks) fn is_standalone(&self, queue: Queue) -> bool {
-        let place = self.places.get(&queue).or(self.places.get(&Queue::Backlog));
-        matches!(place, Some(Place::Node(_)))
+        let always = Duration::ZERO..NEVER;
+        let mut places = self.places_of(queue, &always);
+        places.any(|place| matches!(place, Place::Node(_)))
     }
 
     /// Returns the nodes that have led the queue in this time.
     fn leaders_of(&self, queue: Queue, time: &Range<Duration>) -> Vec<u64> {
-        if let Some(Place::Node(home)) =
-            self.places.get(&queue).or(self.places.get(&Queue::Backlog))
-        {
-            return vec![*home];
-        }
-        let (mut earlier, mut leaders) = (BTreeMap::new(), Vec::new());
-        for election in self.elections_of(queue) {
-            if overlap(&election.time, time) {
-                leaders.push(election.leader);
-            } else if election.time.end < time.start {
-                earlier.insert(election.group, election.leader);
+        let mut leaders = Vec::new();
+        for place in self.places_of(queue, time) {
+            match place {
+                Place::Node(home) => leaders.push(home),
+                Place::Group(group) => {
+                    let elections = self.elections.iter().filter(|own| own.group == group);
+                    let earlier = elections.clone().rfind(|own| own.time.end < time.start);
+                    let during = elections.filter(|own| overlap(&own.time, time));
+                    leaders.extend(during.chain(earlier).map(|own| own.leader));
+                }
             }
         }
-        leaders.extend(earlier.into_values());
         leaders
     }
 
@@ -48,7 +61,7 @@ impl Timeline {
         periods.flat_map(|own| own.nodes.iter().copied()).collect()
     }
 
-    fn has_disturbance(&self, time: Range<Duration>) -> bool {
+    pub(in crate::checks) fn has_disturbance(&self, time: Range<Duration>) -> bool {
         !self.disturbed(&time).is_empty()
     }
 
@@ -57,9 +70,7 @@ impl Timeline {
         let disturbed = self.disturbed(&time);
         let mut leaders = self.leaders_of(queue, &time).into_iter();
         leaders.any(|node| disturbed.contains(&node))
-            || self
-                .elections_of(queue)
-                .any(|own| overlap(&own.time, &time))
+            || self.elections_of(queue, &time).next().is_some()
     }
 
     /// Returns whether enough members were disturbed in this time for a leader to lose its majority.
@@ -84,14 +95,13 @@ impl Timeline {
 
     /// Returns whether the operator has caused a transfer of the queue's leadership in this time.
     pub(in crate::checks) fn has_transfer(&self, queue: Queue, time: Range<Duration>) -> bool {
-        let is_own = |group| self.places.get(&queue) == Some(&Place::Group(group));
+        let is_own = |group| self.is_in_group(queue, group, &time);
         let mut transfers = self.transfers.iter();
         let (leaders, mut handovers) = (self.leaders_of(queue, &time), self.handovers.iter());
         // A node that is stopping can win an election and hand over before it is seen to lead.
         let may_lead = |own: &Period| {
-            let mut elections = self.elections_of(queue);
-            leaders.contains(&own.nodes[0])
-                || elections.any(|won| overlap(&won.time, &time) && own.overlaps(&won.time))
+            let mut elections = self.elections_of(queue, &time);
+            leaders.contains(&own.nodes[0]) || elections.any(|won| own.overlaps(&won.time))
         };
         transfers.any(|(at, group)| time.contains(at) && is_own(*group))
             || handovers.any(|own| own.overlaps(&time) && may_lead(own))
@@ -103,7 +113,9 @@ impl Timeline {
         let (disturbed, of_queue) = (self.disturbed(&time), format!(" of {}", queue.name()));
         let clients = self.connections.values();
         let mut clients = clients.filter(|own| own.role.ends_with(&of_queue));
-        let is_replicated = !matches!(self.places.get(&queue), Some(Place::Node(_)));
+        let is_replicated = self
+            .places_of(queue, &time)
+            .any(|own| matches!(own, Place::Group(_)));
         self.has_failover(queue, time.clone())
             || self.has_transfer(queue, time.clone())
             || is_replicated && self.may_lack_majority(time.clone())
@@ -129,16 +141,6 @@ impl Timeline {
         starts.any(|(at, _)| time.contains(at))
     }
 
-    /// Returns whether a fault, an election or a transfer has touched any node in this time.
-    pub(in crate::checks) fn is_any_node_touched(&self, time: Range<Duration>) -> bool {
-        // The first elections precede all clients.
-        let opened = self.connections.values().map(|own| own.opened);
-        let (started, mut elections) = (opened.min().unwrap_or(NEVER), self.elections.iter());
-        elections.any(|own| own.time.end > started && overlap(&own.time, &time))
-            || self.handovers.iter().any(|own| own.overlaps(&time))
-            || self.has_disturbance(time)
-    }
-
     /// Returns whether a fault may have separated the entry's client from its queue in this time. A
     /// queue that is on one node does not survive a fault of that node, and one whose leader and
     /// majority are disturbed may stay on their side of a partition.
@@ -155,11 +157,10 @@ impl Timeline {
     /// Returns whether a node that was cut off in this time has become the queue's leader before it
     /// had recovered. To that leader, the other nodes are the ones that are cut off.
     fn has_isolated_winner(&self, queue: Queue, time: &Range<Duration>) -> bool {
-        let mut elections = self.elections_of(queue);
+        let mut elections = self.elections_of(queue, time);
         elections.any(|election| {
             let mut isolations = self.isolations.iter();
-            overlap(&election.time, time)
-                && self.disturbed(&election.time).contains(&election.leader)
+            self.disturbed(&election.time).contains(&election.leader)
                 && isolations.any(|(node, own)| *node == election.leader && overlap(own, time))
         })
     }
