@@ -112,8 +112,8 @@ async fn per_object(State(api): State<Api>) -> Result<Response> {
 async fn all_metrics(api: Api, endpoint: &'static str, grouping: Grouping) -> Result<Response> {
     render_metrics(api, endpoint, move |api, out| {
         let scope = Scope::everything(grouping);
-        let queue_totals = totals::QueueTotals::read(api);
-        totals::write(api, &queue_totals, out);
+        let scan = scope.scan(api.broker());
+        totals::write(api, scan, out);
         node::write(api, out);
         reload::write(api, out);
         problems::write(api, &scope, out);
@@ -123,7 +123,7 @@ async fn all_metrics(api: Api, endpoint: &'static str, grouping: Grouping) -> Re
         }
         channels::write_all(api, &scope, out);
         exchanges::write_all(api, &scope, out);
-        totals::write_global(api, &queue_totals, out);
+        totals::write_global(api, scan, out);
         extensions::write_ages(api, &scope, out);
         extensions::write_flow(api, out);
         storage::write(api, out);

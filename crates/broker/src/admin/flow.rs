@@ -250,11 +250,7 @@ impl Broker {
         let queue = self.node().context().queue(queue)?;
         let now = clock::now();
         let (resident_bytes, paged_messages) = queue
-            .with_state(|state| {
-                let messages = state.machine.counts().messages();
-                let paged = messages.saturating_sub(state.memory.resident_messages());
-                (state.memory.resident_bytes(), paged)
-            })
+            .with_state(|state| (state.memory.resident_bytes(), state.paged_messages()))
             .unwrap_or_default();
         Some(queue.admission.with_state(|state| {
             let held = state.held().map(|(channel, messages, bytes)| HeldChannel {

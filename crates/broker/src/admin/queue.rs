@@ -1,7 +1,6 @@
 //! The state and statistics of queues, for listings and metrics.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use broker_core::metadata::{ExchangeRecord, QueueId, QueueRecord};
 use broker_core::policy::SettingSource;
@@ -168,15 +167,15 @@ pub struct QueueIdRange {
 
 impl QueueIdRange {
     pub(super) fn of(queue: &Queue) -> Option<Self> {
-        queue.with_state(|state| {
-            state.machine.live_from(EntryId(0)).next()?;
-            let newest = state.machine.last_id()?.0;
-            let oldest = state
-                .machine
-                .oldest_unscheduled()
-                .map_or(newest + 1, |id| id.0);
-            Some(Self { oldest, newest })
-        })?
+        queue.with_state(|state| Self::of_state(state))?
+    }
+
+    pub(super) fn of_state(state: &QueueState) -> Option<Self> {
+        state.machine.live_from(EntryId(0)).next()?;
+        let newest = state.machine.last_id()?.0;
+        let oldest = state.machine.oldest_unscheduled();
+        let oldest = oldest.map_or(newest + 1, |id| id.0);
+        Some(Self { oldest, newest })
     }
 }
 
@@ -188,6 +187,12 @@ pub(super) struct StatsSource {
     is_available: bool,
     /// Whether the leader's first report may still be to come.
     is_report_awaited: bool,
+}
+
+impl StatsSource {
+    pub(super) fn is_led_here(self) -> bool {
+        self.leader == Leader::Local && self.is_available
+    }
 }
 
 /// The values of one queue on this node.
@@ -241,29 +246,6 @@ impl Broker {
                 waiting.min(state.machine.counts().delayed)
             })
             .unwrap_or(0)
-    }
-
-    /// Returns the sum of the times that queues have spent at prefetch while this node led them.
-    /// Deleted queues are included, so that the sum does not decrease.
-    pub fn time_at_prefetch(&self) -> Millis {
-        let (node, now) = (self.node(), clock::now());
-        let mut total_ms = node
-            .context()
-            .stats
-            .deleted_at_prefetch_ms
-            .load(Ordering::Relaxed);
-        for queue in node.context().queues.iter() {
-            total_ms += queue
-                .with_state_unloaded(|state| {
-                    if state.is_deleted() {
-                        0
-                    } else {
-                        state.clients.at_prefetch.total(now).0
-                    }
-                })
-                .unwrap_or(0);
-        }
-        Millis(total_ms)
     }
 
     /// Returns a queue's counts, or `None` if they are unknown or the queue no longer exists. They

@@ -64,16 +64,12 @@ impl Broker {
         };
         let mut vhosts = self.vhost_limits();
         let (mut store_bytes, mut temp_bytes) = (0, flow.parked_bytes().1);
-        for (name, queues) in node
-            .engine
-            .measure_queues(|queue| queue.disk_bytes(node.context()))
-        {
-            let store: u64 = queues.iter().map(|(_, bytes)| bytes.store).sum();
-            let temp: u64 = queues.iter().map(|(_, bytes)| bytes.temp).sum();
-            store_bytes += store;
-            temp_bytes += temp;
-            if let Some(vhost) = vhosts.get_mut(&name) {
-                vhost.disk.used_bytes = store + temp;
+        for queue in node.engine.stored_queues() {
+            let bytes = queue.disk_bytes(node.context());
+            store_bytes += bytes.store;
+            temp_bytes += bytes.temp;
+            if let Some(vhost) = vhosts.get_mut(&queue.vhost) {
+                vhost.disk.used_bytes += bytes.store + bytes.temp;
             }
         }
         for (name, vhost) in &mut vhosts {

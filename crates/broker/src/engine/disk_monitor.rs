@@ -87,7 +87,7 @@ impl Engine {
         let (mut status, mut stops) = (DiskStatus::default(), Vec::new());
         if !limits.is_empty() {
             status.own_groups = self.own_groups();
-            let queues = self.measure_queues(|queue| queue.refresh_disk_charge(&self.context));
+            let queues = self.measure_queues();
             let paged = queues.values().flatten().map(|(_, bytes)| bytes.temp);
             disk.paged_bytes.store(paged.sum(), Ordering::Relaxed);
             for (scope, limit) in limits {
@@ -128,18 +128,19 @@ impl Engine {
         limits
     }
 
-    /// Measures every queue that this node stores, including the stores of delayed exchanges.
-    pub(crate) fn measure_queues(
-        &self,
-        measure: impl Fn(&Queue) -> QueueDiskBytes,
-    ) -> MeasuredQueues {
-        let (groups, mut measured) = (self.own_groups(), MeasuredQueues::new());
-        for queue in self.context.queues.iter() {
-            if is_stored_here(&queue, &groups) {
-                let bytes = measure(&queue);
-                let of_vhost = measured.entry(queue.vhost.clone()).or_default();
-                of_vhost.push((queue, bytes));
-            }
+    /// Returns the queues that this node stores, including the stores of delayed exchanges.
+    pub(crate) fn stored_queues(&self) -> impl Iterator<Item = Arc<Queue>> {
+        let (groups, queues) = (self.own_groups(), self.context.queues.iter());
+        queues.filter(move |queue| is_stored_here(queue, &groups))
+    }
+
+    /// Measures the stored queues, and corrects their disk charges.
+    fn measure_queues(&self) -> MeasuredQueues {
+        let mut measured = MeasuredQueues::new();
+        for queue in self.stored_queues() {
+            let bytes = queue.refresh_disk_charge(&self.context);
+            let of_vhost = measured.entry(queue.vhost.clone()).or_default();
+            of_vhost.push((queue, bytes));
         }
         measured
     }

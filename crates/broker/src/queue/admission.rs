@@ -341,6 +341,11 @@ impl AdmissionControl {
         self.flags.load(Ordering::Relaxed) == 0
     }
 
+    /// Returns whether the queue has had a limit, or has held a channel.
+    pub(crate) fn has_state(&self) -> bool {
+        self.state.lock().is_some()
+    }
+
     /// Records the bytes that the queue has in memory.
     pub(crate) fn set_resident_bytes(&self, bytes: u64) {
         self.resident_bytes.store(bytes, Ordering::Relaxed);

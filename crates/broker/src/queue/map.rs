@@ -61,6 +61,21 @@ impl QueueMap {
         &self,
         mut is_wanted: impl FnMut(QueueDriver) -> bool,
     ) -> impl Iterator<Item = Arc<Queue>> {
+        self.filter_map(move |_, driver, queue| is_wanted(driver).then(|| queue.clone()))
+    }
+
+    /// Like `iter_where`, for only the ids.
+    pub(crate) fn ids_where(
+        &self,
+        mut is_wanted: impl FnMut(QueueDriver) -> bool,
+    ) -> impl Iterator<Item = QueueId> {
+        self.filter_map(move |id, driver, _| is_wanted(driver).then_some(id))
+    }
+
+    fn filter_map<T>(
+        &self,
+        mut take: impl FnMut(QueueId, QueueDriver, &Arc<Queue>) -> Option<T>,
+    ) -> impl Iterator<Item = T> {
         let mut start = Bound::Unbounded;
         let steps = std::iter::from_fn(move || {
             let queues = self.in_order.read();
@@ -68,7 +83,7 @@ impl QueueMap {
             let range = queues.range((start, Bound::Unbounded));
             for (id, (driver, queue)) in range.take(QUEUES_PER_STEP) {
                 last = Some(*id);
-                step.extend(is_wanted(*driver).then(|| queue.clone()));
+                step.extend(take(*id, *driver, queue));
             }
             start = Bound::Excluded(last?);
             Some(step)

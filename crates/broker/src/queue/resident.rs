@@ -29,6 +29,14 @@ pub struct ResidentCounts {
     pub bytes: u64,
 }
 
+impl QueueState {
+    /// Returns the number of messages that are on disk only.
+    pub(crate) fn paged_messages(&self) -> u64 {
+        let messages = self.machine.counts().messages();
+        messages.saturating_sub(self.memory.resident_messages())
+    }
+}
+
 impl ResidentCounts {
     pub(crate) fn of(state: &QueueState) -> Self {
         let counts = state.machine.counts();

@@ -38,7 +38,7 @@ fn write_at_prefetch(api: &Api, views: &[QueueView], scope: &Scope, out: &mut Ex
     if scope.is_aggregated() {
         let queues: u64 = views.iter().map(limited).sum();
         out.add(Gauge, name, help, &[], queues);
-        let total = seconds(api.broker().time_at_prefetch());
+        let total = seconds(scope.scan(api.broker()).time_at_prefetch);
         out.add(Counter, total_name, total_help, &[], total);
         return;
     }

@@ -39,15 +39,8 @@ const FLOW_COUNTS: &[Metric<FlowCounts>] = &[
 
 /// Writes the age of the oldest message: for each queue, or the maximum over all queues.
 pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
-    let mut oldest: Vec<(QueueId, u64)> = Vec::new();
-    api.broker().for_each_queue(|queue| {
-        if queue.counts.messages() > 0 {
-            let ends = api.broker().queue_id_range(queue.id);
-            oldest.push((queue.id, ends.map_or(0, |ends| ends.oldest)));
-        }
-    });
-    let now_ms = now_ms();
-    let ages: FxHashMap<QueueId, f64> = {
+    let (oldest, now_ms) = (&scope.scan(api.broker()).oldest_entries, now_ms());
+    let ages: Vec<(QueueId, f64)> = {
         let statistics = api.statistics().lock();
         let age = |(queue, entry): &(QueueId, u64)| {
             let since_ms = statistics.ages().since_ms(*queue, *entry);
@@ -59,10 +52,11 @@ pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
     let name = "sluicemq_queue_oldest_message_age_seconds";
     let help = "Lower bound of the oldest message's age, in seconds.";
     if scope.is_aggregated() {
-        let longest = ages.values().copied().fold(0.0, f64::max);
+        let longest = ages.iter().map(|(_, age)| *age).fold(0.0, f64::max);
         out.add(Gauge, name, help, &[], longest);
         return;
     }
+    let ages = FxHashMap::from_iter(ages);
     let metadata = api.broker().metadata();
     for record in metadata
         .queues()

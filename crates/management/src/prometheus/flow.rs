@@ -11,6 +11,7 @@ use super::scope::{Labelled, Scope};
 use super::table::{Metric, counter, gauge};
 use crate::state::Api;
 
+const PREFIX: &str = "sluicemq_queue_";
 const MS_PER_S: f64 = 1000.0;
 
 #[rustfmt::skip]
@@ -26,10 +27,14 @@ const QUEUES: &[Metric<QueueFlow, f64>] = &[
         "Messages from blocked publishers waiting to enter the queue."),
     gauge("parked_bytes", |q| q.flow.parked_bytes as f64,
         "Bytes of messages from blocked publishers waiting to enter the queue."),
-    gauge("resident_bytes", |q| q.flow.resident_bytes as f64,
+];
+
+/// Their values are the resident bytes and the paged messages.
+#[rustfmt::skip]
+const PAGING: &[Metric<(u64, u64)>] = &[
+    gauge("resident_bytes", |(bytes, _)| *bytes,
         "Bytes of the queue's messages in memory, including their index entries."),
-    gauge("paged_messages", |q| q.flow.paged_messages as f64,
-        "Messages of the queue that are on disk only."),
+    gauge("paged_messages", |(_, paged)| *paged, "Messages of the queue that are on disk only."),
 ];
 
 #[rustfmt::skip]
@@ -65,12 +70,33 @@ impl Labelled for QueueFlow {
 /// Writes the flow control metrics of each queue, or their sums.
 pub(super) fn write_queues(api: &Api, scope: &Scope, out: &mut Exposition) {
     let broker = api.broker();
-    let records = queues::records(api, scope, |_| true);
-    let flows = records.into_iter().filter_map(|record| {
-        let flow = broker.queue_flow(record.id)?;
-        Some(QueueFlow { record, flow })
-    });
-    scope.write_with_prefix(out, "sluicemq_queue_", QUEUES, &flows.collect::<Vec<_>>());
+    let scan = scope.is_aggregated().then(|| scope.scan(broker));
+    let records = match scan {
+        // The others add nothing to the sums.
+        Some(scan) => broker.records_of(scan.flow_controlled.iter().copied()),
+        None => broker.metadata().queues().cloned().collect(),
+    };
+    let flows = Vec::from_iter(
+        queues::in_scope(scope, records)
+            .into_iter()
+            .filter_map(|record| {
+                let flow = broker.queue_flow(record.id)?;
+                Some(QueueFlow { record, flow })
+            }),
+    );
+    scope.write_with_prefix(out, PREFIX, QUEUES, &flows);
+    if let Some(scan) = scan {
+        return out.add_table(
+            PREFIX,
+            PAGING,
+            &[],
+            &(scan.resident_bytes, scan.paged_messages),
+        );
+    }
+    for QueueFlow { record, flow } in &flows {
+        let values = (flow.resident_bytes, flow.paged_messages);
+        out.add_table(PREFIX, PAGING, &queues::labels(record), &values);
+    }
 }
 
 /// Writes the usage, limit and high-water mark of each memory meter. Above the mark, messages are

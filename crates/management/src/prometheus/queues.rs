@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use broker::admin::{QueueLeader, QueueSelection, QueueTraffic, QueueView};
+use broker::admin::{QueueTraffic, QueueView};
 use broker_core::metadata::QueueRecord;
 use broker_core::settings::QueueKind;
-use rustc_hash::FxHashSet;
 
 use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, Labels};
@@ -88,54 +87,26 @@ pub(super) fn labels(record: &QueueRecord) -> [(&str, &str); 2] {
     ]
 }
 
-/// Returns a snapshot of each of the [`led_records`].
+/// Returns a snapshot of each queue in the scope that this node leads with a majority.
+// rabbitmq: each node reports its own queues, and dashboards sum them
 pub(super) fn views<'a>(api: &Api, scope: &'a Scope) -> &'a [QueueView] {
     scope.views.get_or_init(|| {
-        let mut led = FxHashSet::default();
-        api.broker()
-            .sample_queues(&QueueSelection::All, |_, queue| {
-                if queue.leader == QueueLeader::Local && queue.is_known {
-                    led.insert(queue.id);
-                }
-            });
-        let records = records(api, scope, |record| led.contains(&record.id));
-        let views = records.iter().map(|record| api.broker().queue_view(record));
-        views.flatten().collect()
+        let records = in_scope(scope, api.broker().led_queues());
+        let mut views = Vec::with_capacity(records.len());
+        views.extend(
+            records
+                .iter()
+                .filter_map(|own| api.broker().queue_view(own)),
+        );
+        views
     })
 }
 
-/// Returns the wanted queues in the scope that this node leads with a majority.
-pub(super) fn led_records(
-    api: &Api,
-    scope: &Scope,
-    is_wanted: fn(&QueueRecord) -> bool,
-) -> Vec<Arc<QueueRecord>> {
-    // rabbitmq: each node reports its own queues, and dashboards sum them
-    records(api, scope, |record| {
-        is_wanted(record)
-            && api.broker().leads_queue(record.id)
-            && api.broker().known_queue_counts(record.id).is_some()
-    })
-}
-
-/// Returns the wanted queues in the scope, sorted by vhost and name unless they are only added up.
-pub(super) fn records(
-    api: &Api,
-    scope: &Scope,
-    is_wanted: impl Fn(&QueueRecord) -> bool,
-) -> Vec<Arc<QueueRecord>> {
-    let mut records: Vec<Arc<QueueRecord>> = {
-        let metadata = api.broker().metadata();
-        let vhosts = metadata
-            .vhosts()
-            .filter(|vhost| scope.has_vhost(vhost.name()));
-        vhosts.flat_map(|vhost| vhost.queues().cloned()).collect()
-    };
-    records.retain(|record| scope.has_queue(record.name.as_str()) && is_wanted(record));
-    if scope.is_aggregated() {
-        // Queues are allocated roughly in this order, which makes reading them faster.
-        records.sort_by_cached_key(|record| record.id);
-    } else {
+/// Returns those of the queues that are in the scope, sorted by vhost and name unless they are only
+/// added up.
+pub(super) fn in_scope(scope: &Scope, mut records: Vec<Arc<QueueRecord>>) -> Vec<Arc<QueueRecord>> {
+    records.retain(|own| scope.has_vhost(&own.vhost) && scope.has_queue(own.name.as_str()));
+    if !scope.is_aggregated() {
         records.sort_unstable_by(|one, other| {
             (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name))
         });

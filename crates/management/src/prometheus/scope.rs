@@ -4,7 +4,8 @@
 use std::cell::OnceCell;
 use std::iter::Sum;
 
-use broker::admin::QueueView;
+use broker::Broker;
+use broker::admin::{QueueScan, QueueView};
 use broker_core::VhostName;
 
 use super::exposition::{Exposition, Labels, MetricValue};
@@ -29,6 +30,7 @@ pub(super) struct Scope {
     queue: Option<NameFilter>,
     /// The result of `queues::views`, which many families need.
     pub(super) views: OnceCell<Vec<QueueView>>,
+    scan: OnceCell<QueueScan>,
 }
 
 impl Scope {
@@ -38,11 +40,17 @@ impl Scope {
             vhosts,
             queue,
             views: OnceCell::new(),
+            scan: OnceCell::new(),
         }
     }
 
     pub(super) fn everything(grouping: Grouping) -> Self {
         Self::new(grouping, Vec::new(), None)
+    }
+
+    /// Returns the scrape's one pass over all queues, including those outside the scope.
+    pub(super) fn scan(&self, broker: &Broker) -> &QueueScan {
+        self.scan.get_or_init(|| broker.scan_queues())
     }
 
     pub(super) fn has_vhost(&self, vhost: &VhostName) -> bool {

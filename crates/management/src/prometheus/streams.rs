@@ -1,7 +1,8 @@
 //! Metrics that only streams have. Their messages, bytes and consumers are among those of queues.
 
+use std::sync::Arc;
+
 use broker_core::metadata::QueueRecord;
-use broker_core::settings::QueueKind;
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::Gauge;
@@ -16,7 +17,7 @@ const LAG_HELP: &str = "Retained messages that follow a named offset; if aggrega
 
 pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     let (mut segments, mut lag_max) = (0_u64, 0_u64);
-    for record in queues::led_records(api, scope, is_stream) {
+    for record in led_streams(api, scope) {
         let Some(view) = api.broker().stream_view(record.id) else {
             continue;
         };
@@ -43,7 +44,7 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
 pub(super) fn write_segments(api: &Api, scope: &Scope, out: &mut Exposition) {
     let name = format!("{}stream_segments", scope.prefix());
     let mut total = 0_u64;
-    for record in queues::led_records(api, scope, is_stream) {
+    for record in led_streams(api, scope) {
         let Some(view) = api.broker().stream_view(record.id) else {
             continue;
         };
@@ -63,7 +64,7 @@ pub(super) fn write_consumer_lag(api: &Api, scope: &Scope, out: &mut Exposition)
     let name = format!("{}stream_consumer_max_offset_lag", scope.prefix());
     let help = "The most retained messages that any consumer on this node has yet to read.";
     let mut lag_max = 0_u64;
-    for record in queues::records(api, scope, is_stream) {
+    for record in queues::in_scope(scope, api.broker().streams()) {
         let Some(lag) = api.broker().stream_consumer_lag(record.id) else {
             continue;
         };
@@ -77,6 +78,9 @@ pub(super) fn write_consumer_lag(api: &Api, scope: &Scope, out: &mut Exposition)
     }
 }
 
-fn is_stream(record: &QueueRecord) -> bool {
-    record.kind == QueueKind::Stream
+/// Returns the streams in the scope that this node leads with a majority.
+fn led_streams(api: &Api, scope: &Scope) -> Vec<Arc<QueueRecord>> {
+    let (broker, mut streams) = (api.broker(), api.broker().streams());
+    streams.retain(|own| broker.leads_queue(own.id) && broker.known_queue_counts(own.id).is_some());
+    queues::in_scope(scope, streams)
 }

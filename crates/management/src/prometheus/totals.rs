@@ -1,6 +1,8 @@
 //! Metrics that are totals over the node or the cluster.
 
-use broker::admin::{ChurnCounts, DeathStrategy, QueueTraffic, SIZE_CLASSES, TrafficCounts};
+use broker::admin::{
+    ChurnCounts, DeathStrategy, QueueScan, QueueTraffic, SIZE_CLASSES, TrafficCounts,
+};
 use broker_core::metadata::{Exchange, Vhost};
 use broker_core::settings::QueueKind;
 
@@ -54,35 +56,8 @@ const DELIVERIES: &[Metric<QueueTraffic>] = &[
     counter("messages_acknowledged_total", |t| t.ack, "Messages acknowledged."),
 ];
 
-/// The sums over this node's queues.
-#[derive(Default)]
-pub(super) struct QueueTotals {
-    queues: u64,
-    consumers: u64,
-    /// In the order of [`QueueKind::ALL`], including deleted queues.
-    traffic: [QueueTraffic; QueueKind::ALL.len()],
-}
-
-impl QueueTotals {
-    pub(super) fn read(api: &Api) -> Self {
-        let mut totals = Self {
-            traffic: QueueKind::ALL.map(|kind| api.broker().traffic_of_deleted_queues(kind)),
-            ..Self::default()
-        };
-        api.broker().for_each_queue(|queue| {
-            totals.queues += 1;
-            totals.consumers += queue.counts.consumers;
-            let mut sums = QueueKind::ALL.iter().zip(&mut totals.traffic);
-            if let Some((_, sum)) = sums.find(|(kind, _)| **kind == queue.kind) {
-                *sum += queue.traffic;
-            }
-        });
-        totals
-    }
-}
-
 /// Writes object counts and churn.
-pub(super) fn write(api: &Api, totals: &QueueTotals, out: &mut Exposition) {
+pub(super) fn write(api: &Api, totals: &QueueScan, out: &mut Exposition) {
     write_churn(api, "rabbitmq_", out);
     let connections = api.broker().connections();
     let channels: usize = connections
@@ -102,7 +77,7 @@ pub(super) fn write_churn(api: &Api, prefix: &str, out: &mut Exposition) {
 }
 
 /// Writes message counters by protocol and queue type, since the node started.
-pub(super) fn write_global(api: &Api, totals: &QueueTotals, out: &mut Exposition) {
+pub(super) fn write_global(api: &Api, totals: &QueueScan, out: &mut Exposition) {
     let (_, traffic) = api.broker().traffic();
     out.add_table("rabbitmq_global_", PUBLISHES, &[PROTOCOL], &traffic);
     write_clients(api, totals.consumers, out);

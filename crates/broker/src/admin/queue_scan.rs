@@ -1,0 +1,106 @@
+//! One pass over all queues that reads what the metrics need of each. With very many queues, the
+//! cache misses of a pass cost far more than the values that it reads.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use broker_core::Millis;
+use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::settings::QueueKind;
+use rustc_hash::FxHashMap;
+
+use super::QueueSelection;
+use super::queue::QueueIdRange;
+use crate::base::clock;
+use crate::broker::Broker;
+use crate::queue::QueueRole;
+use crate::stats::traffic::QueueTraffic;
+
+/// The sums over this node's queues and replicas, and the queues that have more to report. The lists
+/// are in the order of the ids.
+#[derive(Clone, Debug, Default)]
+pub struct QueueScan {
+    /// The number of queues.
+    pub queues: u64,
+    /// Their consumers.
+    pub consumers: u64,
+    /// The traffic of each type, in the order of [`QueueKind::ALL`]. It includes deleted queues, so
+    /// that it does not decrease.
+    pub traffic: [QueueTraffic; QueueKind::ALL.len()],
+    /// The time that queues have spent at prefetch while this node led them, also deleted ones.
+    pub time_at_prefetch: Millis,
+    /// The bytes of the messages in memory.
+    pub resident_bytes: u64,
+    /// The messages that are on disk only.
+    pub paged_messages: u64,
+    /// The queues that have had a limit, or have held a channel.
+    pub flow_controlled: Vec<QueueId>,
+    /// The queues that have messages, each with [`QueueIdRange::oldest`], or 0 for a stream.
+    pub oldest_entries: Vec<(QueueId, u64)>,
+}
+
+impl Broker {
+    /// Passes over all queues, locking each briefly.
+    pub fn scan_queues(&self) -> QueueScan {
+        let (stats, now) = (&self.node().context().stats, clock::now());
+        let mut scan = QueueScan {
+            traffic: QueueKind::ALL.map(|kind| self.traffic_of_deleted_queues(kind)),
+            time_at_prefetch: Millis(stats.deleted_at_prefetch_ms.load(Ordering::Relaxed)),
+            ..QueueScan::default()
+        };
+        self.visit_queues(&QueueSelection::All, |queue| {
+            let ((counts, traffic), range) = match &queue.role {
+                QueueRole::Stream(stream) => (stream.local_stats(), None),
+                QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => {
+                    let state = state.lock();
+                    if !state.is_deleted() {
+                        scan.time_at_prefetch.0 += state.clients.at_prefetch.total(now).0;
+                    }
+                    scan.resident_bytes += state.memory.resident_bytes();
+                    scan.paged_messages += state.paged_messages();
+                    let stats = (state.machine.counts(), state.clients.traffic);
+                    (stats, QueueIdRange::of_state(&state))
+                }
+            };
+            scan.queues += 1;
+            scan.consumers += counts.consumers;
+            let mut sums = QueueKind::ALL.iter().zip(&mut scan.traffic);
+            if let Some((_, sum)) = sums.find(|(kind, _)| **kind == queue.kind) {
+                *sum += traffic;
+            }
+            if queue.admission.has_state() {
+                scan.flow_controlled.push(queue.id);
+            }
+            if counts.messages() > 0 {
+                let oldest = range.map_or(0, |range| range.oldest);
+                scan.oldest_entries.push((queue.id, oldest));
+            }
+        });
+        scan
+    }
+
+    /// Returns the queues that this node leads with a majority, in the order of their ids. It does not
+    /// touch the others.
+    pub fn led_queues(&self) -> Vec<Arc<QueueRecord>> {
+        let queues = &self.node().context().queues;
+        let drivers = queues.one_of_each_driver();
+        let is_led = FxHashMap::from_iter(
+            drivers.map(|queue| (queue.driver, self.stats_source(&queue).is_led_here())),
+        );
+        let led = queues.ids_where(|driver| is_led.get(&driver) == Some(&true));
+        self.records_of(led)
+    }
+
+    /// Returns the streams, in no particular order.
+    pub fn streams(&self) -> Vec<Arc<QueueRecord>> {
+        let streams = self.node().engine.all_streams().into_iter();
+        self.records_of(streams.map(|(queue, _)| queue.id))
+    }
+
+    /// Returns the records of those of the queues that still exist. A change of the metadata waits
+    /// only for one lookup.
+    pub fn records_of(&self, queues: impl IntoIterator<Item = QueueId>) -> Vec<Arc<QueueRecord>> {
+        let record = |id| self.metadata().queue_by_id(id).cloned();
+        queues.into_iter().filter_map(record).collect()
+    }
+}
