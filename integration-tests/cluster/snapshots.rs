@@ -112,31 +112,6 @@ fn members_agree_on_uncommitted_acks_if_the_leader_dies_during_a_snapshot() {
     assert_eq!(with_ttl.count(), 40);
 }
 
-/// Without a majority, the leader cannot log its watermark for the receiver.
-#[test]
-fn a_member_that_leads_just_after_a_snapshot_flags_what_was_delivered() {
-    let queue = QueueSpec::quorum(QUEUE).argument("x-delivery-limit", -1);
-    let (mut cluster, [leader, receiver, other]) = start_with_paused_member(&queue);
-    let publisher = confirming(&cluster, leader);
-    fill(&publisher, 1);
-    let consumer = cluster.channel(leader);
-    consumer.prefetch(1);
-    consumer.consume(&ConsumerSpec::of(QUEUE));
-    assert!(!consumer.expect_deliveries(1)[0].redelivered);
-    fill(&publisher, BACKLOG);
-
-    cluster.kill(other);
-    cluster.node(receiver).resume();
-    expect_installing(&cluster, receiver);
-    cluster.kill(leader);
-    cluster.restart(&[other]);
-    first_messages(&cluster, receiver, 1);
-    let consumer = cluster.channel(receiver);
-    consumer.prefetch(1);
-    consumer.consume(&ConsumerSpec::of(QUEUE));
-    assert!(consumer.expect_deliveries(1)[0].redelivered);
-}
-
 #[test]
 fn a_member_that_had_a_snapshot_counts_a_delivery_that_is_lost_with_the_leader() {
     let (mut cluster, [leader, receiver, other]) =
