@@ -8,7 +8,7 @@ use super::Violation;
 use super::restarts::{is_stage_touched, may_repeat};
 use super::timeline::{Entry, Timeline};
 use crate::history::{Check, Step};
-use crate::pipeline::{CONSUMER_TIMEOUT, Hop, Pipeline, Site, Stage, StageKind};
+use crate::pipeline::{CONSUMER_TIMEOUT, Hop, Pipeline, Setting, Site, Stage, StageKind};
 use crate::queues::Queue;
 
 /// Without a fault, only flow control makes a worker wait this long for one answer. It is also time
@@ -50,6 +50,15 @@ pub(super) fn check_link_stops(
     // A link returns what its destination refuses, and obeys a timeout that its operator has set.
     let mut stages = pipeline.stages.iter();
     if stages.any(|stage| pipeline.may_refuse(stage) || stage.has_link_timeout()) {
+        return;
+    }
+    // The link of a federated queue assumes "the federated queue's `x-delivery-limit` if that is lower"
+    // (`docs/reference/federation.md`), and a limit of 1 leaves it no margin.
+    if pipeline.stages.windows(2).any(|pair| {
+        pair[0].hop == Some(Hop::FederatedQueue)
+            && !pair[0].has_low_remote_limit()
+            && pair[1].has(Setting::LowDeliveryLimit)
+    }) {
         return;
     }
     // The other broker counts each connection that ends.

@@ -49,6 +49,8 @@ pub(crate) enum Scenario {
     SourceTimeout,
     /// A follower receives a batch that it cannot parse.
     DamagedBatch,
+    /// The leader of a queue with a single active consumer can send, but receives nothing.
+    UnreachableLeader,
 }
 
 type Faults = Vec<(Range<Duration>, Fault)>;
@@ -71,7 +73,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         ),
         (Load::Usual, _) if plan.finale == Finale::ForgetTwoNodes => (0.2, &[LossWhileGrowing]),
         (Load::Usual, _) => (
-            0.04,
+            0.05,
             &[
                 LateRequest,
                 BlockedBuffer,
@@ -79,6 +81,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
                 StaleRoute,
                 StaleRoute,
                 DamagedBatch,
+                UnreachableLeader,
             ],
         ),
         _ => return,
@@ -101,9 +104,10 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         plan.publish_interval = choices.millis(30..80);
         plan.queues.retain(|queue| queue.consumers() == 0);
     }
-    if scenario == DamagedBatch {
+    if matches!(scenario, DamagedBatch | UnreachableLeader) {
         (plan.machines, plan.groups, plan.group_size) = (3, 1, 3);
-        plan.queues = vec![Queue::Backlog];
+        let own = (scenario == UnreachableLeader).then_some(Queue::SingleActive);
+        plan.queues = Vec::from_iter(own.into_iter().chain([Queue::Backlog]));
     }
     if let Some(faults) = faults(scenario, choices) {
         plan.fault_kinds.clear();
@@ -164,7 +168,9 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
                 vec![],
             )
         }
-        Scenario::LossWhileGrowing | Scenario::DamagedBatch => return None,
+        Scenario::LossWhileGrowing | Scenario::DamagedBatch | Scenario::UnreachableLeader => {
+            return None;
+        }
     };
     Some(Pipeline {
         publishing: match scenario {
@@ -215,6 +221,10 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
                 Duration::ZERO..seconds(1),
                 Fault::Network(to_follower, damage),
             ));
+        }
+        Scenario::UnreachableLeader => {
+            let refuse = Fault::Network(Shape::To(0), LinkFault::Refuse);
+            faults.push((Duration::ZERO..seconds(3), refuse));
         }
         Scenario::LateRequest => {
             let hold = Fault::Network(Shape::Remote, LinkFault::HoldAt(EXCHANGE_DELETE));

@@ -31,7 +31,9 @@ impl Replication {
         }
     }
 
-    /// Handles an announcement. One from a replaced leader is ignored.
+    /// Handles an announcement. One from a replaced leader is ignored. So is one from a leader that
+    /// this node cannot reach: it takes every consumer that it does not hear from for gone, and may be
+    /// about to be replaced. If it is not, it answers the report that follows the reconnect.
     pub(in crate::replication) fn on_active_consumer(
         &self,
         from: NodeId,
@@ -42,7 +44,7 @@ impl Replication {
             .context()
             .queue(queue)
             .map(|queue| self.queue_leader(&queue));
-        if leader == Some(Leader::Remote(from)) {
+        if leader == Some(Leader::Remote(from)) && !self.is_unreachable(from) {
             self.attachments.set_active(queue, consumer);
         }
     }
