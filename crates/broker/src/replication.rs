@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `start`, `journal`, `tick` | Opening the groups, their records in the journal, periodic work |
 //! | `metadata_group`, `queue_group` | The state machines of the Raft groups |
+//! | `metadata_compaction` | Frees the metadata log after a burst of changes |
 //! | `early_batches`, `snapshot` | Batches that precede their queue; members that are far behind |
 //! | `protocol`, `rpc`, `inbound` | The messages between nodes; sending and receiving them |
 //! | `proxy` | Client access to queues that another node leads |
@@ -27,6 +28,7 @@ mod inbound;
 mod journal;
 mod lease;
 pub(crate) mod membership;
+mod metadata_compaction;
 mod metadata_group;
 pub(crate) mod options;
 pub(crate) mod peer_query;
@@ -87,6 +89,7 @@ pub(crate) struct Replication {
     is_shutting_down: AtomicBool,
 
     metadata_group: OnceLock<Arc<RaftGroup<ReplicatedMetadata>>>,
+    metadata_compaction: metadata_compaction::MetadataCompaction,
     queue_groups: OnceLock<Vec<Arc<RaftGroup<ReplicatedGroup>>>>,
     pub(crate) group_counts: group_count::GroupCounts,
     pub(crate) survey_findings: group_recovery::SurveyFindings,
@@ -156,6 +159,7 @@ impl Replication {
             is_shutting_down: AtomicBool::new(false),
 
             metadata_group: OnceLock::new(),
+            metadata_compaction: Default::default(),
             queue_groups: OnceLock::new(),
             group_counts: group_count::GroupCounts::default(),
             survey_findings: group_recovery::SurveyFindings::default(),

@@ -37,6 +37,7 @@ const BRANCHES: &[(&str, &str)] = &[
     ("dropped-batches", "dropped pending batches"),
     ("incomplete-resync", "some nodes did not report"),
     ("reattached-consumer", "reattached a consumer"),
+    ("metadata-compaction", "purged the metadata log"),
     ("node-failure", "no longer accepts work"),
     ("disk-full", "the disk is full"),
     ("clock-change", "the system clock changed"),

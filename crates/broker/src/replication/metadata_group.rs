@@ -8,6 +8,8 @@ use broker_core::{Refusal, UserName};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, StateMachine};
 
+use storage::StorageError;
+
 use super::Replication;
 use crate::engine::metadata_machine::MetadataMachine;
 use crate::format::ids::METADATA_STORE;
@@ -78,8 +80,13 @@ impl StateMachine for ReplicatedMetadata {
         replication.require_enabled_features();
         replication.end_deliveries_of_recovering_groups();
         let has_new_groups = replication.group_counts.adopt(&replication.engine);
-        if reconfigures || has_new_groups {
-            context.over_all_queues(|| checkpoint_now(&replication));
+        // After a start, a replicated log is replayed while the queues are running. Without a
+        // checkpoint, a length limit or a TTL that was removed long ago would be applied to them
+        // again. The number of groups must be known before the groups are opened.
+        if (reconfigures || has_new_groups)
+            && let Err(error) = context.over_all_queues(|| checkpoint_now(&replication))
+        {
+            context.fail(&error.to_string());
         }
         replication.notify_applied(proposing_nodes(&entry.payload), &entry);
         Bytes::new()
@@ -94,22 +101,15 @@ impl StateMachine for ReplicatedMetadata {
     }
 }
 
-/// Writes a metadata checkpoint immediately, after a change to the settings of a queue or to the
-/// number of groups.
-///
-/// After a start, a replicated log is replayed while the queues are running. Without the
-/// checkpoint, a length limit or a TTL that was removed long ago would be applied to them again.
-/// The number of groups must be known before the groups are opened.
-fn checkpoint_now(replication: &Replication) {
+/// Writes a metadata checkpoint, and returns its index and its size.
+pub(super) fn checkpoint_now(
+    replication: &Replication,
+) -> Result<Option<(u64, u64)>, StorageError> {
     let mut blob = Vec::new();
-    if let Some(index) = replication.engine.metadata.checkpoint(&mut blob)
-        && let Err(error) =
-            replication
-                .context()
-                .storage
-                .checkpoints()
-                .put(&[(METADATA_STORE, index, &blob)])
-    {
-        replication.context().fail(&error.to_string());
-    }
+    let Some(index) = replication.engine.metadata.checkpoint(&mut blob) else {
+        return Ok(None);
+    };
+    let checkpoints = replication.context().storage.checkpoints();
+    checkpoints.put(&[(METADATA_STORE, index, &blob)])?;
+    Ok(Some((index, blob.len() as u64)))
 }

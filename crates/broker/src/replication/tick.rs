@@ -20,6 +20,7 @@ impl Replication {
         self.tick_disk_holds();
         self.tick_lease();
         self.tick_latencies();
+        self.tick_metadata_compaction();
         if self.engine.maintenance.is_drained() {
             // A drained node can still win an election.
             self.start_transfers();

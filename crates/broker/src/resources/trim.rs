@@ -63,6 +63,11 @@ impl TrimSchedule {
         true
     }
 
+    /// Shortens the interval again, because much memory is being freed that belongs to no message.
+    pub(crate) fn expect_freed_memory(&mut self) {
+        self.interval = INTERVAL_MIN;
+    }
+
     /// Records the resident memory before and after a trim.
     pub(crate) fn record_trim(&mut self, before_bytes: u64, after_bytes: u64) {
         let freed_bytes = before_bytes.saturating_sub(after_bytes);

@@ -209,6 +209,11 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         applied >= index.min(self.replica().log.last_index())
     }
 
+    /// Returns the size of the entries that are in memory. It takes linear time.
+    pub fn log_bytes(&self) -> u64 {
+        self.replica().log.bytes() as u64
+    }
+
     /// Purges the log up to `flushed`. Call it when the state machine's checkpoints up to there are
     /// durable. Entries that a member needs after its snapshot are written to scratch storage
     /// instead, which blocks.

@@ -1,0 +1,84 @@
+//! Frees the metadata log after a burst of changes.
+//!
+//! A log keeps its entries in memory until their journal file is flushed, which on a quiet node may
+//! never happen. After many declarations that is a tenth of the node's memory, and a start has to
+//! apply all of them again. So once the changes pause, the node writes a metadata checkpoint and
+//! purges the log up to there.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cluster::ReplicaGroup;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::Replication;
+use super::metadata_group::checkpoint_now;
+
+/// How long the metadata must be unchanged. The other members then have the entries too, and need no
+/// snapshot.
+const QUIET_TIME: Duration = Duration::from_secs(5);
+/// A smaller log than the journal's cap divided by this is kept. That is 4 MiB by default.
+const JOURNAL_CAP_DIVISOR: u64 = 64;
+/// So is a smaller one than the last checkpoint divided by this, which bounds the cost of checkpoints
+/// for each change.
+const CHECKPOINT_DIVISOR: u64 = 4;
+
+#[derive(Default)]
+pub(super) struct MetadataCompaction(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    applied_index: u64,
+    /// When to look at the log, unless it changes before.
+    due_at: Option<Instant>,
+    is_running: bool,
+    checkpoint_bytes: u64,
+}
+
+impl Replication {
+    pub(super) fn tick_metadata_compaction(self: &Arc<Self>) {
+        let Some(group) = self.metadata_group() else {
+            return;
+        };
+        let (mut state, now) = (self.metadata_compaction.0.lock(), Instant::now());
+        let applied_index = group.status().applied_index;
+        if std::mem::replace(&mut state.applied_index, applied_index) != applied_index {
+            state.due_at = Some(now + QUIET_TIME);
+        }
+        if state.is_running || state.due_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let (context, group) = (self.context(), Arc::clone(group));
+        let bytes_min = context.storage.journal_cap_bytes() / JOURNAL_CAP_DIVISOR;
+        if group.log_bytes() < bytes_min.max(state.checkpoint_bytes / CHECKPOINT_DIVISOR)
+            || self.is_shutting_down.load(Ordering::Acquire)
+            || context.storage.is_disk_full()
+            || context.flow.alarms.any()
+        {
+            return;
+        }
+        state.is_running = true;
+        let this = Arc::clone(self);
+        tokio::task::spawn_blocking(move || {
+            let written = checkpoint_now(&this);
+            let mut checkpoint_bytes = 0;
+            match written {
+                Ok(Some((index, bytes))) => {
+                    checkpoint_bytes = bytes;
+                    group.compact_log(index);
+                    tracing::info!(index, "wrote a checkpoint and purged the metadata log");
+                    this.context().flow.trim.lock().expect_freed_memory();
+                }
+                Ok(None) => {}
+                Err(error) => tracing::warn!(
+                    %error,
+                    "failed to write a metadata checkpoint, so the metadata log stays in memory"
+                ),
+            }
+            let mut state = this.metadata_compaction.0.lock();
+            (state.is_running, state.checkpoint_bytes) = (false, checkpoint_bytes);
+        });
+    }
+}
