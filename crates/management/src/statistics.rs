@@ -14,6 +14,7 @@
 mod ages;
 mod change_log;
 mod collect;
+mod packed_values;
 mod readings;
 mod series;
 mod table;

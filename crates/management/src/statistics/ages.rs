@@ -5,11 +5,10 @@
 //! least that old, and at most one pass older. When a queue has too many points, the older ones are
 //! thinned out. That widens the error for old messages and keeps recent ages precise.
 
-use std::collections::VecDeque;
-
 use broker::admin::QueueIdRange;
 use broker_core::metadata::QueueId;
 use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
 
 /// The maximum number of points per queue. Each takes 16 bytes.
 const POINTS_MAX: usize = 64;
@@ -23,8 +22,9 @@ pub(crate) struct MessageAges {
 
 #[derive(Debug, Default)]
 struct AgeTimeline {
-    /// Pairs of the newest entry number and the time at which it was seen, oldest first.
-    points: VecDeque<(u64, u64)>,
+    /// Pairs of the newest entry number and the time at which it was seen, oldest first. A queue that
+    /// nothing enters has one.
+    points: SmallVec<[(u64, u64); 1]>,
     pass: u64,
 }
 
@@ -58,19 +58,16 @@ impl MessageAges {
 impl AgeTimeline {
     fn record(&mut self, at_ms: u64, ends: QueueIdRange) {
         // Drop the points whose messages have all left the queue.
-        while self
+        let gone = self
             .points
-            .front()
-            .is_some_and(|(newest, _)| *newest < ends.oldest)
-        {
-            self.points.pop_front();
-        }
+            .partition_point(|(newest, _)| *newest < ends.oldest);
+        self.points.drain(..gone);
         if self
             .points
-            .back()
+            .last()
             .is_none_or(|(newest, _)| *newest < ends.newest)
         {
-            self.points.push_back((ends.newest, at_ms));
+            self.points.push((ends.newest, at_ms));
         }
         if self.points.len() > POINTS_MAX {
             self.thin();

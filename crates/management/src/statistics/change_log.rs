@@ -6,6 +6,8 @@
 
 use std::collections::VecDeque;
 
+use super::packed_values::{read_number, write_number};
+
 /// The changes of `N` values, oldest first. `N` is at most 64.
 #[derive(Debug)]
 pub(super) struct ChangeLog<const N: usize> {
@@ -102,27 +104,6 @@ fn read_record<const N: usize>(bytes: &mut impl Iterator<Item = u8>) -> Option<(
         }
     }
     Some((gap, change))
-}
-
-/// Writes seven bits per byte, lowest first. The highest bit says that more bytes follow.
-fn write_number(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push((number as u8) | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-fn read_number(bytes: &mut impl Iterator<Item = u8>) -> Option<u64> {
-    let (mut number, mut shift) = (0, 0);
-    loop {
-        let byte = bytes.next()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-        shift += 7;
-    }
 }
 
 #[cfg(test)]

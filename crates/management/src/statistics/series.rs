@@ -1,13 +1,14 @@
 //! The history of a few values that are sampled together.
 
 use super::change_log::ChangeLog;
+use super::packed_values::PackedValues;
 use super::timeline::{HistoryRange, Timeline};
 
 /// The last samples of `N` values, and the changes that led to them. Earlier samples are computed
 /// by undoing the changes.
 #[derive(Debug)]
 pub(crate) struct Series<const N: usize> {
-    last: [u64; N],
+    last: PackedValues<N>,
     /// `None` if nothing has changed for as long as samples are kept.
     changes: Option<Box<ChangeLog<N>>>,
     /// The length of the last interval if the values changed in it, and otherwise 0.
@@ -17,7 +18,7 @@ pub(crate) struct Series<const N: usize> {
 impl<const N: usize> Default for Series<N> {
     fn default() -> Self {
         Self {
-            last: [0; N],
+            last: PackedValues::default(),
             changes: None,
             changed_within_ms: 0,
         }
@@ -28,7 +29,8 @@ impl<const N: usize> Series<N> {
     /// Records the values of a pass, and returns whether they changed. What the first pass finds
     /// has an unknown history, so it is no change. Anything later has started at zero.
     pub(super) fn record(&mut self, timeline: &Timeline, values: [u64; N]) -> bool {
-        let before = std::mem::replace(&mut self.last, values);
+        let before = self.last();
+        self.last.set(&values);
         if values == before || timeline.is_first_pass() {
             self.changed_within_ms = 0;
             return false;
@@ -45,7 +47,9 @@ impl<const N: usize> Series<N> {
 
     /// Replaces the first values without recording a change, for counters that have started again.
     pub(super) fn restart_counters(&mut self, counters: &[u64]) {
-        self.last[..counters.len()].copy_from_slice(counters);
+        let mut values = self.last();
+        values[..counters.len()].copy_from_slice(counters);
+        self.last.set(&values);
     }
 
     /// Drops the samples before this slot, and returns the memory of the others.
@@ -65,12 +69,12 @@ impl<const N: usize> Series<N> {
 
     /// Returns whether all samples that are kept are zero.
     pub(super) fn is_zero(&self) -> bool {
-        self.changes.is_none() && self.last == [0; N]
+        self.changes.is_none() && self.last() == [0; N]
     }
 
     /// Returns the values of the last pass.
     pub(super) fn last(&self) -> [u64; N] {
-        self.last
+        self.last.get()
     }
 
     /// Returns how much each value changed in the last interval.
@@ -96,7 +100,7 @@ impl<const N: usize> Series<N> {
     pub(super) fn samples(&self, range: HistoryRange) -> [Vec<u64>; N] {
         let changes = self.changes.as_ref();
         let mut records = changes.map_or_else(Vec::new, |changes| changes.records());
-        let mut values = self.last.map(u64::cast_signed);
+        let mut values = self.last().map(u64::cast_signed);
         let mut rows: Vec<[i64; N]> = Vec::new();
         for slot in range.slots() {
             while let Some((_, change)) = records.pop_if(|record| record.0 > slot) {
