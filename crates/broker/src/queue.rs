@@ -68,6 +68,7 @@ use broker_core::queue::{
     ChannelId, DispatchBudget, DispatchEnd, Effects, EntryId, QueueCounts, QueueMachine,
     ReturnCause, Settlement, TimedOut,
 };
+use broker_core::queue_forecast::RecentArrivals;
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
 use parking_lot::MutexGuard;
@@ -169,6 +170,7 @@ fn empty_state(record: &QueueRecord, memory: &MemoryTree) -> StateLock {
         read_ahead: None,
         throttles: None,
         removals: None,
+        arrivals: None,
         dead_letters: None,
         scratch: ScratchLists::default(),
         uncommitted: None,
@@ -216,6 +218,8 @@ pub(crate) struct QueueState {
     /// Boxed, like the other state that most queues never need.
     pub(crate) removals: Option<Box<QueueRemovals>>,
     pub(crate) throttles: Option<Box<LogThrottles>>,
+    /// The input of the queue's disk forecast.
+    pub(crate) arrivals: Option<Box<RecentArrivals>>,
     /// Dead letters that wait to be published.
     pub(crate) dead_letters: Option<Box<OutgoingDeadLetters>>,
     scratch: ScratchLists,

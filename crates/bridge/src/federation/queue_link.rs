@@ -47,7 +47,7 @@ impl LocalQueue {
             is_available: true,
             durable: record.durable,
             auto_delete: record.auto_delete,
-            arguments: record.arguments.clone(),
+            arguments: (*record.arguments).clone(),
         }
     }
 }

@@ -210,7 +210,7 @@ fn queues(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<QueueDefinition> {
             durable: record.durable,
             kind: Some(record.kind.name().into()),
             auto_delete: record.auto_delete,
-            arguments: PolicyValue::from(&record.arguments),
+            arguments: PolicyValue::from(&*record.arguments),
         })
         .collect();
     queues.sort_unstable_by(|one, other| one.name.cmp(&other.name));

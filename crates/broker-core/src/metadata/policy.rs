@@ -8,6 +8,7 @@ use super::record::QueueRecord;
 use super::vhost::Vhost;
 use super::{Metadata, check_capacity, check_name_length};
 use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
+use crate::ids::QueueId;
 use crate::names::VhostName;
 use crate::policy::{
     Definition, EffectiveDefinition, EffectiveSettings, POLICIES_PER_VHOST_MAX, Policy, PolicyForm,
@@ -57,7 +58,31 @@ impl Metadata {
         record.policy = policy_name(PolicyScope::User);
         record.operator_policy = policy_name(PolicyScope::Operator);
         record.settings = self.settings_of(vhost, &record);
+        record.vhost = vhost.name().clone();
+        if let Some((user, _)) = record
+            .declared_by
+            .as_ref()
+            .and_then(|own| self.users.get_key_value(own))
+        {
+            record.declared_by = Some(user.clone());
+        }
+        self.share_with_similar_queue(&mut record);
         record
+    }
+
+    /// Makes a record share its arguments and settings with another queue, if they are equal. Where
+    /// there are many queues, most are like the one that was declared before.
+    fn share_with_similar_queue(&self, record: &mut QueueRecord) {
+        let previous = self.queues.get(&QueueId(record.id.0.wrapping_sub(1)));
+        // A snapshot has its queues in the order of their names.
+        if let Some(other) = previous.or_else(|| self.queues.values().next()) {
+            if other.arguments == record.arguments {
+                record.arguments = other.arguments.clone();
+            }
+            if other.settings == record.settings {
+                record.settings = other.settings.clone();
+            }
+        }
     }
 
     /// Computes a queue's settings. Most queues have no argument but their type, and share one

@@ -179,7 +179,7 @@ impl Metadata {
             exclusive_owner: wanted.connection.filter(|_| wanted.exclusive),
             declared_by: wanted.user.clone(),
             auto_delete: wanted.auto_delete,
-            arguments: with_type(&wanted.arguments, kind),
+            arguments: with_type(&wanted.arguments, kind).into(),
             group: wanted
                 .group
                 .unwrap_or_else(|| group_of(id, kind, wanted.groups)),

@@ -38,7 +38,7 @@ pub struct QueueRecord {
     /// Whether the queue is deleted when its last consumer is gone.
     pub auto_delete: bool,
     /// The declared arguments, with `x-queue-type` set to the actual type.
-    pub arguments: Table,
+    pub arguments: Arc<Table>,
     /// The replica group of a quorum queue or a stream, or 0 for a classic queue.
     #[serde(default)]
     pub group: u32,

@@ -70,8 +70,17 @@ impl Fifo {
         self.positions += further.len;
         match self.runs.back_mut() {
             Some(run) if run.first.plus(run.len) == further.first => run.len += further.len,
-            _ => self.runs.push_back(further),
+            _ => self.push_separate(further),
         }
+    }
+
+    #[inline]
+    fn push_separate(&mut self, run: PositionRun) {
+        // Most queues never have a second run.
+        if self.runs.capacity() == 0 {
+            self.runs.reserve_exact(1);
+        }
+        self.runs.push_back(run);
     }
 
     #[inline]

@@ -245,7 +245,12 @@ fn forecast_of(node: &Node, queue: &Queue) -> Option<QueueForecast> {
     let settings = node.engine.settings_of(queue);
     let arrivals = match &queue.role {
         QueueRole::Stream(stream) => stream.arrivals(),
-        QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => state.lock().clients.arrivals,
+        QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => state
+            .lock()
+            .arrivals
+            .as_deref()
+            .copied()
+            .unwrap_or_default(),
     };
     let counts = queue.counts();
     Some(arrivals.forecast(clock::now(), queue.kind, &settings, &counts))

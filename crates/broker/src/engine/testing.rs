@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use amqp::Table;
 use broker_core::flow::FlowPolicy;
 use broker_core::metadata::{ClusterDefaults, NodeId, QueueId, QueueRecord};
 use broker_core::settings::QueueKind;
@@ -39,7 +38,7 @@ pub(crate) fn transient_queue() -> QueueRecord {
         exclusive_owner: None,
         declared_by: None,
         auto_delete: false,
-        arguments: Table::default(),
+        arguments: Default::default(),
         group: 0,
         home: NodeId(0),
         policy: None,

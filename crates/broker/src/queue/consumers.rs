@@ -9,7 +9,6 @@ use std::sync::{Arc, LazyLock};
 use amqp::Table;
 use broker_core::metadata::QueueDeleteReason;
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, Pause, QueueError, ReturnCause};
-use broker_core::queue_forecast::RecentArrivals;
 use broker_core::time::Stopwatch;
 use broker_core::{ConsumerTag, Timestamp};
 use rustc_hash::FxHashMap;
@@ -44,8 +43,6 @@ pub(crate) struct QueueClients {
     pub(crate) traffic: QueueTraffic,
     /// The time with messages ready and every consumer at its prefetch.
     pub(crate) at_prefetch: Stopwatch,
-    /// The input of the queue's disk forecast.
-    pub(crate) arrivals: RecentArrivals,
     /// Present only while deliveries have to be logged, or wait for the log.
     pub(super) records: Option<Box<DeliveryRecords>>,
     /// Present only while a federation link watches the queue.
@@ -90,7 +87,6 @@ impl LazyClients {
             signal.set(false);
         }
         clients.traffic = were.traffic;
-        clients.arrivals = were.arrivals;
         clients.at_prefetch = were.at_prefetch;
         clients.at_prefetch.set_running(clock::now(), false);
         were

@@ -185,7 +185,8 @@ impl Queue {
         };
         let machine = &state.machine;
         let stored = || MessageVolume::stored(self.kind, &machine.counts());
-        state.clients.arrivals.record(at, arrived, stored);
+        let arrivals = state.arrivals.get_or_insert_default();
+        arrivals.record(at, arrived, stored);
     }
 
     /// Expires the messages that are due on arrival. Any consumer that was ready has already

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use amqp::Table;
 use broker_core::flow::FlowPolicy;
 use broker_core::metadata::{NodeId, QueueId, QueueRecord};
 use broker_core::queue::{ChannelId, Entry};
@@ -45,7 +44,7 @@ fn queue(context: &QueueContext, settings: QueueSettings, count: u64) -> Arc<Que
         declared_by: None,
         is_default_dead_letter_queue: false,
         auto_delete: false,
-        arguments: Table::default(),
+        arguments: Default::default(),
         group: 0,
         home: NodeId(0),
         policy: None,
