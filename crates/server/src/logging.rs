@@ -3,11 +3,13 @@
 //! Everything goes to standard error, because containers and service managers collect it there.
 //! Secrets never reach the log: the types that hold them do not print them.
 
+mod batched;
 mod bounded;
 mod escape;
 
 use std::io::{IsTerminal, stderr};
 use std::panic::PanicHookInfo;
+use std::sync::LazyLock;
 
 use settings::LogFormat;
 use tracing::Subscriber;
@@ -17,7 +19,10 @@ use tracing_subscriber::reload::{self, Handle};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt};
 
+use self::batched::Batched;
 use self::bounded::Bounded;
+
+static OUTPUT: LazyLock<Batched> = LazyLock::new(|| Batched::new(stderr()));
 
 /// A handle that changes the log level at run time.
 #[derive(Clone)]
@@ -32,9 +37,9 @@ pub(crate) struct LevelError(String);
 pub(crate) fn start(log: &settings::Log) -> Result<LogLevel, LevelError> {
     let (filter, handle) = reload::Layer::new(filter(&log.level)?);
     let lines: Box<dyn Layer<_> + Send + Sync> = match log.format {
-        LogFormat::Json => json_lines(stderr),
-        LogFormat::Text => text_lines(false, stderr),
-        LogFormat::Auto => text_lines(stderr().is_terminal(), stderr),
+        LogFormat::Json => json_lines(OUTPUT.clone()),
+        LogFormat::Text => text_lines(false, OUTPUT.clone()),
+        LogFormat::Auto => text_lines(stderr().is_terminal(), OUTPUT.clone()),
     };
     tracing_subscriber::registry()
         .with(filter)
@@ -42,7 +47,17 @@ pub(crate) fn start(log: &settings::Log) -> Result<LogLevel, LevelError> {
         .try_init()
         .map_err(|error| LevelError(error.to_string()))?;
     std::panic::set_hook(Box::new(log_panic));
+    let writer = std::thread::Builder::new().name("log".to_owned());
+    if let Err(error) = writer.spawn(|| OUTPUT.write_delayed_lines()) {
+        tracing::warn!(%error, "failed to start a thread, so the last lines of a burst may be logged late");
+    }
     Ok(LogLevel(handle))
+}
+
+/// Writes the lines that are waiting. Call it before anything else is written to standard error, and
+/// before the process exits.
+pub(crate) fn flush() {
+    OUTPUT.flush();
 }
 
 impl LogLevel {

@@ -82,6 +82,7 @@ fn main() -> ExitCode {
         }) => Err(exec_as::run(*uid, *gid, arguments)),
         None => start(&options),
     };
+    logging::flush();
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {

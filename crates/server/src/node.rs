@@ -107,6 +107,7 @@ pub(crate) async fn run(
     addresses.log_amqp_listeners();
     // rabbitmq: Testcontainers and scripts wait for this exact text
     tracing::info!("Server startup complete");
+    crate::logging::flush();
     eprintln!("{addresses}");
     systemd::ready();
     let cause = run_until_stop(&mut serving, &broker, &mut reload, &mut signals).await;

@@ -39,6 +39,13 @@ impl<W> Bounded<W> {
 impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for Bounded<W> {
     type Writer = Bounded<W::Writer>;
 
+    fn make_writer_for(&'a self, event: &tracing::Metadata<'_>) -> Self::Writer {
+        Bounded {
+            inner: self.inner.make_writer_for(event),
+            shorten: self.shorten,
+        }
+    }
+
     fn make_writer(&'a self) -> Self::Writer {
         Bounded {
             inner: self.inner.make_writer(),
