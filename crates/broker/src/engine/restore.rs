@@ -215,9 +215,9 @@ fn restore_removals(
 ) -> Result<(), StorageError> {
     queue
         .with_state_unloaded(|state| {
+            let mut gone = Vec::new();
             for id in entries.map(EntryId) {
                 state.load_below(id.0.saturating_add(1))?;
-                let mut gone = Vec::new();
                 state.machine.remove_entries(&[id], &mut gone);
                 let Some(content) = gone.pop() else { continue };
                 state.memory.remove(&content);

@@ -447,7 +447,10 @@ pub(super) enum Wire {
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {
-    match postcard::to_extend(message, vec![VERSION]) {
+    // Most messages are small, and need no second allocation then.
+    let mut bytes = Vec::with_capacity(64);
+    bytes.push(VERSION);
+    match postcard::to_extend(message, bytes) {
         Ok(bytes) => Some(bytes),
         Err(error) => {
             tracing::error!(%error, "failed to encode a cluster message for another node");

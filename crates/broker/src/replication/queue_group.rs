@@ -8,6 +8,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, RaftGroup, StateMachine};
+use smallvec::SmallVec;
 use storage::{LogStreamId, ReplayedRecord};
 
 use super::Replication;
@@ -23,6 +24,9 @@ use crate::log::leadership::Leadership;
 use crate::queue::{Queue, QueueDriver};
 use crate::replication::failover::resync::apply_replayed_settlements;
 use crate::replication::gossip::queue_depth::on_remote_batch_completed;
+
+/// The messages of a batch usually alternate between a few queues. So many are looked up only once.
+const RECENT_QUEUES: usize = 8;
 
 /// One replicated group of queues on this node.
 pub(crate) struct ReplicatedGroup {
@@ -120,11 +124,12 @@ impl ReplicatedGroup {
             index: entry.index,
             payload: entry.payload.clone(),
         };
-        let mut touched: Vec<Arc<Queue>> = Vec::new();
+        let mut touched: SmallVec<[Arc<Queue>; RECENT_QUEUES]> = SmallVec::new();
         let kept = restore_batch(engine, &record, &mut |queue| {
             let id = QueueId(queue);
-            if let Some(last) = touched.last().filter(|last| last.id == id) {
-                return Some(last.clone());
+            let mut recent = touched.iter().rev().take(RECENT_QUEUES);
+            if let Some(known) = recent.find(|own| own.id == id) {
+                return Some(known.clone());
             }
             engine
                 .journal_index
