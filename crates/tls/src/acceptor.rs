@@ -15,7 +15,6 @@ use crate::certificate::PeerCertificate;
 use crate::error::TlsError;
 use crate::handshake_error::{PeerKind, explained, is_about_certificate};
 use crate::load::TlsOptions;
-use crate::read_ahead::ReadAhead;
 use crate::stream::ListenerStream;
 
 /// Performs the server side of TLS handshakes. Clones share one configuration.
@@ -30,7 +29,7 @@ pub struct TlsAcceptor {
 /// A client connection whose TLS handshake has completed.
 pub struct TlsConnection {
     /// The encrypted stream.
-    pub stream: TlsStream<ReadAhead<TcpStream>>,
+    pub stream: TlsStream<TcpStream>,
     /// The protocol version: `TLSv1.3` or `TLSv1.2`.
     pub protocol: String,
     /// The cipher suite's name.
@@ -83,8 +82,7 @@ impl TlsAcceptor {
     /// about a certificate names the cause and the `openssl` command that fixes it.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsConnection> {
         let acceptor = tokio_rustls::TlsAcceptor::from(self.config.load_full());
-        let handshake = acceptor.accept(ReadAhead::new(stream));
-        let stream = explained(PeerKind::Client, handshake).await?;
+        let stream = explained(PeerKind::Client, acceptor.accept(stream)).await?;
         let (_, session) = stream.get_ref();
         let protocol = session
             .protocol_version()
