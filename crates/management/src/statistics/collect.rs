@@ -11,6 +11,7 @@ use broker_core::queue::QueueCounts;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
+use super::packed_values::PackedValues;
 use super::series::Series;
 use super::{Statistics, TRAFFIC_COUNTERS, VhostKey, churn_values, traffic_values};
 use crate::base::process::ProcessStats;
@@ -43,9 +44,9 @@ pub(super) struct Carried {
 pub(super) struct CounterSnapshot {
     is_partial: bool,
     carried: Carried,
-    queues: Vec<(QueueId, QueueLeader, [u64; 15])>,
-    /// The queues whose values are all zero, of which there may be thousands.
-    unused_queues: Vec<(QueueId, QueueLeader)>,
+    /// The values are packed, because the allocator keeps the memory of a large pass for each thread
+    /// that has run one.
+    queues: Vec<(QueueId, QueueLeader, PackedValues<15>)>,
     /// The queues whose values are unknown.
     unknown_queues: Vec<QueueId>,
     /// The total time overfull of each queue that has any or is blocking, and whether it is.
@@ -122,11 +123,12 @@ impl CounterSnapshot {
         }
         self.entry_ranges
             .extend(queue.id_range.map(|range| (queue.id, range)));
-        match traffic_values(&queue.traffic.into(), &queue.counts) {
-            _ if !queue.is_known => self.unknown_queues.push(queue.id),
-            values if values == [0; 15] => self.unused_queues.push((queue.id, queue.leader)),
-            values => self.queues.push((queue.id, queue.leader, values)),
+        if !queue.is_known {
+            return self.unknown_queues.push(queue.id);
         }
+        let mut values = PackedValues::default();
+        values.set(&traffic_values(&queue.traffic.into(), &queue.counts));
+        self.queues.push((queue.id, queue.leader, values));
     }
 
     /// Reads the values of the vhosts and their exchanges, and the totals of the node.
@@ -197,9 +199,7 @@ impl Statistics {
         self.carried = snapshot.carried;
         self.timeline.begin_pass(at_ms);
         let timeline = self.timeline;
-        let unused = snapshot.unused_queues.into_iter();
-        let unused = unused.map(|(queue, leader)| (queue, leader, [0; 15]));
-        for (queue, leader, values) in snapshot.queues.into_iter().chain(unused) {
+        for (queue, leader, values) in snapshot.queues {
             let source = match leader {
                 QueueLeader::Local => THIS_NODE,
                 // At the first pass, the leader's statistics may not have arrived yet.
@@ -207,7 +207,7 @@ impl Statistics {
                 QueueLeader::Remote(_) | QueueLeader::Unknown => UNKNOWN_NODE,
             };
             self.queues
-                .sample_from(queue, source, TRAFFIC_COUNTERS, &timeline, values);
+                .sample_from(queue, source, TRAFFIC_COUNTERS, &timeline, values.get());
             let blocking = snapshot.blocking.get(&queue).copied();
             self.record_blocking(queue, leader, blocking);
             // Its rates return to zero only with another sample.
