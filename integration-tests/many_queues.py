@@ -34,6 +34,9 @@ SPREAD_QUEUES = 32
 CONFIRM_WINDOW = 1000
 SETTLING_SECONDS = 10
 IDLE_SECONDS = 20
+SCRAPES = 5
+# A scrape reuses the problems that the one before it has found for a second.
+SCRAPE_PAUSE_SECONDS = 1.5
 
 
 def queue_names(queues: Sequence[int]) -> list[str]:
@@ -123,12 +126,16 @@ class Cluster:
         await asyncio.sleep(IDLE_SECONDS)
         cpu_seconds = sum(node.cpu_seconds() for node in nodes) - cpu_seconds
         memory_mib = max(node.memory_mib("VmRSS") for node in nodes)
-        began = time.monotonic()
-        await nodes[0].get("metrics", "/metrics")
+        scrape_seconds = []
+        for _ in range(SCRAPES):
+            began = time.monotonic()
+            await nodes[0].get("metrics", "/metrics")
+            scrape_seconds.append(time.monotonic() - began)
+            await asyncio.sleep(SCRAPE_PAUSE_SECONDS)
         self.report(
             f"idle CPU of all nodes {100 * cpu_seconds / IDLE_SECONDS:.1f} % of a core, "
             f"memory of the largest node {memory_mib:.0f} MiB, "
-            f"/metrics in {time.monotonic() - began:.2f} s, "
+            f"/metrics in {statistics.median(scrape_seconds):.2f} s, "
             f"{elections(nodes) - before} elections"
         )
 
