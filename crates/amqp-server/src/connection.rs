@@ -110,7 +110,10 @@ pub(crate) async fn serve_connection<R, W>(
                 "connection opened",
             );
             if context.socket.strong_count() > 0 {
-                opened.outbox.enable_direct_writes(context.socket.clone());
+                let is_encrypted = context.tls.is_some();
+                opened
+                    .outbox
+                    .attach_socket(context.socket.clone(), is_encrypted);
             }
             let end = OpenConnection::start(opened, &context.options)
                 .run(&shutdown)

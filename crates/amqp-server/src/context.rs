@@ -16,8 +16,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) authenticator: Authenticator,
     pub(crate) options: Arc<AmqpServerOptions>,
     pub(crate) tls: Option<ClientTls>,
-    /// The socket's write half, for direct writes that bypass the writer task. It is dangling for
-    /// TLS connections.
+    /// The socket's write half, for its low-water mark and for writes that bypass the writer task. It
+    /// is dangling if the connection has no TCP socket.
     pub(crate) socket: Weak<OwnedWriteHalf>,
 }
 

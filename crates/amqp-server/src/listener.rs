@@ -304,6 +304,10 @@ async fn serve_encrypted(
     shutdown: CancellationToken,
 ) {
     let timeout = host.options.current().handshake_timeout;
+    let (reader, writer) = stream.into_split();
+    let writer = Arc::new(writer);
+    let socket = Arc::downgrade(&writer);
+    let stream = tokio::io::join(reader, SharedWriter(writer));
     let accepted = tokio::select! {
         () = shutdown.cancelled() => return,
         accepted = tokio::time::timeout(timeout, tls.acceptor.accept(stream)) => accepted,
@@ -319,16 +323,12 @@ async fn serve_encrypted(
             return;
         }
     };
-    let context = host.context(
-        Some(client_tls(&accepted, tls.login_from)),
-        // No direct writes to the socket, because all output must be encrypted.
-        Weak::new(),
-    );
+    let context = host.context(Some(client_tls(&accepted, tls.login_from)), socket);
     let (reader, writer) = tokio::io::split(accepted.stream);
     serve_connection(reader, writer, endpoint, context, shutdown).await;
 }
 
-fn client_tls(accepted: &TlsConnection, login_from: CertificateName) -> ClientTls {
+fn client_tls<S>(accepted: &TlsConnection<S>, login_from: CertificateName) -> ClientTls {
     let presented = accepted.certificate.as_ref();
     ClientTls {
         details: TlsDetails {

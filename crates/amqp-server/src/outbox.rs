@@ -54,14 +54,6 @@ const BULKY_BYTES: usize = 4 << 10;
 /// The most slices in one direct write.
 const SLICES_MAX: usize = 16;
 
-/// The handles for writing to the socket without the writer task.
-#[derive(Debug)]
-struct DirectWrite {
-    this: Weak<FrameOutbox>,
-    /// The writer task owns the socket, so this reference is dead once that task has ended.
-    socket: Weak<OwnedWriteHalf>,
-}
-
 /// The state behind the outbox's lock.
 #[derive(Debug, Default)]
 struct OutboxState {
@@ -103,8 +95,10 @@ pub(crate) struct FrameOutbox {
     append_count: AtomicU64,
     appended: Notify,
     failed: CancellationToken,
-    /// Set only for connections without TLS.
-    direct: OnceLock<DirectWrite>,
+    /// The writer task owns the socket, so this reference is dead once the connection has ended.
+    socket: OnceLock<Weak<OwnedWriteHalf>>,
+    /// This outbox, if it may be written without the writer task. That would bypass TLS.
+    direct: OnceLock<Weak<Self>>,
 }
 
 /// Why an outbox can no longer be written.
@@ -131,15 +125,22 @@ impl FrameOutbox {
             append_count: AtomicU64::new(0),
             appended: Notify::new(),
             failed: CancellationToken::new(),
+            socket: OnceLock::new(),
             direct: OnceLock::new(),
         }
     }
 
-    /// Allows the threads that append small output to write it directly to `socket`.
-    pub(crate) fn enable_direct_writes(self: &Arc<Self>, socket: Weak<OwnedWriteHalf>) {
-        let this = Arc::downgrade(self);
-        // Set once, when the connection opens.
-        let _ = self.direct.set(DirectWrite { this, socket });
+    /// Lets the outbox set the low-water mark of `socket`. Unless that is encrypted, the threads that
+    /// append small output also write it directly. Call it once, when the connection opens.
+    pub(crate) fn attach_socket(
+        self: &Arc<Self>,
+        socket: Weak<OwnedWriteHalf>,
+        is_encrypted: bool,
+    ) {
+        let _ = self.socket.set(socket);
+        if !is_encrypted {
+            let _ = self.direct.set(Arc::downgrade(self));
+        }
     }
 
     /// Calls `write` to append frames, and returns the number of unwritten bytes. Does nothing and
@@ -177,7 +178,7 @@ impl FrameOutbox {
 
     fn defer_write_to_end_of_turn(&self) -> bool {
         self.direct.get().is_some_and(|direct| {
-            let this = || -> Option<Arc<dyn InlineFlush>> { Some(direct.this.upgrade()?) };
+            let this = || -> Option<Arc<dyn InlineFlush>> { Some(direct.upgrade()?) };
             broker::defer_flush(this)
         })
     }
@@ -316,13 +317,10 @@ impl FrameOutbox {
         self.append_count.load(Ordering::Acquire)
     }
 
-    /// Raises the socket's low-water mark to `bytes` until the guard is dropped. Returns `None` for
-    /// TLS connections.
+    /// Raises the socket's low-water mark to `bytes` until the guard is dropped. Returns `None`
+    /// without a socket.
     pub(crate) fn low_water(&self, bytes: usize) -> Option<LowWaterGuard> {
-        Some(LowWaterGuard::raised(
-            self.direct.get()?.socket.upgrade()?,
-            bytes,
-        ))
+        Some(LowWaterGuard::raised(self.socket.get()?.upgrade()?, bytes))
     }
 
     /// Waits until the number of appends exceeds `known_count`. The socket's low-water mark is raised
@@ -364,7 +362,11 @@ impl FrameOutbox {
 impl InlineFlush for FrameOutbox {
     /// Writes while holding the lock. The write is non-blocking, so the lock is not held for long.
     fn flush_now(&self) {
-        let socket = self.direct.get().and_then(|direct| direct.socket.upgrade());
+        let socket = self
+            .direct
+            .get()
+            .and(self.socket.get())
+            .and_then(Weak::upgrade);
         let mut state = self.state.lock();
         // Bytes that the writer task has taken must go first. It checks the outbox again
         // afterwards. Only the writer task notifies the broker.

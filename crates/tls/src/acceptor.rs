@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
@@ -27,9 +28,9 @@ pub struct TlsAcceptor {
 }
 
 /// A client connection whose TLS handshake has completed.
-pub struct TlsConnection {
+pub struct TlsConnection<S> {
     /// The encrypted stream.
-    pub stream: TlsStream<TcpStream>,
+    pub stream: TlsStream<S>,
     /// The protocol version: `TLSv1.3` or `TLSv1.2`.
     pub protocol: String,
     /// The cipher suite's name.
@@ -80,7 +81,10 @@ impl TlsAcceptor {
     /// # Errors
     /// The client does not speak TLS, presents an invalid certificate, or disconnects. An error
     /// about a certificate names the cause and the `openssl` command that fixes it.
-    pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsConnection> {
+    pub async fn accept<S>(&self, stream: S) -> io::Result<TlsConnection<S>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
         let acceptor = tokio_rustls::TlsAcceptor::from(self.config.load_full());
         let stream = explained(PeerKind::Client, acceptor.accept(stream)).await?;
         let (_, session) = stream.get_ref();
