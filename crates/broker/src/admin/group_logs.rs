@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use storage::StoreId;
+
 use super::LogView;
 use crate::broker::Broker;
 use crate::format::ids::METADATA_STORE;
+use crate::log::LOCAL_GROUP;
 
 impl Broker {
     /// Returns the log of the metadata group, or `None` on a standalone node.
@@ -28,19 +31,20 @@ impl Broker {
     /// number. It has the newest checkpoint of the group's queues, and the sum of their segments.
     pub fn queue_group_logs(&self) -> BTreeMap<u32, LogView> {
         let (node, storage) = (self.node(), &self.node().context().storage);
-        let queues = node.context().queues.iter();
-        let queues = queues.filter(|queue| queue.kind.is_replicated() && !queue.is_delay_store());
         let mut logs: BTreeMap<u32, LogView> = BTreeMap::new();
-        for queue in queues {
-            let Some(group) = queue.driver.group() else {
+        for (id, driver) in node.context().queues.drivers() {
+            let Some(group) = driver.group().filter(|group| *group != LOCAL_GROUP) else {
                 continue;
             };
             if let Some(log) = logs.get_mut(&group) {
-                let covered = storage.checkpoints().covered(queue.store());
+                let covered = storage.checkpoints().covered(StoreId(id.0));
                 log.checkpoint_index = log.checkpoint_index.max(covered.unwrap_or(0));
-                log.segments += self.segment_count(queue.id);
-            } else if node.has_local_replica(&queue) {
-                logs.extend(self.log_of(queue.id).map(|log| (group, log)));
+                log.segments += self.segment_count(id);
+            } else if let Some(queue) = node.context().queue(id)
+                && !queue.is_delay_store()
+                && node.has_local_replica(&queue)
+            {
+                logs.extend(self.log_of(id).map(|log| (group, log)));
             }
         }
         logs

@@ -87,8 +87,10 @@ impl Broker {
         let is_led = FxHashMap::from_iter(
             drivers.map(|queue| (queue.driver, self.stats_source(&queue).is_led_here())),
         );
-        let led = queues.ids_where(|driver| is_led.get(&driver) == Some(&true));
-        self.records_of(led)
+        let led = queues
+            .drivers()
+            .filter(|(_, driver)| is_led.get(driver) == Some(&true));
+        self.records_of(led.map(|(id, _)| id))
     }
 
     /// Returns the streams, in no particular order.

@@ -1,6 +1,8 @@
 //! [`QueueMap`]: the live queues of the node.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Range;
+use std::iter::Take;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -14,6 +16,8 @@ use super::{Queue, QueueDriver};
 /// The queues that a pass takes at a time. They are still in the CPU's cache when it uses them, and
 /// a declaration waits for no more than these.
 const QUEUES_PER_STEP: usize = 256;
+
+type Step<'a> = Take<Range<'a, QueueId, (QueueDriver, Arc<Queue>)>>;
 
 /// Finds a queue by its id, and passes over all of them.
 #[derive(Default)]
@@ -61,32 +65,32 @@ impl QueueMap {
         &self,
         mut is_wanted: impl FnMut(QueueDriver) -> bool,
     ) -> impl Iterator<Item = Arc<Queue>> {
-        self.filter_map(move |_, driver, queue| is_wanted(driver).then(|| queue.clone()))
+        self.steps(move |step| {
+            let wanted = Vec::from_iter(step.filter(|(_, (driver, _))| is_wanted(*driver)));
+            // The cache misses of plain reads overlap, and those of the atomic increments do not.
+            let counts = wanted
+                .iter()
+                .map(|(_, (_, queue))| Arc::strong_count(queue));
+            std::hint::black_box(counts.sum::<usize>());
+            Vec::from_iter(wanted.iter().map(|(_, (_, queue))| queue.clone()))
+        })
     }
 
-    /// Like `iter_where`, for only the ids.
-    pub(crate) fn ids_where(
-        &self,
-        mut is_wanted: impl FnMut(QueueDriver) -> bool,
-    ) -> impl Iterator<Item = QueueId> {
-        self.filter_map(move |id, driver, _| is_wanted(driver).then_some(id))
+    /// Like `iter`, for only the ids and the drivers. It does not touch the queues.
+    pub(crate) fn drivers(&self) -> impl Iterator<Item = (QueueId, QueueDriver)> {
+        self.steps(|step| step.map(|(id, (driver, _))| (*id, *driver)).collect())
     }
 
-    fn filter_map<T>(
-        &self,
-        mut take: impl FnMut(QueueId, QueueDriver, &Arc<Queue>) -> Option<T>,
-    ) -> impl Iterator<Item = T> {
+    /// Calls `take` under the lock for one step after the other, and returns what it takes.
+    fn steps<T>(&self, mut take: impl FnMut(Step<'_>) -> Vec<T>) -> impl Iterator<Item = T> {
         let mut start = Bound::Unbounded;
         let steps = std::iter::from_fn(move || {
             let queues = self.in_order.read();
-            let (mut step, mut last) = (Vec::new(), None);
-            let range = queues.range((start, Bound::Unbounded));
-            for (id, (driver, queue)) in range.take(QUEUES_PER_STEP) {
-                last = Some(*id);
-                step.extend(take(*id, *driver, queue));
-            }
-            start = Bound::Excluded(last?);
-            Some(step)
+            let step = queues
+                .range((start, Bound::Unbounded))
+                .take(QUEUES_PER_STEP);
+            start = Bound::Excluded(*step.clone().last()?.0);
+            Some(take(step))
         });
         steps.flatten()
     }
