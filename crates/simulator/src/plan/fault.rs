@@ -95,7 +95,7 @@ pub(crate) enum Target {
 }
 
 /// Faults that hit a healthy cluster, each with its time from the start of the episode.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Episode {
     /// The time without faults before it.
     pub(crate) calm: Duration,

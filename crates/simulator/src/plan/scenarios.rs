@@ -58,38 +58,31 @@ type Faults = Vec<(Range<Duration>, Fault)>;
 /// Gives some plans a scenario.
 pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
     use Scenario::*;
-    let (probability, possible): (f64, &[Scenario]) = match (plan.load, plan.machines) {
-        (Load::Usual, 1) => (
-            0.2,
-            &[
-                CrashLoop,
-                ExpiringSource,
-                LargeBacklog,
-                LateRequest,
-                BlockedBuffer,
-                Migration,
-                SourceTimeout,
-            ],
-        ),
-        (Load::Usual, _) if plan.finale == Finale::ForgetTwoNodes => (0.2, &[LossWhileGrowing]),
-        (Load::Usual, _) => (
-            0.05,
-            &[
-                LateRequest,
-                BlockedBuffer,
-                Migration,
-                StaleRoute,
-                StaleRoute,
-                DamagedBatch,
-                UnreachableLeader,
-            ],
-        ),
+    // Those whose chain of events succeeds less often weigh more.
+    let anywhere = [(1, LateRequest), (1, BlockedBuffer), (1, Migration)];
+    let (probability, possible) = match (plan.load, plan.machines) {
+        (Load::Usual, 1) => {
+            let own = [
+                (4, CrashLoop),
+                (1, ExpiringSource),
+                (1, LargeBacklog),
+                (1, SourceTimeout),
+            ];
+            (0.25, [&own[..], &anywhere].concat())
+        }
+        (Load::Usual, _) if plan.finale == Finale::ForgetTwoNodes => {
+            (0.2, vec![(1, LossWhileGrowing)])
+        }
+        (Load::Usual, _) => {
+            let own = [(7, StaleRoute), (1, DamagedBatch), (1, UnreachableLeader)];
+            (0.07, [&own[..], &anywhere].concat())
+        }
         _ => return,
     };
     if !choices.chance(probability) {
         return;
     }
-    let scenario = choices.pick(possible);
+    let scenario = choices.weighted(&possible);
     plan.scenario = Some(scenario);
     plan.pipeline = pipeline(scenario, choices);
     if scenario == LargeBacklog {
@@ -114,14 +107,17 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         if scenario != LossWhileGrowing {
             plan.finale = Finale::Nothing;
         }
-        plan.episodes = vec![Episode {
+        let episode = Episode {
             calm: choices.millis(300..1_500),
             target: match scenario {
                 DamagedBatch => Target::Leader(1),
                 _ => Target::QueueLeader,
             },
             faults,
-        }];
+        };
+        // One of several leaders is likely to have neither of the two consumers.
+        let count = if scenario == UnreachableLeader { 5 } else { 1 };
+        plan.episodes = vec![episode; count];
     }
 }
 
@@ -192,7 +188,7 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
     })
 }
 
-/// Returns the faults of the only episode, or `None` if the plan keeps its random ones.
+/// Returns the faults of an episode, or `None` if the plan keeps its random ones.
 fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
     let seconds = Duration::from_secs;
     let blocked_until = |end| (Duration::ZERO..end, Fault::ConsumersAway);
