@@ -5,6 +5,9 @@
 //! [`Broker::open_session`], and metadata changes go through [`Broker::apply`]. The `admin` module
 //! adds the methods for operators.
 
+#[cfg(test)]
+mod cluster_tests;
+
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;

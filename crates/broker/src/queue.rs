@@ -175,7 +175,7 @@ fn empty_state(record: &QueueRecord, memory: &MemoryTree) -> StateLock {
         scratch: ScratchLists::default(),
         uncommitted: None,
         next_transient_id: 1,
-        deadline: None,
+        deadline: NO_DEADLINE,
         arrived: Load::default(),
         memory: QueueMemory::new(memory, &record.vhost),
         deleted: false,
@@ -225,7 +225,8 @@ pub(crate) struct QueueState {
     scratch: ScratchLists,
     uncommitted: Option<Box<UncommittedState>>,
     next_transient_id: u64,
-    deadline: Option<Timestamp>,
+    /// When the queue's timer is due, or [`NO_DEADLINE`].
+    deadline: Timestamp,
     /// The messages that were enqueued since the last report to admission control.
     pub(crate) arrived: Load,
     /// The queue's memory use.
@@ -289,6 +290,8 @@ pub(crate) struct Deferred {
 
 /// A pending deletion completes within this time, or else the metadata change has failed.
 const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
+
+const NO_DEADLINE: Timestamp = Timestamp(u64::MAX);
 
 /// How long a queue yields its lock before it continues dispatching.
 const YIELD_DELAY: Millis = Millis(10);
@@ -544,7 +547,7 @@ impl Queue {
 
     /// Handles the deadlines that are due.
     pub(crate) fn on_deadline(self: &Arc<Self>, context: &QueueContext, deferred: &mut Deferred) {
-        self.with_state(|state| state.deadline = None);
+        self.with_state(|state| state.deadline = NO_DEADLINE);
         self.with_machine(context, deferred, |machine, now, effects| {
             // Repeat while a deadline is due, but bound the work of one call.
             while machine.next_deadline().is_some_and(|at| at <= now) {
@@ -655,8 +658,8 @@ impl Queue {
         let Some(next) = state.machine.next_deadline() else {
             return;
         };
-        if state.deadline.is_none_or(|at| next < at) {
-            state.deadline = Some(next);
+        if next < state.deadline {
+            state.deadline = next;
             context.timers.schedule(next, self.id);
         }
     }
@@ -669,7 +672,7 @@ impl Queue {
         now: Timestamp,
     ) {
         let soon = now + YIELD_DELAY;
-        state.deadline = Some(soon);
+        state.deadline = soon;
         context.timers.schedule(soon, self.id);
     }
 }

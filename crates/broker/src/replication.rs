@@ -43,8 +43,6 @@ mod remote_outcomes;
 pub(crate) mod rpc;
 mod snapshot;
 mod start;
-#[cfg(test)]
-mod testing;
 mod tick;
 
 use std::collections::{BTreeSet, HashMap};
@@ -250,9 +248,14 @@ impl Replication {
         self.queue_groups().take(self.used_group_count() as usize)
     }
 
+    /// Makes this node ignore what other nodes ask of the queues that it still leads.
+    pub(crate) fn begin_shutdown(&self) {
+        self.is_shutting_down.store(true, Ordering::Release);
+    }
+
     /// Shuts down this node's replica groups.
     pub(crate) async fn shutdown(&self) {
-        self.is_shutting_down.store(true, Ordering::Release);
+        self.begin_shutdown();
         for group in self.queue_groups() {
             group.shutdown().await;
         }

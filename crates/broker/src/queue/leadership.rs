@@ -177,7 +177,7 @@ impl QueueState {
         self.scratch.effects().clear();
         self.scratch.release();
         self.clients.take_all();
-        self.deadline = None;
+        self.deadline = super::NO_DEADLINE;
         self.read_ahead = None;
         self.uncommitted = None;
         self.clear_republish_progress();

@@ -359,14 +359,18 @@ impl Replication {
         }
     }
 
-    /// Waits until all settlements of a channel are committed, for at most [`CLOSE_TIMEOUT`].
-    pub(crate) async fn wait_for_settlements(&self, last: &LastSettlements) {
-        let is_awaited = |(group, number): (&u32, &u64)| {
+    /// Returns whether a channel has settlements that are not known to be committed.
+    pub(crate) fn has_buffered_settlements(&self, last: &LastSettlements) -> bool {
+        last.0.iter().any(|(group, number)| {
             let own = self.settlement_buffer.groups.get(group);
             own.is_some_and(|own| own.contains(*number))
-        };
+        })
+    }
+
+    /// Waits until all settlements of a channel are committed, for at most [`CLOSE_TIMEOUT`].
+    pub(crate) async fn wait_for_settlements(&self, last: &LastSettlements) {
         let end = Instant::now() + CLOSE_TIMEOUT;
-        while last.0.iter().any(is_awaited) && Instant::now() < end {
+        while self.has_buffered_settlements(last) && Instant::now() < end {
             self.tick_settlements();
             tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
         }
@@ -477,10 +481,7 @@ impl PeerReceipt for BarrierReceipt {
 
 #[cfg(test)]
 mod tests {
-    use test_kit::wait::until;
-
     use super::*;
-    use crate::replication::testing::leading_node;
 
     const ENTRIES: [EntryId; 2] = [EntryId(1), EntryId(2)];
     const LEADER: NodeId = NodeId(1);
@@ -550,29 +551,6 @@ mod tests {
         settled.reset(1);
         settled.on_barrier_committed(1, barrier_id);
         assert_eq!(sent_count(&settled, LEADER), 2);
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_leader_that_ignores_settlements_because_it_stops_confirms_no_barrier() {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = leading_node(dir.path()).await;
-        let replication = broker.node().replication.clone().unwrap();
-        let buffer = &replication.settlement_buffer;
-        let send = || {
-            let run = keep(buffer, &ENTRIES);
-            buffer.mark_sent(&buffer.ticket(1, run, Some(LEADER)));
-            run
-        };
-        let is_buffered = |run| buffer.groups.get(&1).unwrap().contains(run);
-        let accepted = send();
-        until("a barrier is confirmed", || !is_buffered(accepted)).await;
-
-        replication.is_shutting_down.store(true, Ordering::Release);
-        let ignored = send();
-        let last = LastSettlements(BTreeMap::from([(1, ignored)]));
-        replication.wait_for_settlements(&last).await;
-        assert!(is_buffered(ignored), "the next leader must get it");
-        broker.shutdown().await.unwrap();
     }
 
     #[test]

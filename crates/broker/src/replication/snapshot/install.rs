@@ -420,60 +420,7 @@ fn entry_of(queue: &Queue, message: &SnapshotMessage, content: MessageRef) -> En
 
 #[cfg(test)]
 mod tests {
-    use broker_core::MetadataChange;
-    use broker_core::metadata::{Feature, QueueDeclaration, initial_changes};
-    use cluster::{ReplicaGroup, SnapshotMachine};
-    use test_kit::wait::until;
-
     use super::*;
-    use crate::replication::testing::leading_node;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_snapshot_carries_the_delivery_watermark() {
-        let dir = tempfile::tempdir().unwrap();
-        let broker = leading_node(dir.path()).await;
-        let has_feature = || broker.metadata().has_feature(Feature::MessageAccounting);
-        until("the feature is enabled", has_feature).await;
-        let declaration = MetadataChange::DeclareQueue(QueueDeclaration {
-            vhost: "/".into(),
-            queue: "q".into(),
-            server_named: false,
-            durable: true,
-            exclusive: false,
-            auto_delete: false,
-            arguments: [("x-queue-type", "quorum")].into_iter().collect(),
-            connection: None,
-            user: None,
-            node: broker_core::metadata::NodeId(1),
-            groups: 1,
-            group: None,
-        });
-        let first_run = initial_changes(&"/".into(), &"guest".into(), "".into(), "".into());
-        for change in first_run.into_iter().chain([declaration]) {
-            broker.apply(&change).await.unwrap();
-        }
-        let queue = broker.node().context().all_queues().remove(0);
-        queue.with_state(|state| state.checkpoint.raise_watermark(500));
-
-        let replication = broker.node().replication.clone().unwrap();
-        let (group, mut chunks) = (replication.group(1).unwrap(), Vec::new());
-        let keep = &mut |chunk| {
-            chunks.push(Ok(chunk));
-            true
-        };
-        group.machine().snapshot(keep).unwrap();
-        queue.with_state(|state| state.checkpoint.restore_watermark(0));
-        let index = group.status().applied_index;
-        group
-            .machine()
-            .install(index, &mut chunks.into_iter())
-            .unwrap();
-        assert_eq!(
-            queue.with_state(|state| state.checkpoint.watermark()),
-            Some(500)
-        );
-        broker.shutdown().await.unwrap();
-    }
 
     #[test]
     fn a_snapshot_with_an_impossible_message_id_is_refused() {
