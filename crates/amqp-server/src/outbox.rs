@@ -97,7 +97,8 @@ pub(crate) struct FrameOutbox {
     failed: CancellationToken,
     /// The writer task owns the socket, so this reference is dead once the connection has ended.
     socket: OnceLock<Weak<OwnedWriteHalf>>,
-    /// This outbox, if it may be written without the writer task. That would bypass TLS.
+    /// This outbox, if it may be written without the writer task. It is never set for a TLS
+    /// connection, because a direct write would not be encrypted.
     direct: OnceLock<Weak<Self>>,
 }
 

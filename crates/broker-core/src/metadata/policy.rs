@@ -74,7 +74,7 @@ impl Metadata {
     /// there are many queues, most are like the one that was declared before.
     fn share_with_similar_queue(&self, record: &mut QueueRecord) {
         let previous = self.queues.get(&QueueId(record.id.0.wrapping_sub(1)));
-        // A snapshot has its queues in the order of their names.
+        // A snapshot is restored in the order of the names, so that queue may be missing.
         if let Some(other) = previous.or_else(|| self.queues.values().next()) {
             if other.arguments == record.arguments {
                 record.arguments = other.arguments.clone();

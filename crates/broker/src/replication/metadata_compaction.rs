@@ -19,10 +19,10 @@ use super::metadata_group::checkpoint_now;
 /// How long the metadata must be unchanged. The other members then have the entries too, and need no
 /// snapshot.
 const QUIET_TIME: Duration = Duration::from_secs(5);
-/// A smaller log than the journal's cap divided by this is kept. That is 4 MiB by default.
+/// The log is purged only if it has at least the journal's cap divided by this, 4 MiB by default.
 const JOURNAL_CAP_DIVISOR: u64 = 64;
-/// So is a smaller one than the last checkpoint divided by this, which bounds the cost of checkpoints
-/// for each change.
+/// It must also have at least the size of the last checkpoint divided by this. That bounds the cost of
+/// checkpoints for each change.
 const CHECKPOINT_DIVISOR: u64 = 4;
 
 #[derive(Default)]

@@ -25,7 +25,8 @@ use crate::queue::{Queue, QueueDriver};
 use crate::replication::failover::resync::apply_replayed_settlements;
 use crate::replication::gossip::queue_depth::on_remote_batch_completed;
 
-/// The messages of a batch usually alternate between a few queues. So many are looked up only once.
+/// The messages of a batch usually alternate between a few queues. A follower remembers this many,
+/// so that it looks each of them up only once.
 const RECENT_QUEUES: usize = 8;
 
 /// One replicated group of queues on this node.

@@ -32,8 +32,8 @@ impl Replication {
     }
 
     /// Handles an announcement. One from a replaced leader is ignored. So is one from a leader that
-    /// this node cannot reach: it takes every consumer that it does not hear from for gone, and may be
-    /// about to be replaced. If it is not, it answers the report that follows the reconnect.
+    /// this node cannot reach: that leader has dropped the consumers of the nodes that it cannot hear,
+    /// and may be about to be replaced. If it stays, it answers the report that follows the reconnect.
     pub(in crate::replication) fn on_active_consumer(
         &self,
         from: NodeId,
