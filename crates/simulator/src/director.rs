@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::faults;
 use crate::history::{self, Check, Event, Step};
-use crate::pipeline::{Action, FILL_TIME, Hop, Pipeline, Setting, StageKind};
+use crate::pipeline::{Action, FILL_TIME, Pipeline, Setting, StageKind};
 use crate::plan::{FaultKind, Finale, Machine, Plan, REMOTE, Scenario};
 use crate::queues::Queue;
 
@@ -45,6 +45,9 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
     let mut status = set_up(cluster)?;
     for role in clients::roles(&plan) {
         cluster.add_client(role);
+    }
+    if plan.scenario == Some(Scenario::ForeignStream) {
+        wait_for(cluster, has_shovel_position)?;
     }
     for episode in &plan.episodes {
         cluster.run_until(now() + episode.calm / 2);
@@ -133,7 +136,7 @@ fn set_up(cluster: &mut Cluster) -> Result<Status, Unmet> {
 
 /// Waits for the links that get only what is published after their first start.
 fn wait_for_subscriptions(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<(), Unmet> {
-    let needs_binding = pipeline.has_hop(Hop::FederatedExchange);
+    let needs_binding = pipeline.stages[0].kind == StageKind::Exchange;
     let streams = pipeline
         .stages()
         .filter(|(_, own)| own.has(Setting::StartAtNext));
@@ -153,6 +156,15 @@ fn wait_for_subscriptions(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<
     // "A message that is published while a link starts can arrive twice" (`docs/reference/federation.md`).
     cluster.run_until(now() + Duration::from_secs(1));
     Ok(())
+}
+
+/// "Until then each start is a first one" (`docs/reference/shovels.md`), which skips messages.
+fn has_shovel_position(cluster: &Cluster) -> Result<(), Unmet> {
+    let statuses = cluster.query(Status::of).map_err(not_live)?;
+    let is_stored = statuses.iter().all(|own| own.has_shovel_position);
+    is_stored
+        .then_some(())
+        .ok_or_else(|| not_live("a shovel does not store its position".to_owned()))
 }
 
 fn declare(cluster: &mut Cluster, machine: Machine) -> Result<(), Unmet> {

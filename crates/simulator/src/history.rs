@@ -191,13 +191,13 @@ pub(crate) enum Event {
         term: u64,
         leader: u64,
     },
-    /// A link has begun to run on this node.
+    /// The link from a stage has begun to run on this node.
     LinkRuns {
-        link: String,
+        source: Queue,
         node: u64,
     },
-    /// A link has stopped to protect the delivery limit of its source.
-    LinkStopped(String),
+    /// The link from this stage has stopped to protect the stage's delivery limit.
+    LinkStopped(Queue),
     /// The administrator begins an action on the pipeline.
     ActionBegan(Action),
     /// The broker has answered the action that the administrator began last, or its undoing.
@@ -267,8 +267,14 @@ impl fmt::Display for Record {
                 term,
                 leader,
             } => write!(f, "node {leader} leads group {group} in term {term}"),
-            Event::LinkRuns { link, node } => write!(f, "{link} runs on node {node}"),
-            Event::LinkStopped(link) => write!(f, "{link} stops near a delivery limit"),
+            Event::LinkRuns { source, node } => {
+                write!(f, "the link from {} runs on node {node}", source.name())
+            }
+            Event::LinkStopped(source) => write!(
+                f,
+                "the link from {} stops near a delivery limit",
+                source.name()
+            ),
             Event::ActionBegan(action) => write!(f, "administrator: {action:?}"),
             Event::ActionEnded => write!(f, "administrator: done"),
             Event::Removed(counts) => write!(f, "a process has removed {counts:?}"),

@@ -11,11 +11,13 @@ use crate::coverage::text_of;
 use crate::environment::scheduler::current_node;
 use crate::environment::shared::Shared;
 use crate::history::{self, Event};
+use crate::pipeline::{STAGES_MAX, link_name};
+use crate::queues::Queue;
 
 /// A part of the error of a link that has stopped to protect its source.
 const NEAR_LIMIT: &str = "could use up the delivery limit of the source";
 
-static STOPPED: Shared<BTreeSet<String>> = Shared::new(BTreeSet::new());
+static STOPPED: Shared<BTreeSet<Queue>> = Shared::new(BTreeSet::new());
 
 pub(crate) struct LinkStartRecorder;
 
@@ -24,13 +26,17 @@ impl<S: tracing::Subscriber> Layer<S> for LinkStartRecorder {
         if !event.metadata().target().starts_with("bridge") {
             return;
         }
-        let (link, node) = (text_of(event, "link"), current_node());
+        let (title, node) = (text_of(event, "link"), current_node());
+        let mut stages = (0..STAGES_MAX as u8).map(Queue::Stage);
+        let Some(source) = stages.find(|own| title.contains(&link_name(*own))) else {
+            return;
+        };
         if text_of(event, "message") == "link is running" {
-            STOPPED.with(|stopped| stopped.remove(&link));
-            history::record(Event::LinkRuns { link, node });
+            STOPPED.with(|stopped| stopped.remove(&source));
+            history::record(Event::LinkRuns { source, node });
         } else if text_of(event, "error").contains(NEAR_LIMIT) {
-            history::record(Event::LinkStopped(link.clone()));
-            STOPPED.with(|stopped| stopped.insert(link));
+            history::record(Event::LinkStopped(source));
+            STOPPED.with(|stopped| stopped.insert(source));
         }
     }
 }

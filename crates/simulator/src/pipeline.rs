@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-pub(crate) use self::declarations::{CONSUMER_TIMEOUT, DELAY, EXPIRES, LINK_PASSWORD, map_of};
+pub(crate) use self::declarations::{
+    CONSUMER_TIMEOUT, DELAY, EXPIRES, LINK_PASSWORD, link_name, map_of,
+};
 use crate::queues::Queue;
 pub(crate) use crate::queues::Site;
 
@@ -25,7 +27,7 @@ pub(crate) enum StageKind {
     Quorum,
     Classic,
     Stream,
-    /// Only an exchange, which the next stage federates. Its messages wait in the link's buffer.
+    /// Only an exchange, which a link reads. Its messages wait in a queue of that link.
     Exchange,
 }
 
@@ -113,6 +115,8 @@ pub(crate) enum Setting {
     Expires,
     /// Its shovel keeps each message's exchange and routing key.
     KeepRoute,
+    /// Its broker announces itself as RabbitMQ, so a shovel cannot use named offsets there.
+    OtherProduct,
 }
 
 /// How the first stage's publishers learn that a message is accepted.
@@ -131,7 +135,7 @@ pub(crate) enum Action {
     Purge,
     /// Deletes the last stage, and declares its name again.
     Redeclare,
-    /// Deletes the exchange that is federated, and declares its name again.
+    /// Deletes the exchange that a link reads, and declares its name again.
     RedeclareExchange,
     /// Gives all stages a small capacity.
     Policy,
@@ -244,6 +248,15 @@ impl Pipeline {
 
     pub(crate) fn has_hop(&self, hop: Hop) -> bool {
         self.stages.iter().any(|stage| stage.hop == Some(hop))
+    }
+
+    pub(crate) fn has_setting(&self, setting: Setting) -> bool {
+        self.stages.iter().any(|stage| stage.has(setting))
+    }
+
+    /// Returns whether a shovel reads the first stage, and that is an exchange.
+    pub(crate) fn shovels_exchange(&self) -> bool {
+        (self.stages[0].kind, self.stages[0].hop) == (StageKind::Exchange, Some(Hop::Shovel))
     }
 
     /// Returns whether something else than flow control can refuse what is published to this stage.

@@ -88,7 +88,11 @@ pub(crate) fn run(seed: u64, ignored: &[Check], log: Option<Targets>) {
     read_logs(log);
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match scheduler::current_node() {
-        0 => default_hook(panic),
+        0 => {
+            default_hook(panic);
+            // No other thread would ever be scheduled again.
+            std::process::exit(1)
+        }
         node => history::violation(Check::Panic, format!("node {node} {panic}")),
     }));
     let plan = Arc::new(Plan::of(seed));
@@ -101,7 +105,7 @@ pub(crate) fn run(seed: u64, ignored: &[Check], log: Option<Targets>) {
         sender.send((is_drained, switches))
     });
     let Ok((is_drained, switches)) = ended.recv_timeout(REAL_TIME_MAX) else {
-        return println!("the simulation has panicked, or has not ended within {REAL_TIME_MAX:?}");
+        return println!("the simulation has not ended within {REAL_TIME_MAX:?}");
     };
     history::read(|records| {
         let verdict = checks::judge(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use broker_core::queue::RemovalReason;
 
-use super::restarts::may_repeat;
+use super::restarts::{may_interrupt_hop, may_repeat};
 use super::timeline::{Entry, NEVER, Timeline};
 use super::{Violation, wait_counts};
 use crate::history::{Check, Step};
@@ -27,7 +27,7 @@ enum Fate {
     NotAccepted,
     /// A TTL, a length limit or a purge may have dropped it, and a broker must have counted that.
     Dropped,
-    /// It was deleted with its queue, or lost as an at-most-once dead letter.
+    /// It was deleted with its queue, missed by a shovel from an exchange, or lost as an at-most-once dead letter.
     Uncounted,
     Lost,
 }
@@ -40,7 +40,7 @@ pub(super) fn check(
 ) {
     let mut fates = Vec::new();
     for entries in timeline.in_pipeline.values() {
-        let Some(published) = check_origin(pipeline, entries, violations) else {
+        let Some(published) = check_origin(timeline, pipeline, entries, violations) else {
             continue;
         };
         let message = Message {
@@ -64,12 +64,18 @@ pub(super) fn check(
 
 /// Returns the publish of a message, and reports a delivery or a return that it does not explain.
 fn check_origin<'a>(
+    timeline: &Timeline,
     pipeline: &Pipeline,
     entries: &'a [Entry],
     violations: &mut Vec<Violation>,
 ) -> Option<&'a Entry> {
     let published = entries.iter().find(|own| own.step == Step::Published);
     let redeclares = |own: &Action| matches!(own, Action::Redeclare | Action::RedeclareExchange);
+    let may_lack_route = || {
+        pipeline.actions.iter().any(redeclares)
+            || pipeline.shovels_exchange()
+                && may_interrupt_hop(timeline, Queue::Stage(0), entries[0].at..NEVER)
+    };
     for entry in entries {
         let (check, text) = match entry.step {
             Step::Delivered { .. } if published.is_none_or(|own| own.at > entry.at) => {
@@ -79,7 +85,7 @@ fn check_origin<'a>(
                     (Check::Invented, "was never published")
                 }
             }
-            Step::Returned if !pipeline.actions.iter().any(redeclares) => {
+            Step::Returned if !may_lack_route() => {
                 (Check::Topology, "was returned although it had a route")
             }
             _ => continue,
@@ -140,6 +146,13 @@ impl Message<'_> {
     fn excuse(&self) -> Option<Fate> {
         let (pipeline, published_at) = (self.pipeline, self.published.at);
         if self.timeline.follows(Action::Redeclare, published_at) {
+            return Some(Fate::Uncounted);
+        }
+        // An exchange "is read through an exclusive queue, so messages are lost while the shovel is
+        // down" (`docs/reference/shovels.md`).
+        if pipeline.shovels_exchange()
+            && may_interrupt_hop(self.timeline, Queue::Stage(0), published_at..NEVER)
+        {
             return Some(Fate::Uncounted);
         }
         // A crash can also lose a dead letter that is published only once.

@@ -14,6 +14,13 @@ pub(super) fn is_stage_touched(timeline: &Timeline, queue: Queue, time: Range<Du
         || timeline.is_touched(queue, time)
 }
 
+/// Returns whether the stage was touched in this time, or its link was disturbed or has started again.
+pub(super) fn may_interrupt_hop(timeline: &Timeline, queue: Queue, time: Range<Duration>) -> bool {
+    is_stage_touched(timeline, queue, time.clone())
+        || timeline.has_disturbed_link(queue, time.clone())
+        || timeline.has_link_restart(queue, time)
+}
+
 /// Returns whether a message may have passed a hop twice in this time. When a link or a broker
 /// fails, "messages may be duplicated, and none is lost" (`docs/shovels.md`), and the same holds for
 /// dead letters, moves and workers.
@@ -25,8 +32,6 @@ pub(super) fn may_repeat(timeline: &Timeline, pipeline: &Pipeline, time: Range<D
         .has_sibling()
         .then_some(Queue::Sibling);
     let mut queues = pipeline.stages().map(|(queue, _)| queue).chain(sibling);
-    queues.any(|queue| is_stage_touched(timeline, queue, time.clone()))
-        || timeline.has_disturbed_link(time.clone())
-        || timeline.has_link_restart(time.clone())
+    queues.any(|queue| may_interrupt_hop(timeline, queue, time.clone()))
         || timeline.has_action(Action::Redeclare, time)
 }

@@ -87,10 +87,10 @@ pub(super) struct Timeline {
     /// The administrator's actions, each until it was undone.
     actions: Vec<(Action, Range<Duration>)>,
     clock_jumps: Vec<Duration>,
-    /// For each link, when it has begun to run, and on which node.
-    link_starts: BTreeMap<String, Vec<(Duration, u64)>>,
-    /// When a link has stopped near the delivery limit of its source.
-    pub(super) link_stops: Vec<(Duration, String)>,
+    /// For each stage, when its link has begun to run, and on which node.
+    link_starts: BTreeMap<Queue, Vec<(Duration, u64)>>,
+    /// For each stage, when its link first stopped near the stage's delivery limit.
+    pub(super) link_stops: BTreeMap<Queue, Duration>,
     connections: BTreeMap<ConnectionId, Connection>,
     /// For each episode, the nodes whose publishers may stall.
     pub(super) episodes: Vec<Period>,
@@ -195,17 +195,16 @@ impl Timeline {
                 }
                 places.push((place, at.saturating_sub(LEADER_POLL_INTERVAL)..NEVER));
             }
-            Event::LinkStopped(ref link) => self.link_stops.push((at, link.clone())),
+            Event::LinkStopped(source) => {
+                self.link_stops.entry(source).or_insert(at);
+            }
             Event::Elected { group, leader, .. } => self.elections.push(Election {
                 time: at.saturating_sub(LEADER_POLL_INTERVAL)..at,
                 group,
                 leader,
             }),
-            Event::LinkRuns { ref link, node } => {
-                self.link_starts
-                    .entry(link.clone())
-                    .or_default()
-                    .push((at, node));
+            Event::LinkRuns { source, node } => {
+                self.link_starts.entry(source).or_default().push((at, node));
             }
             Event::ActionBegan(action) => self.actions.push((action, at..NEVER)),
             Event::ActionEnded => {

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::Violation;
-use super::restarts::{is_stage_touched, may_repeat};
+use super::restarts::{is_stage_touched, may_interrupt_hop, may_repeat};
 use super::timeline::{Entry, Timeline};
 use crate::history::{Check, Step};
-use crate::pipeline::{CONSUMER_TIMEOUT, Hop, Pipeline, Setting, Site, Stage, StageKind};
+use crate::pipeline::{Action, CONSUMER_TIMEOUT, Hop, Pipeline, Setting, Site, Stage, StageKind};
 use crate::queues::Queue;
 
 /// Without a fault, only flow control makes a worker wait this long for one answer. It is also time
@@ -47,28 +47,53 @@ pub(super) fn check_link_stops(
     pipeline: &Pipeline,
     violations: &mut Vec<Violation>,
 ) {
-    // A link returns what its destination refuses, and obeys a timeout that its operator has set.
-    let mut stages = pipeline.stages.iter();
-    if stages.any(|stage| pipeline.may_refuse(stage) || stage.has_link_timeout()) {
-        return;
+    for (&source, &at) in &timeline.link_stops {
+        if !may_near_limit(
+            timeline,
+            pipeline,
+            source,
+            oldest_publish(timeline, pipeline, at)..at,
+        ) {
+            let name = source.name();
+            let text = format!("a link has got near the delivery limit of {name} by waiting");
+            violations.push(Violation::of_run(Check::WaitCount, at, text));
+        }
     }
+}
+
+/// Returns when the oldest message was published that has not arrived at this time.
+fn oldest_publish(timeline: &Timeline, pipeline: &Pipeline, at: Duration) -> Duration {
+    let has_arrived =
+        |own: &Entry| own.queue == pipeline.last().0 && own.step == Step::Acked && own.at < at;
+    let messages = timeline.in_pipeline.values();
+    let waiting = messages.filter(|entries| !entries.iter().any(has_arrived));
+    waiting.map(|entries| entries[0].at).fold(at, Duration::min)
+}
+
+/// Returns whether the manual allows that the link from this stage has returned messages in this time.
+/// The quotations are from `docs/reference/shovels.md`.
+fn may_near_limit(
+    timeline: &Timeline,
+    pipeline: &Pipeline,
+    source: Queue,
+    time: Range<Duration>,
+) -> bool {
+    let (Some(stage), Some((_, target))) = (pipeline.stage(source), pipeline.after(source)) else {
+        return false;
+    };
     // The link of a federated queue assumes "the federated queue's `x-delivery-limit` if that is lower"
     // (`docs/reference/federation.md`), and a limit of 1 leaves it no margin.
-    if pipeline.stages.windows(2).any(|pair| {
-        pair[0].hop == Some(Hop::FederatedQueue)
-            && !pair[0].has_low_remote_limit()
-            && pair[1].has(Setting::LowDeliveryLimit)
-    }) {
-        return;
-    }
-    // The other broker counts each connection that ends.
-    if let Some((at, link)) = timeline.link_stops.first()
-        && !timeline.has_disturbance(Duration::ZERO..*at)
-        && !timeline.has_link_restart(Duration::ZERO..*at)
-    {
-        let text = format!("{link} has got near the delivery limit of its source by waiting");
-        violations.push(Violation::of_run(Check::WaitCount, *at, text));
-    }
+    let has_no_margin = stage.hop == Some(Hop::FederatedQueue)
+        && !stage.has_low_remote_limit()
+        && target.has(Setting::LowDeliveryLimit);
+    // "A pause, an edit, a move and a restart of the node can each cost one more delivery." A link that
+    // is held back does not run after these, so its start is not recorded.
+    let mut actions = [Action::PauseLink, Action::EditLink, Action::EditLinkOften].into_iter();
+    has_no_margin
+        || actions.any(|action| timeline.has_action(action, time.clone()))
+        // "It is restarted, loses its source or reaches the consumer timeout".
+        || may_interrupt_hop(timeline, source, time)
+        || stage.has_link_timeout()
 }
 
 /// The way of one message from a stage to the next.
@@ -79,7 +104,8 @@ struct HopOfMessage<'a> {
     queue: Queue,
     stage: &'a Stage,
     next: Queue,
-    /// Whether something else than flow control can refuse the message at the next stage.
+    /// Whether something else than flow control can refuse the message at the next stage. A worker then
+    /// requeues it, and that is exempt only "after flow control has refused one of its publishes or commits".
     may_refuse: bool,
 }
 
@@ -116,7 +142,7 @@ impl HopOfMessage<'_> {
             // "Unless a node of the source crashes or becomes unreachable" (`docs/reference/shovels.md`).
             _ => {
                 is_stage_touched(self.timeline, self.queue, time.clone())
-                    || self.timeline.has_disturbed_link(time)
+                    || self.timeline.has_disturbed_link(self.queue, time)
             }
         };
         if !is_explained {
@@ -144,7 +170,8 @@ impl HopOfMessage<'_> {
     }
 
     /// Returns whether the worker may have lost its deliveries to a fault, or was kept waiting or
-    /// refused by one. Only flow control makes a connection "blocked".
+    /// refused by one or by an election. That is not exempt: the manual exempts only a connection "whose
+    /// publishes are blocked or rate-limited", and a delivery "counts as a lost connection" at a crash.
     fn has_fault(&self, time: Range<Duration>) -> bool {
         let is_touched = |queue| is_stage_touched(self.timeline, queue, time.clone());
         let has_sibling = self

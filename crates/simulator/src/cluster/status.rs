@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use broker::Broker;
 use broker::admin::{GroupView, MessageState, MessageStateFilter, NotReady, QueuedMessage};
-use broker_core::VhostName;
 use broker_core::metadata::{Feature, MetadataSnapshot};
+use broker_core::{Metadata, VhostName};
 
 use crate::clients::message_of;
 use crate::history::{MessageId, Place};
@@ -23,8 +23,10 @@ pub(crate) struct Status {
     pub(crate) groups: Vec<GroupView>,
     /// Where the queues of the plan are.
     pub(crate) places: Vec<(Queue, Place)>,
-    /// Whether the exchange of the first stage has a binding. A federation link makes that.
+    /// Whether the exchange of the first stage has a binding. The link that reads it makes that.
     pub(crate) is_entrance_bound: bool,
+    /// Whether a shovel has stored its position in a stream of another product.
+    pub(crate) has_shovel_position: bool,
     /// The stages that are streams and have a consumer.
     pub(crate) read_streams: Vec<Queue>,
 }
@@ -39,7 +41,12 @@ impl Status {
             plan,
             plan.queues.iter().copied().chain(stages(plan)),
         );
+        let has_shovel_position = broker
+            .metadata()
+            .global_parameters()
+            .any(|(name, _)| name.starts_with(Metadata::SHOVEL_POSITION_PREFIX));
         Self {
+            has_shovel_position,
             readiness: broker.readiness(),
             has_message_accounting,
             groups: groups.chain(broker.queue_groups()).collect(),

@@ -13,7 +13,8 @@ use cluster::Network;
 use tokio_util::sync::CancellationToken;
 
 use crate::environment::network::address_of;
-use crate::pipeline::{LINK_PASSWORD, REMOTE_NODE};
+use crate::pipeline::{LINK_PASSWORD, REMOTE_NODE, Setting};
+use crate::plan::Plan;
 
 #[derive(Debug)]
 pub(super) struct SimulatedDialer(pub(super) Arc<dyn Network>);
@@ -45,7 +46,15 @@ impl UserDirectory for LinkUsers {
 }
 
 /// Serves the connections to the other broker. Returns only why it has failed.
-pub(super) async fn accept(broker: &Broker, network: &dyn Network) -> String {
+pub(super) async fn accept(broker: &Broker, network: &dyn Network, plan: &Plan) -> String {
+    let mut options = AmqpServerOptions::default();
+    if plan
+        .pipeline
+        .as_ref()
+        .is_some_and(|own| own.has_setting(Setting::OtherProduct))
+    {
+        "RabbitMQ".clone_into(&mut options.identity.product);
+    }
     let policy = AuthPolicy {
         loopback_users: Vec::new(),
         ..AuthPolicy::default()
@@ -65,7 +74,7 @@ pub(super) async fn accept(broker: &Broker, network: &dyn Network) -> String {
             (peer, address_of(REMOTE_NODE)),
             broker.clone(),
             authenticator.clone(),
-            AmqpServerOptions::default(),
+            options.clone(),
             CancellationToken::new(),
         ));
     }

@@ -117,7 +117,7 @@ impl Process {
         let links = self.start_links(broker).await?;
         history::note(format!("node {} serves", self.number));
         self.set_phase(Phase::Serving(broker.clone(), Handle::current()));
-        let accepting = amqp_sockets::accept(broker, &*self.network);
+        let accepting = amqp_sockets::accept(broker, &*self.network, &self.plan);
         tokio::select! {
             why = broker.failed() => Err(why),
             why = follow_maintenance(broker, &self.control) => Err(why),

@@ -142,6 +142,7 @@ impl Pipeline {
                 | Setting::Scheduled
                 | Setting::AtMostOnce
                 | Setting::KeepRoute
+                | Setting::OtherProduct
                 | Setting::StartAtNext => &[],
             };
             for (key, value) in arguments {
@@ -176,7 +177,7 @@ impl Pipeline {
     pub(crate) fn link_changes(&self, prefetch: i64) -> Vec<MetadataChange> {
         let mut changes = Vec::new();
         for ((from, source), (to, target)) in self.stages().zip(self.stages().skip(1)) {
-            let name = format!("from-{}", from.name());
+            let name = link_name(from);
             let parameter = |component: &str, site: Site, mut keys: Vec<(&str, PolicyValue)>| {
                 keys.push(("reconnect-delay", 1.into()));
                 MetadataChange::SetParameter {
@@ -200,7 +201,12 @@ impl Pipeline {
                 Some(Hop::Shovel) => {
                     let mut keys = vec![
                         ("src-uri", uri(source.site)),
-                        ("src-queue", from.name().into()),
+                        match source.kind {
+                            StageKind::Exchange => {
+                                ("src-exchange", source_exchange.as_str().into())
+                            }
+                            _ => ("src-queue", from.name().into()),
+                        },
                         ("src-predeclared", true.into()),
                         ("src-prefetch-count", prefetch.into()),
                         ("dest-uri", uri(target.site)),
@@ -252,6 +258,11 @@ impl Pipeline {
         }
         changes
     }
+}
+
+/// Returns the name of the shovel or the upstream that takes the messages of this stage.
+pub(crate) fn link_name(source: Queue) -> String {
+    format!("from-{}", source.name())
 }
 
 /// With `counts_requeues`, the other broker counts a link's requeues, as RabbitMQ does.

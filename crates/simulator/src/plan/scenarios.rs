@@ -51,6 +51,10 @@ pub(crate) enum Scenario {
     DamagedBatch,
     /// The leader of a queue with a single active consumer can send, but receives nothing.
     UnreachableLeader,
+    /// The exchange that a shovel reads is deleted and declared again.
+    ShovelledExchange,
+    /// A shovel reads a stream of a broker without named offsets.
+    ForeignStream,
 }
 
 type Faults = Vec<(Range<Duration>, Fault)>;
@@ -59,7 +63,13 @@ type Faults = Vec<(Range<Duration>, Fault)>;
 pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
     use Scenario::*;
     // Those whose chain of events succeeds less often weigh more.
-    let anywhere = [(1, LateRequest), (1, BlockedBuffer), (1, Migration)];
+    let anywhere = [
+        (1, LateRequest),
+        (1, BlockedBuffer),
+        (1, Migration),
+        (1, ShovelledExchange),
+        (1, ForeignStream),
+    ];
     let (probability, possible) = match (plan.load, plan.machines) {
         (Load::Usual, 1) => {
             let own = [
@@ -68,14 +78,14 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
                 (1, LargeBacklog),
                 (1, SourceTimeout),
             ];
-            (0.25, [&own[..], &anywhere].concat())
+            (0.3, [&own[..], &anywhere].concat())
         }
         (Load::Usual, _) if plan.finale == Finale::ForgetTwoNodes => {
             (0.2, vec![(1, LossWhileGrowing)])
         }
         (Load::Usual, _) => {
             let own = [(7, StaleRoute), (1, DamagedBatch), (1, UnreachableLeader)];
-            (0.07, [&own[..], &anywhere].concat())
+            (0.08, [&own[..], &anywhere].concat())
         }
         _ => return,
     };
@@ -149,6 +159,27 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
             let retry = stage(Site::East, DefaultExchange, &[], Some(hop));
             let work = stage(Site::East, OriginalKey, &[], None);
             (vec![source(&[KeepRoute]), retry, work], vec![])
+        }
+        Scenario::ShovelledExchange => {
+            let exchange = Stage {
+                site: Site::West,
+                hop: Some(Hop::Shovel),
+                ..exchange
+            };
+            (
+                vec![
+                    exchange,
+                    stage(Site::Remote, DefaultExchange, &[limit], None),
+                ],
+                vec![Action::RedeclareExchange],
+            )
+        }
+        Scenario::ForeignStream => {
+            let stream = Stage {
+                kind: StageKind::Stream,
+                ..source(&[Setting::StartAtNext, Setting::OtherProduct])
+            };
+            (vec![stream, last(DefaultExchange)], vec![])
         }
         Scenario::StaleRoute => {
             let only = Stage {
@@ -234,7 +265,10 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
             ));
         }
         Scenario::LossWhileGrowing => faults = add_group_everywhere(choices, 5),
-        Scenario::BlockedBuffer | Scenario::Migration => return None,
+        Scenario::BlockedBuffer
+        | Scenario::Migration
+        | Scenario::ShovelledExchange
+        | Scenario::ForeignStream => return None,
     }
     Some(faults)
 }

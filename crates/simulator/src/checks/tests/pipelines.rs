@@ -112,7 +112,7 @@ fn a_second_copy_needs_a_restart() {
 fn a_fault_explains_a_second_copy_only_on_the_node_of_a_queue_a_client_or_a_link() {
     let plain = pipeline(Hop::Shovel, &[]);
     let link_on = |node| Event::LinkRuns {
-        link: "shovel".to_owned(),
+        source: Queue::Stage(0),
         node,
     };
     let again = |history: History| violated(&plain, &history.steps(3, 1, &[FIRST, Acked]));
@@ -142,16 +142,34 @@ fn a_fault_explains_a_second_copy_only_where_a_queue_or_its_delayed_exchange_the
 }
 
 #[test]
-fn a_link_gets_near_a_delivery_limit_only_by_a_fault() {
-    let plain = pipeline(Hop::Shovel, &[]);
+fn a_link_gets_near_a_delivery_limit_only_by_a_recent_fault_of_its_own() {
+    let source = Queue::Stage(0);
+    let mut refusing = pipeline(Hop::Shovel, &[]);
+    refusing.stages[1].settings.push(Setting::RejectPublish);
+    let runs = |source, node| Event::LinkRuns { source, node };
+    let waiting = || accepted().then(runs(source, 4)).then(runs(LAST, 5));
     let stops = |history: History| {
-        violated(
-            &plain,
-            &history.then(Event::LinkStopped("shovel".to_owned())),
-        )
+        let stopped = history.then(Event::LinkStopped(source)).in_queue(LAST);
+        violated(&refusing, &stopped.steps(2, 1, &[FIRST, Acked]))
     };
-    assert_eq!(stops(arrived()), [Check::WaitCount]);
-    assert_eq!(stops(arrived().fault(1)), []);
+    assert_eq!(stops(waiting()), [Check::WaitCount]);
+    assert_eq!(stops(waiting().fault(4)), []);
+    assert_eq!(stops(waiting().then(runs(source, 4))), []);
+    assert_eq!(stops(waiting().fault(5)), [Check::WaitCount]);
+    assert_eq!(stops(waiting().then(runs(LAST, 5))), [Check::WaitCount]);
+    let earlier = History::of(source).then(runs(source, 4)).fault(4);
+    let recovered = earlier.then(Event::Recovered).wait(2_000);
+    assert_eq!(stops(recovered.confirmed(1)), [Check::WaitCount]);
+}
+
+#[test]
+fn a_shovel_from_an_exchange_misses_messages_only_if_it_is_interrupted() {
+    let mut from_exchange = pipeline(Hop::Shovel, &[]);
+    from_exchange.stages[0].kind = StageKind::Exchange;
+    let (source, node) = (Queue::Stage(0), 4);
+    let running = || accepted().then(Event::LinkRuns { source, node });
+    assert_eq!(violated(&from_exchange, &running().fault(4)), []);
+    assert_eq!(violated(&from_exchange, &running().fault(5)), [Check::Lost]);
 }
 
 #[test]

@@ -61,10 +61,6 @@ impl Timeline {
         periods.flat_map(|own| own.nodes.iter().copied()).collect()
     }
 
-    pub(in crate::checks) fn has_disturbance(&self, time: Range<Duration>) -> bool {
-        !self.disturbed(&time).is_empty()
-    }
-
     /// Returns whether the queue has had an election, or a disturbed leader, in this time.
     pub(in crate::checks) fn has_failover(&self, queue: Queue, time: Range<Duration>) -> bool {
         let disturbed = self.disturbed(&time);
@@ -124,21 +120,27 @@ impl Timeline {
             })
     }
 
-    /// Returns whether a fault has disturbed the node of a link in this time.
-    pub(in crate::checks) fn has_disturbed_link(&self, time: Range<Duration>) -> bool {
-        let disturbed = self.disturbed(&time);
-        self.link_starts.values().any(|starts| {
-            let first = starts.partition_point(|(at, _)| *at < time.start);
-            let runs = starts[first.saturating_sub(1)..].iter();
-            let mut runs = runs.take_while(|(at, _)| *at <= time.end);
-            runs.any(|(_, node)| disturbed.contains(node))
-        })
+    fn starts_of_link(&self, source: Queue) -> &[(Duration, u64)] {
+        self.link_starts.get(&source).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns whether a link has started again in this time.
-    pub(in crate::checks) fn has_link_restart(&self, time: Range<Duration>) -> bool {
-        let mut starts = self.link_starts.values().flat_map(|own| &own[1..]);
-        starts.any(|(at, _)| time.contains(at))
+    /// Returns whether a fault has disturbed the node of the stage's link in this time.
+    pub(in crate::checks) fn has_disturbed_link(
+        &self,
+        source: Queue,
+        time: Range<Duration>,
+    ) -> bool {
+        let (disturbed, starts) = (self.disturbed(&time), self.starts_of_link(source));
+        let first = starts.partition_point(|(at, _)| *at < time.start);
+        let runs = starts[first.saturating_sub(1)..].iter();
+        let mut runs = runs.take_while(|(at, _)| *at <= time.end);
+        runs.any(|(_, node)| disturbed.contains(node))
+    }
+
+    /// Returns whether the stage's link has started again in this time.
+    pub(in crate::checks) fn has_link_restart(&self, source: Queue, time: Range<Duration>) -> bool {
+        let mut restarts = self.starts_of_link(source).iter().skip(1);
+        restarts.any(|(at, _)| time.contains(at))
     }
 
     /// Returns whether a fault may have separated the entry's client from its queue in this time. A
