@@ -9,13 +9,14 @@
 //! dialer ⇄ node    handshake and frames, which the relay forwards without parsing them
 //! ```
 
+use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use storage::LogStreamId;
-use tokio::io::{AsyncWriteExt, copy, split};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::time::{sleep, timeout};
 
 use super::error::LinkError;
@@ -32,6 +33,10 @@ const RELAY_HEAD_START: Duration = Duration::from_millis(500);
 const DIRECT_RETRY_EVERY: Duration = Duration::from_secs(2);
 /// How long a new direct connection is tried before a relayed one is used.
 const DIRECT_LAST_TRY: Duration = Duration::from_millis(200);
+/// A relay ends a stream that is silent for this long. Its ends give up earlier, and close it, unless
+/// both have lost power.
+const RELAY_SILENCE_MAX: Duration = HANDSHAKE_TIME_MAX.saturating_mul(2);
+const RELAY_READ_BYTES: usize = 8 << 10;
 
 /// A direct or relayed stream to another node.
 pub(super) enum LinkPath {
@@ -163,7 +168,7 @@ pub(super) fn relay_target(frame: &Bytes) -> Option<NodeId> {
     Some(NodeId(frame.number))
 }
 
-/// Forwards bytes between two nodes until one of them disconnects. `begun` holds the bytes that
+/// Forwards bytes between two nodes until one of them disconnects or is silent. `begun` holds the bytes that
 /// were already read.
 pub(super) async fn forward(
     stream: Box<dyn LinkStream>,
@@ -180,18 +185,62 @@ pub(super) async fn forward(
         to,
         "started relaying a cluster link between two other nodes"
     );
-    let (mut near_read, mut near_write) = split(stream);
-    let (mut far_read, mut far_write) = split(onward);
-    let ended = tokio::select! {
-        ended = copy(&mut near_read, &mut far_write) => ended,
-        ended = copy(&mut far_read, &mut near_write) => ended,
-    };
+    let ended = copy_both_ways(stream, onward).await;
     tracing::info!(
         from,
         to,
         "stopped relaying a cluster link between two other nodes"
     );
-    // An error only means that one end disconnected, which is not a failure of the relay.
+    // An error only means that one end is gone, which is not a failure of the relay.
     let _ = ended;
     Ok(())
+}
+
+async fn copy_both_ways(near: Box<dyn LinkStream>, far: Box<dyn LinkStream>) -> io::Result<()> {
+    let ((near_read, near_write), (far_read, far_write)) = (split(near), split(far));
+    tokio::select! {
+        ended = copy_until_silent(near_read, far_write) => ended,
+        ended = copy_until_silent(far_read, near_write) => ended,
+    }
+}
+
+async fn copy_until_silent(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+) -> io::Result<()> {
+    let mut buffer = Vec::with_capacity(RELAY_READ_BYTES);
+    while timeout(RELAY_SILENCE_MAX, from.read_buf(&mut buffer)).await?? > 0 {
+        to.write_all(&buffer).await?;
+        to.flush().await?;
+        buffer.clear();
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::duplex;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_relay_ends_when_both_ends_fall_silent_without_closing() {
+        let ((mut dialer, near), (far, mut target)) = (duplex(16), duplex(16));
+        let relay = tokio::spawn(copy_both_ways(Box::new(near), Box::new(far)));
+        for byte in 0..5 {
+            sleep(HANDSHAKE_TIME_MAX).await;
+            dialer.write_u8(byte).await.unwrap();
+            assert_eq!(target.read_u8().await.unwrap(), byte);
+            target.write_u8(byte).await.unwrap();
+            assert_eq!(dialer.read_u8().await.unwrap(), byte);
+        }
+        let silent_since = Instant::now();
+        let ended = timeout(2 * RELAY_SILENCE_MAX, relay)
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(silent_since.elapsed(), RELAY_SILENCE_MAX);
+    }
 }
