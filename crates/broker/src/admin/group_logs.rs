@@ -28,24 +28,30 @@ impl Broker {
     }
 
     /// Returns the log of each group that has a quorum queue or a stream on this node, by group
-    /// number. It has the newest checkpoint of the group's queues, and the sum of their segments.
+    /// number. It has the newest checkpoint of the group's queues and delayed exchanges, and the sum of
+    /// their segments.
     pub fn queue_group_logs(&self) -> BTreeMap<u32, LogView> {
         let (node, storage) = (self.node(), &self.node().context().storage);
         let mut logs: BTreeMap<u32, LogView> = BTreeMap::new();
+        let mut stored: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
         for (id, driver) in node.context().queues.drivers() {
             let Some(group) = driver.group().filter(|group| *group != LOCAL_GROUP) else {
                 continue;
             };
-            if let Some(log) = logs.get_mut(&group) {
-                let covered = storage.checkpoints().covered(StoreId(id.0));
-                log.checkpoint_index = log.checkpoint_index.max(covered.unwrap_or(0));
-                log.segments += self.segment_count(id);
-            } else if let Some(queue) = node.context().queue(id)
+            let (checkpoint_index, segments) = stored.entry(group).or_default();
+            let covered = storage.checkpoints().covered(StoreId(id.0));
+            *checkpoint_index = covered.unwrap_or(0).max(*checkpoint_index);
+            *segments += self.segment_count(id);
+            if !logs.contains_key(&group)
+                && let Some(queue) = node.context().queue(id)
                 && !queue.is_delay_store()
                 && node.has_local_replica(&queue)
             {
                 logs.extend(self.log_of(id).map(|log| (group, log)));
             }
+        }
+        for (group, log) in &mut logs {
+            (log.checkpoint_index, log.segments) = stored[group];
         }
         logs
     }
