@@ -37,25 +37,34 @@ struct State {
     checkpoint_bytes: u64,
 }
 
+impl State {
+    /// Returns true once for each pause of the changes, as soon as the node may write.
+    fn take_due(&mut self, now: Instant, applied_index: u64, may_write: impl Fn() -> bool) -> bool {
+        if std::mem::replace(&mut self.applied_index, applied_index) != applied_index {
+            self.due_at = Some(now + QUIET_TIME);
+        }
+        !self.is_running
+            && self
+                .due_at
+                .take_if(|at| *at <= now && may_write())
+                .is_some()
+    }
+}
+
 impl Replication {
     pub(super) fn tick_metadata_compaction(self: &Arc<Self>) {
         let Some(group) = self.metadata_group() else {
             return;
         };
-        let (mut state, now) = (self.metadata_compaction.0.lock(), Instant::now());
-        let applied_index = group.status().applied_index;
-        if std::mem::replace(&mut state.applied_index, applied_index) != applied_index {
-            state.due_at = Some(now + QUIET_TIME);
-        }
-        if state.is_running || state.due_at.take_if(|at| *at <= now).is_none() {
+        let (mut state, context) = (self.metadata_compaction.0.lock(), self.context());
+        let may_write = || !context.storage.is_disk_full() && !context.flow.alarms.any();
+        if !state.take_due(Instant::now(), group.status().applied_index, may_write) {
             return;
         }
-        let (context, group) = (self.context(), Arc::clone(group));
+        let group = Arc::clone(group);
         let bytes_min = context.storage.journal_cap_bytes() / JOURNAL_CAP_DIVISOR;
         if group.log_bytes() < bytes_min.max(state.checkpoint_bytes / CHECKPOINT_DIVISOR)
             || self.is_shutting_down.load(Ordering::Acquire)
-            || context.storage.is_disk_full()
-            || context.flow.alarms.any()
         {
             return;
         }
@@ -80,5 +89,19 @@ impl Replication {
             let mut state = this.metadata_compaction.0.lock();
             (state.is_running, state.checkpoint_bytes) = (false, checkpoint_bytes);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compaction_that_an_alarm_has_prevented_follows_its_end() {
+        let (mut state, start) = (State::default(), Instant::now());
+        assert!(!state.take_due(start, 7, || true));
+        assert!(!state.take_due(start + QUIET_TIME, 7, || false));
+        assert!(state.take_due(start + 2 * QUIET_TIME, 7, || true));
+        assert!(!state.take_due(start + 3 * QUIET_TIME, 7, || true));
     }
 }
