@@ -8,6 +8,7 @@ use bytes::{Buf, BufMut, Bytes};
 use storage::LogStreamId;
 
 use super::chunks::Chunks;
+use super::send_queue::PIECE_BYTES;
 
 const HEADER_BYTES: usize = 13;
 /// Enough for a frame without its batches, in most cases.
@@ -166,6 +167,18 @@ impl Frame {
         (header[0] == LinkFrameKind::Append as u8).then_some(number)
     }
 
+    /// Returns a part of the body that can be kept for long, without keeping much else in memory.
+    ///
+    /// A small frame lies in the link's read buffer. One that has arrived in pieces has a buffer of
+    /// its own, which is shared if the part fills nearly all of it.
+    pub(crate) fn keep(&self, part: &[u8]) -> Bytes {
+        if part.len() > PIECE_BYTES && self.body.len() - part.len() <= part.len() / 8 {
+            self.body.slice_ref(part)
+        } else {
+            Bytes::copy_from_slice(part)
+        }
+    }
+
     pub(crate) fn parse(mut bytes: Bytes) -> Option<Self> {
         if bytes.len() < HEADER_BYTES {
             return None;
@@ -197,6 +210,21 @@ mod tests {
             };
             assert_eq!(read, expected);
         }
+    }
+
+    #[test]
+    fn only_a_part_that_fills_a_large_frame_is_shared() {
+        let is_shared = |body_bytes, part_bytes| {
+            let body = vec![7; body_bytes];
+            let frame = Frame::write(LinkFrameKind::Append, LogStreamId(1), 1, &body);
+            let frame = Frame::parse(frame).unwrap();
+            let kept = frame.keep(&frame.body[..part_bytes]);
+            assert_eq!(kept, body[..part_bytes]);
+            kept.as_ptr() == frame.body.as_ptr()
+        };
+        assert!(is_shared(2 * PIECE_BYTES + 100, 2 * PIECE_BYTES));
+        assert!(!is_shared(3 * PIECE_BYTES, 2 * PIECE_BYTES));
+        assert!(!is_shared(PIECE_BYTES, PIECE_BYTES));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::types::{
     Command, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
-use crate::links::Chunks;
+use crate::links::{Chunks, Frame};
 
 /// A type that is sent or stored in a fixed form.
 pub(super) trait Encoded: Sized {
@@ -82,6 +82,25 @@ impl<'a, I: Iterator<Item = &'a Bytes>> Flavor for SharingOutput<I> {
 /// Decodes a value. Bytes after it are ignored.
 pub(super) fn decode<T: Encoded>(bytes: &[u8]) -> postcard::Result<T> {
     postcard::from_bytes(bytes).map(T::from_form)
+}
+
+/// Like [`decode`], but a large batch stays in the frame's buffer.
+pub(super) fn decode_append(frame: &Frame) -> postcard::Result<AppendEntriesRequest<TypeConfig>> {
+    let (vote, previous, entries, commit): AppendForm<&[u8]> = postcard::from_bytes(&frame.body)?;
+    let entries = entries.into_iter().map(|(log_id, payload)| {
+        let payload = match payload {
+            PayloadForm::Blank => PayloadForm::Blank,
+            PayloadForm::Batch(batch) => PayloadForm::Batch(frame.keep(batch)),
+            PayloadForm::Membership(members) => PayloadForm::Membership(members),
+        };
+        (log_id, payload)
+    });
+    Ok(Encoded::from_form((
+        vote,
+        previous,
+        entries.collect(),
+        commit,
+    )))
 }
 
 pub(super) fn serialize<T: Encoded, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
@@ -240,9 +259,9 @@ impl Encoded for SnapshotMeta {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum PayloadForm {
+pub(super) enum PayloadForm<B = Bytes> {
     Blank,
-    Batch(Bytes),
+    Batch(B),
     Membership(Form<Membership<u64, EmptyNode>>),
 }
 
@@ -274,13 +293,16 @@ impl Encoded for Entry {
     }
 }
 
+/// The vote, the previous entry, the entries with batches of type `B`, and the commit index.
+type AppendForm<B> = (
+    Form<Vote>,
+    Form<Option<LogId>>,
+    Vec<(Form<LogId>, PayloadForm<B>)>,
+    Form<Option<LogId>>,
+);
+
 impl Encoded for AppendEntriesRequest<TypeConfig> {
-    type Form = (
-        Form<Vote>,
-        Form<Option<LogId>>,
-        Form<Vec<Entry>>,
-        Form<Option<LogId>>,
-    );
+    type Form = AppendForm<Bytes>;
 
     fn to_form(&self) -> Self::Form {
         (

@@ -19,7 +19,7 @@ use std::ops::RangeBounds;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -251,7 +251,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
         let proposer = Proposer::Remote { node: from, number };
         let pending = PendingProposal::new(self.this.clone(), proposer);
-        let payload = Bytes::copy_from_slice(batch);
+        let payload = frame.keep(batch);
         self.send_to_raft(ProposerRequest::Propose(Command {
             payload,
             proposal: Some(Arc::new(pending)),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use openraft::Snapshot;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesResponse;
 use tokio::time::Instant;
 
 use super::announcement::Announcement;
@@ -18,7 +18,7 @@ use super::snapshot_receive::{ReceivedSnapshot, SnapshotEnd};
 use super::spool::Spool;
 use super::survey::{self, SURVEY_PROBE};
 use super::transfer_state;
-use super::types::{SnapshotContent, TypeConfig, Vote};
+use super::types::{SnapshotContent, Vote};
 use super::validation;
 use super::workarounds::forged;
 use crate::group::NodeId;
@@ -69,7 +69,7 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
 
 impl<M: SnapshotMachine> GroupState<M> {
     fn on_append(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let mut request: AppendEntriesRequest<TypeConfig> = match encoding::decode(&frame.body) {
+        let mut request = match encoding::decode_append(&frame) {
             Ok(request) => request,
             Err(error) => return log_decode_error(from, &error),
         };

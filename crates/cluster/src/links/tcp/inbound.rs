@@ -26,6 +26,8 @@ use crate::links::{Links, PeerStatus};
 /// The largest frame: the largest batch plus a margin.
 const FRAME_BYTES_MAX: usize = 576 << 20;
 const READ_BYTES: usize = 256 << 10;
+/// The most that is reserved for a frame before it has arrived.
+const EXPECTED_BYTES_MAX: usize = 16 << 20;
 
 pub(super) async fn listen(links: Weak<Links>, config: LinkConfig, peers: Arc<Peers>) {
     let streams = Arc::new(IncomingStreams::default());
@@ -90,7 +92,7 @@ async fn serve(
         .await
         .unwrap_or(Err(LinkError::TimedOut))?;
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
-    let mut pieces = BytesMut::new();
+    let mut pieces = Pieces::default();
     let mut frames = Vec::new();
     let mut incoming = None;
     let mut echoed = Instant::now();
@@ -151,13 +153,37 @@ async fn serve(
     }
 }
 
-/// Takes the next complete frame from `buffer`. `pieces` collects a frame that arrives in pieces.
-fn next_frame(buffer: &mut BytesMut, pieces: &mut BytesMut) -> Result<Option<Bytes>, LinkError> {
+/// Collects a frame that arrives in pieces.
+#[derive(Default)]
+struct Pieces {
+    bytes: Vec<u8>,
+    /// The size of the previous such frame. No piece tells the total, and growing a buffer copies it.
+    expected_bytes: usize,
+}
+
+impl Pieces {
+    fn push(&mut self, piece: &[u8]) {
+        if self.bytes.is_empty() {
+            self.bytes
+                .reserve(self.expected_bytes + self.expected_bytes / 8);
+        }
+        self.bytes.extend_from_slice(piece);
+    }
+
+    /// Returns the frame, in a buffer of its exact size.
+    fn take(&mut self) -> Bytes {
+        self.expected_bytes = self.bytes.len().min(EXPECTED_BYTES_MAX);
+        std::mem::take(&mut self.bytes).into_boxed_slice().into()
+    }
+}
+
+/// Takes the next complete frame from `buffer`.
+fn next_frame(buffer: &mut BytesMut, pieces: &mut Pieces) -> Result<Option<Bytes>, LinkError> {
     while let Some(prefix) = buffer.first_chunk::<4>() {
         let prefix = u32::from_le_bytes(*prefix);
         let flags = prefix & (MORE_PIECES | LAST_PIECE);
         let len = (prefix ^ flags) as usize;
-        let earlier_bytes = if flags == 0 { 0 } else { pieces.len() };
+        let earlier_bytes = if flags == 0 { 0 } else { pieces.bytes.len() };
         if earlier_bytes + len > FRAME_BYTES_MAX {
             return Err(LinkError::NotANode);
         }
@@ -168,10 +194,10 @@ fn next_frame(buffer: &mut BytesMut, pieces: &mut BytesMut) -> Result<Option<Byt
         if flags == 0 {
             return Ok(Some(buffer.split_to(len).freeze()));
         }
-        pieces.extend_from_slice(&buffer[..len]);
+        pieces.push(&buffer[..len]);
         buffer.advance(len);
         if flags & LAST_PIECE != 0 {
-            return Ok(Some(std::mem::take(pieces).freeze()));
+            return Ok(Some(pieces.take()));
         }
     }
     Ok(None)
@@ -185,7 +211,7 @@ mod tests {
 
     #[test]
     fn frame_is_reassembled_around_urgent_frames_and_has_a_size_limit() {
-        let (mut buffer, mut pieces) = (BytesMut::new(), BytesMut::new());
+        let (mut buffer, mut pieces) = (BytesMut::new(), Pieces::default());
         for (flags, text) in [
             (MORE_PIECES, "la"),
             (0, "urgent"),
