@@ -288,7 +288,7 @@ impl SegmentStore {
             .map_err(|error| reader::open_error(key, error, &path))?;
         let held = self.store(store);
         if held.is_some_and(|held| held.accounting.lock().is_adopted(first.segment)) {
-            return self.read_records(&SegmentFile { key, path, file }, first, bytes_max);
+            return self.read_records(&SegmentFile::new(key, path, file), first, bytes_max);
         }
         let least = format::ITEM_HEADER_BYTES as usize + first.len as usize;
         let mut len = bytes_max.max(least);

@@ -77,7 +77,7 @@ impl SegmentStore {
         let key = (store, segment);
         let path = self.files.path(key);
         let file = self.files.get(key).during("open", &path)?;
-        let contents = SegmentFile { key, path, file }.contents()?;
+        let contents = SegmentFile::new(key, path, file).contents()?;
         let entries = contents.map(|contents| contents.entries);
         let items = entries.into_iter().flatten().map(|entry| RecoveredItem {
             id: entry.id,

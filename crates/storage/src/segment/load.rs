@@ -75,7 +75,7 @@ impl SegmentStore {
     ) -> Result<()> {
         let path = self.files.path(key);
         let file = self.files.get(key).during("open", &path)?;
-        let segment = SegmentFile { key, path, file };
+        let segment = SegmentFile::new(key, path, file);
         let is_newest = held.accounting.lock().newest() == Some(key.1);
         if let Some(trailer) = segment.trailer()? {
             let found = SegmentSummary {
@@ -89,7 +89,7 @@ impl SegmentStore {
             // Only the footer of an adopted file is known to be durable, and only that one is
             // required.
             let bytes = if found.is_adopted {
-                segment.file.len().during("stat", &segment.path)?
+                segment.len()?
             } else {
                 found.file_bytes
             };
@@ -131,13 +131,16 @@ impl SegmentStore {
         contents: &Contents,
         is_newest: bool,
     ) -> Result<()> {
-        if is_newest {
-            return segment
-                .file
-                .set_len(contents.end)
-                .during("truncate", &segment.path);
+        if !is_newest {
+            return writer::write_footer(segment, &contents.entries, contents.end);
         }
-        writer::write_footer(segment, &contents.entries, contents.end)
+        if segment.len()? == contents.end {
+            return Ok(());
+        }
+        segment
+            .file
+            .set_len(contents.end)
+            .during("truncate", &segment.path)
     }
 
     fn queue_removal_if_dead(&self, key: SegmentKey, held: &Store) -> Result<()> {

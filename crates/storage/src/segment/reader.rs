@@ -1,6 +1,7 @@
 //! Reads the index of one segment file. A closed segment has it in its footer. An open one is
 //! scanned item by item, up to its end or a torn tail.
 
+use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,14 +13,20 @@ use crate::journal::record;
 
 /// The size of one read during a scan, unless an item is larger.
 const WINDOW_BYTES: u64 = 1 << 20;
+/// A file of up to this size is read once, and parsed in memory. A node can have a million of them.
+const SMALL_FILE_BYTES: u64 = 16 << 10;
 pub(super) const ADOPTED_FOOTER: &str = "invalid footer of a segment (a former journal file)";
 
-/// An open segment file, with its path for error messages.
+/// An open segment file, with its path for error messages. It does not show what is written after
+/// its first read.
 #[derive(Debug)]
 pub(super) struct SegmentFile {
     pub(super) key: SegmentKey,
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn DiskFile>,
+    len: OnceCell<u64>,
+    /// All bytes of a small file.
+    whole: OnceCell<Vec<u8>>,
 }
 
 /// The index of a segment.
@@ -43,6 +50,16 @@ pub(super) struct Extent {
 }
 
 impl SegmentFile {
+    pub(super) fn new(key: SegmentKey, path: PathBuf, file: Arc<dyn DiskFile>) -> Self {
+        Self {
+            key,
+            path,
+            file,
+            len: OnceCell::new(),
+            whole: OnceCell::new(),
+        }
+    }
+
     /// The trailer of a closed segment; `None` for an open one. Checks the header as well.
     pub(super) fn trailer(&self) -> Result<Option<Trailer>> {
         let len = self.len()?;
@@ -222,6 +239,25 @@ impl SegmentFile {
 
     /// As `read`, but replaces the contents of `bytes`.
     fn read_into(&self, offset: u64, len: u64, bytes: &mut Vec<u8>) -> Result<()> {
+        let file_bytes = self.len()?;
+        if file_bytes > SMALL_FILE_BYTES {
+            return self.read_from_disk(offset, len, bytes);
+        }
+        let whole = match self.whole.get() {
+            Some(whole) => whole,
+            None => {
+                let mut whole = Vec::new();
+                self.read_from_disk(0, file_bytes, &mut whole)?;
+                self.whole.get_or_init(|| whole)
+            }
+        };
+        let within = |at: u64| at.min(whole.len() as u64) as usize;
+        bytes.clear();
+        bytes.extend_from_slice(&whole[within(offset)..within(offset.saturating_add(len))]);
+        Ok(())
+    }
+
+    fn read_from_disk(&self, offset: u64, len: u64, bytes: &mut Vec<u8>) -> Result<()> {
         let rest = self.len()?.saturating_sub(offset);
         bytes.resize(len.min(rest) as usize, 0);
         let read = read_full_at(&*self.file, bytes, offset).during("read", &self.path)?;
@@ -229,8 +265,12 @@ impl SegmentFile {
         Ok(())
     }
 
-    fn len(&self) -> Result<u64> {
-        self.file.len().during("stat", &self.path)
+    pub(super) fn len(&self) -> Result<u64> {
+        if let Some(len) = self.len.get() {
+            return Ok(*len);
+        }
+        let len = self.file.len().during("stat", &self.path)?;
+        Ok(*self.len.get_or_init(|| len))
     }
 
     fn newer(&self, format: u16) -> StorageError {

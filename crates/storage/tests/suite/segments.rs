@@ -79,6 +79,17 @@ fn segment_names(disk: &SimulatedDisk) -> Vec<String> {
 }
 
 #[test]
+fn a_small_intact_segment_is_recovered_with_few_reads_and_no_write() {
+    let disk = SimulatedDisk::default();
+    let moved = append(open(&disk).segments(), STORE, 1..2);
+    let storage = open(&disk);
+    let steps = disk.steps();
+    disk.fail_read_after(Some(5));
+    assert_eq!(found(storage.segments(), STORE), expected(&moved));
+    assert_eq!(disk.steps(), steps);
+}
+
+#[test]
 fn items_read_back_and_are_found_again_in_order() {
     let disk = SimulatedDisk::default();
     let storage = open(&disk);
