@@ -288,6 +288,7 @@ impl QueueBuilder<'_> {
             let other = part.last().filter(|last| !last.is_message());
             let messages = &part[..part.len() - usize::from(other.is_some())];
             if !messages.is_empty() {
+                messages.iter().try_for_each(check_message)?;
                 self.add_messages(messages)?;
             }
             if let Some(other) = other {
@@ -384,6 +385,15 @@ impl QueueBuilder<'_> {
     }
 }
 
+/// Refuses a message that was damaged on its way. A segment would give it a valid checksum, and this
+/// replica would count as a copy of it.
+fn check_message(message: &SnapshotMessage) -> Result<(), SnapshotError> {
+    let parsed = batch::Blob::parse(&message.blob);
+    parsed
+        .map(drop)
+        .ok_or(SnapshotError::Message(message.queue))
+}
+
 /// Returns the message's location in the queue's durable segments, if it is stored there.
 fn segment_location(state: &QueueState, message: &SnapshotMessage) -> Option<Location> {
     match *state.machine.entry(EntryId(message.entry))?.content {
@@ -422,21 +432,33 @@ fn entry_of(queue: &Queue, message: &SnapshotMessage, content: MessageRef) -> En
 mod tests {
     use super::*;
 
+    fn message(entry: u64, blob: &'static [u8]) -> SnapshotMessage {
+        SnapshotMessage {
+            queue: 1,
+            entry,
+            priority: 0,
+            persistent: true,
+            expires_at: None,
+            delivery_state: Vec::new(),
+            blob: Bytes::from_static(blob),
+        }
+    }
+
     #[test]
     fn a_snapshot_with_an_impossible_message_id_is_refused() {
         let read = |entry| {
-            let message = SnapshotMessage {
-                queue: 1,
-                entry,
-                priority: 0,
-                persistent: true,
-                expires_at: None,
-                delivery_state: Vec::new(),
-                blob: Bytes::new(),
-            };
-            decode_runs(Ok(postcard::to_stdvec(&vec![message]).unwrap().into()))
+            let chunk = postcard::to_stdvec(&vec![message(entry, b"")]).unwrap();
+            decode_runs(Ok(chunk.into()))
         };
         assert!(read(ENTRY_ID_MAX).is_ok());
         assert!(matches!(read(u64::MAX), Err(SnapshotError::EntryId(_))));
+    }
+
+    #[test]
+    fn a_message_whose_properties_exceed_it_is_refused() {
+        let check = |blob| check_message(&message(7, blob));
+        assert!(check(b"\0\0\x01q\x02\0\0\0\0\0body").is_ok());
+        let damaged = check(b"\0\0\x01q\x02\xff\0\0\0\0body");
+        assert!(matches!(damaged, Err(SnapshotError::Message(1))));
     }
 }

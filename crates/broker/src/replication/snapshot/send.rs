@@ -60,6 +60,10 @@ pub(crate) enum SnapshotError {
     #[error("the snapshot received from another member has an invalid state for queue number {0}")]
     QueueState(u64),
     #[error(
+        "the snapshot received from another member has an invalid message for queue number {0}"
+    )]
+    Message(u64),
+    #[error(
         "cannot send a snapshot yet: this node has messages for queues whose declarations it has not received"
     )]
     UndeclaredQueues,
