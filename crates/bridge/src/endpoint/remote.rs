@@ -16,10 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp::protocol::{AMQPClass, channel};
-use amqp::{
-    BasicAck, BasicNack, BasicPublish, Content, FrameEncoder, Properties, Table, encode_ack,
-    encode_nack,
-};
+use amqp::{BasicAck, BasicPublish, Content, FrameEncoder, Properties, Table, encode_ack};
 use amqp_client::{ClientOptions, Endpoint};
 use broker_core::QueueName;
 use tokio::sync::oneshot;
@@ -219,13 +216,8 @@ impl RemoteEnd {
 
     /// Requeues all unacknowledged deliveries up to this one.
     pub(super) fn requeue_through(&mut self, delivery_tag: u64) {
-        let nack = BasicNack {
-            delivery_tag,
-            multiple: true,
-            requeue: true,
-        };
         let number = self.number(MESSAGE_CHANNEL);
-        encode_nack(&mut self.out, number, nack);
+        handover::encode_requeue(&mut self.out, number, delivery_tag);
         self.flush();
     }
 

@@ -4,6 +4,7 @@
 //! `protocol`, which would allocate and copy each part of the message at both ends.
 
 use bytes::Bytes;
+use serde::Serialize;
 
 use super::protocol::VERSION;
 use super::{protocol_key, protocol_validate};
@@ -37,14 +38,11 @@ impl<'a> Delivery<'a> {
     /// Appends the encoded delivery.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let message = &self.message;
-        out.extend_from_slice(&PREFIX);
-        put_varint(out, self.consumer);
-        put_varint(out, self.entry);
-        out.push(self.redelivered.into());
+        put(out, (PREFIX, self.consumer, self.entry, self.redelivered));
         let key = protocol_key::encode(message.routing_key);
         let exchange = message.exchange.as_bytes();
         for part in [exchange, &key, message.properties, message.body] {
-            put_varint(out, part.len() as u64);
+            put(out, part.len());
             out.extend_from_slice(part);
         }
     }
@@ -73,13 +71,11 @@ impl<'a> Delivery<'a> {
     }
 }
 
-/// Appends a number as postcard does: seven bits per byte, the lowest first.
-fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
+/// Appends a few numbers. postcard would write the parts of a message byte by byte.
+fn put(out: &mut Vec<u8>, numbers: impl Serialize) {
+    let mut buffer = [0; OVERHEAD_BYTES];
+    let encoded = postcard::to_slice(&numbers, &mut buffer);
+    out.extend_from_slice(encoded.expect("the overhead includes all numbers"));
 }
 
 #[cfg(test)]

@@ -17,6 +17,16 @@ use super::receiver::CallResult;
 use crate::context::LinkContext;
 use crate::endpoint::inbox::Inbox;
 
+/// Appends a nack that requeues all deliveries up to `delivery_tag`, or all if that is 0.
+pub(super) fn encode_requeue(out: &mut Vec<u8>, channel: u16, delivery_tag: u64) {
+    let nack = BasicNack {
+        delivery_tag,
+        multiple: true,
+        requeue: true,
+    };
+    encode_nack(out, channel, nack);
+}
+
 pub(super) struct Handover {
     pub(super) state: Mutex<HandoverState>,
     pub(super) changed: Notify,
@@ -119,13 +129,7 @@ impl Handover {
             member.on_request(channel, method, reply);
             encode_method_with_table(&mut state.out, channel, method, table);
             if matches!(method, AMQPClass::Basic(basic::AMQPMethod::Get(_))) {
-                // amqp: with `multiple`, 0 means all
-                let all = BasicNack {
-                    delivery_tag: 0,
-                    multiple: true,
-                    requeue: true,
-                };
-                encode_nack(&mut state.out, channel, all);
+                encode_requeue(&mut state.out, channel, 0);
             }
         }
         drop(guard);
