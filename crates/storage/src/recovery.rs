@@ -16,6 +16,7 @@
 //! records go to a new file. Every step can be interrupted by a crash and repeated.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
 use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use std::sync::mpsc::{self, SyncSender};
 use std::time::{Duration, Instant};
 
 use crate::checkpoint::{Checkpoint, Checkpoints};
-use crate::disk::Disk;
+use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
 use crate::error::{IoContext, Result, StorageError};
 use crate::journal::pool::{self, FreeFile, SealedFile};
 use crate::journal::scan::{FileAge, ReplayedRecord, Scanner};
@@ -212,15 +213,33 @@ impl Recovery {
             *last = (*index).max(*last);
         }
         let last = scan.last_indexes.into_iter().collect();
+        let taken_bytes = trim(&*file, scan.end).during("truncate", &path)?;
         replayed.sealed.push(SealedFile {
             id,
             capacity: scan.capacity,
+            taken_bytes: taken_bytes.min(scan.capacity),
             end: scan.end,
             sparse_index: scan.sparse_index,
             last_indexes: last,
         });
         Ok(())
     }
+}
+
+/// Frees the unused rest of a journal file whose records end at `end`, and returns its length.
+///
+/// Each start begins a new file. If the earlier ones kept their capacity, a few starts during one long
+/// flush would fill the cap and block publishers.
+fn trim(file: &dyn DiskFile, end: u64) -> io::Result<u64> {
+    let (len, needed) = (
+        file.len()?,
+        (end + record::RECORD_HEADER_BYTES).next_multiple_of(BLOCK_BYTES),
+    );
+    // An adopted file has a second name, and a footer after its records.
+    if len <= needed || file.link_count()? > 1 {
+        return Ok(len);
+    }
+    file.set_len(needed).map(|()| needed)
 }
 
 /// Collects records into batches and sends them to the visitor.

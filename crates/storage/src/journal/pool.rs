@@ -41,6 +41,8 @@ const EXCEED_CAP_DOUBLINGS_MAX: u32 = 4;
 pub(crate) struct SealedFile {
     pub(crate) id: FileId,
     pub(crate) capacity: u64,
+    /// How much of the cap it takes: its capacity or, if it is from before the start, its length.
+    pub(crate) taken_bytes: u64,
     /// Where its records end.
     pub(crate) end: u64,
     pub(crate) sparse_index: SparseIndex,
@@ -98,7 +100,7 @@ struct PoolState {
     next: FileId,
     free: Vec<FreeFile>,
     sealed: VecDeque<SealedFile>,
-    /// Capacities of the sealed files and the one being written.
+    /// What the sealed files take, plus the capacity of the one being written.
     used_bytes: u64,
     /// The part of the cap that is reserved for a running compaction.
     reserved_bytes: u64,
@@ -156,7 +158,7 @@ impl Pool {
         sealed: Vec<SealedFile>,
         notifier: Arc<Notifier>,
     ) -> Result<Self> {
-        let used_bytes = sealed.iter().map(|file| file.capacity).sum();
+        let used_bytes = sealed.iter().map(|file| file.taken_bytes).sum();
         let pool = Self {
             disk,
             dir,
@@ -367,10 +369,10 @@ impl Pool {
         // The rename is not synced. If a crash undoes it, the records are replayed and found to be
         // covered by the checkpoints.
         let free = release_file(&*self.disk, &self.dir, sealed.id)?;
-        files.used_bytes -= sealed.capacity;
+        files.used_bytes -= sealed.taken_bytes;
         // The wait is over, so the unused rest of an increment lapses. Other nodes' entries could
         // otherwise keep the journal over its cap, and this node's publishers blocked.
-        let allowed_bytes = files.allowed_bytes.saturating_sub(sealed.capacity);
+        let allowed_bytes = files.allowed_bytes.saturating_sub(sealed.taken_bytes);
         files.allowed_bytes = allowed_bytes.min(files.taken_bytes() + self.file_bytes);
         if let Some(free) = free {
             self.keep_or_remove(&mut files, free)?;
@@ -554,6 +556,7 @@ mod tests {
         let fill = |fresh: FreshFile| {
             pool.seal(SealedFile {
                 id: fresh.id,
+                taken_bytes: fresh.capacity,
                 capacity: fresh.capacity,
                 end: fresh.capacity,
                 sparse_index: SparseIndex::default(),

@@ -157,6 +157,7 @@ impl<T: Send + 'static> JournalWriter<T> {
         self.pool.seal(SealedFile {
             id: active.fresh.id,
             capacity: active.fresh.capacity,
+            taken_bytes: active.fresh.capacity,
             end: active.end,
             sparse_index: active.sparse_index,
             last_indexes: last,

@@ -359,6 +359,18 @@ fn full_journal_keeps_records_in_memory_and_reports_no_capacity() {
 }
 
 #[test]
+fn restarts_before_a_flush_do_not_fill_the_cap() {
+    let mut disk = SimulatedDisk::default();
+    for index in 1..=10 {
+        let (_storage, journal, sink) = start(&disk);
+        append_synced(&journal, &sink, index, 1);
+        assert!(disk.total_bytes("journal") as u64 <= journal.status().used_bytes);
+        disk = killed(&disk, disk.steps());
+    }
+    assert_eq!(replayed_indexes(&disk), Vec::from_iter(1..=10));
+}
+
+#[test]
 fn a_newer_format_is_refused_by_name() {
     let disk = SimulatedDisk::default();
     let (storage, journal, sink) = start(&disk);
