@@ -150,6 +150,8 @@ pub struct Links {
     calls: Mutex<HashMap<u64, oneshot::Sender<Bytes>>>,
     service: OnceLock<Weak<dyn Service>>,
     call_ids: CallIds,
+    /// The fastest round trip to each node since its link came up.
+    round_trips: Mutex<HashMap<NodeId, Duration>>,
     breaks: AtomicU64,
     runtime: Handle,
     started_at: Instant,
@@ -179,6 +181,7 @@ impl Links {
             calls: Mutex::default(),
             service: OnceLock::new(),
             call_ids: CallIds::default(),
+            round_trips: Mutex::default(),
             breaks: AtomicU64::new(0),
             runtime: Handle::current(),
             started_at: Instant::now(),
@@ -376,8 +379,22 @@ impl Links {
         }
     }
 
+    /// Records the time from an urgent message to a node until its immediate reply.
+    pub fn record_round_trip(&self, node: NodeId, time: Duration) {
+        let mut round_trips = self.round_trips.lock();
+        let fastest = round_trips.entry(node).or_insert(time);
+        *fastest = time.min(*fastest);
+    }
+
+    /// Returns the fastest recorded round trip of the current link. It says how far away the node
+    /// is, and not how busy.
+    pub(crate) fn fastest_round_trip(&self, node: NodeId) -> Option<Duration> {
+        self.round_trips.lock().get(&node).copied()
+    }
+
     /// Reports that the link to a node has broken.
     pub fn went_down(&self, node: NodeId) {
+        self.round_trips.lock().remove(&node);
         self.fail_pending_calls(node);
         if let Some(service) = self.service.get().and_then(Weak::upgrade) {
             service.down(node);

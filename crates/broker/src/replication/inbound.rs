@@ -262,7 +262,7 @@ impl Replication {
             Wire::Maintenance { is_drained } => self.on_peer_maintenance(from, is_drained),
             Wire::LatencyProbe { sent_ms } => self.on_latency_probe(from, sent_ms),
             Wire::LatencyReport { sent_ms, report } => {
-                self.latency_monitor.on_report(from, sent_ms, report)
+                self.on_latency_report(from, sent_ms, report)
             }
             Wire::Groups(report) => self.group_counts.on_report(&self.engine, from, report),
             Wire::SharedSettings(values) => self.shared_settings.receive(from, values),

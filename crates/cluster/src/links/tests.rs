@@ -39,3 +39,14 @@ async fn a_batch_for_a_group_that_is_not_open_yet_is_sent_back() {
         assert_eq!(replies, [(NodeId(1), Some(not_leader))]);
     }
 }
+
+#[tokio::test]
+async fn the_fastest_round_trip_counts_until_the_link_breaks() {
+    let (links, ms) = (Links::new(NodeId(1)), Duration::from_millis);
+    for time in [9, 1, 30] {
+        links.record_round_trip(NodeId(2), ms(time));
+    }
+    assert_eq!(links.fastest_round_trip(NodeId(2)), Some(ms(1)));
+    links.went_down(NodeId(2));
+    assert_eq!(links.fastest_round_trip(NodeId(2)), None);
+}

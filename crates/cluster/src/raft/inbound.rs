@@ -249,7 +249,8 @@ impl<M: SnapshotMachine> GroupState<M> {
         };
         match outcome {
             ProposalOutcome::Committed(result) => {
-                self.pacing.on_outcome(forwarded.since.elapsed());
+                let round_trip = self.replica.links.fastest_round_trip(from);
+                self.pacing.set_round_trip(round_trip);
                 self.in_flight.fetch_sub(1, Ordering::AcqRel);
                 let ForwardedBatch {
                     payload, contexts, ..

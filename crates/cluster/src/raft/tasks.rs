@@ -134,7 +134,6 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
                 .former_leaders
                 .lock()
                 .on_leader_change(last_leader, leader, Instant::now());
-            shared.pacing.on_leader_change();
             last_leader = leader;
         }
         if !shared.replica.is_closed() {

@@ -73,20 +73,6 @@ impl LatencyMonitor {
         self.epoch.elapsed().as_millis() as u64
     }
 
-    pub(in crate::replication) fn on_report(
-        &self,
-        from: NodeId,
-        sent_ms: u64,
-        report: LatencyReport,
-    ) {
-        let received = ReceivedReport {
-            report,
-            round_trip_ms: self.now_ms().saturating_sub(sent_ms).max(1),
-            at: Instant::now(),
-        };
-        self.state.lock().received.insert(from, received);
-    }
-
     /// Returns why this node counts as slow, if it does.
     pub(crate) fn slowness(&self) -> Option<Slowness> {
         self.state.lock().detector.slowness()
@@ -206,6 +192,27 @@ impl Replication {
     pub(in crate::replication) fn on_latency_probe(&self, from: NodeId, sent_ms: u64) {
         let report = self.latency_monitor.state.lock().own_report;
         self.send_latency_message(from, &Wire::LatencyReport { sent_ms, report });
+    }
+
+    pub(in crate::replication) fn on_latency_report(
+        &self,
+        from: NodeId,
+        sent_ms: u64,
+        report: LatencyReport,
+    ) {
+        let round_trip_ms = self.latency_monitor.now_ms().saturating_sub(sent_ms).max(1);
+        self.links
+            .record_round_trip(from, Duration::from_millis(round_trip_ms));
+        let received = ReceivedReport {
+            report,
+            round_trip_ms,
+            at: Instant::now(),
+        };
+        self.latency_monitor
+            .state
+            .lock()
+            .received
+            .insert(from, received);
     }
 
     /// Returns whether a node, which may be this one, was slow at its last report.
