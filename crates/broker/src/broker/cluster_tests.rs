@@ -1,5 +1,6 @@
-//! Tests of moments that a real cluster passes too quickly. They use a cluster of one node.
+//! Tests of moments that a real cluster passes too quickly.
 
+use std::net::TcpListener;
 use std::sync::Arc;
 
 use broker_core::MetadataChange;
@@ -15,27 +16,32 @@ use crate::queue::Queue;
 use crate::replication::failover::settle_replay::LastSettlements;
 use crate::replication::{ClusterMember, ClusterOptions};
 
-/// Starts a node, and returns it with a quorum queue that it leads in group 1.
-async fn leader_of_a_queue() -> (TempDir, Broker, Arc<Queue>) {
+/// Starts a cluster in which every node is a member of group 1, and declares a quorum queue.
+async fn cluster_with_a_queue(size: usize) -> (TempDir, Vec<Broker>) {
     let dir = tempfile::tempdir().unwrap();
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let mut options = BrokerOptions::new(dir.path());
-    options.groups = 1;
-    options.cluster = Some(ClusterOptions {
-        node: 1,
-        members: vec![ClusterMember { node: 1, address }],
-        secret: Secret::new("secret"),
-        network: Arc::new(TcpNetwork::new(listener, None)),
-        force_new_cluster: false,
-        group_size: 1,
+    let listeners = Vec::from_iter((0..size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()));
+    let members = Vec::from_iter((1..).zip(&listeners).map(|(node, listener)| {
+        let address = listener.local_addr().unwrap().to_string();
+        ClusterMember { node, address }
+    }));
+    let opening = (1..).zip(listeners).map(|(node, listener)| {
+        let mut options = BrokerOptions::new(dir.path().join(format!("{node}")));
+        options.groups = 1;
+        options.cluster = Some(ClusterOptions {
+            node,
+            members: members.clone(),
+            secret: Secret::new("secret"),
+            network: Arc::new(TcpNetwork::new(listener, None)),
+            force_new_cluster: false,
+            group_size: size,
+        });
+        Broker::open(options)
     });
-    let broker = Broker::open(options).await.unwrap();
-    let has_feature = || broker.metadata().has_feature(Feature::MessageAccounting);
-    until("the node is ready", || {
-        broker.readiness().is_ok() && has_feature()
-    })
-    .await;
+    let brokers = futures::future::try_join_all(opening).await.unwrap();
+    let is_ready = |broker: &Broker| {
+        broker.readiness().is_ok() && broker.metadata().has_feature(Feature::MessageAccounting)
+    };
+    until("the nodes are ready", || brokers.iter().all(is_ready)).await;
     let declaration = MetadataChange::DeclareQueue(QueueDeclaration {
         vhost: "/".into(),
         queue: "q".into(),
@@ -52,8 +58,15 @@ async fn leader_of_a_queue() -> (TempDir, Broker, Arc<Queue>) {
     });
     let first_run = initial_changes(&"/".into(), &"guest".into(), "".into(), "".into());
     for change in first_run.into_iter().chain([declaration]) {
-        broker.apply(&change).await.unwrap();
+        brokers[0].apply(&change).await.unwrap();
     }
+    (dir, brokers)
+}
+
+/// Starts a single node, and returns it with a quorum queue that it leads in group 1.
+async fn leader_of_a_queue() -> (TempDir, Broker, Arc<Queue>) {
+    let (dir, mut brokers) = cluster_with_a_queue(1).await;
+    let broker = brokers.remove(0);
     let queue = broker.node().context().all_queues().remove(0);
     until("the node leads", || broker.leads_queue(queue.id)).await;
     (dir, broker, queue)
@@ -109,4 +122,25 @@ async fn a_snapshot_carries_the_delivery_watermark() {
         Some(500)
     );
     broker.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_no_longer_leads_does_not_pass_on_the_purge_of_another_node() {
+    let (_dir, brokers) = cluster_with_a_queue(3).await;
+    let queue_of = |broker: &Broker| broker.node().context().all_queues().pop();
+    let leads = |broker: &Broker| queue_of(broker).map(|queue| broker.leads_queue(queue.id));
+    let roles = || Vec::from_iter(brokers.iter().filter_map(leads));
+    until("the queue is on all nodes and has a leader", || {
+        roles().len() == 3 && roles().contains(&true)
+    })
+    .await;
+    let mut purged = Vec::new();
+    for broker in &brokers {
+        let (replication, queue) = (broker.node().replication.clone(), queue_of(broker));
+        purged.extend(replication.unwrap().purge_if_leading(&queue.unwrap()).await);
+    }
+    assert!(purged.len() < brokers.len(), "a follower has passed it on");
+    for broker in brokers {
+        broker.shutdown().await.unwrap();
+    }
 }

@@ -191,15 +191,24 @@ impl Replication {
                 Err(CallError::Refused(refusal)) => return Err(refusal),
                 Ok(None) => {}
             }
-            let messages = self.engine.purge_local(queue);
-            // If this node has stepped down, the purge may be incomplete, and the next leader
-            // finishes it.
-            if !self.context().is_remote(queue) {
-                return commit_removals(self.context(), queue)
-                    .await
-                    .map(|()| messages);
+            if let Some(purged) = self.purge_if_leading(queue).await {
+                return purged;
             }
         }
+    }
+
+    /// Purges a queue on this node. Returns `None` if this node does not lead it until the end. The
+    /// purge may then be incomplete, and the next leader must finish it.
+    pub(crate) async fn purge_if_leading(
+        &self,
+        queue: &Arc<Queue>,
+    ) -> Option<Result<u64, Refusal>> {
+        let leads = || !self.context().is_remote(queue);
+        let messages = leads()
+            .then(|| self.engine.purge_local(queue))
+            .filter(|_| leads())?;
+        let committed = commit_removals(self.context(), queue).await;
+        Some(committed.map(|()| messages))
     }
 
     /// Runs `basic.get` on the queue's leader. Returns `None` if this node leads the queue, and

@@ -59,14 +59,17 @@ impl Replication {
 
     /// Runs a purge in its own task. The link also carries the heartbeats of all groups, so it must
     /// not wait for a long purge or for its commit.
+    ///
+    /// It is never passed on to the next leader. The caller may have repeated it there long ago, and
+    /// it would remove messages that were published after the client got its answer.
     fn serve_purge(&self, from: NodeId, number: u64, queue: Arc<Queue>) {
         let Some(this) = self.weak_self.upgrade() else {
             return;
         };
         tokio::spawn(async move {
-            let response = match this.purge(&queue).await {
-                Ok(messages) => CallResponse::Purged { messages },
-                Err(_) => CallResponse::Error(WireError::Unavailable),
+            let response = match this.purge_if_leading(&queue).await {
+                Some(Ok(messages)) => CallResponse::Purged { messages },
+                Some(Err(_)) | None => CallResponse::Error(WireError::Unavailable),
             };
             this.send_to(from, &Wire::Response { number, response });
         });
