@@ -13,6 +13,7 @@ use super::connection::Connection;
 use super::{Workload, around, pipeline_setup};
 use crate::history::{self, Event};
 use crate::pipeline::{Action, FILL_TIME, Hop, Pipeline, Site, Stage, StageKind, map_of};
+use crate::plan::Scenario;
 use crate::queues::Queue;
 
 const POLICY: &str = "small-capacity";
@@ -51,6 +52,10 @@ pub(super) async fn run(
         let Some(action) = action.filter(|_| !workload.is_finishing()) else {
             break;
         };
+        if workload.plan.scenario == Some(Scenario::LatePurge) && !history::read(is_first_in_fault)
+        {
+            continue;
+        }
         history::record(Event::ActionBegan(action));
         if administrator.begin(action).await? {
             administrator.pause(workload).await?;
@@ -62,6 +67,13 @@ pub(super) async fn run(
         .state
         .with(|state| state.is_administrator_done = true);
     Ok(())
+}
+
+/// Returns whether a fault has begun, and no action yet. A later purge would explain any loss.
+fn is_first_in_fault(records: &[history::Record]) -> bool {
+    let has = |is_own: fn(&Event) -> bool| records.iter().any(|own| is_own(&own.event));
+    has(|own| matches!(own, Event::FaultBegan { .. }))
+        && !has(|own| matches!(own, Event::ActionBegan(_)))
 }
 
 struct Administrator<'a> {

@@ -55,6 +55,8 @@ pub(crate) enum Scenario {
     ShovelledExchange,
     /// A shovel reads a stream of a broker without named offsets.
     ForeignStream,
+    /// A paused leader receives a purge that its successor has already done.
+    LatePurge,
 }
 
 type Faults = Vec<(Range<Duration>, Fault)>;
@@ -84,8 +86,13 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
             (0.2, vec![(1, LossWhileGrowing)])
         }
         (Load::Usual, _) => {
-            let own = [(7, StaleRoute), (1, DamagedBatch), (1, UnreachableLeader)];
-            (0.08, [&own[..], &anywhere].concat())
+            let own = [
+                (7, StaleRoute),
+                (1, DamagedBatch),
+                (1, UnreachableLeader),
+                (4, LatePurge),
+            ];
+            (0.1, [&own[..], &anywhere].concat())
         }
         _ => return,
     };
@@ -107,7 +114,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         plan.publish_interval = choices.millis(30..80);
         plan.queues.retain(|queue| queue.consumers() == 0);
     }
-    if matches!(scenario, DamagedBatch | UnreachableLeader) {
+    if matches!(scenario, DamagedBatch | UnreachableLeader | LatePurge) {
         (plan.machines, plan.groups, plan.group_size) = (3, 1, 3);
         let own = (scenario == UnreachableLeader).then_some(Queue::SingleActive);
         plan.queues = Vec::from_iter(own.into_iter().chain([Queue::Backlog]));
@@ -120,7 +127,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         let episode = Episode {
             calm: choices.millis(300..1_500),
             target: match scenario {
-                DamagedBatch => Target::Leader(1),
+                DamagedBatch | LatePurge => Target::Leader(1),
                 _ => Target::QueueLeader,
             },
             faults,
@@ -188,6 +195,10 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
             };
             (vec![only], vec![Action::Redeclare])
         }
+        Scenario::LatePurge => (
+            vec![stage(Site::East, DefaultExchange, &[], None)],
+            vec![Action::Purge],
+        ),
         Scenario::SourceTimeout => {
             let source = source(&[LowDeliveryLimit, Setting::TimeoutReturn]);
             (
@@ -208,6 +219,7 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
         actions,
         action_time: match scenario {
             Scenario::StaleRoute => choices.millis(3_000..4_000),
+            Scenario::LatePurge => choices.millis(100..400),
             _ => choices.millis(300..1_500),
         },
         link_prefetch: match scenario {
@@ -252,6 +264,12 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
         Scenario::UnreachableLeader => {
             let refuse = Fault::Network(Shape::To(0), LinkFault::Refuse);
             faults.push((Duration::ZERO..seconds(3), refuse));
+        }
+        Scenario::LatePurge => {
+            // Just longer than the other nodes wait for a silent link.
+            let end = choices.millis(3_300..3_800);
+            faults.push((Duration::ZERO..end, Fault::Pause(0)));
+            faults.push(blocked_until(end + Duration::from_millis(300)));
         }
         Scenario::LateRequest => {
             let hold = Fault::Network(Shape::Remote, LinkFault::HoldAt(EXCHANGE_DELETE));
