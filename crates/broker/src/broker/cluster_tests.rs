@@ -1,4 +1,4 @@
-//! Tests of moments that a real cluster passes too quickly.
+//! Tests of cluster states that are too brief to reach reliably from a client.
 
 use std::net::TcpListener;
 use std::sync::Arc;

@@ -33,8 +33,8 @@ const RELAY_HEAD_START: Duration = Duration::from_millis(500);
 const DIRECT_RETRY_EVERY: Duration = Duration::from_secs(2);
 /// How long a new direct connection is tried before a relayed one is used.
 const DIRECT_LAST_TRY: Duration = Duration::from_millis(200);
-/// A relay ends a stream that is silent for this long. Its ends give up earlier, and close it, unless
-/// both have lost power.
+/// A relay closes a stream that is silent for this long. The two nodes time out earlier and close it
+/// themselves, unless both have lost power.
 const RELAY_SILENCE_MAX: Duration = HANDSHAKE_TIME_MAX.saturating_mul(2);
 const RELAY_READ_BYTES: usize = 8 << 10;
 
@@ -168,8 +168,8 @@ pub(super) fn relay_target(frame: &Bytes) -> Option<NodeId> {
     Some(NodeId(frame.number))
 }
 
-/// Forwards bytes between two nodes until one of them disconnects or is silent. `begun` holds the bytes that
-/// were already read.
+/// Forwards bytes between two nodes until one of them disconnects or is silent. `begun` holds the
+/// bytes that were already read.
 pub(super) async fn forward(
     stream: Box<dyn LinkStream>,
     begun: &[u8],

@@ -4,8 +4,8 @@
 //! it even leaves. So batches leave at short intervals instead, and gather at the leader. With a
 //! near leader that would only make them smaller.
 //!
-//! The distance is the link's round trip. The time until an outcome would also make a leader look
-//! distant that is busy or has a slow disk.
+//! The distance is the link's round trip. The time until an outcome is no measure of it,
+//! because that is also long if the leader is busy or has a slow disk.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

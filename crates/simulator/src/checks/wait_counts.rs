@@ -170,8 +170,8 @@ impl HopOfMessage<'_> {
     }
 
     /// Returns whether the worker may have lost its deliveries to a fault, or was kept waiting or
-    /// refused by one or by an election. That is not exempt: the manual exempts only a connection "whose
-    /// publishes are blocked or rate-limited", and a delivery "counts as a lost connection" at a crash.
+    /// refused by one or by an election. The delivery may then count: the manual exempts only a connection
+    /// "whose publishes are blocked or rate-limited", and at a crash it "counts as a lost connection".
     fn has_fault(&self, time: Range<Duration>) -> bool {
         let is_touched = |queue| is_stage_touched(self.timeline, queue, time.clone());
         let has_sibling = self
