@@ -4,7 +4,7 @@
 image:
   # Build the image from docker/Dockerfile and push it to a registry that the cluster can reach.
   repository: sluicemq
-  tag: "0.3.0"
+  tag: "0.4.0"
   pullPolicy: IfNotPresent
   # Secret names, as strings ([registry]) or objects ([{name: registry}]).
   pullSecrets: []
