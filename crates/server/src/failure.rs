@@ -167,7 +167,9 @@ pub(crate) enum Failure {
     /// The storage failed while the broker ran.
     #[error(
         "the storage failed: {0}; the broker stopped to avoid confirming messages that it cannot \
-         store. Repair the disk and restart the broker, which recovers all confirmed messages"
+         store. Repair the disk and restart the broker, which recovers all confirmed messages. If a \
+         file of a cluster member is damaged, run `sluicemq accept-loss` on its data directory first, \
+         so that it fetches its quorum queues from the other nodes"
     )]
     Storage(String),
     /// The cluster's leader lacks entries that this node holds as committed.

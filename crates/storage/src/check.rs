@@ -276,16 +276,18 @@ fn check_segments(
             .is_none_or(|(store, _)| *store != key.0);
         // What the manifest covers was synced, so damage in it is not an interrupted write.
         let listed = listing.and_then(|listing| listing.segments.get(key));
-        let is_synced =
-            listed.is_some_and(|listed| listed.bytes > 0 && listed.bytes == bytes.len() as u64);
-        let may_be_torn = is_newest && !is_synced;
-        segment::check::walk(&mut walk, *key, may_be_torn, |id, attributes, bytes| {
+        let durable_bytes = if is_newest {
+            listed.map_or(0, |listed| listed.bytes)
+        } else {
+            u64::MAX
+        };
+        segment::check::walk(&mut walk, *key, durable_bytes, |entry, bytes| {
             checked.items += 1;
             let store = key.0;
             visit(ScannedData::Item {
                 store,
-                id,
-                attributes,
+                id: entry.id,
+                attributes: entry.attributes,
                 bytes,
             });
         })?;

@@ -1,8 +1,12 @@
 //! Damaged byte ranges of a file, and the state with which a check collects them.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+
+use crate::disk::Disk;
+use crate::error::{IoContext, Result};
 
 /// A byte range of a file that does not read back as it was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,5 +36,18 @@ impl FileCheck<'_> {
             until: until.unwrap_or(self.bytes.len() as u64),
             what,
         });
+    }
+}
+
+/// Returns an unused name for a damaged file, which the storage ignores.
+pub(crate) fn set_aside_path(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
+    let mut number = 1_u64;
+    loop {
+        let target = path.with_added_extension(format!("set-aside-{number}"));
+        match disk.open(&target) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(target),
+            opened => opened.during("open", &target)?,
+        };
+        number += 1;
     }
 }

@@ -210,6 +210,14 @@ impl Manifest {
         self.journal.lock().get(&file).copied()
     }
 
+    /// The length that was last noted for a segment; 0 if it is not listed.
+    pub(crate) fn segment_bytes(&self, key: (StoreId, u32)) -> u64 {
+        self.segments
+            .lock()
+            .get(&key)
+            .map_or(0, |listed| listed.bytes)
+    }
+
     /// Notes that a segment exists, unless more is known about it.
     pub(crate) fn note_found_segment(&self, key: (StoreId, u32)) {
         self.segments.lock().entry(key).or_default();

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::checkpoint::Checkpoints;
+use crate::damage::set_aside_path;
 use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, RealDisk, read_full_at};
 use crate::error::{IoContext, Result};
@@ -19,7 +20,7 @@ use crate::manifest::{self, Manifest};
 use crate::options::Options;
 use crate::segment;
 use crate::storage::require_checkpoint_file;
-use crate::verify::{find_losses, open_existing};
+use crate::verify::find_losses;
 
 /// What the owner gives up or changes beyond the lost files, so that the rest is consistent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -144,18 +145,8 @@ fn end_journal_file(disk: &dyn Disk, path: &Path, id: FileId) -> Result<bool> {
     Ok(true)
 }
 
-/// Gives a file an unused name that the storage ignores.
 fn rename_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
-    let mut number = 1_u64;
-    let target = loop {
-        let mut name = path.as_os_str().to_owned();
-        name.push(format!(".set-aside-{number}"));
-        let target = PathBuf::from(name);
-        if open_existing(disk, &target)?.is_none() {
-            break target;
-        }
-        number += 1;
-    };
+    let target = set_aside_path(disk, path)?;
     disk.rename(path, &target).during("rename", path)?;
     let dir = path.parent().unwrap_or(path);
     disk.sync_dir(dir).during("sync", dir)?;

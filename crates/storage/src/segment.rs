@@ -22,6 +22,7 @@ mod reader;
 mod records;
 mod recovered;
 mod removal;
+mod salvage;
 mod writer;
 
 use std::collections::HashMap;
@@ -38,6 +39,7 @@ use self::open_files::OpenFiles;
 pub(crate) use self::open_files::{SegmentKey, name as file_name, parse_name};
 pub use self::read_buffer::SegmentBuffer;
 use self::reader::SegmentFile;
+pub(crate) use self::reader::has_damaged_checksum;
 pub use self::recovered::{RecoveredItem, RecoveredItems, SegmentSpan};
 use self::writer::SegmentWriter;
 use crate::disk::{Disk, read_full_at};
@@ -288,7 +290,7 @@ impl SegmentStore {
             .map_err(|error| reader::open_error(key, error, &path))?;
         let held = self.store(store);
         if held.is_some_and(|held| held.accounting.lock().is_adopted(first.segment)) {
-            return self.read_records(&SegmentFile::new(key, path, file), first, bytes_max);
+            return self.read_records(&SegmentFile::adopted(key, path, file), first, bytes_max);
         }
         let least = format::ITEM_HEADER_BYTES as usize + first.len as usize;
         let mut len = bytes_max.max(least);
@@ -348,6 +350,17 @@ impl SegmentStore {
         stores.iter().fold(StoreUsage::default(), |sum, held| {
             sum.plus(held.accounting.lock().usage())
         })
+    }
+
+    /// Recounts the totals of each store.
+    ///
+    /// # Panics
+    /// A total differs from the sum of its parts.
+    pub fn check_invariants(&self) {
+        let stores: Vec<_> = self.stores.lock().values().cloned().collect();
+        for held in stores {
+            held.accounting.lock().check_invariants();
+        }
     }
 
     fn store(&self, store: StoreId) -> Option<Arc<Store>> {

@@ -85,7 +85,10 @@ fn segment_loss(disk: &dyn Disk, path: &Path, listed: ListedSegment) -> Result<O
     // A truncated file may be too short to have a fingerprint.
     let found = manifest::fingerprint(&*file, path, bytes.min(expected_bytes))?;
     let is_truncated = bytes < expected_bytes;
-    if found != listed.fingerprint && (found != 0 || !is_truncated) {
+    if found != listed.fingerprint
+        && (found != 0 || !is_truncated)
+        && !segment::has_damaged_checksum(&*file, path, listed.fingerprint)?
+    {
         return Ok(Some(LossKind::Outdated));
     }
     Ok(is_truncated.then_some(LossKind::Truncated {

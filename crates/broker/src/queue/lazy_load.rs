@@ -16,7 +16,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
-use broker_core::queue::{Entry, EntryId, EntryState, WorkRecord};
+use broker_core::metadata::QueueId;
+use broker_core::queue::{Entry, EntryId, EntryState, RemovalReason, WorkRecord};
 use parking_lot::{Mutex, MutexGuard};
 use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
 
@@ -307,7 +308,10 @@ impl Unloaded {
     ) -> Result<bool, StorageError> {
         let mut groups = match self.groups.take() {
             Some(groups) => groups,
-            None => overlapping_groups(self.segments.spans(self.store)?),
+            None => {
+                self.skip_damage_of_only_copy()?;
+                overlapping_groups(self.segments.spans(self.store)?)
+            }
         };
         let begins_below = |group: &Vec<SegmentSpan>| {
             let first = group.first();
@@ -330,6 +334,22 @@ impl Unloaded {
             context.preload.add_loaded(group.len() as u64);
         }
         Ok(true)
+    }
+
+    /// Lets a queue without replicas continue with its intact messages. A replica must fail to load
+    /// instead: it could lead, and its snapshots would delete the missing messages everywhere.
+    fn skip_damage_of_only_copy(&self) -> Result<(), StorageError> {
+        if self.driver.is_replicated() {
+            return Ok(());
+        }
+        let damaged_ranges = self.segments.load_intact(self.store)?.len() as u64;
+        if damaged_ranges > 0
+            && let Some(context) = self.context.upgrade()
+            && let Some(queue) = context.queue(QueueId(self.store.0))
+        {
+            queue.count_outside_balance(&context, RemovalReason::Unreadable, damaged_ranges);
+        }
+        Ok(())
     }
 
     /// Reads the items of a group that are live according to the checkpoint, and releases the

@@ -77,7 +77,7 @@ impl Queue {
         }
     }
 
-    /// Counts messages for the node only, because the queue's own counts have ended.
+    /// Counts messages for the node only, because the queue's own counts do not include them.
     pub(super) fn count_outside_balance(
         &self,
         context: &QueueContext,

@@ -40,6 +40,8 @@ impl Stream {
             None => StreamState::default(),
         };
         let mut blocks = Vec::new();
+        // A missing block is a gap in the offsets, which readers report or fill from another member.
+        storage.segments().load_intact(store)?;
         for item in storage.segments().recover(store)? {
             blocks.push(StoredBlock::of(&item?));
         }

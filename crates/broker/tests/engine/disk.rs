@@ -453,3 +453,41 @@ async fn check_data_counts_and_saves_the_readable_messages() {
     assert_eq!(report.checked.damage.len(), 1);
     assert_eq!(report.checked.damage[0].path, path);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flipped_bit_in_an_open_segment_costs_one_message_and_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = reopen(dir.path()).await;
+    let mut client = Client::connect(&broker);
+    client.declare("q", true, &quorum()).await;
+    client.declare("other", true, &quorum()).await;
+    client.channel.confirm_select().unwrap();
+    let mut sent = 0;
+    publish(&mut client, "q", 0..50, &mut sent).await;
+    // This recycles the journal files that have the first queue's messages.
+    publish(&mut client, "other", 1_000..4_000, &mut sent).await;
+    stop(broker, client).await;
+    let eleventh = body(10).into_bytes();
+    for file in std::fs::read_dir(dir.path().join("segments")).unwrap() {
+        let path = file.unwrap().path();
+        let mut bytes = std::fs::read(&path).unwrap();
+        if let Some(at) = bytes
+            .windows(eleventh.len())
+            .position(|part| part == eleventh)
+        {
+            bytes[at] ^= 1;
+            std::fs::write(&path, bytes).unwrap();
+        }
+    }
+
+    let broker = Broker::open(small_files(dir.path())).await.unwrap();
+    let mut client = Client::connect(&broker);
+    for number in (0..50).filter(|number| *number != 10) {
+        assert_eq!(client.get("q").await.unwrap().0, body(number));
+    }
+    let drops = broker.recent_drops();
+    let drops = drops
+        .iter()
+        .map(|drop| (drop.name.as_str(), drop.reason.name(), drop.messages));
+    assert_eq!(Vec::from_iter(drops), [("q", "unreadable", 1)]);
+}

@@ -372,6 +372,7 @@ impl Pool {
         files.used_bytes -= sealed.taken_bytes;
         // The wait is over, so the unused rest of an increment lapses. Other nodes' entries could
         // otherwise keep the journal over its cap, and this node's publishers blocked.
+        // It saturates, because the allowance is usually zero.
         let allowed_bytes = files.allowed_bytes.saturating_sub(sealed.taken_bytes);
         files.allowed_bytes = allowed_bytes.min(files.taken_bytes() + self.file_bytes);
         if let Some(free) = free {

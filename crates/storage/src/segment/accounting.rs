@@ -44,6 +44,8 @@ struct SegmentCounters {
     loaded: bool,
     /// Whether it has an unreadable item, which prevents its compaction.
     has_unreadable_item: bool,
+    /// Whether more bytes were released than were live.
+    has_underflowed: bool,
     /// Whether it is dead and only waits to be removed.
     is_pending_delete: bool,
     /// Whether it was a journal file.
@@ -82,6 +84,7 @@ impl StoreAccounting {
         let counters = SegmentCounters {
             loaded: true,
             has_unreadable_item: false,
+            has_underflowed: false,
             is_pending_delete: false,
             is_adopted: found.is_adopted,
             live_items: found.items,
@@ -137,6 +140,8 @@ impl StoreAccounting {
         };
         let before = counters.live_frame_bytes();
         counters.live_items -= 1;
+        // A footer that contradicts its own total can cause this too, so it must not panic here.
+        counters.has_underflowed |= item_bytes > counters.live_bytes;
         counters.live_bytes = counters.live_bytes.saturating_sub(item_bytes);
         self.live_frame_bytes -= before - counters.live_frame_bytes();
         counters.live_items == 0
@@ -259,6 +264,33 @@ impl StoreAccounting {
             .iter()
             .filter(|(_, counters)| !counters.loaded);
         unknown.map(|(segment, _)| *segment).collect()
+    }
+
+    /// Panics unless each total equals the sum over the segments.
+    pub(super) fn check_invariants(&self) {
+        let (mut live, mut file, mut pending_delete) = (0, 0, 0);
+        for counters in self.segments.values() {
+            assert!(
+                !counters.has_underflowed && (counters.live_items > 0 || counters.live_bytes == 0),
+                "an item was released twice: {counters:?}"
+            );
+            assert!(
+                !counters.is_pending_delete || counters.live_items == 0,
+                "a segment with live items is about to be deleted: {counters:?}"
+            );
+            live += counters.live_frame_bytes();
+            file += counters.file_bytes;
+            pending_delete += u64::from(counters.is_pending_delete) * counters.file_bytes;
+        }
+        assert_eq!(
+            (
+                self.live_frame_bytes,
+                self.file_bytes,
+                self.pending_delete_bytes
+            ),
+            (live, file, pending_delete),
+            "the totals of a store differ from its segments"
+        );
     }
 
     pub(super) fn usage(&self) -> StoreUsage {

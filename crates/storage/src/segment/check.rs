@@ -2,28 +2,29 @@
 
 use bytes::Bytes;
 
-use super::format::{self, FooterEntry, ItemHeader, SegmentHeader, SegmentKind};
+use super::format::{self, FooterEntry, SegmentHeader, SegmentKind};
 use super::open_files::SegmentKey;
-use super::reader::ADOPTED_FOOTER;
+use super::reader::{ADOPTED_FOOTER, entry_of};
 use super::records::{self, RecordRanges};
 use crate::damage::FileCheck;
 use crate::error::{Result, StorageError};
 use crate::journal::record;
 use crate::location::FileId;
 
-/// Passes every readable item to `visit`, and records every damaged range.
+/// Passes every readable item to `visit`, and records every damaged range. Invalid data at the end of
+/// an open segment is a torn write, unless it begins below `durable_bytes`.
 pub(crate) fn walk(
     walk: &mut FileCheck<'_>,
     key: SegmentKey,
-    may_be_torn: bool,
-    mut visit: impl FnMut(u64, u64, Bytes),
+    durable_bytes: u64,
+    mut visit: impl FnMut(FooterEntry, Bytes),
 ) -> Result<()> {
     if let Some(adopted) = AdoptedHeader::find(walk.bytes, key) {
         adopted.walk(walk, visit);
         return Ok(());
     }
     let end = items_end(walk.bytes);
-    let is_open = end.is_none() && may_be_torn;
+    let durable_bytes = end.unwrap_or(durable_bytes);
     let end = end.unwrap_or(walk.bytes.len() as u64);
     match format::decode_file_header(walk.bytes) {
         SegmentHeader::Valid { store, segment, .. } if (store, segment) == key => {}
@@ -36,26 +37,32 @@ pub(crate) fn walk(
         }
         SegmentHeader::Valid { .. } | SegmentHeader::Bad => {
             let next = next_item(walk.bytes, format::FILE_HEADER_BYTES, end);
-            if next.is_some() || !is_open {
+            if next.is_some() || durable_bytes > 0 {
                 walk.add_damage(0, next, "invalid segment header");
             }
         }
     }
     let mut at = format::FILE_HEADER_BYTES;
     while at < end {
-        if let Some((header, bytes)) = item_at(walk.bytes, at) {
-            at += format::item_frame_bytes(u64::from(header.len));
-            visit(header.id, header.attributes, bytes);
+        if let Some((entry, bytes)) = item_at(walk.bytes, at) {
+            at += entry.copied_bytes();
+            visit(entry, bytes);
             continue;
         }
-        let next = next_item(walk.bytes, at + format::ALIGNMENT, end);
-        if next.is_some() || !is_open {
+        let next = next_item_after_damage(walk.bytes, at, end);
+        if next.is_some() || at < durable_bytes {
             walk.add_damage(at, next.or(Some(end)), "invalid segment item");
         }
         let Some(next) = next else { break };
         at = next;
     }
     Ok(())
+}
+
+/// Returns whether this file was a journal file.
+pub(super) fn is_adopted(bytes: &Bytes, key: SegmentKey) -> bool {
+    record::decode_file_header(bytes) != record::JournalFileHeader::Bad
+        || AdoptedHeader::find(bytes, key).is_some()
 }
 
 /// Where the items of a closed segment end.
@@ -66,12 +73,25 @@ fn items_end(bytes: &Bytes) -> Option<u64> {
     Some(trailer.entries_offset)
 }
 
-fn item_at(bytes: &Bytes, at: u64) -> Option<(ItemHeader, Bytes)> {
-    let frame = bytes.get(at as usize..)?;
-    let range = format::item_range(frame)?;
-    let header = format::decode_item_header(frame)?;
-    let start = at as usize;
-    Some((header, bytes.slice(start + range.start..start + range.end)))
+fn item_at(bytes: &Bytes, at: u64) -> Option<(FooterEntry, Bytes)> {
+    let entry = entry_of(bytes.get(at as usize..)?, at)?;
+    let start = (at + format::ITEM_HEADER_BYTES) as usize;
+    Some((entry, bytes.slice(start..start + entry.len as usize)))
+}
+
+/// Returns the first intact item after the damaged one at `at`. A body can contain bytes that look
+/// like an item, so it is skipped if its header still says where it ends.
+fn next_item_after_damage(bytes: &Bytes, at: u64, end: u64) -> Option<u64> {
+    let first = next_item(bytes, at + format::ALIGNMENT, end)?;
+    let Some(header) = format::decode_item_header(&bytes[at as usize..]) else {
+        return Some(first);
+    };
+    let stated_end = at + format::item_frame_bytes(header.len.into());
+    let is_boundary = stated_end == end || item_at(bytes, stated_end).is_some();
+    if !is_boundary || format::has_only_wrong_length(&bytes[at as usize..first as usize]) {
+        return Some(first);
+    }
+    (stated_end < end).then_some(stated_end)
 }
 
 fn next_item(bytes: &Bytes, from: u64, end: u64) -> Option<u64> {
@@ -110,7 +130,7 @@ impl AdoptedHeader {
     }
 
     /// Passes the items in undamaged records to `visit`.
-    fn walk(&self, walk: &mut FileCheck<'_>, mut visit: impl FnMut(u64, u64, Bytes)) {
+    fn walk(&self, walk: &mut FileCheck<'_>, mut visit: impl FnMut(FooterEntry, Bytes)) {
         let bytes = walk.bytes;
         let table = self.header + format::FILE_HEADER_BYTES as usize;
         let mut fields = bytes.get(table..).unwrap_or_default();
@@ -127,7 +147,7 @@ impl AdoptedHeader {
         for entry in entries {
             let item = entry.offset as usize..entry.offset as usize + entry.len as usize;
             if records::contain(&found.intact, &item) {
-                visit(entry.id, entry.attributes, bytes.slice(item));
+                visit(entry, bytes.slice(item));
             } else if item.start >= damaged_until {
                 let damage = found.damage_around(item.start);
                 damaged_until = damage.end.min(self.header);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use super::accounting::StoreAccounting;
 use super::reader::SegmentFile;
 use super::{RecoveredItem, SegmentStore};
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, Result, StorageError};
 use crate::location::{Location, StoreId};
 
 /// The minimum allowance of a store, however many there are. Less is not worth a compaction.
@@ -69,15 +69,21 @@ impl SegmentStore {
         };
         writer.stop_appending(&self.files, segment)?;
         drop(writer);
-        let items = self.items_of(store, segment)?;
-        Ok(Some(CompactionCandidate { segment, items }))
+        match self.items_of(store, segment) {
+            Err(error @ StorageError::Corrupt { .. }) => {
+                tracing::error!(%error, "skipped compaction of a damaged segment");
+                self.compacted(store, segment, 1);
+                Ok(None)
+            }
+            items => items.map(|items| Some(CompactionCandidate { segment, items })),
+        }
     }
 
     fn items_of(&self, store: StoreId, segment: u32) -> Result<Vec<RecoveredItem>> {
         let key = (store, segment);
         let path = self.files.path(key);
         let file = self.files.get(key).during("open", &path)?;
-        let contents = SegmentFile::new(key, path, file).contents()?;
+        let contents = SegmentFile::new(&self.files, key, file).contents()?;
         let entries = contents.map(|contents| contents.entries);
         let items = entries.into_iter().flatten().map(|entry| RecoveredItem {
             id: entry.id,

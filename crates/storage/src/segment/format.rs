@@ -227,6 +227,18 @@ pub(super) fn item_range(frame: &[u8]) -> Option<std::ops::Range<usize>> {
     (crc32c::crc32c(summed) == header.crc).then_some(range)
 }
 
+/// Returns whether `frame` is one whole item with its padding, apart from the length in its header.
+pub(super) fn has_only_wrong_length(frame: &[u8]) -> bool {
+    let Some(padded) = frame.len().checked_sub(ITEM_HEADER_BYTES as usize) else {
+        return false;
+    };
+    let mut frame = frame.to_vec();
+    (0..=padded).rev().take(ALIGNMENT as usize).any(|len| {
+        frame[4..8].copy_from_slice(&count_u32(len).to_le_bytes());
+        item_range(&frame).is_some()
+    })
+}
+
 /// Bytes that an item takes in its segment.
 pub(super) fn item_frame_bytes(item_bytes: u64) -> u64 {
     (ITEM_HEADER_BYTES + item_bytes).next_multiple_of(ALIGNMENT)

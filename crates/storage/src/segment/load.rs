@@ -75,7 +75,7 @@ impl SegmentStore {
     ) -> Result<()> {
         let path = self.files.path(key);
         let file = self.files.get(key).during("open", &path)?;
-        let segment = SegmentFile::new(key, path, file);
+        let segment = SegmentFile::new(&self.files, key, file);
         let is_newest = held.accounting.lock().newest() == Some(key.1);
         if let Some(trailer) = segment.trailer()? {
             let found = SegmentSummary {

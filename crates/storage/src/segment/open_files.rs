@@ -112,6 +112,12 @@ impl OpenFiles {
         Ok(())
     }
 
+    /// Returns the length up to which a segment is known to have been synced.
+    pub(super) fn durable_bytes(&self, key: SegmentKey) -> u64 {
+        self.manifest()
+            .map_or(0, |manifest| manifest.segment_bytes(key))
+    }
+
     pub(super) fn dir(&self) -> &Path {
         &self.dir
     }

@@ -1,12 +1,15 @@
 //! Reads the index of one segment file. A closed segment has it in its footer. An open one is
 //! scanned item by item, up to its end or a torn tail.
+//!
+//! Only bytes that were never synced can be torn. Invalid data below the length in the manifest, or
+//! before an item that was written after a later sync, is damage.
 
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::format::{self, FooterEntry, RecordIndex, SegmentHeader, SegmentKind, Trailer};
-use super::open_files::SegmentKey;
+use super::open_files::{OpenFiles, SegmentKey};
 use crate::disk::{DiskFile, read_full_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::journal::record;
@@ -24,6 +27,8 @@ pub(super) struct SegmentFile {
     pub(super) key: SegmentKey,
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn DiskFile>,
+    /// The length that the manifest lists.
+    pub(super) durable_bytes: u64,
     len: OnceCell<u64>,
     /// All bytes of a small file.
     whole: OnceCell<Vec<u8>>,
@@ -50,11 +55,20 @@ pub(super) struct Extent {
 }
 
 impl SegmentFile {
-    pub(super) fn new(key: SegmentKey, path: PathBuf, file: Arc<dyn DiskFile>) -> Self {
+    pub(super) fn new(files: &OpenFiles, key: SegmentKey, file: Arc<dyn DiskFile>) -> Self {
+        Self {
+            durable_bytes: files.durable_bytes(key),
+            ..Self::adopted(key, files.path(key), file)
+        }
+    }
+
+    /// For a former journal file, all of which is durable. It does not lock the manifest.
+    pub(super) fn adopted(key: SegmentKey, path: PathBuf, file: Arc<dyn DiskFile>) -> Self {
         Self {
             key,
             path,
             file,
+            durable_bytes: u64::MAX,
             len: OnceCell::new(),
             whole: OnceCell::new(),
         }
@@ -202,8 +216,11 @@ impl SegmentFile {
         Ok((entries, start))
     }
 
-    /// Returns an error if a later item shows that the invalid data at `offset` was durable once.
+    /// Returns an error if the invalid data at `offset` was durable once.
     fn fail_if_damaged(&self, offset: u64, what: &'static str) -> Result<()> {
+        if offset < self.durable_bytes {
+            return Err(self.damage(offset, what));
+        }
         let mut at = (offset + 1).next_multiple_of(format::ALIGNMENT);
         loop {
             let window = self.read(at, WINDOW_BYTES)?;
@@ -290,7 +307,8 @@ impl SegmentFile {
     }
 }
 
-fn entry_of(frame: &[u8], offset: u64) -> Option<FooterEntry> {
+/// Returns the index entry of the item at the start of `frame`, if it is intact.
+pub(super) fn entry_of(frame: &[u8], offset: u64) -> Option<FooterEntry> {
     format::item_range(frame)?;
     let header = format::decode_item_header(frame)?;
     let offset = u32::try_from(offset).ok()?;
@@ -300,6 +318,24 @@ fn entry_of(frame: &[u8], offset: u64) -> Option<FooterEntry> {
         len: header.len,
         attributes: header.attributes,
     })
+}
+
+/// Returns whether the first item of a segment matches this checksum, whatever its header says. The
+/// file is then the one that the manifest lists, and not an older copy.
+pub(crate) fn has_damaged_checksum(file: &dyn DiskFile, path: &Path, listed: u32) -> Result<bool> {
+    let mut frame = vec![0; format::ITEM_HEADER_BYTES as usize];
+    read_full_at(file, &mut frame, format::FILE_HEADER_BYTES).during("read", path)?;
+    let Some(header) = format::decode_item_header(&frame) else {
+        return Ok(false);
+    };
+    let frame_bytes = format::item_frame_bytes(header.len.into());
+    frame.resize(
+        frame_bytes.min(file.len().during("stat", path)?) as usize,
+        0,
+    );
+    read_full_at(file, &mut frame, format::FILE_HEADER_BYTES).during("read", path)?;
+    frame[..size_of_val(&listed)].copy_from_slice(&listed.to_le_bytes());
+    Ok(format::item_range(&frame).is_some())
 }
 
 /// Converts a failure to open a segment into a storage error.

@@ -154,7 +154,7 @@ impl<'a> RecoveredItems<'a> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened.during("open", &path)?,
         };
-        let segment = SegmentFile::new(key, path, file);
+        let segment = SegmentFile::new(self.files, key, file);
         if segment.load_entries(&mut self.table)?.is_some() {
             (self.segment, self.end, self.read) = (key.1, source.end, 0);
         }

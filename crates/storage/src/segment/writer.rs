@@ -180,7 +180,7 @@ impl SegmentWriter {
             Some(file) => file,
             None => files.get(open.key).during("open", &path)?,
         };
-        let segment = SegmentFile::new(open.key, path, file);
+        let segment = SegmentFile::new(files, open.key, file);
         if let Some(entries) = open.entries {
             write_footer(&segment, entries.entries(), open.written)?;
             return files.note_durable(open.key, &*segment.file, open.written);

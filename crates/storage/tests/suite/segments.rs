@@ -27,6 +27,17 @@ fn open(disk: &SimulatedDisk) -> Storage {
         .0
 }
 
+/// Opens the storage, and starts its background thread.
+fn start(disk: &SimulatedDisk) -> Storage {
+    let (storage, recovery) =
+        Storage::open_on(Arc::new(disk.clone()), Path::new("/data"), options()).unwrap();
+    let (shelf, replayed, _) =
+        crate::support::model_owner::Shelf::recover(storage.segments(), recovery, None).unwrap();
+    storage.start::<Bytes>(replayed, shelf.clone()).unwrap();
+    storage.attach(shelf).unwrap();
+    storage
+}
+
 fn body(id: u64) -> Vec<u8> {
     vec![id as u8; 20 + (id * 13 % 300) as usize]
 }
@@ -196,6 +207,86 @@ fn damage_before_a_later_synced_item_names_file_and_offset() {
     }
 }
 
+/// Writes an open segment with one sync, and stops cleanly, so that the manifest lists all of it.
+fn listed_segment(bodies: &[Vec<u8>]) -> (SimulatedDisk, String, Vec<Location>) {
+    let disk = SimulatedDisk::default();
+    let storage = start(&disk);
+    let mut locations = Vec::new();
+    for (id, body) in (1..).zip(bodies) {
+        let (attributes, parts) = (0, &[body.as_slice()]);
+        let item = Item {
+            id,
+            attributes,
+            parts,
+        };
+        locations.extend(storage.segments().append(STORE, &[item]).unwrap());
+    }
+    storage.segments().sync(&[STORE]).unwrap();
+    storage.shutdown().unwrap();
+    let name = segment_names(&disk).remove(0);
+    (disk, name, locations)
+}
+
+fn bytes_of(disk: &SimulatedDisk, name: &str) -> Vec<u8> {
+    let mut copy = Vec::new();
+    disk.damage(name, |bytes| copy.clone_from(bytes));
+    copy
+}
+
+fn locations(storage: &Storage) -> Vec<Location> {
+    Vec::from_iter(
+        found(storage.segments(), STORE)
+            .iter()
+            .map(|item| item.location),
+    )
+}
+
+#[test]
+fn any_flipped_bit_in_a_listed_segment_costs_at_most_its_item() {
+    // With frames of 64 bytes, a flipped bit in a length can point exactly at a later item.
+    let bodies = [1, 2, 3].map(|byte| vec![byte; 32]);
+    for bit in 0..8 * (32 + 3 * 64) {
+        let (disk, name, mut intact) = listed_segment(&bodies);
+        disk.damage(&name, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
+        let damaged = bytes_of(&disk, &name);
+        intact.retain(|item| !(item.offset..item.offset + 64).contains(&(bit as u32 / 8)));
+
+        let storage = open(&disk);
+        let strict = storage.segments().recover(STORE).map(drop);
+        assert!(
+            matches!(strict, Err(StorageError::Corrupt { .. })),
+            "bit {bit}: {strict:?}"
+        );
+        assert_eq!(bytes_of(&disk, &name), damaged, "bit {bit}");
+
+        let damage = storage.segments().load_intact(STORE).unwrap();
+        assert_eq!(damage.len(), 3 - intact.len(), "bit {bit}");
+        assert_eq!(bytes_of(&disk, &format!("{name}.set-aside-1")), damaged);
+        intact.push(append(storage.segments(), STORE, 4..5)[0].1);
+        drop(storage);
+        assert_eq!(locations(&open(&disk)), intact, "bit {bit}");
+    }
+}
+
+#[test]
+fn items_inside_a_damaged_body_are_not_loaded() {
+    let (disk, name, _) = listed_segment(&[body(1), body(2)]);
+    let (disk, name, written) = listed_segment(&[bytes_of(&disk, &name), body(3)]);
+    disk.damage(&name, |bytes| bytes[written[0].offset as usize + 40] ^= 1);
+    let storage = open(&disk);
+    assert_eq!(storage.segments().load_intact(STORE).unwrap().len(), 1);
+    assert_eq!(locations(&storage), written[1..]);
+}
+
+#[test]
+fn a_torn_tail_beyond_the_listed_length_is_not_damage() {
+    let (disk, name, written) = listed_segment(&[body(1)]);
+    disk.damage(&name, |bytes| bytes.extend([7; 50]));
+    let storage = open(&disk);
+    assert_eq!(storage.segments().load_intact(STORE).unwrap(), []);
+    assert_eq!(locations(&storage), written);
+}
+
 #[test]
 fn a_lost_footer_is_read_from_the_items() {
     let disk = SimulatedDisk::default();
@@ -217,12 +308,7 @@ fn a_lost_footer_is_read_from_the_items() {
 #[test]
 fn segment_is_deleted_only_when_it_has_no_live_item() {
     let disk = SimulatedDisk::default();
-    let (storage, recovery) =
-        Storage::open_on(Arc::new(disk.clone()), Path::new("/data"), options()).unwrap();
-    let (shelf, replayed, _) =
-        crate::support::model_owner::Shelf::recover(storage.segments(), recovery, None).unwrap();
-    storage.start::<Bytes>(replayed, shelf.clone()).unwrap();
-    storage.attach(shelf).unwrap();
+    let storage = start(&disk);
     let segments = storage.segments();
     let moved = append(segments, STORE, 1..100);
     let in_first = |location: &Location| location.segment == 1;

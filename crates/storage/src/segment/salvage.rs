@@ -1,0 +1,102 @@
+//! Makes the intact items of a damaged segment readable again.
+//!
+//! A segment without a footer has no index but the headers of its items, so damage in it fails the
+//! load. Salvaging copies the file aside, and then closes the segment with a footer that lists its
+//! intact items. The damaged bytes stay where they are, and each step can be repeated after a crash.
+
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::format::{self, SegmentHeader};
+use super::reader::SegmentFile;
+use super::{SegmentKey, SegmentStore, check, writer};
+use crate::damage::{Damage, FileCheck, set_aside_path};
+use crate::disk::write_all_at;
+use crate::error::{IoContext, Result, StorageError};
+use crate::location::StoreId;
+
+impl SegmentStore {
+    /// Loads the segments of a store, and leaves out the items that cannot be indexed. Logs and
+    /// returns their byte ranges.
+    ///
+    /// The ids of those items are unknown, so the owner cannot tell them from removed ones. It must
+    /// not call this for a store from which other replicas are overwritten.
+    pub fn load_intact(&self, store: StoreId) -> Result<Vec<Damage>> {
+        let mut damage = Vec::new();
+        let Some(held) = self.store(store) else {
+            return Ok(damage);
+        };
+        let mut writer = held.writer.lock();
+        let unloaded = held.accounting.lock().unloaded();
+        for segment in unloaded {
+            let key = (store, segment);
+            match self.load_segment(key, &held, &mut writer) {
+                Err(StorageError::Corrupt { .. }) => {
+                    damage.extend(self.salvage(key)?);
+                    self.load_segment(key, &held, &mut writer)?;
+                }
+                loaded => loaded?,
+            }
+        }
+        Ok(damage)
+    }
+
+    /// Changes nothing if the file is too short, was a journal file, or is another segment.
+    fn salvage(&self, key: SegmentKey) -> Result<Vec<Damage>> {
+        let path = self.files.path(key);
+        let file = self.files.get(key).during("open", &path)?;
+        let segment = SegmentFile::new(&self.files, key, file);
+        let bytes = Bytes::from(segment.read(0, segment.len()?)?);
+        let header = format::encode_file_header(key.0, key.1);
+        let has_bad_header = format::decode_file_header(&bytes) == SegmentHeader::Bad;
+        if (bytes.len() as u64) < segment.durable_bytes
+            || check::is_adopted(&bytes, key)
+            || !(has_bad_header || bytes.starts_with(&header))
+        {
+            return Ok(Vec::new());
+        }
+
+        let (mut entries, mut damage) = (Vec::new(), Vec::new());
+        let mut walk = FileCheck {
+            path: &path,
+            bytes: &bytes,
+            damage: &mut damage,
+        };
+        check::walk(&mut walk, key, segment.durable_bytes, |entry, _| {
+            entries.push(entry)
+        })?;
+        let copy = self.copy_aside(&path, &bytes)?;
+        for Damage {
+            offset,
+            until,
+            what,
+            ..
+        } in &damage
+        {
+            tracing::error!(file = %path.display(), offset, until, what, copy = %copy.display(),
+                "skipped a damaged part of a segment and kept the rest; check the disk, and \
+                 delete the copy of the file when you no longer need it");
+        }
+        if has_bad_header {
+            write_all_at(&*segment.file, &mut [IoSlice::new(&header)], 0).during("write", &path)?;
+        }
+        let items_end = entries
+            .last()
+            .map_or(0, |last| u64::from(last.offset) + last.copied_bytes());
+        writer::write_footer(&segment, &entries, items_end.max(segment.durable_bytes))?;
+        segment.file.sync().during("sync", &path)?;
+        damage.retain(|range| range.offset >= format::FILE_HEADER_BYTES);
+        Ok(damage)
+    }
+
+    fn copy_aside(&self, path: &Path, bytes: &[u8]) -> Result<PathBuf> {
+        let copy = set_aside_path(self.files.disk(), path)?;
+        let file = self.files.disk().create(&copy).during("create", &copy)?;
+        write_all_at(&*file, &mut [IoSlice::new(bytes)], 0).during("write", &copy)?;
+        file.sync().during("sync", &copy)?;
+        self.files.sync_dir().during("sync", self.files.dir())?;
+        Ok(copy)
+    }
+}
