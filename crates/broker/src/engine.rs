@@ -84,6 +84,7 @@ use crate::format::journal_index::JournalIndex;
 use crate::log::LOCAL_GROUP;
 use crate::metadata::{MetadataStore, ProposalResult};
 use crate::queue::context::QueueContext;
+use crate::queue::observer::QueueObserver;
 use crate::resources::disk_space::DiskSpace;
 
 /// The id of a connection, a channel or a consumer has its node's id from this bit on, which makes it
@@ -104,6 +105,7 @@ pub(crate) struct EngineOptions {
     pub(crate) defaults: ClusterDefaults,
     pub(crate) flow: FlowOptions,
     pub(crate) flow_policy: FlowPolicy,
+    pub(crate) observer: Option<Arc<dyn QueueObserver>>,
 }
 
 /// The queues of a node and the metadata that describes them.
@@ -152,7 +154,14 @@ impl Engine {
         let firehose = Firehose::new(options.name);
         let first_id = number.unwrap_or(0) << ID_NODE_SHIFT | 1;
         Arc::new_cyclic(|weak_engine| Self {
-            context: QueueContext::new(storage, options.data_dir, flow, firehose, peers),
+            context: QueueContext::new(
+                storage,
+                options.data_dir,
+                flow,
+                firehose,
+                peers,
+                options.observer,
+            ),
             metadata: MetadataStore::new(Metadata::new(options.defaults), number),
             group_count: options.group_count,
             connection_rates: ConnectionRates::default(),

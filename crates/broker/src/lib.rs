@@ -79,6 +79,8 @@ pub use lifecycle::restore::{RestoreAs, RestoreError, RestoredBackup, restore};
 pub use lifecycle::startup::Startup;
 pub use options::BrokerOptions;
 pub use platform::memory_limit_bytes;
+pub use queue::observer::{QueueEvent, QueueObserver};
+pub use replication::inspect::{peer_message_kind, peer_message_kinds};
 pub use replication::{ClusterMember, ClusterOptions, NODES_MAX};
 pub use session::Session;
 pub use session::channel::{

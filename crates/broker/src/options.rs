@@ -11,6 +11,7 @@ use crate::base::data_dir::DataDir;
 use crate::client::flow::FlowOptions;
 use crate::engine::EngineOptions;
 use crate::engine::apply_pool::ParallelApply;
+use crate::queue::observer::QueueObserver;
 use crate::replication::ClusterOptions;
 
 /// The configuration of a node. Sizes are in bytes.
@@ -39,6 +40,8 @@ pub struct BrokerOptions {
     pub flow_policy: FlowPolicy,
     /// The cluster that the node belongs to, if any.
     pub cluster: Option<ClusterOptions>,
+    /// Is told what happens to each message, in a simulation.
+    pub observer: Option<Arc<dyn QueueObserver>>,
 }
 
 impl BrokerOptions {
@@ -56,6 +59,7 @@ impl BrokerOptions {
             flow: FlowOptions::default(),
             flow_policy: FlowPolicy::default(),
             cluster: None,
+            observer: None,
         }
     }
 
@@ -75,6 +79,7 @@ impl BrokerOptions {
             defaults: self.defaults,
             flow: self.flow,
             flow_policy: self.flow_policy.clone(),
+            observer: self.observer.clone(),
         }
     }
 }

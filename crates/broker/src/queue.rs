@@ -43,6 +43,7 @@ mod log_throttle;
 mod lost_deliveries;
 mod map;
 mod memory_limit;
+pub(crate) mod observer;
 pub(crate) mod parked;
 pub(crate) mod peer_events;
 mod persist;

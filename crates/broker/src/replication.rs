@@ -25,6 +25,7 @@ pub mod fuzz;
 pub(crate) mod gossip;
 mod hooks;
 mod inbound;
+pub(crate) mod inspect;
 mod journal;
 mod lease;
 pub(crate) mod membership;

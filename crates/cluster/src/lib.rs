@@ -38,9 +38,9 @@ pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMach
 #[cfg(any(test, fuzzing))]
 pub use raft::fuzz;
 pub use raft::{
-    DIVERGED, InitialMemberFlag, LogDisk, LogDone, LogError, LogObserver, RaftGroup, RaftTimeouts,
-    ReplayedLog, StartMode, Survey, SurveyResult, control_stream, single_member_state,
-    voters_in_record, voters_in_state,
+    DIVERGED, InitialMemberFlag, InspectedFrame, LogDisk, LogDone, LogError, LogObserver,
+    RaftGroup, RaftTimeouts, ReplayedLog, StartMode, Survey, SurveyResult, control_stream,
+    single_member_state, voters_in_record, voters_in_state,
 };
 pub use solo::SoloGroup;
 pub use staging::{

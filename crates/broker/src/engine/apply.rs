@@ -224,6 +224,7 @@ impl Engine {
         };
         let now = clock::now();
         self.age_index.record(stream, entry.index, now);
+        self.context.observe_batch(entry.index, &entry.payload);
         let BatchContents {
             mut placements,
             blobs,

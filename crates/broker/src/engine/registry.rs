@@ -18,6 +18,7 @@ use super::{Engine, delayed};
 use crate::base::error::too_few_groups;
 use crate::format::ids::stream_of;
 use crate::log::LOCAL_GROUP;
+use crate::queue::observer::QueueEvent;
 use crate::queue::{Queue, QueueDriver, QueueRole};
 
 impl Engine {
@@ -93,6 +94,9 @@ impl Engine {
     /// Inserts a queue into the node's queue map.
     pub(crate) fn register_queue(&self, queue: Arc<Queue>) {
         let id = queue.id;
+        let (vhost, name) = (queue.vhost.as_str(), queue.name.as_str());
+        self.context
+            .observe(id, || QueueEvent::Created { vhost, name });
         self.context.queues.insert(queue.clone());
         self.context.changes.record([id]);
         if let Some(stream) = queue.as_stream() {
@@ -114,6 +118,7 @@ impl Engine {
         let Some(queue) = self.context.queues.remove(id) else {
             return;
         };
+        self.context.observe(id, || QueueEvent::Deleted);
         self.context.changes.invalidate();
         if queue.with_state(|state| state.is_deleting_if_empty()) == Some(true) {
             self.tombstones.add(id);

@@ -73,6 +73,7 @@ pub(crate) fn restore_batch(
     });
     let commands =
         BatchCommands::of(&record.payload).map_err(|error| unreadable(&error.to_string()))?;
+    engine.context.observe_batch(record.index, &record.payload);
     let mut publishes = 0;
     let mut streams = StreamBatch::default();
     // Most batches concern a single queue, so the last lookup is cached.

@@ -24,6 +24,7 @@ pub(crate) fn engine(dir: &Path) -> Arc<Engine> {
         defaults: ClusterDefaults::default(),
         flow: FlowOptions::default(),
         flow_policy: FlowPolicy::default(),
+        observer: None,
     };
     Engine::new(options, storage, None)
 }

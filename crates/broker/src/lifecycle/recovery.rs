@@ -40,6 +40,7 @@ use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM, control_store, stream_of_control};
 use crate::format::stream_checkpoint::StreamState;
 use crate::queue::Queue;
+use crate::queue::observer::QueueEvent;
 use crate::session::node::Node;
 
 /// The queue checkpoints, read before the journal is replayed, and the work left for after the
@@ -282,6 +283,7 @@ fn replay_metadata(
             // The queue's segments are dropped at the end of recovery.
             MetadataEvent::QueueDeleted { record, .. } => {
                 node.context().queues.remove(record.id);
+                node.context().observe(record.id, || QueueEvent::Deleted);
             }
             MetadataEvent::QueueReconfigured { record } => {
                 if let Some(queue) = node.context().queue(record.id) {

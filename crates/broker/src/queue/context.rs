@@ -19,6 +19,7 @@ use tokio::runtime::Handle;
 use super::changes::QueueChanges;
 use super::dead_letter::DeadLettersInFlight;
 use super::map::QueueMap;
+use super::observer::QueueObserver;
 use super::peer_events::PeerEvents;
 use super::preload_progress::PreloadProgress;
 use super::redeliveries::Redeliveries;
@@ -59,6 +60,7 @@ pub(crate) struct QueueContext {
     pub(crate) failure: NodeFailure,
     pub(crate) dead_letters_in_flight: DeadLettersInFlight,
     pub(crate) stats: Stats,
+    pub(super) observer: Option<Arc<dyn QueueObserver>>,
     /// Queues with dead letters that could not be published yet.
     pub(crate) holding_dead_letters: Mutex<FxHashSet<QueueId>>,
     /// Queues that are due for `Queue::check_records`.
@@ -83,6 +85,7 @@ impl QueueContext {
         flow: FlowControl,
         firehose: Firehose,
         peers: Option<Weak<dyn PeerEvents>>,
+        observer: Option<Arc<dyn QueueObserver>>,
     ) -> Arc<Self> {
         Arc::new_cyclic(|weak_context| Self {
             storage,
@@ -100,6 +103,7 @@ impl QueueContext {
             failure: NodeFailure::default(),
             dead_letters_in_flight: DeadLettersInFlight::default(),
             stats: Stats::default(),
+            observer,
             holding_dead_letters: Mutex::default(),
             queues_to_check: Mutex::default(),
             preload: PreloadProgress::default(),

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::context::QueueContext;
+use super::observer::QueueEvent;
 use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::base::wait::until;
@@ -127,6 +128,10 @@ impl Queue {
         // Load the message before its storage is released.
         let loaded = context.load_blob(self.store(), &letter.content);
         if !letter.kept {
+            context.observe(self.id, || QueueEvent::Died(letter.id, letter.reason));
+            context.observe(self.id, || {
+                QueueEvent::Removed(letter.id, RemovalReason::DeadLettered)
+            });
             state.count_in_transit();
             state.memory.remove_dead_letter(letter.id, &letter.content);
             self.record_removal(context, state, letter.id, &letter.content, letter.expiry);

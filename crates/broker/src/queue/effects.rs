@@ -10,6 +10,7 @@ use broker_core::queue::{ChannelId, Effect, EnqueueRefusal, EntryId, RemovalReas
 use super::context::QueueContext;
 use super::dead_letter::DeadLetterEffect;
 use super::deliver::deliver;
+use super::observer::QueueEvent;
 use super::{Deferred, Queue, QueueState, UnreadableDelivery};
 use crate::base::clock;
 use crate::format::delivery_state::RequeueState;
@@ -72,7 +73,7 @@ impl Queue {
                 let is_dead_lettered = !state.memory.remove_refused(id, &content);
                 if why == EnqueueRefusal::Overflow {
                     if !is_dead_lettered {
-                        self.count_removal(context, state, RemovalReason::Refused);
+                        self.count_removal(context, state, id, RemovalReason::Refused);
                     }
                     self.record_removal(context, state, id, &content, expiry);
                     let throttle = &mut state.throttles.get_or_insert_default().refusals;
@@ -89,7 +90,7 @@ impl Queue {
                 why,
             } => {
                 state.memory.remove(&content);
-                self.count_removal(context, state, why);
+                self.count_removal(context, state, id, why);
                 state.clients.traffic.ack += u64::from(why == RemovalReason::Acked);
                 if let Some(reason) = death_reason(why) {
                     self.record_death(context, state, reason, DeathStrategy::Disabled, why);
@@ -124,6 +125,7 @@ impl Queue {
                 delivery_count,
                 acquired_count,
             } => {
+                context.observe(self.id, || QueueEvent::Died(id, reason));
                 // Any other death is recorded when its outcome is known.
                 if state.machine.is_at_least_once() {
                     let (strategy, outcome) =

@@ -64,6 +64,12 @@ impl Queue {
         let mut priority = None;
         for arrivals in rows {
             let row = arrivals.to_enqueue_run(&mut state.next_transient_id);
+            if context.observer.is_some() && arrivals.first_id.is_none() {
+                for (span, id) in arrivals.blobs.iter().zip(row.first_id.0..) {
+                    let blob = &batch.bytes[span.at as usize..][..span.len as usize];
+                    context.observe_arrival(self.id, EntryId(id), blob);
+                }
+            }
             if state.is_deleting_if_empty && state.is_deleting(now) {
                 let ids = (row.first_id.0..).take(arrivals.blobs.len());
                 deferred.refused.extend(ids.map(EntryId));

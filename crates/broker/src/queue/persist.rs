@@ -6,6 +6,7 @@ use std::sync::Arc;
 use broker_core::queue::{Delivery, EntryId, Expiry, RemovalReason};
 
 use super::context::QueueContext;
+use super::observer::QueueEvent;
 use super::{Deferred, Queue, QueueState};
 use crate::format::checkpoint::CheckpointState;
 use crate::format::delivery_state::{DeliveryState, RequeueState};
@@ -153,6 +154,7 @@ impl Queue {
         delivery: &Delivery<MessageRef>,
         is_readable: bool,
     ) {
+        context.observe(self.id, || QueueEvent::Dispatched(delivery.entry));
         if self.driver.is_replicated() {
             if !state.machine.is_late(delivery.entry) {
                 self.advance_watermark(context, state, delivery.entry);
@@ -166,7 +168,7 @@ impl Queue {
             } else {
                 RemovalReason::Unreadable
             };
-            self.count_removal(context, state, reason);
+            self.count_removal(context, state, delivery.entry, reason);
             state.memory.remove(&delivery.content);
             self.record_removal(
                 context,

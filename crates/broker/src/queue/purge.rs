@@ -9,6 +9,7 @@ use broker_core::settings::QueueSettings;
 use broker_core::{ConsumerTag, Timestamp};
 
 use super::context::QueueContext;
+use super::observer::QueueEvent;
 use super::{Deferred, Queue, QueueRole};
 use crate::base::limits::DISPATCH_SLICE;
 use crate::base::{clock, offload};
@@ -17,6 +18,7 @@ use crate::format::message_ref::MessageRef;
 impl Queue {
     /// Removes the ready messages and returns their number.
     pub(crate) fn purge(self: &Arc<Self>, context: &QueueContext, deferred: &mut Deferred) -> u64 {
+        context.observe(self.id, || QueueEvent::Purging);
         let mut purged = 0;
         loop {
             let mut slice = 0;

@@ -4,9 +4,10 @@
 //! counts what enters and what is present, so a path that skipped it would break the
 //! [`MessageBalance`]. A queue's counts begin when this node starts to lead it.
 
-use broker_core::queue::{MessageBalance, RemovalCounts, RemovalReason};
+use broker_core::queue::{EntryId, MessageBalance, RemovalCounts, RemovalReason};
 
 use super::context::QueueContext;
+use super::observer::QueueEvent;
 use super::{Queue, QueueState};
 use crate::base::clock;
 use crate::stats::deaths::QueueDeaths;
@@ -54,8 +55,10 @@ impl Queue {
         &self,
         context: &QueueContext,
         state: &mut QueueState,
+        id: EntryId,
         reason: RemovalReason,
     ) {
+        context.observe(self.id, || QueueEvent::Removed(id, reason));
         let counts = &mut state.removals.get_or_insert_default().counts;
         self.count_exit(context, counts, reason, 1);
     }

@@ -73,7 +73,7 @@ impl LinkFrameKind {
         )
     }
 
-    fn of(byte: u8) -> Option<Self> {
+    pub(crate) fn of(byte: u8) -> Option<Self> {
         Some(match byte {
             1 => Self::Reply,
             2 => Self::Append,

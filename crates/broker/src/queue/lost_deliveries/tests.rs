@@ -22,7 +22,7 @@ fn context(dir: &Path) -> Arc<QueueContext> {
     let (storage, _) = Storage::open(dir, storage::Options::default()).unwrap();
     let flow = FlowControl::new(FlowOptions::default(), FlowPolicy::default());
     let firehose = Firehose::new(String::new());
-    QueueContext::new(storage, DataDir::local(dir), flow, firehose, None)
+    QueueContext::new(storage, DataDir::local(dir), flow, firehose, None, None)
 }
 
 fn limited() -> QueueSettings {

@@ -1,0 +1,86 @@
+//! Tells a [`QueueObserver`] what happens to each message. The simulator uses it to judge every
+//! removal. The server installs none, and then each report costs one branch.
+
+use std::fmt::Debug;
+
+use broker_core::dead_letter::DeathReason;
+use broker_core::metadata::QueueId;
+use broker_core::queue::{EntryId, RemovalReason};
+
+use super::context::QueueContext;
+use crate::format::batch::{BatchCommand, BatchCommands, Blob};
+use crate::format::ids::entry_id;
+
+/// Receives the events of all queues of a node. It is called under their locks, so it must not call
+/// the broker.
+pub trait QueueObserver: Debug + Send + Sync {
+    /// Called when the event happens on this node.
+    fn observe(&self, queue: QueueId, event: QueueEvent<'_>);
+}
+
+/// An event of a queue. Every node reports the first three, and again when it replays its log. Only
+/// the leader reports the others, before they are committed.
+#[derive(Clone, Copy, Debug)]
+pub enum QueueEvent<'a> {
+    /// The queue exists.
+    Created {
+        /// Its virtual host.
+        vhost: &'a str,
+        /// Its name, or that of the delayed exchange whose messages it stores.
+        name: &'a str,
+    },
+    /// The queue is deleted, with all its messages.
+    Deleted,
+    /// A message with this body is committed for the queue, which may have been deleted.
+    Arrived(EntryId, &'a [u8]),
+    /// A message is sent to a client.
+    Dispatched(EntryId),
+    /// A purge begins. Its removals follow.
+    Purging,
+    /// A message becomes a dead letter. It is removed then, or once a target has it.
+    Died(EntryId, DeathReason),
+    /// A message leaves the queue.
+    Removed(EntryId, RemovalReason),
+}
+
+impl QueueContext {
+    #[inline(always)]
+    pub(crate) fn observe<'a>(&self, queue: QueueId, event: impl FnOnce() -> QueueEvent<'a>) {
+        if let Some(observer) = &self.observer {
+            observer.observe(queue, event());
+        }
+    }
+
+    /// Reports the arrival of each message of a committed batch.
+    pub(crate) fn observe_batch(&self, index: u64, batch: &[u8]) {
+        if self.observer.is_none() {
+            return;
+        }
+        let mut ordinal = 0;
+        for command in BatchCommands::of(batch)
+            .into_iter()
+            .flatten()
+            .map_while(Result::ok)
+        {
+            if let BatchCommand::Publish {
+                targets,
+                blob_at,
+                blob_len,
+                ..
+            } = command
+            {
+                let blob = &batch[blob_at as usize..][..blob_len as usize];
+                for queue in targets.iter() {
+                    self.observe_arrival(QueueId(queue), entry_id(index, ordinal), blob);
+                }
+                ordinal += 1;
+            }
+        }
+    }
+
+    pub(super) fn observe_arrival(&self, queue: QueueId, entry: EntryId, blob: &[u8]) {
+        if let Some(blob) = Blob::parse(blob) {
+            self.observe(queue, || QueueEvent::Arrived(entry, blob.body));
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Names the messages between nodes, so that a simulation can aim a fault at one of them.
+
+use std::fmt::{Debug, Display};
+
+use serde::de::value::StrDeserializer;
+use serde::de::{DeserializeOwned, Error};
+
+use super::protocol::{self, Call, Wire};
+
+/// Returns the kind of an encoded message between nodes, such as `Settle` or `Purge`.
+pub fn peer_message_kind(message: &[u8]) -> Option<String> {
+    Some(match protocol::decode(message)? {
+        Wire::Call { call, .. } => variant_name(&call),
+        other => variant_name(&other),
+    })
+}
+
+/// Returns the names of all kinds of messages and calls between nodes.
+pub fn peer_message_kinds() -> Vec<&'static str> {
+    [variant_names::<Wire>(), variant_names::<Call>()].concat()
+}
+
+fn variant_name(value: &impl Debug) -> String {
+    format!("{value:?}")
+        .chars()
+        .take_while(char::is_ascii_alphanumeric)
+        .collect()
+}
+
+/// Serde lists the variants of an enum when it is given an unknown one.
+fn variant_names<T: DeserializeOwned>() -> &'static [&'static str] {
+    let result = T::deserialize(StrDeserializer::<ExpectedVariants>::new(""));
+    result.err().map_or(&[], |expected| expected.0)
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected one of {0:?}")]
+struct ExpectedVariants(&'static [&'static str]);
+
+impl Error for ExpectedVariants {
+    fn custom<T: Display>(_: T) -> Self {
+        Self(&[])
+    }
+
+    fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
+        Self(expected)
+    }
+}
