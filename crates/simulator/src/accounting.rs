@@ -41,6 +41,15 @@ pub(crate) fn check(broker: &Broker, plan: &Plan) {
         }
     }
     let mut drops = broker.recent_drops();
+    // The channel of such a publisher fails, which `Check::PlainLoss` verifies.
+    for queue in plan
+        .queues
+        .iter()
+        .filter(|queue| queue.has_plain_publishers())
+    {
+        let blocked = (queue.name(), RemovalReason::DroppedWhileBlocked);
+        drops.retain(|dropped| (dropped.name.as_str(), dropped.reason) != blocked);
+    }
     if let Some(pipeline) = &plan.pipeline {
         drops.retain(|dropped| !is_explained(pipeline, dropped));
     }

@@ -1,11 +1,13 @@
-//! The rules that a history must obey. They judge only what clients see, together with the times of
-//! the faults, so they hold for any implementation of the broker.
+//! The rules that a history must obey. They judge what clients see and what queues remove, together
+//! with the times of the faults, so they hold for any implementation of the broker.
 
 mod availability;
 mod conservation;
 mod deliveries;
 mod publishes;
 mod queues;
+mod removals;
+mod requests;
 mod restarts;
 mod streams;
 #[cfg(test)]
@@ -17,9 +19,10 @@ mod work_queues;
 use std::time::Duration;
 
 pub(crate) use self::availability::stalls;
-use self::timeline::{Entry, Timeline};
-use crate::history::{Check, ConnectionId, Event, MessageId, Record};
+use self::timeline::{Entry, MessageCopy, Timeline};
+use crate::history::{Check, ConnectionId, Event, Incarnation, MessageId, NOTICE_TIME, Record};
 use crate::pipeline::Pipeline;
+use crate::queues::Queue;
 
 /// A broken rule.
 #[derive(Debug)]
@@ -31,6 +34,9 @@ pub(crate) struct Violation {
     pub(crate) message: Option<MessageId>,
     /// The connection whose last events explain it.
     pub(crate) connection: Option<ConnectionId>,
+    pub(crate) queue: Option<Queue>,
+    /// Whether a fault or an election of that queue was close in time.
+    pub(crate) is_near_fault: bool,
 }
 
 impl Violation {
@@ -41,16 +47,33 @@ impl Violation {
             text,
             message: None,
             connection: None,
+            queue: None,
+            is_near_fault: false,
         }
     }
 
     fn of_message(check: Check, entry: &Entry, text: &str) -> Self {
+        let text = format!("m{} of {} {text}", entry.message, entry.queue.name());
         Self {
-            check,
-            at: entry.at,
-            text: format!("m{} of {} {text}", entry.message, entry.queue.name()),
             message: Some(entry.message),
-            connection: None,
+            queue: Some(entry.queue),
+            ..Self::of_run(check, entry.at, text)
+        }
+    }
+
+    fn of_queue(check: Check, at: Duration, queue: Incarnation, text: &str) -> Self {
+        Self {
+            queue: Some(queue.queue),
+            ..Self::of_run(check, at, format!("{queue} {text}"))
+        }
+    }
+
+    fn of_copy(check: Check, at: Duration, copy: &MessageCopy, text: &str) -> Self {
+        let text = format!("m{} of {} {text}", copy.message, copy.queue);
+        Self {
+            message: Some(copy.message),
+            queue: Some(copy.queue.queue),
+            ..Self::of_run(check, at, text)
         }
     }
 }
@@ -68,6 +91,8 @@ pub(crate) struct Verdict {
     pub(crate) violations: Vec<Violation>,
     /// The longest wait for a confirm that [`Check::FailoverTime`] applies to.
     pub(crate) longest_stall: Duration,
+    /// A line for each purge and deletion, with its request and its messages.
+    pub(crate) attributions: Vec<String>,
 }
 
 /// Applies all rules. `is_drained` says whether consumers have emptied all queues.
@@ -88,13 +113,24 @@ pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> V
         publishes::check(&timeline, entries, is_drained, &mut violations);
         deliveries::check(&timeline, entries, &mut violations);
     }
+    removals::check(&timeline, setup.pipeline, is_drained, &mut violations);
+    let attributions = requests::check(&timeline, setup.pipeline, &mut violations);
     queues::check(&timeline, &mut violations);
     work_queues::check(&timeline, &mut violations);
     streams::check(records, &timeline, &mut violations);
     let longest_stall = availability::check(records, &timeline, &mut violations);
+    for violation in &mut violations {
+        let time =
+            violation.at.saturating_sub(NOTICE_TIME)..violation.at.saturating_add(NOTICE_TIME);
+        violation.is_near_fault = timeline.faults_during(time.clone()) > 0
+            || violation
+                .queue
+                .is_some_and(|queue| timeline.has_failover(queue, time));
+    }
     violations.sort_by_key(|violation| violation.at);
     Verdict {
         violations,
         longest_stall,
+        attributions,
     }
 }

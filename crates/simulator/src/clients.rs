@@ -8,6 +8,9 @@ mod connection;
 mod consumer;
 mod pipeline_setup;
 mod publisher;
+mod replies;
+mod requests;
+pub(crate) mod scripted;
 mod topology;
 mod worker;
 
@@ -24,7 +27,7 @@ pub(crate) use self::connection::message_of;
 pub(crate) use self::topology::set_up;
 use crate::environment::scheduler::now;
 use crate::environment::shared::Shared;
-use crate::history::{self, Event};
+use crate::history;
 use crate::pipeline::{Hop, Pipeline, Publishing, Site};
 use crate::plan::Plan;
 use crate::queues::Queue;
@@ -42,6 +45,8 @@ pub(crate) enum Role {
     Poller(Queue),
     /// Takes the messages of a stage to the next one.
     Worker(Queue),
+    /// Purges, deletes and declares a queue.
+    Purger(Queue),
     /// Discards messages of [`Queue::Scheduled`].
     Discarder,
     /// Publishes to the pipeline after the faults, until a message has passed through it.
@@ -59,9 +64,11 @@ impl Role {
     /// Returns the queue that the client's events are recorded for.
     fn queue(self) -> Queue {
         match self {
-            Self::Publisher(own) | Self::Consumer(own) | Self::Poller(own) | Self::Worker(own) => {
-                own
-            }
+            Self::Publisher(own)
+            | Self::Consumer(own)
+            | Self::Poller(own)
+            | Self::Worker(own)
+            | Self::Purger(own) => own,
             Self::Prober | Self::Administrator(_) | Self::Caretaker(_) => Queue::Stage(0),
             Self::Topology | Self::Backup => Queue::Routed,
             Self::Discarder => Queue::Scheduled,
@@ -84,6 +91,7 @@ impl fmt::Display for Role {
             Self::Consumer(queue) => write!(f, "consumer of {}", queue.name()),
             Self::Poller(queue) => write!(f, "poller of {}", queue.name()),
             Self::Worker(queue) => write!(f, "worker of {}", queue.name()),
+            Self::Purger(queue) => write!(f, "administers {}", queue.name()),
             Self::Discarder => f.write_str("discards messages"),
             Self::Prober => f.write_str("probes the pipeline"),
             Self::Topology => f.write_str("changes the topology"),
@@ -100,9 +108,10 @@ pub(crate) fn roles(plan: &Plan) -> Vec<Role> {
     for &queue in &plan.queues {
         roles.extend((0..queue.publishers()).map(|_| Role::Publisher(queue)));
         roles.extend((0..queue.consumers()).map(|number| match (queue, number) {
-            (Queue::Work, 1) => Role::Poller(queue),
+            (Queue::Work, 1) | (Queue::Fetched, _) => Role::Poller(queue),
             _ => Role::Consumer(queue),
         }));
+        roles.extend(queue.is_purged().then_some(Role::Purger(queue)));
         roles.extend((queue == Queue::Routed).then_some(Role::Topology));
         roles.extend((queue == Queue::Scheduled).then_some(Role::Discarder));
     }
@@ -155,6 +164,8 @@ struct WorkloadState {
     deduplicated: Vec<u64>,
     /// The key that was last bound or unbound.
     key: u64,
+    /// The address of the latest requester of [`Queue::Replies`].
+    reply_address: String,
     /// Whether the last fault has ended.
     is_healed: bool,
     is_finishing: bool,
@@ -234,7 +245,7 @@ impl Workload {
         match role {
             Role::Publisher(_) | Role::Topology | Role::Backup => self.is_finishing(),
             Role::Prober => !self.is_probing(),
-            Role::Discarder => self.is_finishing(),
+            Role::Discarder | Role::Purger(_) => self.is_finishing(),
             Role::Caretaker(_) => self.state.with(|state| state.is_pipeline_drained),
             Role::Administrator(_) => self.state.with(|state| state.is_administrator_done),
             Role::Consumer(_) | Role::Poller(_) | Role::Worker(_) => false,
@@ -294,17 +305,7 @@ pub(crate) async fn run(role: Role, broker: Broker, workload: Arc<Workload>) {
         Err(refusal) => return history::note(format!("a connection is refused: {refusal}")),
     };
     let ended = play(role, &mut connection, &broker, workload).await;
-    if let Err(refusal) = &ended {
-        connection.on_refusal();
-        history::note(format!(
-            "c{} is closed by its node: {refusal}",
-            connection.id
-        ));
-    }
-    if matches!(ended, Err(Refusal::ClosedByOperator { .. })) {
-        history::record(Event::ClosedByOperator(connection.id));
-    }
-    connection.close().await;
+    connection.end(&ended).await;
     if ended.is_err() {
         workload.sleep(retry_after).await;
     }
@@ -332,6 +333,9 @@ async fn play(
             Queue::Stage(_) if pipeline().publishing == Publishing::Close => {
                 publisher::publish_plainly(connection, workload).await
             }
+            _ if queue.has_plain_publishers() => {
+                publisher::publish_plainly_and_stay(connection, workload).await
+            }
             _ => publisher::publish(connection, workload, queue).await,
         },
         Role::Consumer(queue) => consumer::consume(connection, workload, queue, false).await,
@@ -343,6 +347,7 @@ async fn play(
             }
             _ => worker::confirm_then_ack(connection, workload, pipeline(), queue).await,
         },
+        Role::Purger(queue) => requests::repeat(connection, workload, queue).await,
         Role::Prober => publisher::probe(connection, workload).await,
         Role::Discarder => worker::discard_one(connection, broker, workload).await,
         Role::Topology => topology::change(connection, workload).await,

@@ -4,31 +4,43 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::process::{Command, ExitCode};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::Instant;
 
 use clap::Parser;
+use parking_lot::Mutex;
 use tracing_subscriber::filter::Targets;
 
-use crate::coverage;
+use crate::enumeration::Enumeration;
 use crate::history::{self, Check};
-use crate::plan::Plan;
+use crate::plan::aimed::AimedRun;
+use crate::plan::{Plan, operations};
 use crate::run::{self, Summary};
+use crate::{coverage, expected_failures};
 
 /// The number of failed seeds whose history is printed. Later ones get one line for each check.
 const HISTORIES_SHOWN: u64 = 3;
-/// The number of seeds that are listed for each violated check.
-const SEEDS_SHOWN: usize = 8;
+/// The number of runs that are listed for each violated check.
+const RUNS_SHOWN: usize = 8;
 
 /// Run clusters of brokers under faults, each determined by one seed.
 #[derive(Parser)]
 struct Options {
     /// The first seed
-    first: u64,
+    #[arg(required_unless_present = "aimed")]
+    first: Option<u64>,
     /// The number of seeds
     #[arg(default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     count: u64,
+    /// Run aimed faults instead of seeds: all, or those of OPERATION[/MESSAGE[/FAULT]]
+    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["first", "with", "coverage"])]
+    aimed: Option<String>,
+    /// Aim at only the first message of each kind
+    #[arg(long, conflicts_with = "first")]
+    quick: bool,
+    /// Fail on expected failures too, and print them
+    #[arg(long)]
+    strict: bool,
     /// Run this many seeds at a time
     #[arg(long, short, default_value = "1")]
     jobs: NonZeroUsize,
@@ -53,9 +65,9 @@ struct Options {
     /// Print how many seeds have reached each feature and rare branch, and fail if none has
     #[arg(long)]
     coverage: bool,
-    /// Run this seed in this process
+    /// Run this seed or this aimed run in this process
     #[arg(long, hide = true)]
-    child: Option<u64>,
+    child: Option<String>,
 }
 
 /// The output of a child, and its summary unless it has crashed.
@@ -67,32 +79,22 @@ struct Outcome {
 /// Runs the program.
 pub fn main() -> ExitCode {
     let options = Options::parse();
-    if let Some(seed) = options.child {
-        if options.history || options.log.is_some() {
-            history::print_events();
-        }
-        run::run(seed, &options.ignore, options.log);
+    if let Some(name) = &options.child {
+        run_here(name, &options);
         return ExitCode::SUCCESS;
     }
-    let (started, taken) = (Instant::now(), AtomicU64::new(0));
-    let mut totals = Totals::default();
-    std::thread::scope(|scope| {
-        let (sender, outcomes) = mpsc::channel();
-        for _ in 0..options.jobs.get().min(options.count as usize) {
-            let (sender, options, taken) = (sender.clone(), &options, &taken);
-            scope.spawn(move || {
-                let numbers = std::iter::repeat_with(|| taken.fetch_add(1, Ordering::Relaxed));
-                let numbers = numbers.take_while(|number| *number < options.count);
-                let seeds = numbers.map(|number| options.first.wrapping_add(number));
-                let mut seeds = seeds.filter(|seed| is_chosen(*seed, options));
-                seeds.try_for_each(|seed| sender.send((seed, run_seed(seed, options))).ok())
-            });
-        }
-        drop(sender);
-        for (seed, outcome) in outcomes {
-            totals.add(seed, &outcome, &options);
-        }
-    });
+    let (started, mut totals) = (Instant::now(), Totals::default());
+    if let Some(chosen) = &options.aimed {
+        run_aimed(chosen, &options, &mut totals);
+    } else if let Some(first) = options.first {
+        let seeds = (0..options.count).map(|number| first.wrapping_add(number));
+        let seeds = seeds.filter(|seed| is_chosen(*seed, &options));
+        run_all(
+            seeds.map(|seed| seed.to_string()),
+            &options,
+            |name, outcome| totals.add(name, &outcome, &options),
+        );
+    }
     totals.print(&options, started.elapsed().as_secs_f64());
     let is_covered = !options.coverage || totals.print_coverage();
     if totals.failed == 0 && is_covered {
@@ -102,15 +104,100 @@ pub fn main() -> ExitCode {
     }
 }
 
+fn run_here(name: &str, options: &Options) {
+    let (plan, seed) = match (name.parse(), name.parse::<AimedRun>()) {
+        (Ok(seed), _) => (Plan::of(seed), seed),
+        (_, Ok(aimed)) => (aimed.into_plan(), 0),
+        (_, Err(why)) => return println!("{why}"),
+    };
+    if options.history || options.log.is_some() {
+        history::print_events();
+    }
+    run::run(
+        plan,
+        seed,
+        &options.ignore,
+        options.strict,
+        options.log.clone(),
+    );
+}
+
+/// Runs the chosen operations without a fault, and then with each fault at each of their messages.
+fn run_aimed(chosen: &str, options: &Options, totals: &mut Totals) {
+    if chosen
+        .parse::<AimedRun>()
+        .is_ok_and(|run| run.aim.is_some())
+    {
+        return totals.add(chosen, &run_named(chosen, options), options);
+    }
+    let mut names = Vec::from_iter(
+        operations::all()
+            .iter()
+            .map(|operation| operation.name.to_owned()),
+    );
+    names.retain(|name| chosen.is_empty() || chosen.split('/').next() == Some(name));
+    let mut sent = BTreeMap::new();
+    run_all(names.iter().cloned(), options, |name, outcome| {
+        totals.add(name, &outcome, options);
+        sent.insert(name.to_owned(), outcome.summary.unwrap_or_default().sent);
+    });
+    let mut enumeration = Enumeration::default();
+    let runs = names
+        .iter()
+        .flat_map(|name| enumeration.runs_of(name, &sent[name], options.quick));
+    let runs = Vec::from_iter(runs.filter(|name| name.starts_with(chosen)));
+    if runs.is_empty() {
+        totals.fail(&format!(
+            "no aimed run is named {chosen}; `--aimed --verbose` lists them"
+        ));
+    }
+    if chosen.is_empty() {
+        for kind in enumeration.missing_kinds() {
+            totals.fail(&format!(
+                "no operation sends {kind}; add one to plan/operations.rs"
+            ));
+        }
+    }
+    run_all(runs.into_iter(), options, |name, outcome| {
+        totals.add(name, &outcome, options)
+    });
+    if !options.strict {
+        totals.require_expected_failures(|operation| chosen.is_empty() || chosen == operation);
+    }
+}
+
+/// Runs each seed or aimed run in a child process, several at a time.
+fn run_all(
+    names: impl Iterator<Item = String> + Send,
+    options: &Options,
+    mut on_outcome: impl FnMut(&str, Outcome),
+) {
+    let names = &Mutex::new(names);
+    std::thread::scope(|scope| {
+        let (sender, outcomes) = mpsc::channel();
+        for _ in 0..options.jobs.get() {
+            let sender = sender.clone();
+            scope.spawn(move || {
+                let mut names = std::iter::from_fn(|| names.lock().next());
+                names.try_for_each(|name| sender.send((run_named(&name, options), name)).ok())
+            });
+        }
+        drop(sender);
+        for (outcome, name) in outcomes {
+            on_outcome(&name, outcome);
+        }
+    });
+}
+
 fn is_chosen(seed: u64, options: &Options) -> bool {
     let has = |word: &String| Plan::of(seed).to_string().contains(word);
     options.with.is_empty() || options.with.iter().any(has)
 }
 
-fn run_seed(seed: u64, options: &Options) -> Outcome {
-    let mut outcome = run_child(seed);
+fn run_named(name: &str, options: &Options) -> Outcome {
+    let mut outcome = run_child(name);
     if let (true, Some(first)) = (options.twice, &mut outcome.summary)
-        && run_child(seed).summary.as_ref() != Some(first)
+        && run_child(name).summary.as_ref() != Some(first)
     {
         outcome.text += "determinism: a second run had another trace hash\n";
         first.violated.insert("determinism".to_owned());
@@ -118,11 +205,11 @@ fn run_seed(seed: u64, options: &Options) -> Outcome {
     outcome
 }
 
-fn run_child(seed: u64) -> Outcome {
+fn run_child(name: &str) -> Outcome {
     // This still names the running program after a build has replaced its file.
     let mut command = Command::new("/proc/self/exe");
     command
-        .arg(format!("--child={seed}"))
+        .arg(format!("--child={name}"))
         .args(std::env::args_os().skip(1));
     // Only one thread runs at a time, so more arenas would only cost page faults.
     let output = match command.env("MALLOC_ARENA_MAX", "1").output() {
@@ -153,23 +240,51 @@ fn run_child(seed: u64) -> Outcome {
 
 #[derive(Default)]
 struct Totals {
-    seeds: u64,
+    runs: u64,
+    switches: u64,
     failed: u64,
     simulated_ms: u64,
     faults: u64,
     confirmed: u64,
     /// The longest stall of each seed in milliseconds, with the seed.
-    stalls: Vec<(u64, u64)>,
-    /// The seeds that violate each check.
-    violations: BTreeMap<String, Vec<u64>>,
+    stalls: Vec<(u64, String)>,
+    /// The runs that violate each check.
+    violations: BTreeMap<String, Vec<String>>,
+    /// The same for expected failures.
+    expected: BTreeMap<String, Vec<String>>,
     /// The number of seeds that have reached each feature and branch.
     reached: BTreeMap<String, u64>,
 }
 
 impl Totals {
-    /// Counts and prints the outcome of a seed.
-    fn add(&mut self, seed: u64, outcome: &Outcome, options: &Options) {
-        self.seeds += 1;
+    /// Counts and prints a failure that belongs to no run.
+    fn fail(&mut self, text: &str) {
+        self.runs += 1;
+        self.failed += 1;
+        println!("FAILED: {text}");
+    }
+
+    /// Fails for each expected failure that no run of its operation has shown.
+    fn require_expected_failures(&mut self, has_run: impl Fn(&str) -> bool) {
+        for entry in expected_failures::ALL {
+            for (operation, _) in entry.operations.iter().filter(|(name, _)| has_run(name)) {
+                let check = entry.check.to_string();
+                let mut runs = self.expected.get(&check).into_iter().flatten();
+                if !runs.any(|name| name.split('/').next() == Some(operation)) {
+                    self.fail(&format!("{operation} no longer violates {check}; remove it from expected_failures.rs"));
+                }
+            }
+        }
+    }
+
+    /// Counts and prints the outcome of a run.
+    fn add(&mut self, name: &str, outcome: &Outcome, options: &Options) {
+        let (noun, flag) = if options.aimed.is_some() {
+            ("run", "--aimed ")
+        } else {
+            ("seed", "")
+        };
+        self.runs += 1;
         let has_failed = outcome.summary.as_ref().is_none_or(|summary| {
             summary
                 .violated
@@ -179,7 +294,7 @@ impl Totals {
         if has_failed {
             self.failed += 1;
             println!(
-                "seed {seed} FAILED; replay: cargo run -p sluicemq-simulator -- {seed} --log info"
+                "{noun} {name} FAILED; replay: cargo run -p sluicemq-simulator -- {flag}{name} --log info"
             );
         }
         let is_short = self.failed > HISTORIES_SHOWN && !options.history && options.log.is_none();
@@ -193,18 +308,32 @@ impl Totals {
         let Some(summary) = &outcome.summary else {
             return;
         };
-        if options.verbose || options.count == 1 {
-            println!("seed {seed}: {summary}");
+        if options.verbose || options.count == 1 && options.aimed.is_none() {
+            println!("{noun} {name}: {summary}");
         }
         self.simulated_ms += summary.simulated_ms;
         self.faults += summary.faults;
         self.confirmed += summary.confirmed;
-        self.stalls.push((summary.longest_stall_ms, seed));
+        self.switches += summary.switches;
+        self.stalls.extend(
+            options
+                .first
+                .map(|_| (summary.longest_stall_ms, name.to_owned())),
+        );
+        for check in &summary.expected {
+            self.expected
+                .entry(check.clone())
+                .or_default()
+                .push(name.to_owned());
+        }
         for name in &summary.reached {
             *self.reached.entry(name.clone()).or_default() += 1;
         }
         for check in &summary.violated {
-            self.violations.entry(check.clone()).or_default().push(seed);
+            self.violations
+                .entry(check.clone())
+                .or_default()
+                .push(name.to_owned());
         }
     }
 
@@ -235,12 +364,14 @@ impl Totals {
 
     fn print(&mut self, options: &Options, seconds: f64) {
         println!(
-            "{} seeds in {seconds:.1} s ({:.1} per second): {} s simulated, {} faults, {} confirms",
-            self.seeds,
-            self.seeds as f64 / seconds,
+            "{} runs in {seconds:.1} s ({:.1} per second): {} s simulated, {} faults, {} confirms, \
+             {} thread switches",
+            self.runs,
+            self.runs as f64 / seconds,
             self.simulated_ms / 1_000,
             self.faults,
-            self.confirmed
+            self.confirmed,
+            self.switches
         );
         self.stalls.sort_unstable();
         if let Some((longest, seed)) = self.stalls.last() {
@@ -250,25 +381,28 @@ impl Totals {
                  at most {p99} ms in 99 % of the seeds"
             );
         }
-        for (check, seeds) in &mut self.violations {
-            seeds.sort_unstable();
+        for (check, runs) in &mut self.expected {
+            print_runs(&format!("{check} (expected)"), runs);
+        }
+        for (check, runs) in &mut self.violations {
             let ignored = if is_ignored(check, options) {
                 " (ignored)"
             } else {
                 ""
             };
-            let first = &seeds[..seeds.len().min(SEEDS_SHOWN)];
-            println!(
-                "{check}{ignored} is violated by {} seeds, first {first:?}",
-                seeds.len()
-            );
+            print_runs(&format!("{check}{ignored}"), runs);
         }
-        println!(
-            "{} passed, {} failed",
-            self.seeds - self.failed,
-            self.failed
-        );
+        println!("{} passed, {} failed", self.runs - self.failed, self.failed);
     }
+}
+
+fn print_runs(check: &str, runs: &mut [String]) {
+    runs.sort_by_cached_key(|name| (name.len(), name.clone()));
+    let first = runs[..runs.len().min(RUNS_SHOWN)].join(", ");
+    println!(
+        "{check} is violated by {} runs, such as {first}",
+        runs.len()
+    );
 }
 
 fn is_ignored(check: &str, options: &Options) -> bool {

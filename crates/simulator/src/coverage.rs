@@ -14,7 +14,7 @@ use crate::environment::shared::Shared;
 use crate::history::{Event, Record};
 use crate::pipeline::{Action, Entrance, Hop, Publishing, Setting, Site, StageKind};
 use crate::plan::{FaultKind, Finale, Load, Plan, Scenario};
-use crate::queues::WORK_QUEUES;
+use crate::queues::{REMOVAL_QUEUES, WORK_QUEUES};
 
 /// The rare branches, each with a part of the message that the broker logs there.
 const BRANCHES: &[(&str, &str)] = &[
@@ -110,7 +110,8 @@ pub(crate) fn all() -> BTreeSet<String> {
     all.extend(names::<Site>("site").chain(names::<StageKind>("stage")));
     all.extend(names::<Entrance>("entrance").chain(names::<Action>("action")));
     all.extend(names::<Publishing>("publishing").chain(names::<Scenario>("scenario")));
-    all.extend(WORK_QUEUES.map(|queue| format!("queue:{}", queue.name())));
+    let queues = WORK_QUEUES.iter().chain(&REMOVAL_QUEUES);
+    all.extend(queues.map(|queue| format!("queue:{}", queue.name())));
     all.extend(NODE_COUNTS.map(|count| format!("nodes:{count}")));
     all.extend(GROUP_SIZES.map(|size| format!("group-size:{size}")));
     all.extend(
@@ -128,8 +129,11 @@ pub(crate) fn reached(plan: &Plan, records: &[Record]) -> BTreeSet<String> {
     let mut reached = BTreeSet::from_iter(plan.fault_kinds.iter().map(|own| name("fault", own)));
     reached.extend([name("load", &plan.load), name("finale", &plan.finale)]);
     reached.extend(plan.scenario.iter().map(|own| name("scenario", own)));
-    let work_queues = plan.queues.iter().filter(|queue| queue.is_work_queue());
-    reached.extend(work_queues.map(|queue| format!("queue:{}", queue.name())));
+    reached.extend(
+        plan.queues
+            .iter()
+            .map(|queue| format!("queue:{}", queue.name())),
+    );
     reached.insert(format!("nodes:{}", plan.machines));
     reached.extend((plan.machines > 1).then(|| format!("group-size:{}", plan.group_size)));
     if let Some(pipeline) = &plan.pipeline {

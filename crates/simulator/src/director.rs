@@ -2,6 +2,7 @@
 //! faults, after which the cluster must recover. Then it stops the publishers, compares the
 //! members, and lets consumers empty all queues.
 
+mod aimed;
 mod contents;
 mod finale;
 mod health;
@@ -34,7 +35,11 @@ type Unmet = (Check, String);
 
 /// Runs the plan. Returns whether it came to the end, with all queues empty.
 pub(crate) fn run(plan: Arc<Plan>) -> bool {
-    let ended = run_phases(&mut Cluster::new(plan));
+    let cluster = &mut Cluster::new(Arc::clone(&plan));
+    let ended = match &plan.aimed {
+        Some(run) => aimed::run(cluster, run),
+        None => run_phases(cluster),
+    };
     ended
         .map_err(|(check, text)| history::violation(check, text))
         .is_ok()
@@ -71,6 +76,12 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
         drain_pipeline(cluster, pipeline)?;
         cluster.workload.set_pipeline_drained();
     }
+    drain_queues(cluster)
+}
+
+/// Compares the members, and waits until the consumers have emptied all queues.
+fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
+    let plan = Arc::clone(&cluster.plan);
     wait_for(cluster, |cluster| {
         compare_members(cluster, |queue| queue != Queue::Backlog)
     })?;
@@ -194,7 +205,7 @@ fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
             .plan
             .queues
             .iter()
-            .filter(|own| own.publishers() > 0);
+            .filter(|own| own.publishers() > 0 && !own.has_plain_publishers());
         queues.try_for_each(|queue| has_new_message(*queue, Step::Confirmed, healed_at))
     })?;
     // Blocked links need messages to hold.

@@ -6,3 +6,4 @@ mod interpose;
 pub(crate) mod network;
 pub(crate) mod scheduler;
 pub(crate) mod shared;
+pub(crate) mod tap;

@@ -40,22 +40,22 @@ pub(crate) fn run(cluster: &mut Cluster, episode: &Episode, status: &Status) {
             cluster.run_until(at);
         }
         match until {
-            Some(until) => {
-                history::record(Event::FaultBegan {
-                    fault: format!("{}, for {:?}", describe(cluster, fault), until - at),
-                    disturbed: disturbed(cluster, fault),
-                });
-                begin(cluster, fault, until, status);
-            }
-            None => {
-                history::note(format!("end of: {}", describe(cluster, fault)));
-                end(cluster, fault);
-            }
+            Some(until) => begin(cluster, fault, until, status),
+            None => end(cluster, fault),
         }
     }
 }
 
-fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, status: &Status) {
+/// Starts a fault that [`end`] will end at `until`.
+pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, status: &Status) {
+    history::record(Event::FaultBegan {
+        fault: format!(
+            "{}, for {:.3?}",
+            describe(cluster, fault),
+            until.saturating_sub(now())
+        ),
+        disturbed: disturbed(cluster, fault),
+    });
     if let Some(machine) = machine_taken_down(fault) {
         cluster.machine(machine).outages += 1;
     }
@@ -122,7 +122,8 @@ fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, status: &Status)
     }
 }
 
-fn end(cluster: &mut Cluster, fault: &Fault) {
+pub(crate) fn end(cluster: &mut Cluster, fault: &Fault) {
+    history::note(format!("end of: {}", describe(cluster, fault)));
     match *fault {
         Fault::Replace(machine) => {
             let (node, consent) = (cluster.number_of(machine), LossConsent::Withheld);
@@ -136,7 +137,10 @@ fn end(cluster: &mut Cluster, fault: &Fault) {
         Fault::FullDisk(machine) => cluster.machine(machine).disk.set_full(false),
         Fault::Alarm(machine, alarm) => cluster.machine(machine).set_alarm(alarm, false),
         Fault::ConsumersAway => cluster.workload.set_consumers_away(false),
-        Fault::ClockJump(machine, ms) => cluster.machine(machine).shift_clock(-ms),
+        Fault::ClockJump(machine, ms) => {
+            cluster.machine(machine).shift_clock(-ms);
+            history::record(Event::ClockCorrected);
+        }
         Fault::Drain(machine) => cluster.machine(machine).set_drained(false),
         Fault::Network(ref shape, kind) => {
             for (from, to) in links(cluster, shape) {
@@ -216,7 +220,7 @@ fn only_machine(shape: &Shape) -> Option<Machine> {
 
 /// Returns the nodes whose clients may lose their deliveries or their recent acks: those that may
 /// lose contact with a majority, and both ends of a link that must be relayed.
-fn disturbed(cluster: &Cluster, fault: &Fault) -> Vec<u64> {
+pub(crate) fn disturbed(cluster: &Cluster, fault: &Fault) -> Vec<u64> {
     let machines = match fault {
         Fault::Network(shape, _) => match shape {
             Shape::Split(side) => side.clone(),

@@ -1,5 +1,5 @@
-//! The record of a run: what the clients did and saw, and which faults happened. The checks read
-//! nothing else, and its hash identifies the run.
+//! The record of a run: what the clients did and saw, what the queues did with each message, and which
+//! faults happened. The checks read nothing else, and its hash identifies the run.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +14,9 @@ use crate::queues::Queue;
 
 /// How often each node looks for new leaders.
 pub(crate) const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a healthy cluster may take to close a channel whose messages or queue it has given up.
+pub(crate) const NOTICE_TIME: Duration = Duration::from_secs(2);
 
 /// Messages are numbered in the order of publishing.
 pub(crate) type MessageId = u64;
@@ -36,6 +39,28 @@ pub(crate) enum Check {
     MembersEqual,
     /// Every confirmed message is consumed or dead-lettered
     Lost,
+    /// A message or a queue is removed only by a rule that applies to it at that time
+    Removal,
+    /// A purge or a deletion takes effect at most once, at one instant
+    RequestOnce,
+    /// A failed request affects nothing that was published, declared or bound after its failure
+    LateRequest,
+    /// A purge spares unacknowledged messages
+    PurgedUnacked,
+    /// A deletion with `if-empty` removes no confirmed message that is ready
+    DeletedNonempty,
+    /// A queue is not deleted as unused while its consumer or its owner is connected
+    DeletedInUse,
+    /// A queue confirms nothing that is published after its deletion
+    DeletedConfirm,
+    /// A message that waits for a queue is not confirmed and dropped when that queue is deleted
+    DeletedWaiting,
+    /// A message without a confirm is lost only if its channel fails
+    PlainLoss,
+    /// A message with an automatic ack is lost only if its consumer's channel ends
+    AutoAckLoss,
+    /// A confirmed direct reply is lost only if its requester's channel ends
+    ReplyLoss,
     /// The broker's counts of dropped messages agree with the messages that clients miss
     Counts,
     /// Waiting for a destination does not use up a delivery limit
@@ -137,6 +162,57 @@ pub(crate) enum Step {
     Discarded,
 }
 
+/// A queue from its declaration to its deletion. A name that is declared again gets another id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Incarnation {
+    pub(crate) queue: Queue,
+    pub(crate) id: u64,
+}
+
+impl fmt::Display for Incarnation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}#{}", self.queue.name(), self.id)
+    }
+}
+
+/// What a node does with a whole queue. Only the first node that creates or deletes it is recorded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum QueueStep {
+    Created,
+    Deleted,
+    Purging,
+}
+
+/// What a node does with one copy of a message. See [`broker::QueueEvent`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum CopyStep {
+    Arrived,
+    Dispatched,
+    /// It becomes a dead letter, and would otherwise be dropped for this reason.
+    Died(RemovalReason),
+    Removed(RemovalReason),
+}
+
+/// A request that removes messages without naming them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Request {
+    Purge,
+    Delete,
+    DeleteIfEmpty,
+    DeleteIfUnused,
+}
+
+/// The broker's answer to a [`Request`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Answer {
+    /// It has removed this many messages.
+    Done(u64),
+    /// Its condition does not hold.
+    Refused,
+    /// It may or may not have taken effect.
+    Failed,
+}
+
 /// Where a queue's messages are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Place {
@@ -154,6 +230,25 @@ pub(crate) enum Event {
     },
     /// The node has told the client to close, because it is being stopped or drained.
     ClosedByOperator(ConnectionId),
+    /// The node has closed the channel or the connection with an error.
+    Failed(ConnectionId),
+    /// The client consumes from this queue.
+    Subscribed(ConnectionId, Incarnation),
+    /// The queue is the one that the client's node knows by that name.
+    Requested(ConnectionId, Incarnation, Request),
+    Answered(ConnectionId, Answer),
+    Queue {
+        node: u64,
+        queue: Incarnation,
+        step: QueueStep,
+    },
+    Copy {
+        node: u64,
+        queue: Incarnation,
+        entry: u64,
+        message: MessageId,
+        step: CopyStep,
+    },
     /// The client has begun to cancel or close.
     Closing(ConnectionId),
     /// The broker has answered the close of the channel.
@@ -164,6 +259,7 @@ pub(crate) enum Event {
         message: MessageId,
         step: Step,
     },
+    Binding(u64),
     /// The binding with this key was acknowledged.
     Bound(u64),
     Unbinding(u64),
@@ -183,6 +279,8 @@ pub(crate) enum Event {
     HandsOver(u64),
     /// The wall clock of a node has jumped.
     ClockJumped,
+    /// That clock is correct again.
+    ClockCorrected,
     /// A node has noticed where a queue is, up to [`LEADER_POLL_INTERVAL`] after its declaration.
     Placed(Queue, Place),
     /// A node has noticed a leader, up to [`LEADER_POLL_INTERVAL`] after its election.
@@ -217,6 +315,8 @@ pub(crate) enum Event {
     Recovered,
     /// What a stream holds in the end, as offsets with their messages.
     StreamHolds(Queue, Vec<(u64, MessageId)>),
+    /// The names of the frames that nodes sent after the request of an aimed run without a fault.
+    Sent(Vec<String>),
     Note(String),
     /// A rule was broken in a way that the other events do not show.
     Violated(Check, String),
@@ -253,6 +353,22 @@ impl fmt::Display for Record {
             } => {
                 write!(f, "c{connection} {} m{message} {step:?}", queue.name())
             }
+            Event::Failed(connection) => write!(f, "c{connection} has failed"),
+            Event::Subscribed(connection, queue) => write!(f, "c{connection} consumes {queue}"),
+            Event::Requested(connection, queue, request) => {
+                write!(f, "c{connection} requests {request:?} of {queue}")
+            }
+            Event::Answered(connection, answer) => write!(f, "c{connection} gets {answer:?}"),
+            Event::Queue { node, queue, step } => write!(f, "node {node} {queue} {step:?}"),
+            Event::Copy {
+                node,
+                queue,
+                message,
+                step,
+                ..
+            } => write!(f, "node {node} {queue} m{message} {step:?}"),
+            Event::ClockCorrected => write!(f, "a clock is corrected"),
+            Event::Binding(key) => write!(f, "key {key} is being bound"),
             Event::Bound(key) => write!(f, "key {key} is bound"),
             Event::Unbinding(key) => write!(f, "key {key} is being unbound"),
             Event::Unbound(key) => write!(f, "key {key} is unbound"),
@@ -285,6 +401,7 @@ impl fmt::Display for Record {
             Event::StreamHolds(queue, messages) => {
                 write!(f, "{} holds {} messages", queue.name(), messages.len())
             }
+            Event::Sent(frames) => write!(f, "the nodes have sent {}", frames.join(" ")),
             Event::Note(text) => f.write_str(text),
             Event::Violated(check, text) => write!(f, "VIOLATION of {check}: {text}"),
         }

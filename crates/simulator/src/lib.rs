@@ -6,12 +6,15 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `command` | The command line; runs each seed in a child process |
+//! | `enumeration` | Lists the aimed runs |
 //! | `run` | One seed, from the start of the scheduler to the report |
+//! | `expected_failures` | The known defects of the broker |
 //! | `coverage` | The features and rare branches that a run has reached |
 //! | `director` | The phases of a run: setup, faults, recovery, final comparison |
 //! | `faults` | Starts and ends each kind of fault |
 //! | `cluster` | Keeps the nodes, clients and operator's commands running |
 //! | `node` | One broker process with its disk |
+//! | `observer` | Records what the queues do with each message |
 //! | `clients` | Publishers, consumers, workers and administrators |
 //! | `accounting` | The rules for the counts that a node reports |
 //! | `places`, `link_starts` | Record where queues are and where links run |
@@ -29,11 +32,14 @@ mod cluster;
 mod command;
 mod coverage;
 mod director;
+mod enumeration;
 mod environment;
+mod expected_failures;
 mod faults;
 mod history;
 mod link_starts;
 mod node;
+mod observer;
 mod pipeline;
 mod places;
 mod plan;

@@ -17,6 +17,7 @@ use crate::environment::disk::{DiskImage, SimulatedDisk};
 use crate::environment::network::{HostState, SimulatedNetwork, address_of};
 use crate::environment::scheduler::ProcessId;
 use crate::history::{self, Event};
+use crate::observer::Observer;
 use crate::pipeline::REMOTE_NODE;
 use crate::plan::{Alarm, Plan};
 
@@ -135,6 +136,10 @@ impl Node {
     fn options(&self, members: &[u64]) -> BrokerOptions {
         let mut options = BrokerOptions::new(DATA_DIR);
         options.disk = Arc::new(self.disk.clone());
+        options.observer = Some(Arc::new(Observer {
+            node: self.number,
+            plan: Arc::clone(&self.plan),
+        }));
         options.groups = if self.lacks_groups { 1 } else { self.groups };
         let settings = self.plan.settings_of(self.number);
         options.commit_threads = settings.commit_threads;

@@ -29,7 +29,8 @@ pub(crate) async fn record_periodically(broker: &Broker, plan: &Plan) {
     }
 }
 
-fn all_queues(plan: &Plan) -> impl Iterator<Item = Queue> {
+/// Returns every queue of the plan.
+pub(crate) fn all_queues(plan: &Plan) -> impl Iterator<Item = Queue> {
     let of_pipeline = |pipeline: &Pipeline| {
         let stages = (0..pipeline.stages.len() as u8)
             .flat_map(|at| [Queue::Stage(at), Queue::DelayStore(at)]);

@@ -2,9 +2,11 @@
 //!
 //! A plan does not depend on the broker's code, so a seed means the same scenario in every build.
 
+pub(crate) mod aimed;
 mod choices;
 mod episodes;
 mod fault;
+pub(crate) mod operations;
 mod pipelines;
 mod scenarios;
 mod work_queues;
@@ -17,6 +19,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use rand::seq::SliceRandom;
 
+use self::aimed::AimedRun;
 use self::choices::Choices;
 use self::episodes::EpisodePlanner;
 pub(crate) use self::episodes::FaultKind;
@@ -24,7 +27,7 @@ pub(crate) use self::fault::{Alarm, Episode, Fault, Machine, REMOTE, Shape, Targ
 pub(crate) use self::scenarios::Scenario;
 use crate::environment::scheduler::Jitter;
 use crate::pipeline::Pipeline;
-use crate::queues::Queue;
+use crate::queues::{Queue, REMOVAL_QUEUES};
 
 /// A cluster needs this many groups to reserve one for queues of another size.
 const GROUPS_FOR_OTHER_SIZES: u32 = 5;
@@ -85,6 +88,8 @@ pub(crate) struct Plan {
     pub(crate) fault_kinds: Vec<FaultKind>,
     pub(crate) finale: Finale,
     pub(crate) scenario: Option<Scenario>,
+    /// Replaces the random clients and the episodes.
+    pub(crate) aimed: Option<AimedRun>,
 }
 
 impl fmt::Display for Plan {
@@ -206,9 +211,15 @@ impl Plan {
                 (usize::from(has_same_nodes), Finale::RestoreAll),
             ]),
             scenario: None,
+            aimed: None,
         };
         work_queues::add(&mut plan, choices);
         scenarios::apply(&mut plan, choices);
+        if plan.scenario.is_none() {
+            let chosen = choices.subset(&REMOVAL_QUEUES, 0.06).into_iter();
+            plan.queues
+                .extend(chosen.filter(|queue| !(may_lose_data && queue.is_classic())));
+        }
         plan
     }
 

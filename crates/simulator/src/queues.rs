@@ -53,10 +53,15 @@ pub(crate) fn scheduled_delay(message: u64) -> Duration {
     Duration::from_millis([0, 300, 1_000, 4_000][message as usize % 4])
 }
 
+/// The `x-expires` of [`Queue::Expiring`].
+pub(crate) const UNUSED_TIME: Duration = Duration::from_secs(2);
+
+pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The direct exchange in front of [`Queue::Routed`].
 pub(crate) const EXCHANGE: &str = "routes";
 
-/// A queue. All but `Classic` and the two streams are quorum queues.
+/// A queue. It is a quorum queue, unless it [is classic](Self::is_classic) or a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Queue {
     /// Has no consumer until the end, so its messages reach segments and snapshots.
@@ -95,6 +100,28 @@ pub(crate) enum Queue {
     Grouped,
     /// Has a delivery rate, and a limit on unacknowledged messages.
     Throttled,
+    /// Has one consumer with automatic acks, which stays connected.
+    AutoAcked,
+    /// The same with `basic.get`.
+    Fetched,
+    /// Its publisher uses no confirms, and stays connected.
+    Plain,
+    PlainClassic,
+    /// A client purges it, deletes it with and without conditions, and declares it again.
+    Purged,
+    PurgedClassic,
+    /// Is deleted when its last consumer leaves.
+    AutoDelete,
+    /// Is deleted when it has not been used for [`UNUSED_TIME`].
+    Expiring,
+    /// Is deleted with the connection of its consumer.
+    Exclusive,
+    /// Closes the channel of a consumer that holds a delivery for [`ACK_TIMEOUT`].
+    TimeoutClose,
+    /// Cancels such a consumer.
+    TimeoutCancel,
+    /// Not a queue: direct replies to a requester that stays connected.
+    Replies,
     /// A stream without retention, whose consumer has a named offset.
     Stream,
     /// A stream that keeps only its newest messages.
@@ -117,12 +144,65 @@ pub(crate) const WORK_QUEUES: [Queue; 4] = [
     Queue::Throttled,
 ];
 
+/// The queues whose messages leave without an ack, or enter without a confirm.
+pub(crate) const REMOVAL_QUEUES: [Queue; 10] = [
+    Queue::AutoAcked,
+    Queue::Fetched,
+    Queue::Plain,
+    Queue::PlainClassic,
+    Queue::Purged,
+    Queue::PurgedClassic,
+    Queue::AutoDelete,
+    Queue::Expiring,
+    Queue::Exclusive,
+    Queue::Replies,
+];
+
 impl Queue {
+    /// Returns whether its messages are on one node only. A stage has its kind in the plan.
+    pub(crate) fn is_classic(self) -> bool {
+        matches!(
+            self,
+            Self::Classic | Self::PlainClassic | Self::PurgedClassic | Self::Replies
+        ) || self.is_temporary()
+    }
+
+    /// Returns whether the broker deletes it when it is unused.
+    pub(crate) fn is_temporary(self) -> bool {
+        matches!(self, Self::AutoDelete | Self::Expiring | Self::Exclusive)
+    }
+
+    pub(crate) fn is_purged(self) -> bool {
+        matches!(self, Self::Purged | Self::PurgedClassic)
+    }
+
+    /// Returns whether there are times at which it does not exist.
+    pub(crate) fn may_be_absent(self) -> bool {
+        self.is_temporary() || self.is_purged() || self == Self::Replies
+    }
+
+    pub(crate) fn has_automatic_acks(self) -> bool {
+        matches!(self, Self::AutoAcked | Self::Fetched | Self::Replies)
+    }
+
+    pub(crate) fn has_plain_publishers(self) -> bool {
+        matches!(self, Self::Plain | Self::PlainClassic)
+    }
+
     pub(crate) fn is_in_pipeline(self) -> bool {
         matches!(
             self,
             Self::Stage(_) | Self::Sibling | Self::SiteDeadLetters(_)
         )
+    }
+
+    /// Returns whether it gets its messages from this queue of the pipeline.
+    pub(crate) fn follows(self, source: Self) -> bool {
+        match (source, self) {
+            (Self::Stage(from), Self::Stage(to) | Self::DelayStore(to)) => from + 1 == to,
+            (Self::DelayStore(from), Self::Stage(to)) => from == to,
+            _ => false,
+        }
     }
 
     pub(crate) fn is_work_queue(self) -> bool {
@@ -184,6 +264,18 @@ impl Queue {
             Self::Deduplicated => "deduplicated",
             Self::Grouped => "grouped",
             Self::Throttled => "throttled",
+            Self::AutoAcked => "auto-acked",
+            Self::Fetched => "fetched",
+            Self::Plain => "plain",
+            Self::PlainClassic => "plain-classic",
+            Self::Purged => "purged",
+            Self::PurgedClassic => "purged-classic",
+            Self::AutoDelete => "auto-delete",
+            Self::Expiring => "expiring",
+            Self::Exclusive => "exclusive",
+            Self::Replies => "amq.rabbitmq.reply-to",
+            Self::TimeoutClose => "timeout-close",
+            Self::TimeoutCancel => "timeout-cancel",
             Self::Stream => "stream",
             Self::TrimmedStream => "trimmed-stream",
             Self::Stage(number) => {
@@ -197,14 +289,18 @@ impl Queue {
     pub(crate) fn delivery_limit(self) -> Option<u32> {
         match self {
             Self::Retries | Self::NoExchange | Self::Unroutable => Some(DELIVERY_LIMIT),
-            Self::Classic | Self::DeadLetters | Self::DefaultDeadLetters | Self::Routed => None,
+            Self::DeadLetters | Self::DefaultDeadLetters | Self::Routed => None,
+            _ if self.is_classic() => None,
             _ => Some(UNREACHED_DELIVERY_LIMIT),
         }
     }
 
     pub(crate) fn arguments(self) -> Table {
         let mut table = Table::default();
-        if self == Self::Classic {
+        if self == Self::Expiring {
+            table.push("x-expires", Value::I64(UNUSED_TIME.as_millis() as i64));
+        }
+        if self.is_classic() {
             table.push("x-queue-type", "classic");
             return table;
         }
@@ -240,6 +336,18 @@ impl Queue {
                 table.push("x-message-deduplication", Value::Bool(true));
                 table.push("x-deduplication-property", "message_id");
                 table.push("x-deduplication-window", Value::I64(7 * 86_400_000));
+            }
+            Self::TimeoutClose | Self::TimeoutCancel => {
+                let action = if self == Self::TimeoutClose {
+                    "close"
+                } else {
+                    "cancel"
+                };
+                table.push(
+                    "x-consumer-timeout",
+                    Value::I64(ACK_TIMEOUT.as_millis() as i64),
+                );
+                table.push("x-consumer-timeout-action", action);
             }
             Self::Grouped => table.push("x-group-header", GROUP_HEADER),
             Self::Throttled => {

@@ -1,4 +1,4 @@
-//! Runs one seed in this process and prints its report.
+//! Runs one seed or one aimed run in this process and prints its report.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,9 +17,11 @@ use crate::checks::{self, Setup, Violation};
 use crate::coverage::{self, BranchRecorder};
 use crate::director;
 use crate::environment::scheduler;
-use crate::history::{self, Check, Event, Record, Step};
+use crate::expected_failures;
+use crate::history::{self, Check, Event, NOTICE_TIME, Record, Step};
 use crate::link_starts::LinkStartRecorder;
 use crate::plan::Plan;
+use crate::queues::Queue;
 
 /// The real time after which a run is taken to be spinning or deadlocked.
 const REAL_TIME_MAX: Duration = Duration::from_secs(900);
@@ -35,25 +37,36 @@ pub(crate) struct Summary {
     pub(crate) faults: u64,
     pub(crate) confirmed: u64,
     pub(crate) longest_stall_ms: u64,
+    /// The number of switches between threads, which take most of the real time.
+    pub(crate) switches: u64,
     /// The names of the violated checks, including ignored ones.
     pub(crate) violated: BTreeSet<String>,
+    /// The names of the checks that are violated by [expected failures](expected_failures).
+    pub(crate) expected: BTreeSet<String>,
+    /// See [`Event::Sent`].
+    pub(crate) sent: Vec<String>,
     /// See [`coverage`].
     pub(crate) reached: BTreeSet<String>,
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let violated = Vec::from_iter(self.violated.iter().map(String::as_str));
+        let list =
+            |names: &BTreeSet<String>| Vec::from_iter(names.iter().map(String::as_str)).join(",");
         write!(
             f,
-            "hash={:016x} simulated_ms={} faults={} confirmed={} longest_stall_ms={} violated={} reached={}",
+            "hash={:016x} simulated_ms={} faults={} confirmed={} longest_stall_ms={} switches={} \
+             violated={} expected={} sent={} reached={}",
             self.hash,
             self.simulated_ms,
             self.faults,
             self.confirmed,
             self.longest_stall_ms,
-            violated.join(","),
-            Vec::from_iter(self.reached.iter().map(String::as_str)).join(",")
+            self.switches,
+            list(&self.violated),
+            list(&self.expected),
+            self.sent.join(","),
+            list(&self.reached)
         )
     }
 }
@@ -65,8 +78,18 @@ impl FromStr for Summary {
         let values = line
             .split(' ')
             .filter_map(|field| Some(field.split_once('=')?.1));
-        let [hash, simulated, faults, confirmed, stall, violated, reached] =
-            Vec::from_iter(values)[..]
+        let [
+            hash,
+            simulated,
+            faults,
+            confirmed,
+            stall,
+            switches,
+            violated,
+            expected,
+            sent,
+            reached,
+        ] = Vec::from_iter(values)[..]
         else {
             return Err(());
         };
@@ -77,14 +100,18 @@ impl FromStr for Summary {
             confirmed: confirmed.parse().map_err(drop)?,
             longest_stall_ms: stall.parse().map_err(drop)?,
             violated: violated.split_terminator(',').map(str::to_owned).collect(),
+            switches: switches.parse().map_err(drop)?,
+            expected: expected.split_terminator(',').map(str::to_owned).collect(),
+            sent: sent.split_terminator(',').map(str::to_owned).collect(),
             reached: reached.split_terminator(',').map(str::to_owned).collect(),
         })
     }
 }
 
-/// Runs the seed. Prints the first violation of each check that is not ignored, and then the
-/// summary. The threads of the nodes remain, so the process must exit afterwards.
-pub(crate) fn run(seed: u64, ignored: &[Check], log: Option<Targets>) {
+/// Runs the plan with this seed for its scheduler. Prints the first violation of each check that is
+/// neither ignored nor expected, and then the summary. With `is_strict`, none is expected. The
+/// threads of the nodes remain, so the process must exit afterwards.
+pub(crate) fn run(plan: Plan, seed: u64, ignored: &[Check], is_strict: bool, log: Option<Targets>) {
     read_logs(log);
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match scheduler::current_node() {
@@ -95,7 +122,7 @@ pub(crate) fn run(seed: u64, ignored: &[Check], log: Option<Targets>) {
         }
         node => history::violation(Check::Panic, format!("node {node} {panic}")),
     }));
-    let plan = Arc::new(Plan::of(seed));
+    let plan = Arc::new(plan);
     history::print(&plan);
     let (own, (sender, ended)) = (Arc::clone(&plan), mpsc::channel());
     std::thread::spawn(move || {
@@ -116,9 +143,14 @@ pub(crate) fn run(seed: u64, ignored: &[Check], log: Option<Targets>) {
             },
             is_drained,
         );
-        let mut violated = BTreeSet::new();
+        verdict.attributions.iter().for_each(history::print);
+        let (mut violated, mut expected) = (BTreeSet::new(), BTreeSet::new());
         for violation in &verdict.violations {
-            if violated.insert(violation.check.to_string()) && !ignored.contains(&violation.check) {
+            if !is_strict && expected_failures::covers(&plan, violation) {
+                expected.insert(violation.check.to_string());
+            } else if violated.insert(violation.check.to_string())
+                && !ignored.contains(&violation.check)
+            {
                 report(&plan, records, violation);
             }
         }
@@ -141,7 +173,16 @@ pub(crate) fn run(seed: u64, ignored: &[Check], log: Option<Targets>) {
                 )
             }),
             longest_stall_ms: verdict.longest_stall.as_millis() as u64,
+            switches,
             violated,
+            expected,
+            sent: records
+                .iter()
+                .find_map(|record| match &record.event {
+                    Event::Sent(frames) => Some(frames.clone()),
+                    _ => None,
+                })
+                .unwrap_or_default(),
             reached: if is_drained {
                 coverage::reached(&plan, records)
             } else {
@@ -157,9 +198,23 @@ pub(crate) fn run(seed: u64, ignored: &[Check], log: Option<Targets>) {
 fn report(plan: &Plan, records: &[Record], violation: &Violation) {
     println!("{}: {}", violation.check, violation.text);
     println!("  {plan}");
-    // A lost message is reported at its confirm, and its history goes on from there.
-    let is_over = |record: &&Record| record.at > violation.at && violation.check != Check::Lost;
-    let records = Vec::from_iter(records.iter().take_while(|record| !is_over(record)));
+    // Many rules name the time of a publish, and the history of its message goes on from there.
+    let is_of_message = |record: &&Record| matches!(record.event, Event::Message { message, .. } | Event::Copy { message, .. } if Some(message) == violation.message);
+    let last = records
+        .iter()
+        .rfind(is_of_message)
+        .map_or(violation.at, |last| last.at.max(violation.at));
+    let end = if violation.check == Check::Lost {
+        Duration::MAX
+    } else {
+        last.saturating_add(NOTICE_TIME)
+    };
+    let records = Vec::from_iter(records.iter().take_while(|record| record.at <= end));
+    let is_relevant = |queue: Queue| {
+        violation
+            .queue
+            .is_some_and(|own| own == queue || own.is_in_pipeline() && queue.is_in_pipeline())
+    };
     let steps = records.iter().filter_map(|record| match record.event {
         Event::Message {
             connection,
@@ -173,19 +228,24 @@ fn report(plan: &Plan, records: &[Record], violation: &Violation) {
         .filter(|(.., message)| Some(*message) == violation.message);
     let of_connection = steps
         .rev()
-        .filter(|(_, own, _)| Some(*own) == violation.connection);
+        .filter(|(at, own, _)| Some(*own) == violation.connection && *at <= violation.at);
     let shown = Vec::from_iter(of_message.chain(of_connection.take(CONNECTION_EVENTS_SHOWN)));
     for record in &records {
         let is_shown = match record.event {
             Event::Message { .. } => shown.iter().any(|(at, ..)| *at == record.at),
             Event::Connected { connection, .. }
             | Event::ClosedByOperator(connection)
+            | Event::Failed(connection)
             | Event::Closing(connection)
             | Event::Closed(connection) => shown.iter().any(|(_, own, _)| *own == connection),
-            Event::Bound(_) | Event::Unbinding(_) | Event::Unbound(_) => {
+            Event::Copy { .. } => is_of_message(record),
+            Event::Queue { queue, .. }
+            | Event::Subscribed(_, queue)
+            | Event::Requested(_, queue, _) => is_relevant(queue.queue),
+            Event::Binding(_) | Event::Bound(_) | Event::Unbinding(_) | Event::Unbound(_) => {
                 violation.check == Check::Topology
             }
-            Event::EpisodeBegan { .. } => false,
+            Event::EpisodeBegan { .. } | Event::Sent(_) => false,
             Event::Removed(_) => violation.check == Check::Counts,
             _ => true,
         };

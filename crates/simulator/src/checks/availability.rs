@@ -115,15 +115,13 @@ pub(super) fn check(
         longest = longest.max(stall.length());
         if stall.length() > FAILOVER_TIME_MAX {
             let (connection, node) = (stall.connection, stall.node);
+            let text = format!(
+                "c{connection} on node {node} got no confirm for {:.2?}",
+                stall.length()
+            );
             violations.push(Violation {
-                check: Check::FailoverTime,
-                at: stall.time.end,
-                text: format!(
-                    "c{connection} on node {node} got no confirm for {:.2?}",
-                    stall.length()
-                ),
-                message: None,
                 connection: Some(connection),
+                ..Violation::of_run(Check::FailoverTime, stall.time.end, text)
             });
         }
     }

@@ -1,15 +1,17 @@
-//! The rules of a pipeline. Above all, each accepted message reaches its end, or is gone by a rule
-//! that the seed has set, and the brokers' own counts agree with that.
+//! The rules of a pipeline. Above all, each accepted message reaches its end, or is gone by a removal
+//! that `removals` or `requests` has judged, and the brokers' own counts agree with that.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use broker_core::queue::RemovalReason;
 
+use super::removals::Subject;
 use super::restarts::{may_interrupt_hop, may_repeat};
 use super::timeline::{Entry, NEVER, Timeline};
 use super::{Violation, wait_counts};
-use crate::history::{Check, Step};
-use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, Stage};
+use crate::history::{Check, CopyStep, Step};
+use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, Stage, StageKind};
 use crate::queues::{Queue, scheduled_delay};
 
 /// Clocks are read in whole milliseconds, once for each delay.
@@ -25,7 +27,7 @@ enum Fate {
     Arrived,
     /// It was not accepted, and has not arrived.
     NotAccepted,
-    /// A TTL, a length limit or a purge may have dropped it, and a broker must have counted that.
+    /// A TTL, a length limit or a purge has dropped it, and a broker must have counted that.
     Dropped,
     /// It was deleted with its queue, missed by a shovel from an exchange, or lost as an at-most-once dead letter.
     Uncounted,
@@ -126,7 +128,16 @@ impl Message<'_> {
         let Some(accepted) = accepted else {
             return fate;
         };
-        if fate == Fate::Lost {
+        if fate == Fate::Lost
+            && self.timeline.queues.was_deleted_instead(
+                accepted.message,
+                last,
+                self.last_hop_time(),
+            )
+        {
+            let text = "was confirmed at the last stage's deletion, without having entered it";
+            violations.push(Violation::of_message(Check::DeletedWaiting, accepted, text));
+        } else if fate == Fate::Lost {
             let text = "was accepted and is gone, but did not reach the end of the pipeline";
             violations.push(Violation::of_message(Check::Lost, accepted, text));
         } else if stage.entrance.has_sibling()
@@ -142,40 +153,89 @@ impl Message<'_> {
         fate
     }
 
-    /// Returns how the message may be gone, by the settings and the actions of the seed.
+    fn copies(&self) -> impl Iterator<Item = Subject<'_>> + Clone {
+        let copies = self
+            .timeline
+            .queues
+            .copies_of(self.published.message)
+            .iter();
+        copies.map(|copy| Subject::new(self.timeline, Some(self.pipeline), copy))
+    }
+
+    /// Returns the time in which it can have been routed to the last stage.
+    fn last_hop_time(&self) -> Range<Duration> {
+        let last = self.pipeline.last().0;
+        let sources = self
+            .copies()
+            .filter(|source| last.follows(source.copy.queue.queue));
+        let start = sources.clone().map(|source| source.copy.arrived).min();
+        let left = sources.map(|source| {
+            source
+                .final_removal()
+                .map_or(NEVER, |last| last.effective_at)
+        });
+        let confirmed = self
+            .find(Step::Confirmed, |queue| queue == last)
+            .map(|entry| entry.at);
+        start.unwrap_or(self.entries[0].at)..left.max().or(confirmed).unwrap_or(NEVER)
+    }
+
+    /// Returns what explains that the message is gone.
     fn excuse(&self) -> Option<Fate> {
-        let (pipeline, published_at) = (self.pipeline, self.published.at);
-        if self.timeline.follows(Action::Redeclare, published_at) {
-            return Some(Fate::Uncounted);
+        let pipeline = self.pipeline;
+        if self.copies().any(|copy| copy.is_dropped()) {
+            return Some(Fate::Dropped);
         }
         // An exchange "is read through an exclusive queue, so messages are lost while the shovel is
         // down" (`docs/reference/shovels.md`).
-        if pipeline.shovels_exchange()
-            && may_interrupt_hop(self.timeline, Queue::Stage(0), published_at..NEVER)
-        {
-            return Some(Fate::Uncounted);
-        }
-        // A crash can also lose a dead letter that is published only once.
-        if pipeline.stages.iter().any(Stage::overflows_dead_letters) {
-            return Some(Fate::Uncounted);
-        }
-        let has_rule =
-            pipeline.drops_by(Setting::MessageTtl) || pipeline.drops_by(Setting::DropHead);
-        (has_rule || self.timeline.follows(Action::Purge, published_at)).then_some(Fate::Dropped)
+        let is_missed = pipeline.shovels_exchange()
+            && self.copies().all(|subject| {
+                subject.copy.queue.queue == Queue::Sibling
+                    || subject
+                        .final_removal()
+                        .is_some_and(|last| last.reason == RemovalReason::Refused)
+            })
+            && may_interrupt_hop(self.timeline, Queue::Stage(0), self.published.at..NEVER);
+        let is_deleted = self.copies().any(|copy| copy.is_deleted_with_queue());
+        (is_missed || is_deleted || self.has_overflowed() || self.had_no_route())
+            .then_some(Fate::Uncounted)
     }
 
-    /// Returns whether a rule or a purge may have removed it from an earlier stage while one target
-    /// had it and the other did not yet.
-    fn may_have_left_its_source(&self) -> bool {
+    /// Returns whether a length limit has made it a dead letter that may be published only once.
+    fn has_overflowed(&self) -> bool {
+        self.copies().any(|Subject { copy, .. }| {
+            let stage = self.pipeline.stage(copy.queue.queue);
+            stage.is_some_and(Stage::overflows_dead_letters)
+                && copy
+                    .steps
+                    .iter()
+                    .any(|seen| seen.step == CopyStep::Died(RemovalReason::MaxLength))
+        })
+    }
+
+    /// Returns whether it passed the last exchange while the last stage was not bound. Its sender is
+    /// not told of that if the sibling takes it, or if it only copies an exchange.
+    fn had_no_route(&self) -> bool {
         let stages = &self.pipeline.stages;
-        let drops = stages[..stages.len() - 1]
-            .iter()
-            .any(|stage| stage.drops_by(Setting::MessageTtl) || stage.has(Setting::DropHead));
-        drops
+        let is_in_sibling = self
+            .copies()
+            .any(|subject| subject.copy.queue.queue == Queue::Sibling);
+        (is_in_sibling || stages.len() == 2 && stages[0].kind == StageKind::Exchange)
+            && self
+                .timeline
+                .has_action(Action::Redeclare, self.last_hop_time())
+    }
+
+    /// Returns whether it was removed from an earlier stage, which can happen while one target has it
+    /// and the other does not yet.
+    fn may_have_left_its_source(&self) -> bool {
+        let last = self.pipeline.last().0;
+        self.copies()
+            .any(|source| last.follows(source.copy.queue.queue) && source.is_dropped())
+            || self.has_overflowed()
             || self
                 .find(Step::Acked, Queue::is_default_dead_letter_queue)
                 .is_some()
-            || stages.len() > 1 && self.timeline.follows(Action::Purge, self.published.at)
     }
 
     /// A message reaches a consumer again after its ack only if something was restarted.
@@ -221,7 +281,9 @@ impl Message<'_> {
         }
         if let Some(delivery) = self.first_delivery(self.pipeline.last().0)
             && delivery.at + CLOCK_RESOLUTION < earliest
-            && !self.timeline.has_clock_jump(Duration::ZERO..delivery.at)
+            && !self
+                .timeline
+                .has_clock_jump(self.entries[0].at..delivery.at)
         {
             let text = format!("was delivered {:?} early", earliest - delivery.at);
             violations.push(Violation::of_message(Check::TooEarly, delivery, &text));
@@ -253,7 +315,18 @@ fn check_counts(
         ),
         (RemovalReason::Discarded, false),
     ] {
-        let messages = timeline.removed.get(reason);
+        let others = timeline
+            .queues
+            .copies()
+            .filter(|copy| copy.queue.queue.is_purged());
+        let others = others
+            .flat_map(|copy| &copy.steps)
+            .filter(|seen| seen.step == CopyStep::Removed(reason));
+        // The counts are of whole nodes, and so include the queues outside the pipeline.
+        let messages = timeline
+            .removed
+            .get(reason)
+            .saturating_sub(others.count() as u64);
         counted += messages;
         if messages > 0 && !is_set {
             let name = reason.name();

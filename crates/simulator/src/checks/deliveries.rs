@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::Violation;
 use super::timeline::{Entry, Timeline};
 use crate::history::{Check, Step};
-use crate::queues::Queue;
 
 /// How long a healthy cluster may take to commit a settlement.
 const COMMITTED_AFTER: Duration = Duration::from_secs(1);
@@ -76,7 +75,7 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
         }
         let is_later =
             holder == next.entry.connection || !timeline.may_predate(next.entry, previous.entry.at);
-        if queue == Queue::Classic || !is_later {
+        if queue.is_classic() || !is_later {
             continue;
         }
         let counts = format!(
@@ -175,7 +174,7 @@ fn is_duplicate(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_
 
 fn follows_prompt_close(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
     let connection = timeline.connection(previous.entry);
-    previous.entry.queue != Queue::Classic
+    !previous.entry.queue.is_classic()
         && previous
             .settled
             .is_some_and(|own| own.step != Step::Requeued)
@@ -187,6 +186,7 @@ fn was_held_at_crash(timeline: &Timeline, previous: &Delivery<'_>, next: &Delive
     let (connection, at) = (timeline.connection(previous.entry), previous.entry.at);
     let queue = previous.entry.queue;
     queue.delivery_limit().is_some()
+        && !queue.has_automatic_acks()
         && previous.settled.is_none()
         && connection.lost < connection.closing.min(next.entry.at)
         && !timeline.is_impaired(previous.entry, queue, at..at + RECORDED_AFTER)

@@ -1,6 +1,7 @@
 //! The rules that tie the fate of one message to its publish.
 
 use super::Violation;
+use super::removals::Subject;
 use super::timeline::{Entry, Timeline};
 use crate::history::{Check, Step};
 use crate::queues::Queue;
@@ -33,7 +34,21 @@ pub(super) fn check(
         }
     }
 
-    let (Some(published), Some(confirmed)) = (published, find(Step::Confirmed)) else {
+    let Some(published) = published else {
+        return;
+    };
+    let is_missing = is_drained && is_missing(timeline, published, entries);
+    let Some(confirmed) = find(Step::Confirmed) else {
+        if is_missing
+            && published.queue.has_plain_publishers()
+            && timeline.connection(published).ended() > timeline.notice_deadline(published.at)
+        {
+            report(
+                Check::PlainLoss,
+                published,
+                "is gone, although its channel stayed open",
+            );
+        }
         return;
     };
     let key = entries.iter().find_map(|entry| match entry.step {
@@ -41,10 +56,8 @@ pub(super) fn check(
         _ => None,
     });
     if let Some(returned) = find(Step::Returned) {
-        let bound = |key| timeline.bound.get(&key);
-        let is_bound =
-            |key| bound(key).is_some_and(|own| own.start < published.at && returned.at < own.end);
-        if key.is_none_or(is_bound) {
+        let is_bound = |key| timeline.is_bound(key, published.at..returned.at) == Some(true);
+        if key.is_none_or(is_bound) && !published.queue.may_be_absent() {
             report(
                 Check::Topology,
                 returned,
@@ -53,17 +66,33 @@ pub(super) fn check(
         }
         return;
     }
-    let unbound = key.and_then(|key| timeline.unbound.get(&key));
-    if unbound.is_some_and(|at| *at < published.at) {
+    if key.is_some_and(|key| timeline.is_bound(key, published.at..confirmed.at) == Some(false)) {
         report(
             Check::Topology,
             confirmed,
             "was routed by a removed binding",
         );
-    } else if is_drained
-        && !published.queue.is_stream()
-        && find(Step::Acked).or(find(Step::Discarding)).is_none()
+    } else if is_missing && published.queue == Queue::Replies {
+        if !timeline.has_ending_consumer(Queue::Replies, published.at) {
+            report(
+                Check::ReplyLoss,
+                confirmed,
+                "was confirmed, but did not reach its requester",
+            );
+        }
+    } else if is_missing
+        && timeline.queues.was_deleted_instead(
+            published.message,
+            published.queue,
+            published.at..confirmed.at,
+        )
     {
+        report(
+            Check::DeletedWaiting,
+            confirmed,
+            "was confirmed at the queue's deletion, without having entered it",
+        );
+    } else if is_missing {
         report(
             Check::Lost,
             confirmed,
@@ -73,7 +102,7 @@ pub(super) fn check(
 
     let node = timeline.connection(confirmed).node;
     let mut isolations = timeline.isolations.iter().filter(|(own, _)| *own == node);
-    if published.queue != Queue::Classic
+    if !published.queue.is_classic()
         && isolations.any(|(_, time)| time.contains(&published.at) && time.contains(&confirmed.at))
     {
         report(
@@ -82,4 +111,17 @@ pub(super) fn check(
             "was confirmed by a node that was cut off",
         );
     }
+}
+
+/// Returns whether no client has the message, and no removal explains that.
+fn is_missing(timeline: &Timeline, published: &Entry, entries: &[Entry]) -> bool {
+    let is_received = entries.iter().any(|entry| match entry.step {
+        Step::Delivered { .. } => entry.queue.has_automatic_acks(),
+        step => matches!(step, Step::Acked | Step::Returned),
+    });
+    let copies = timeline.queues.copies_of(published.message).iter();
+    let is_removed = copies
+        .map(|copy| Subject::new(timeline, None, copy))
+        .any(|copy| copy.is_dropped() || copy.is_deleted_with_queue());
+    !(is_received || is_removed || published.queue.is_stream())
 }

@@ -1,6 +1,7 @@
 //! An index of a history, for the questions that the rules ask.
 
 mod faults;
+mod queue_log;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,7 +9,10 @@ use std::time::Duration;
 
 use broker_core::queue::RemovalCounts;
 
-use crate::history::{ConnectionId, Event, LEADER_POLL_INTERVAL, MessageId, Place, Record, Step};
+pub(super) use self::queue_log::{ClientRequest, MessageCopy, Observation, QueueLog};
+use crate::history::{
+    ConnectionId, Event, LEADER_POLL_INTERVAL, MessageId, NOTICE_TIME, Place, Record, Step,
+};
 use crate::pipeline::Action;
 use crate::queues::Queue;
 
@@ -36,6 +40,8 @@ pub(super) struct Connection {
     pub(super) opened: Duration,
     /// When it was told to close, because its node is stopped or drained.
     pub(super) closed_by_operator: Duration,
+    /// When its node closed it with an error.
+    pub(super) failed: Duration,
     pub(super) closing: Duration,
     pub(super) closed: Duration,
     /// When its process ended.
@@ -43,6 +49,11 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    /// Returns when it began to close, or was lost.
+    pub(super) fn ended(&self) -> Duration {
+        self.closing.min(self.lost)
+    }
+
     pub(super) fn is_prober(&self) -> bool {
         self.role.starts_with("probes")
     }
@@ -79,6 +90,7 @@ pub(super) struct Timeline {
     pub(super) by_message: BTreeMap<MessageId, Vec<Entry>>,
     /// The steps of the pipeline's messages.
     pub(super) in_pipeline: BTreeMap<MessageId, Vec<Entry>>,
+    pub(super) queues: QueueLog,
     /// The sum of what all processes have counted.
     pub(super) removed: RemovalCounts,
     /// For each queue, its places, each with the time in which it may have been there.
@@ -86,12 +98,13 @@ pub(super) struct Timeline {
     elections: Vec<Election>,
     /// The administrator's actions, each until it was undone.
     actions: Vec<(Action, Range<Duration>)>,
-    clock_jumps: Vec<Duration>,
+    /// The times in which a clock is wrong.
+    clock_jumps: Vec<Range<Duration>>,
     /// For each stage, when its link has begun to run, and on which node.
     link_starts: BTreeMap<Queue, Vec<(Duration, u64)>>,
     /// For each stage, when its link first stopped near the stage's delivery limit.
     pub(super) link_stops: BTreeMap<Queue, Duration>,
-    connections: BTreeMap<ConnectionId, Connection>,
+    pub(super) connections: BTreeMap<ConnectionId, Connection>,
     /// For each episode, the nodes whose publishers may stall.
     pub(super) episodes: Vec<Period>,
     /// For each fault, the nodes that it disturbs.
@@ -102,10 +115,8 @@ pub(super) struct Timeline {
     transfers: Vec<(Duration, u32)>,
     /// The times in which a node hands over all its leaderships.
     handovers: Vec<Period>,
-    /// For each key, the time in which it is certainly bound.
-    pub(super) bound: BTreeMap<u64, Range<Duration>>,
-    /// For each key, the time from which it is certainly unbound.
-    pub(super) unbound: BTreeMap<u64, Duration>,
+    /// For each key, whether it is bound from each time on. `None` means that this is uncertain.
+    bindings: BTreeMap<u64, Vec<(Duration, Option<bool>)>>,
 }
 
 impl Timeline {
@@ -137,6 +148,7 @@ impl Timeline {
                     role: role.clone(),
                     opened: at,
                     closed_by_operator: NEVER,
+                    failed: NEVER,
                     closing: NEVER,
                     closed: NEVER,
                     lost: NEVER,
@@ -179,15 +191,32 @@ impl Timeline {
                     self.by_message.entry(message).or_default().push(entry);
                 }
             }
-            Event::Bound(key) => drop(self.bound.insert(key, at..NEVER)),
-            Event::Unbinding(key) => drop(self.bound.entry(key).and_modify(|time| time.end = at)),
-            Event::Unbound(key) => drop(self.unbound.insert(key, at)),
+            Event::Failed(id) => drop(self.connections.entry(id).and_modify(|own| own.failed = at)),
+            Event::Subscribed(..)
+            | Event::Requested(..)
+            | Event::Answered(..)
+            | Event::Queue { .. }
+            | Event::Copy { .. } => self.queues.add(at, event),
+            Event::Binding(key) | Event::Unbinding(key) => {
+                self.bindings.entry(key).or_default().push((at, None))
+            }
+            Event::Bound(key) => self.bindings.entry(key).or_default().push((at, Some(true))),
+            Event::Unbound(key) => self
+                .bindings
+                .entry(key)
+                .or_default()
+                .push((at, Some(false))),
             Event::EpisodeBegan { ref may_stall } => self.episodes.push(period(may_stall)),
             Event::FaultBegan { ref disturbed, .. } => self.disturbances.push(period(disturbed)),
             Event::Isolated { node, until } => self.isolations.push((node, at..until)),
             Event::TransferRequested(group) => self.transfers.push((at, group)),
             Event::HandsOver(node) => self.handovers.push(period(&[node])),
-            Event::ClockJumped => self.clock_jumps.push(at),
+            Event::ClockJumped => self.clock_jumps.push(at..NEVER),
+            Event::ClockCorrected => {
+                if let Some(jump) = self.clock_jumps.iter_mut().find(|jump| jump.end == NEVER) {
+                    jump.end = at;
+                }
+            }
             Event::Placed(queue, place) => {
                 let places = self.places.entry(queue).or_default();
                 if let Some((_, time)) = places.last_mut() {
@@ -227,7 +256,11 @@ impl Timeline {
                     period.time.end = period.time.end.min(at);
                 }
             }
-            Event::StreamHolds(..) | Event::Drained | Event::Note(_) | Event::Violated(..) => {}
+            Event::StreamHolds(..)
+            | Event::Drained
+            | Event::Sent(_)
+            | Event::Note(_)
+            | Event::Violated(..) => {}
         }
     }
 
@@ -241,7 +274,7 @@ impl Timeline {
         let role = format!("consumer of {}", queue.name());
         let consumers = self.connections.values().filter(|own| own.role == role);
         let is_known = |own: &&Connection| {
-            let ended = own.closing.min(own.lost);
+            let ended = own.ended();
             let faults = self
                 .disturbances
                 .iter()
@@ -294,13 +327,52 @@ impl Timeline {
         actions.any(|(own, during)| *own == action && overlap(during, &time))
     }
 
-    /// Returns whether this action may have taken effect after this time.
-    pub(super) fn follows(&self, action: Action, at: Duration) -> bool {
-        let mut actions = self.actions.iter();
-        actions.any(|(own, time)| *own == action && at < time.end)
+    /// Returns whether a clock was wrong at some point of this time.
+    pub(super) fn has_clock_jump(&self, time: Range<Duration>) -> bool {
+        self.clock_jumps.iter().any(|jump| overlap(jump, &time))
     }
 
-    pub(super) fn has_clock_jump(&self, time: Range<Duration>) -> bool {
-        self.clock_jumps.iter().any(|at| time.contains(at))
+    /// Returns whether a key was bound, or `None` unless that is certain for all of this time.
+    pub(super) fn is_bound(&self, key: u64, time: Range<Duration>) -> Option<bool> {
+        let (since, is_bound) = self
+            .bindings
+            .get(&key)?
+            .iter()
+            .rfind(|(at, _)| *at < time.end)?;
+        is_bound.filter(|_| *since < time.start)
+    }
+
+    /// Returns what the clients did with a message.
+    pub(super) fn steps_of(&self, message: MessageId) -> &[Entry] {
+        let steps = self
+            .by_message
+            .get(&message)
+            .or_else(|| self.in_pipeline.get(&message));
+        steps.map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the time by which a client must have been told of something that happened at `at`: the
+    /// end of the first [`NOTICE_TIME`] without a fault.
+    pub(super) fn notice_deadline(&self, at: Duration) -> Duration {
+        let calm_since = self.disturbances.iter().fold(at, |since, fault| {
+            if fault.overlaps(&(since..since.saturating_add(NOTICE_TIME))) {
+                fault.time.end
+            } else {
+                since
+            }
+        });
+        calm_since.saturating_add(NOTICE_TIME)
+    }
+
+    /// Returns whether a client of the queue ended at about this time, so that a message that was
+    /// sent to it may not have arrived.
+    pub(super) fn has_ending_consumer(&self, queue: Queue, at: Duration) -> bool {
+        let of_queue = format!(" of {}", queue.name());
+        self.connections.values().any(|client| {
+            client.role.ends_with(&of_queue)
+                && client.opened < at
+                && client.ended() <= self.notice_deadline(at)
+                && at <= self.notice_deadline(client.ended())
+        })
     }
 }

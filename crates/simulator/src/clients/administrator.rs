@@ -10,10 +10,9 @@ use broker_core::{MetadataChange, Refusal, VhostName};
 use rand::seq::{IndexedRandom, IteratorRandom};
 
 use super::connection::Connection;
-use super::{Workload, around, pipeline_setup};
-use crate::history::{self, Event};
+use super::{Workload, around, pipeline_setup, requests};
+use crate::history::{self, Event, Incarnation, Request};
 use crate::pipeline::{Action, FILL_TIME, Hop, Pipeline, Site, Stage, StageKind, map_of};
-use crate::plan::Scenario;
 use crate::queues::Queue;
 
 const POLICY: &str = "small-capacity";
@@ -52,10 +51,6 @@ pub(super) async fn run(
         let Some(action) = action.filter(|_| !workload.is_finishing()) else {
             break;
         };
-        if workload.plan.scenario == Some(Scenario::LatePurge) && !history::read(is_first_in_fault)
-        {
-            continue;
-        }
         history::record(Event::ActionBegan(action));
         if administrator.begin(action).await? {
             administrator.pause(workload).await?;
@@ -67,13 +62,6 @@ pub(super) async fn run(
         .state
         .with(|state| state.is_administrator_done = true);
     Ok(())
-}
-
-/// Returns whether a fault has begun, and no action yet. A later purge would explain any loss.
-fn is_first_in_fault(records: &[history::Record]) -> bool {
-    let has = |is_own: fn(&Event) -> bool| records.iter().any(|own| is_own(&own.event));
-    has(|own| matches!(own, Event::FaultBegan { .. }))
-        && !has(|own| matches!(own, Event::ActionBegan(_)))
 }
 
 struct Administrator<'a> {
@@ -98,16 +86,11 @@ impl Administrator<'_> {
                 Vec::from_iter(queue.map(pause))
             }
             Action::Purge => {
-                let queue = self.queue_ids().into_iter().choose(&mut rand::rng());
-                if let Some(queue) = queue {
-                    self.broker.purge(queue).await.transpose()?;
-                }
+                self.purge_a_stage().await?;
                 return Ok(false);
             }
             Action::Redeclare => {
-                let name = self.pipeline.last().0.name().into();
-                let channel = self.connection.channel().await;
-                channel.delete_queue(name, false, false).await?;
+                requests::send(self.connection, self.pipeline.last().0, Request::Delete).await?;
                 return Ok(rand::random());
             }
             Action::RedeclareExchange => {
@@ -139,6 +122,18 @@ impl Administrator<'_> {
         };
         self.apply(changes).await?;
         Ok(action != Action::EditLink)
+    }
+
+    /// Purges as the management API does, which reaches every virtual host.
+    async fn purge_a_stage(&mut self) -> Result<(), Refusal> {
+        let stages = self.pipeline.stages();
+        let queues = stages.filter_map(|stage| Some((stage.0, self.id_of(stage)?)));
+        let Some((queue, id)) = queues.choose(&mut rand::rng()) else {
+            return Ok(());
+        };
+        let (connection, queue) = (self.connection.id, Incarnation { queue, id: id.0 });
+        history::record(Event::Requested(connection, queue, Request::Purge));
+        requests::record_answer(connection, self.broker.purge(id).await.unwrap_or(Ok(0)))
     }
 
     /// Pauses the destination of a link, lets it fill up, and restarts the links again and again.

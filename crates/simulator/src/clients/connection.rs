@@ -15,7 +15,7 @@ use super::{Role, Workload};
 use crate::environment::network::address_of;
 use crate::environment::scheduler::{current_node, now};
 use crate::environment::shared::Shared;
-use crate::history::{self, Check, ConnectionId, Event, MessageId, Step};
+use crate::history::{self, Check, ConnectionId, Event, Incarnation, MessageId, Step};
 use crate::pipeline::{DELAY, Entrance, STAGES_MAX, Setting, Site};
 use crate::queues::VHOST;
 use crate::queues::{EXCHANGE, GROUP_COUNT, GROUP_HEADER, Queue, scheduled_delay};
@@ -73,8 +73,10 @@ impl Inbox {
             }
         });
         self.record(message, step);
-        self.received
-            .with(|own| own.deliveries.push((tag, message)));
+        if !self.queue.has_automatic_acks() {
+            self.received
+                .with(|own| own.deliveries.push((tag, message)));
+        }
     }
 
     fn answer(&self, tag: u64, multiple: bool, step: Step) {
@@ -181,11 +183,12 @@ enum Mode {
 
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
+    pub(super) broker: Broker,
     session: Session,
     channel: Channel,
     inbox: Arc<Inbox>,
     /// The exchange and the routing key of its publishes.
-    route: (String, &'static str),
+    route: (String, String),
     is_route_delayed: bool,
     /// Whether its messages get delivery times.
     schedules: bool,
@@ -232,12 +235,15 @@ impl Connection {
             node,
             role: role.to_string(),
         });
+        let (exchange, routing_key) =
+            target.map_or((String::new(), queue.name()), |(to, stage)| stage.route(to));
         Ok(Self {
             id,
+            broker: broker.clone(),
             channel: session.open_channel(1)?,
             session,
             inbox,
-            route: target.map_or((String::new(), queue.name()), |(to, stage)| stage.route(to)),
+            route: (exchange, routing_key.to_owned()),
             schedules: role == Role::Publisher(Queue::Scheduled)
                 || matches!(role, Role::Publisher(_))
                     && workload
@@ -267,6 +273,19 @@ impl Connection {
             self.session.caught_up().await;
         }
         &mut self.channel
+    }
+
+    /// Returns the queue that the node knows by this name now. Its id is 0 if there is none.
+    pub(super) fn resolve(&self, queue: Queue) -> Incarnation {
+        let metadata = self.broker.metadata();
+        let vhost = metadata.vhost(self.session.identity().1).ok();
+        let record = vhost.and_then(|vhost| vhost.queue(queue.name()));
+        let id = record.map_or(0, |record| record.id.0);
+        Incarnation { queue, id }
+    }
+
+    pub(super) fn set_routing_key(&mut self, key: String) {
+        self.route.1 = key;
     }
 
     pub(super) fn record(&self, message: MessageId, step: Step) {
@@ -301,7 +320,7 @@ impl Connection {
     ) -> Result<(), Refusal> {
         let (exchange, routing_key) = match key {
             Some(key) => (EXCHANGE.to_owned(), key.to_string()),
-            None => (self.route.0.clone(), self.route.1.to_owned()),
+            None => self.route.clone(),
         };
         self.channel().await;
         // A turn has only the frames that had arrived when it began.
@@ -373,13 +392,16 @@ impl Connection {
         self.received(|own| std::mem::take(&mut own.refused))
     }
 
-    /// Fetches a message with `basic.get`. It is then among the received deliveries.
-    pub(super) async fn get(&mut self) -> Result<(), Refusal> {
+    /// Fetches a message with `basic.get`. It is then among the received deliveries. Returns whether
+    /// there was one.
+    pub(super) async fn get(&mut self) -> Result<bool, Refusal> {
         let queue = self.inbox.queue.name().into();
-        if let Some(got) = self.channel().await.get(queue, false).await? {
+        let no_ack = self.inbox.queue.has_automatic_acks();
+        let got = self.channel().await.get(queue, no_ack).await?;
+        if let Some(got) = &got {
             got.with_view(|view| self.inbox.deliver(got.delivery_tag, got.redelivered, view));
         }
-        Ok(())
+        Ok(got.is_some())
     }
 
     /// Commits, and waits for `commit-ok`.
@@ -449,11 +471,20 @@ impl Connection {
         }
     }
 
-    /// Notes that the broker has closed the channel, so that no `close-ok` confirms its publishes.
-    pub(super) fn on_refusal(&mut self) {
-        if let Mode::Plain(published) = &mut self.mode {
-            published.clear();
+    /// Records why the client has ended, and closes.
+    pub(super) async fn end(mut self, ended: &Result<(), Refusal>) {
+        if let Err(refusal) = ended {
+            // No `close-ok` confirms the publishes of a channel that the broker has closed.
+            if let Mode::Plain(published) = &mut self.mode {
+                published.clear();
+            }
+            history::record(Event::Failed(self.id));
+            history::note(format!("c{} is closed by its node: {refusal}", self.id));
         }
+        if matches!(ended, Err(Refusal::ClosedByOperator { .. })) {
+            history::record(Event::ClosedByOperator(self.id));
+        }
+        self.close().await;
     }
 
     /// Closes the channel and the connection, or sometimes just drops the connection. An answered

@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use broker::Consume;
+use broker::{Channel, Consume};
 use broker_core::{ConsumerTag, Refusal};
 
 use super::connection::Connection;
-use super::{Role, Workload, around};
+use super::{Role, Workload, around, replies, topology};
 use crate::environment::scheduler::now;
-use crate::history::{MessageId, Step};
+use crate::history::{self, Event, MessageId, Step};
 use crate::pipeline::Hop;
 use crate::plan::Load;
-use crate::queues::{PREFETCH, Queue};
+use crate::queues::{PREFETCH, Queue, UNUSED_TIME};
 
-const TAG: &str = "consumer";
+pub(super) const TAG: &str = "consumer";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// How often an idle consumer checks whether its connection should end.
@@ -33,12 +33,20 @@ pub(super) async fn consume(
     if queue == Queue::Transactions {
         connection.tx_select().await?;
     }
+    if queue.is_temporary() || queue.is_purged() {
+        // The queue is unused for a while.
+        connection.pause(around(UNUSED_TIME / 2)).await?;
+        topology::declare(connection, queue).await?;
+    }
     if !polls {
         // The backlog is consumed only at the end, and as fast as possible.
         let prefetch = if queue == Queue::Backlog { 0 } else { PREFETCH };
         subscribe(connection, queue, prefetch).await?;
     }
-    let lifetime = if queue == Queue::Reconnects || queue.is_stream() {
+    if queue == Queue::Replies {
+        replies::announce_address(connection, workload).await?;
+    }
+    let lifetime = if queue == Queue::Reconnects || queue.is_stream() || queue.may_be_absent() {
         3
     } else {
         10
@@ -47,12 +55,14 @@ pub(super) async fn consume(
     // The deliveries, by the time at which they are settled.
     let mut held = BTreeSet::new();
     let mut next_poll = now();
-    while (now() < end || workload.is_finishing())
-        && !connection.received(|own| own.is_cancelled)
+    while (now() < end || workload.is_finishing() || queue.has_automatic_acks())
+        // Like most applications, the user of a temporary queue does not react to a cancel.
+        && (!connection.received(|own| own.is_cancelled) || queue.is_temporary() && now() < end)
         && !workload.is_away(Role::Consumer(queue))
     {
         if polls && now() >= next_poll {
-            connection.get().await?;
+            // The only client of a queue must keep up with its publisher.
+            while connection.get().await? && queue == Queue::Fetched {}
             next_poll = now() + around(workload.stretch(POLL_INTERVAL).min(POLL_INTERVAL_MAX));
         }
         let deliveries = connection.received(|own| std::mem::take(&mut own.deliveries));
@@ -90,17 +100,19 @@ pub(super) async fn subscribe(
     queue: Queue,
     prefetch: usize,
 ) -> Result<(), Refusal> {
+    let incarnation = connection.resolve(queue);
     let (channel, tag) = (connection.channel().await, ConsumerTag::new(TAG));
     channel.qos(0, prefetch as u16)?;
     let consume = Consume {
         queue: queue.name().into(),
         consumer_tag: tag.clone(),
-        no_ack: false,
+        no_ack: queue.has_automatic_acks(),
         exclusive: false,
         arguments: queue.consumer_arguments(),
     };
     channel.consume(consume).await?;
     channel.start_consumer(&tag);
+    history::record(Event::Subscribed(connection.id, incarnation));
     Ok(())
 }
 
@@ -110,7 +122,7 @@ fn hold_time(workload: &Workload, queue: Queue) -> Duration {
         _ if workload.plan.load == Load::BusyGroups => 2,
         // Slower than their publishers, so that these queues fill up.
         Queue::Capacity | Queue::MaxLength | Queue::Sibling => 500,
-        Queue::Reconnects => 400,
+        Queue::Reconnects | Queue::Purged | Queue::PurgedClassic => 400,
         _ if rand::random_bool(0.2) => 700,
         _ => 10,
     };
@@ -140,23 +152,48 @@ async fn settle(
         _ if rand::random_bool(0.1) => Step::Requeued,
         _ => Step::Acked,
     };
-    let requeue = step == Step::Requeued;
-    match step {
-        Step::Acked => connection.channel_now().ack(tag, false)?,
-        _ if rand::random() => connection.channel().await.reject(tag, requeue)?,
-        _ => connection.channel().await.nack(tag, false, requeue)?,
+    if queue != Queue::Transactions {
+        return send_settlement(connection, tag, message, step)
+            .await
+            .map(|()| true);
     }
-    if queue == Queue::Transactions && rand::random_bool(0.2) {
+    if step != Step::Acked {
+        connection.channel().await;
+    }
+    settle_on(connection.channel_now(), tag, step)?;
+    if rand::random_bool(0.2) {
         connection.channel().await.tx_rollback()?;
         return Ok(false);
     }
-    if queue == Queue::Transactions {
-        // The settlement takes effect with the commit, which may have to wait for the metadata.
-        connection.channel().await;
+    // The settlement takes effect with the commit, which may have to wait for the metadata.
+    connection.channel().await;
+    connection.record(message, step);
+    connection.commit().await.map(|()| true)
+}
+
+/// Settles a delivery outside a transaction, and records that before it can take effect. An ack takes
+/// effect at the end of the turn.
+pub(super) async fn send_settlement(
+    connection: &mut Connection,
+    tag: u64,
+    message: MessageId,
+    step: Step,
+) -> Result<(), Refusal> {
+    if step == Step::Acked {
+        settle_on(connection.channel_now(), tag, step)?;
         connection.record(message, step);
-        connection.commit().await?;
-    } else {
-        connection.record(message, step);
+        return Ok(());
     }
-    Ok(true)
+    connection.channel().await;
+    connection.record(message, step);
+    settle_on(connection.channel_now(), tag, step)
+}
+
+fn settle_on(channel: &mut Channel, tag: u64, step: Step) -> Result<(), Refusal> {
+    let requeue = step == Step::Requeued;
+    match step {
+        Step::Acked => channel.ack(tag, false),
+        _ if rand::random() => channel.reject(tag, requeue),
+        _ => channel.nack(tag, false, requeue),
+    }
 }

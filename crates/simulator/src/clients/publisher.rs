@@ -7,7 +7,7 @@ use broker_core::Refusal;
 
 use super::connection::Connection;
 use super::{Workload, around};
-use crate::history::{MessageId, Step};
+use crate::history::{MessageId, NOTICE_TIME, Step};
 use crate::queues::{PUBLISH_WINDOW, Queue};
 
 /// A publisher follows a nack with another message within about this time.
@@ -31,14 +31,7 @@ pub(super) async fn publish(
             PUBLISH_WINDOW - connection.received(|own| own.unconfirmed.len())
         };
         for _ in 0..window.min(rand::random_range(1..=3)) {
-            let key = (queue == Queue::Routed).then(|| workload.state.with(|state| state.key));
-            let message = match queue {
-                Queue::Deduplicated => new_or_repeated(workload),
-                _ => workload.next_id(),
-            };
-            connection
-                .publish(message, body_bytes(workload), key)
-                .await?;
+            publish_one(connection, workload, queue).await?;
         }
         // Otherwise a long pause after a nack would count as a time without confirms.
         while queue.always_confirms()
@@ -63,6 +56,25 @@ pub(super) async fn publish(
     connection.await_answers().await.map(drop)
 }
 
+/// Publishes the next message of a queue's workload.
+pub(super) async fn publish_one(
+    connection: &mut Connection,
+    workload: &Workload,
+    queue: Queue,
+) -> Result<(), Refusal> {
+    let key = (queue == Queue::Routed).then(|| workload.state.with(|state| state.key));
+    if queue == Queue::Replies {
+        // The address must be that of the time of the publish.
+        connection.channel().await;
+        connection.set_routing_key(workload.state.with(|state| state.reply_address.clone()));
+    }
+    let message = match queue {
+        Queue::Deduplicated => new_or_repeated(workload),
+        _ => workload.next_id(),
+    };
+    connection.publish(message, body_bytes(workload), key).await
+}
+
 /// Publishes in transactions, some of which it rolls back, until the workload finishes.
 pub(super) async fn commit(
     connection: &mut Connection,
@@ -81,13 +93,22 @@ pub(super) async fn commit(
             connection.channel().await.tx_rollback()?;
             continue;
         }
-        for message in &messages {
-            connection.record(*message, Step::Published);
-        }
-        connection.commit().await?;
-        for message in &messages {
-            connection.record(*message, Step::Confirmed);
-        }
+        commit_buffered(connection, &messages).await?;
+    }
+    Ok(())
+}
+
+/// Commits the transaction in which these messages were published.
+pub(super) async fn commit_buffered(
+    connection: &mut Connection,
+    messages: &[MessageId],
+) -> Result<(), Refusal> {
+    for message in messages {
+        connection.record(*message, Step::Published);
+    }
+    connection.commit().await?;
+    for message in messages {
+        connection.record(*message, Step::Confirmed);
     }
     Ok(())
 }
@@ -109,6 +130,18 @@ pub(super) async fn publish_plainly(
         }
     }
     Ok(())
+}
+
+/// Publishes without confirms until the workload finishes, and then gives the broker time to
+/// report a loss.
+pub(super) async fn publish_plainly_and_stay(
+    connection: &mut Connection,
+    workload: &Workload,
+) -> Result<(), Refusal> {
+    while !workload.is_finishing() {
+        publish_plainly(connection, workload).await?;
+    }
+    connection.pause(NOTICE_TIME).await
 }
 
 /// Publishes one message to the pipeline after another, until one has passed through it.

@@ -52,16 +52,13 @@ pub(crate) async fn set_up(broker: &Broker, workload: &Workload) -> Result<(), R
         .declare_exchange(exchange)
         .await?;
     for queue in &workload.plan.queues {
-        if *queue == Queue::DefaultDeadLetters {
-            // The broker must create it on first use.
-            continue;
+        // These are created on first use.
+        if !matches!(
+            queue,
+            Queue::DefaultDeadLetters | Queue::Exclusive | Queue::Replies
+        ) {
+            declare(&mut connection, *queue).await?;
         }
-        let declaration = declaration(queue.name(), *queue);
-        connection
-            .channel()
-            .await
-            .declare_queue(declaration)
-            .await?;
     }
     connection.close().await;
     Ok(())
@@ -82,14 +79,12 @@ pub(super) async fn change(
             .await
             .declare_queue(declaration)
             .await?;
-        for queue in [&temporary, Queue::Routed.name()] {
-            connection
-                .channel()
-                .await
-                .bind_queue(binding(queue, key))
-                .await?;
-        }
-        history::record(Event::Bound(key));
+        connection
+            .channel()
+            .await
+            .bind_queue(binding(&temporary, key))
+            .await?;
+        bind(connection, key).await?;
         workload.state.with(|state| state.key = key);
         connection
             .pause_long(around(workload.stretch(BOUND_TIME)), workload)
@@ -99,22 +94,48 @@ pub(super) async fn change(
         channel
             .delete_queue(temporary.as_str().into(), false, false)
             .await?;
-        history::record(Event::Unbinding(key));
-        let binding = binding(Queue::Routed.name(), key);
-        connection.channel().await.unbind_queue(binding).await?;
-        history::record(Event::Unbound(key));
+        unbind(connection, key).await?;
         connection.pause(around(UNBOUND_TIME)).await?;
     }
     Ok(())
 }
 
-fn declaration(name: &str, like: Queue) -> DeclareQueue {
+pub(super) async fn declare(connection: &mut Connection, queue: Queue) -> Result<(), Refusal> {
+    let channel = connection.channel().await;
+    channel
+        .declare_queue(declaration(queue.name(), queue))
+        .await
+        .map(drop)
+}
+
+/// Binds [`Queue::Routed`] with this key.
+pub(super) async fn bind(connection: &mut Connection, key: u64) -> Result<(), Refusal> {
+    history::record(Event::Binding(key));
+    let channel = connection.channel().await;
+    channel
+        .bind_queue(binding(Queue::Routed.name(), key))
+        .await?;
+    history::record(Event::Bound(key));
+    Ok(())
+}
+
+pub(super) async fn unbind(connection: &mut Connection, key: u64) -> Result<(), Refusal> {
+    history::record(Event::Unbinding(key));
+    let channel = connection.channel().await;
+    channel
+        .unbind_queue(binding(Queue::Routed.name(), key))
+        .await?;
+    history::record(Event::Unbound(key));
+    Ok(())
+}
+
+pub(super) fn declaration(name: &str, like: Queue) -> DeclareQueue {
     DeclareQueue {
         queue: name.into(),
         passive: false,
-        durable: true,
-        exclusive: false,
-        auto_delete: false,
+        durable: like != Queue::Exclusive,
+        exclusive: like == Queue::Exclusive,
+        auto_delete: like == Queue::AutoDelete,
         arguments: like.arguments(),
     }
 }

@@ -72,8 +72,9 @@ pub(super) async fn confirm_then_ack(
                 }
                 let requeues = !pipeline.may_refuse(target) && rand::random();
                 if requeues {
-                    connection.channel().await.nack(tag, false, true)?;
+                    connection.channel().await;
                     connection.record(message, Step::Requeued);
+                    connection.channel_now().nack(tag, false, true)?;
                 }
                 connection
                     .pause_long(workload.stretch(RETRY_AFTER), workload)

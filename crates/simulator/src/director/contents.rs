@@ -54,6 +54,7 @@ pub(super) fn compare_members(
             }
             // It is created on first use. If it is needed and missing, messages are lost.
             None if *queue == Queue::DefaultDeadLetters => {}
+            None if queue.may_be_absent() => {}
             None => return Err(not_live(format!("no node has the queue {name}"))),
         }
     }

@@ -74,7 +74,9 @@ pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {
     if !cluster.network.is_full_mesh(&numbers) {
         return Err(not_live("some links are missing or relayed".to_owned()));
     }
-    let stalls = history::read(|records| stalls(records, now()));
+    let mut stalls = history::read(|records| stalls(records, now()));
+    // A scripted publisher does not publish again after a nack.
+    stalls.retain(|_| cluster.plan.aimed.is_none());
     match stalls
         .iter()
         .find(|stall| stall.is_open && stall.length() > STALL_MAX)

@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::scheduler;
 use super::shared::Shared;
+use super::tap::Tap;
 
 const PORT: u16 = 25672;
 /// A writer waits while this many of its bytes are under way.
@@ -62,6 +63,8 @@ pub(crate) enum HostState {
 enum Segment {
     Open,
     Data(Vec<u8>),
+    /// Precedes the frame that the tap has looked for, and stops the connection.
+    Breakpoint,
     Close,
     Reset,
 }
@@ -104,8 +107,9 @@ struct State {
     receiving: BTreeSet<u64>,
     next_endpoint: u64,
     faults: Vec<(u64, u64, LinkFault)>,
-    /// The endpoint that gets nothing because of [`LinkFault::HoldAt`].
+    /// The endpoint that gets nothing because of [`LinkFault::HoldAt`] or a breakpoint.
     held: Option<u64>,
+    tap: Option<Tap>,
 }
 
 impl State {
@@ -152,6 +156,22 @@ impl State {
             }
             true
         });
+    }
+
+    /// Sends bytes, with a breakpoint before the tap's target.
+    fn write(&mut self, from: u64, bytes: &[u8]) {
+        let Endpoint { node, peer, .. } = *self.endpoint(from);
+        let target = self
+            .tap
+            .as_mut()
+            .and_then(|tap| tap.read(node, peer, bytes));
+        let (before, rest) = bytes.split_at(target.unwrap_or(bytes.len()));
+        self.send(from, Segment::Data(before.to_vec()));
+        if target.is_some() {
+            self.tap = None;
+            self.send(from, Segment::Breakpoint);
+            self.send(from, Segment::Data(rest.to_vec()));
+        }
     }
 
     /// Sends a segment from an endpoint to its peer.
@@ -222,6 +242,7 @@ impl State {
                 host.unaccepted.push_back(id);
                 host.woken.extend(host.acceptor.take());
             }
+            Some(Segment::Breakpoint) => self.held = Some(id),
             Some(Segment::Close) => endpoint.is_peer_closed = true,
             Some(Segment::Reset) => self.reset(id),
             Some(Segment::Open) | None => {}
@@ -392,6 +413,23 @@ impl SimulatedNetwork {
         });
     }
 
+    /// Installs or removes the tap. Returns the previous one, unless that has found its target.
+    pub(crate) fn replace_tap(&self, tap: Option<Tap>) -> Option<Tap> {
+        self.0.with(|state| std::mem::replace(&mut state.tap, tap))
+    }
+
+    /// If the tap's target is about to arrive, returns its sender and its receiver, and lets it
+    /// travel on for a moment.
+    pub(crate) fn take_breakpoint(&self) -> Option<(u64, u64)> {
+        self.0.with(|state| {
+            let endpoint = state.endpoints.get_mut(&state.held.take()?)?;
+            let arrival = scheduler::now() + DROPPED_AFTER;
+            endpoint.incoming.front_mut()?.0 = arrival;
+            scheduler::wake_at(state.wake_address, arrival);
+            Some((endpoint.peer, endpoint.node))
+        })
+    }
+
     /// Returns for how long a connection to this node has not been read, at most.
     pub(crate) fn unread_time(&self, peer: u64) -> Duration {
         self.0.with(|state| {
@@ -516,7 +554,7 @@ impl AsyncWrite for Stream {
                 return Poll::Pending;
             }
             let count = bytes.len().min(window);
-            state.send(self.id, Segment::Data(bytes[..count].to_vec()));
+            state.write(self.id, &bytes[..count]);
             Poll::Ready(Ok(count))
         })
     }

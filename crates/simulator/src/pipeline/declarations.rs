@@ -18,6 +18,7 @@ pub(crate) const LINK_PASSWORD: &str = "guest";
 pub(crate) const DELAY: Duration = Duration::from_millis(400);
 /// How long a stage with [`Setting::Expires`] may be unused.
 pub(crate) const EXPIRES: Duration = Duration::from_secs(10);
+const DEFAULT_DELIVERY_LIMIT: u32 = 20;
 const HOLD_TIMEOUT_MS: i64 = 700;
 /// Consumers sometimes take longer than this.
 pub(crate) const CONSUMER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,6 +31,14 @@ impl Stage {
             Entrance::DefaultExchange => (String::new(), queue.name()),
             Entrance::OriginalKey => (format!("into-{}", queue.name()), Queue::Stage(0).name()),
             _ => (format!("into-{}", queue.name()), queue.name()),
+        }
+    }
+
+    pub(crate) fn delivery_limit(&self) -> u32 {
+        if self.has(Setting::LowDeliveryLimit) {
+            self.low_delivery_limit() as u32
+        } else {
+            DEFAULT_DELIVERY_LIMIT
         }
     }
 

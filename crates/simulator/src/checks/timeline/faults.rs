@@ -55,6 +55,12 @@ impl Timeline {
         leaders
     }
 
+    /// Returns whether another node had replaced this one as the queue's leader by this time.
+    pub(in crate::checks) fn is_deposed(&self, node: u64, queue: Queue, at: Duration) -> bool {
+        let leaders = self.leaders_of(queue, &(at..at));
+        !leaders.is_empty() && !leaders.contains(&node)
+    }
+
     /// Returns the nodes that faults have disturbed in this time.
     fn disturbed(&self, time: &Range<Duration>) -> BTreeSet<u64> {
         let periods = self.disturbances.iter().filter(|own| own.overlaps(time));
@@ -148,7 +154,7 @@ impl Timeline {
     /// majority are disturbed may stay on their side of a partition.
     pub(in crate::checks) fn is_disturbed(&self, entry: &Entry, time: Range<Duration>) -> bool {
         let disturbed = self.disturbed(&time);
-        let is_on_one_node = self.group_size == 1 || entry.queue == Queue::Classic;
+        let is_on_one_node = self.group_size == 1 || entry.queue.is_classic();
         let mut homes = self.leaders_of(entry.queue, &time).into_iter();
         disturbed.contains(&self.connection(entry).node)
             || (is_on_one_node || self.may_lack_majority(time.clone()))

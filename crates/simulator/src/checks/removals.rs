@@ -1,0 +1,371 @@
+//! Judges each removal of a message: its rule must have applied to that message at that time.
+//!
+//! A queue only reports what it did. Whether that was right follows from the plan, the true time,
+//! what the clients did, and the other messages that had arrived. Purges and deletions are judged in
+//! `requests`, and the rule for `lost` accepts no other explanation than a judged removal.
+
+use std::time::Duration;
+
+use broker_core::queue::RemovalReason;
+
+use super::Violation;
+use super::conservation::CLOCK_RESOLUTION;
+use super::timeline::{Entry, MessageCopy, NEVER, Observation, Timeline};
+use crate::history::{Check, CopyStep, Step};
+use crate::pipeline::{DELAY, Hop, Pipeline, Setting, Stage, StageKind};
+use crate::queues::{LENGTH_LIMIT, Queue};
+
+/// The removal of a copy that has lasted.
+#[derive(Clone, Copy)]
+pub(super) struct FinalRemoval {
+    pub(super) reason: RemovalReason,
+    pub(super) decided: Observation,
+    /// Later than the decision if a deposed leader has passed it on to its successor.
+    pub(super) effective_at: Duration,
+}
+
+/// A copy of a message, with everything that its removal is judged by.
+#[derive(Clone, Copy)]
+pub(super) struct Subject<'a> {
+    timeline: &'a Timeline,
+    stage: Option<&'a Stage>,
+    pub(super) copy: &'a MessageCopy,
+}
+
+pub(super) fn check(
+    timeline: &Timeline,
+    pipeline: Option<&Pipeline>,
+    is_drained: bool,
+    violations: &mut Vec<Violation>,
+) {
+    for copy in timeline.queues.copies() {
+        let subject = Subject::new(timeline, pipeline, copy);
+        let mut report =
+            |check, at, text: &str| violations.push(Violation::of_copy(check, at, copy, text));
+        let deaths = copy.steps.iter().filter_map(|seen| match seen.step {
+            CopyStep::Died(reason) if !subject.is_by_deposed_leader(seen) => {
+                Some((reason, seen.at))
+            }
+            _ => None,
+        });
+        let removal = subject
+            .final_removal()
+            .map(|last| (last.reason, last.decided.at));
+        for (reason, at) in deaths.chain(removal) {
+            if let Err(why) = subject.judge(reason, at) {
+                report(
+                    Check::Removal,
+                    at,
+                    &format!("left as {}, but {why}", reason.name()),
+                );
+            }
+        }
+        match removal {
+            _ if !is_drained => {}
+            None if !subject.is_in_stream() && !subject.is_deleted_with_queue() => {
+                report(
+                    Check::Lost,
+                    copy.arrived,
+                    "is gone, but no node has removed it",
+                );
+            }
+            Some((RemovalReason::AutoAcked, at)) if subject.is_lost_on_its_way(at) => {
+                report(
+                    Check::AutoAckLoss,
+                    at,
+                    "was not delivered, although its client stayed connected",
+                );
+            }
+            _ => {}
+        }
+    }
+}
+
+impl<'a> Subject<'a> {
+    pub(super) fn new(
+        timeline: &'a Timeline,
+        pipeline: Option<&'a Pipeline>,
+        copy: &'a MessageCopy,
+    ) -> Self {
+        let stage = pipeline.and_then(|pipeline| pipeline.stage(copy.queue.queue));
+        Self {
+            timeline,
+            stage,
+            copy,
+        }
+    }
+
+    fn queue(&self) -> Queue {
+        self.copy.queue.queue
+    }
+
+    fn has(&self, setting: Setting) -> bool {
+        self.stage.is_some_and(|stage| stage.has(setting))
+    }
+
+    fn hop(&self) -> Option<Hop> {
+        self.stage?.hop
+    }
+
+    fn is_in_stream(&self) -> bool {
+        self.queue().is_stream()
+            || self
+                .stage
+                .is_some_and(|stage| stage.kind == StageKind::Stream)
+    }
+
+    /// Returns what the clients of this queue did with the message before a time.
+    fn client_steps(&self, before: Duration) -> impl DoubleEndedIterator<Item = &'a Entry> {
+        let (steps, queue) = (self.timeline.steps_of(self.copy.message), self.queue());
+        steps
+            .iter()
+            .filter(move |entry| entry.queue == queue && entry.at < before)
+    }
+
+    fn has_client_step(&self, step: Step, before: Duration) -> bool {
+        self.client_steps(before).any(|entry| entry.step == step)
+    }
+
+    /// Returns the message's other copies, in any queue.
+    fn other_copies(&self) -> impl Iterator<Item = &'a MessageCopy> {
+        let copies = self.timeline.queues.copies_of(self.copy.message).iter();
+        copies.filter(|other| !std::ptr::eq(*other, self.copy))
+    }
+
+    pub(super) fn is_by_deposed_leader(&self, seen: &Observation) -> bool {
+        self.timeline.is_deposed(seen.node, self.queue(), seen.at)
+    }
+
+    /// Returns the last removal by a leader. If that is an ack which no consumer has sent, it repeats
+    /// the decision of an earlier leader.
+    pub(super) fn final_removal(&self) -> Option<FinalRemoval> {
+        let by_leader = self
+            .copy
+            .removals()
+            .rfind(|seen| !self.is_by_deposed_leader(seen));
+        let last = by_leader.or_else(|| self.copy.removals().next_back())?;
+        let ack = CopyStep::Removed(RemovalReason::Acked);
+        let earlier = self
+            .copy
+            .removals()
+            .rfind(|seen| seen.at < last.at && seen.step != ack);
+        let decided = *earlier
+            .filter(|_| last.step == ack && !self.is_consumed(last.at))
+            .unwrap_or(last);
+        let CopyStep::Removed(reason) = decided.step else {
+            return None;
+        };
+        Some(FinalRemoval {
+            reason,
+            decided,
+            effective_at: last.at,
+        })
+    }
+
+    /// Returns whether its queue was deleted before anything else removed it.
+    pub(super) fn is_deleted_with_queue(&self) -> bool {
+        self.timeline.queues.deleted_at(self.copy.queue) < NEVER
+            && self.copy.removals().next().is_none()
+    }
+
+    /// Returns whether it has left without reaching a client or another queue, and that was judged.
+    pub(super) fn is_dropped(&self) -> bool {
+        use RemovalReason::{AutoAcked, DiscardedByOperator, Expired, MaxLength, Purged};
+        let reason = self.final_removal().map(|last| last.reason);
+        matches!(
+            reason,
+            Some(AutoAcked | DiscardedByOperator | Expired | MaxLength | Purged)
+        )
+    }
+
+    /// Returns whether a client had acked it, or a link or a move had taken it to the next queue.
+    fn is_consumed(&self, at: Duration) -> bool {
+        let is_forwarded = self
+            .hop()
+            .is_some_and(|hop| hop.is_link() || hop == Hop::Move);
+        self.has_client_step(Step::Acked, at)
+            || self.has_client_step(Step::Committing, at)
+            || is_forwarded
+                && self
+                    .other_copies()
+                    .any(|other| other.arrived < at && other.queue.queue.follows(self.queue()))
+    }
+
+    /// Returns the delivery of a client that certainly holds this copy at this time.
+    pub(super) fn holder(&self, at: Duration) -> Option<&'a Entry> {
+        // A client cannot tell two copies apart, and is not told of every timeout.
+        if self
+            .other_copies()
+            .any(|other| other.queue.queue == self.queue())
+            || self.stage.is_some_and(Stage::has_consumer_timeout)
+        {
+            return None;
+        }
+        let delivery = self
+            .client_steps(at)
+            .rfind(|entry| matches!(entry.step, Step::Delivered { .. }))?;
+        let sent_at = self
+            .copy
+            .dispatches()
+            .filter(|seen| seen.at < delivery.at)
+            .last()?
+            .at;
+        let is_settled = self.client_steps(at).any(|entry| {
+            entry.at > sent_at
+                && matches!(
+                    entry.step,
+                    Step::Acked | Step::Requeued | Step::Rejected | Step::Committing
+                )
+        });
+        let is_classic = self
+            .stage
+            .is_some_and(|stage| stage.kind == StageKind::Classic);
+        let may_have_lost_it = self.timeline.connection(delivery).ended() < at
+            || self.timeline.is_disturbed(delivery, sent_at..at)
+            || is_classic && self.timeline.has_failover(self.queue(), sent_at..at);
+        (!is_settled && !may_have_lost_it).then_some(delivery)
+    }
+
+    /// Returns the earliest time at which it can have been published to this queue.
+    pub(super) fn published_at(&self) -> Duration {
+        let steps = self.timeline.steps_of(self.copy.message);
+        let by_client = steps.first().map_or(Duration::ZERO, |first| first.at);
+        let sources = self
+            .other_copies()
+            .filter(|other| self.queue().follows(other.queue.queue));
+        // Neither a move nor a stream reports a step before it sends a message on.
+        let left = sources.map(|source| match source.steps.first() {
+            Some(first) if first.at < self.copy.arrived => first.at,
+            _ => source.arrived,
+        });
+        left.min().unwrap_or(by_client)
+    }
+
+    fn is_lost_on_its_way(&self, sent_at: Duration) -> bool {
+        !self
+            .client_steps(NEVER)
+            .any(|entry| matches!(entry.step, Step::Delivered { .. }))
+            && !self.timeline.has_ending_consumer(self.queue(), sent_at)
+    }
+
+    /// Returns why the rule for this reason did not apply at this time.
+    fn judge(&self, reason: RemovalReason, at: Duration) -> Result<(), &'static str> {
+        let has_died = || {
+            self.copy
+                .steps
+                .iter()
+                .any(|seen| matches!(seen.step, CopyStep::Died(_)))
+        };
+        match reason {
+            // A confirm without an arrival is reported with the fate of the message.
+            RemovalReason::Acked
+                if self
+                    .hop()
+                    .is_some_and(|hop| hop.is_link() || hop == Hop::Move)
+                    && !self
+                        .other_copies()
+                        .any(|other| other.queue.queue.follows(self.queue())) =>
+            {
+                Ok(())
+            }
+            RemovalReason::Acked => require(self.is_consumed(at), "nobody had consumed it"),
+            RemovalReason::AutoAcked => {
+                require(self.queue().has_automatic_acks(), "its consumers send acks")
+            }
+            RemovalReason::Discarded => require(
+                self.has_client_step(Step::Rejected, at),
+                "no consumer had rejected it",
+            ),
+            RemovalReason::DiscardedByOperator => {
+                require(
+                    self.has_client_step(Step::Discarding, at),
+                    "no operator had chosen it",
+                )?;
+                self.require_not_held(at)
+            }
+            RemovalReason::Expired => self.judge_expiry(at),
+            RemovalReason::MaxLength | RemovalReason::Refused => self.judge_overflow(reason, at),
+            RemovalReason::DeliveryLimit => self.judge_delivery_limit(at),
+            RemovalReason::Duplicate => {
+                require(
+                    self.queue() == Queue::Deduplicated || self.has(Setting::Deduplication),
+                    "its queue does not deduplicate",
+                )?;
+                let is_original = |other: &MessageCopy| {
+                    other.queue == self.copy.queue && other.arrived < self.copy.arrived
+                };
+                require(
+                    self.other_copies().any(is_original),
+                    "it was the first with its key",
+                )
+            }
+            RemovalReason::DeadLettered
+            | RemovalReason::DefaultDeadLetterQueue
+            | RemovalReason::DeadLetterRefused
+            | RemovalReason::DeadLetterUnroutable => require(has_died(), "it had not died"),
+            RemovalReason::Purged => Ok(()),
+            _ => Err("no workload asks for that"),
+        }
+    }
+
+    fn require_not_held(&self, at: Duration) -> Result<(), &'static str> {
+        require(self.holder(at).is_none(), "a consumer held it")
+    }
+
+    fn judge_expiry(&self, at: Duration) -> Result<(), &'static str> {
+        let has_ttl = self.has(Setting::MessageTtl)
+            || self.hop() == Some(Hop::Expiry)
+            || matches!(self.queue(), Queue::DelayStore(_));
+        require(has_ttl, "its queue has no TTL")?;
+        let since = self.published_at();
+        let is_old =
+            since + DELAY <= at + CLOCK_RESOLUTION || self.timeline.has_clock_jump(since..at);
+        require(is_old, "it was younger than its TTL")?;
+        self.require_not_held(at)
+    }
+
+    fn judge_overflow(&self, reason: RemovalReason, at: Duration) -> Result<(), &'static str> {
+        let rejects = matches!(self.queue(), Queue::MaxLength | Queue::Sibling)
+            || self.has(Setting::RejectPublish);
+        let drops = self.has(Setting::DropHead);
+        let has_limit = if reason == RemovalReason::Refused {
+            rejects
+        } else {
+            drops
+        };
+        require(
+            has_limit || self.has(Setting::RejectPublishDlx),
+            "its queue has no such limit",
+        )?;
+        let copies = self.timeline.queues.copies();
+        let present = copies.filter(|copy| {
+            copy.queue == self.copy.queue
+                && copy.arrived < at
+                && copy.removals().next_back().is_none_or(|last| last.at >= at)
+        });
+        // "Just after a failover, unacknowledged messages count as ready, so `reject-publish` may
+        // refuse early" (`docs/internals/replication.md`).
+        let ready = present.filter(|copy| !drops || Self { copy, ..*self }.holder(at).is_none());
+        require(
+            ready.count() > LENGTH_LIMIT,
+            "its queue was within its limit",
+        )?;
+        self.require_not_held(at)
+    }
+
+    fn judge_delivery_limit(&self, at: Duration) -> Result<(), &'static str> {
+        let limit = self.stage.map_or(self.queue().delivery_limit(), |stage| {
+            Some(stage.delivery_limit())
+        });
+        let limit = limit.ok_or("its queue has no delivery limit")?;
+        let deliveries = self.copy.dispatches().filter(|seen| seen.at < at).count();
+        require(
+            deliveries > limit as usize,
+            "it had not been delivered that often",
+        )
+    }
+}
+
+fn require(condition: bool, otherwise: &'static str) -> Result<(), &'static str> {
+    condition.then_some(()).ok_or(otherwise)
+}

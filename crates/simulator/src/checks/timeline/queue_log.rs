@@ -1,0 +1,146 @@
+//! An index of what the queues did, and of the requests and the consumers that can explain it.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use super::NEVER;
+use crate::history::{
+    Answer, ConnectionId, CopyStep, Event, Incarnation, MessageId, QueueStep, Request,
+};
+use crate::queues::Queue;
+
+/// What a node did with a [`MessageCopy`].
+#[derive(Clone, Copy, Debug)]
+pub(in crate::checks) struct Observation {
+    pub(in crate::checks) at: Duration,
+    pub(in crate::checks) node: u64,
+    pub(in crate::checks) step: CopyStep,
+}
+
+/// One entry of a queue. A message has one in each queue that it passes, and more if it is repeated.
+pub(in crate::checks) struct MessageCopy {
+    pub(in crate::checks) message: MessageId,
+    pub(in crate::checks) queue: Incarnation,
+    entry: u64,
+    pub(in crate::checks) arrived: Duration,
+    /// What followed its arrival.
+    pub(in crate::checks) steps: Vec<Observation>,
+}
+
+impl MessageCopy {
+    pub(in crate::checks) fn dispatches(&self) -> impl Iterator<Item = &Observation> {
+        self.steps
+            .iter()
+            .filter(|seen| seen.step == CopyStep::Dispatched)
+    }
+
+    /// Returns its removals. There are several if a leader could not commit one.
+    pub(in crate::checks) fn removals(&self) -> impl DoubleEndedIterator<Item = &Observation> {
+        self.steps
+            .iter()
+            .filter(|seen| matches!(seen.step, CopyStep::Removed(_)))
+    }
+}
+
+pub(in crate::checks) struct ClientRequest {
+    pub(in crate::checks) connection: ConnectionId,
+    pub(in crate::checks) queue: Incarnation,
+    pub(in crate::checks) kind: Request,
+    /// Until its answer. A request whose node has crashed never ends.
+    pub(in crate::checks) time: Range<Duration>,
+    pub(in crate::checks) answer: Option<Answer>,
+}
+
+#[derive(Default)]
+pub(in crate::checks) struct QueueLog {
+    /// By message, in the order of their arrival.
+    copies: BTreeMap<MessageId, Vec<MessageCopy>>,
+    /// From when the first node created each queue until the first one deleted it.
+    pub(in crate::checks) lifetimes: BTreeMap<Incarnation, Range<Duration>>,
+    /// When a node began to purge a queue.
+    pub(in crate::checks) purges: Vec<(Duration, u64, Incarnation)>,
+    pub(in crate::checks) requests: Vec<ClientRequest>,
+    pub(in crate::checks) subscriptions: Vec<(Duration, ConnectionId, Incarnation)>,
+}
+
+impl QueueLog {
+    pub(super) fn add(&mut self, at: Duration, event: &Event) {
+        match *event {
+            Event::Subscribed(connection, queue) => {
+                self.subscriptions.push((at, connection, queue))
+            }
+            Event::Requested(connection, queue, kind) => self.requests.push(ClientRequest {
+                connection,
+                queue,
+                kind,
+                time: at..NEVER,
+                answer: None,
+            }),
+            Event::Answered(connection, answer) => {
+                let mut requests = self.requests.iter_mut();
+                if let Some(request) = requests.rfind(|request| request.connection == connection) {
+                    (request.time.end, request.answer) = (at, Some(answer));
+                }
+            }
+            Event::Queue { node, queue, step } => {
+                let lifetime = self.lifetimes.entry(queue).or_insert(at..NEVER);
+                match step {
+                    QueueStep::Created => {}
+                    QueueStep::Deleted => lifetime.end = at,
+                    QueueStep::Purging => self.purges.push((at, node, queue)),
+                }
+            }
+            Event::Copy {
+                node,
+                queue,
+                entry,
+                message,
+                step,
+            } => {
+                let copies = self.copies.entry(message).or_default();
+                match copies
+                    .iter_mut()
+                    .find(|copy| (copy.queue, copy.entry) == (queue, entry))
+                {
+                    Some(copy) => copy.steps.push(Observation { at, node, step }),
+                    None => copies.push(MessageCopy {
+                        message,
+                        queue,
+                        entry,
+                        arrived: at,
+                        steps: Vec::new(),
+                    }),
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(in crate::checks) fn copies(&self) -> impl Iterator<Item = &MessageCopy> {
+        self.copies.values().flatten()
+    }
+
+    pub(in crate::checks) fn copies_of(&self, message: MessageId) -> &[MessageCopy] {
+        self.copies.get(&message).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns whether a message never arrived in a queue, which was deleted in this time.
+    pub(in crate::checks) fn was_deleted_instead(
+        &self,
+        message: MessageId,
+        queue: Queue,
+        time: Range<Duration>,
+    ) -> bool {
+        let mut lifetimes = self.lifetimes.iter();
+        self.copies_of(message)
+            .iter()
+            .all(|copy| copy.queue.queue != queue)
+            && lifetimes
+                .any(|(deleted, lifetime)| deleted.queue == queue && time.contains(&lifetime.end))
+    }
+
+    pub(in crate::checks) fn deleted_at(&self, queue: Incarnation) -> Duration {
+        self.lifetimes.get(&queue).map_or(NEVER, |time| time.end)
+    }
+}

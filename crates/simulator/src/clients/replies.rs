@@ -1,0 +1,57 @@
+//! The requester's side of direct replies.
+
+use amqp::{Properties, PropertiesBuilder};
+use broker::Publish;
+use broker_core::Refusal;
+
+use super::connection::Connection;
+use super::{Workload, topology};
+use crate::queues::Queue;
+
+/// Tells the publishers of [`Queue::Replies`] the address of a connection that consumes it. The
+/// broker shows that address only in a request, so the requester sends one to itself.
+pub(super) async fn announce_address(
+    connection: &mut Connection,
+    workload: &Workload,
+) -> Result<(), Refusal> {
+    let name = format!("requests-{}", connection.id);
+    let channel = connection.channel().await;
+    channel
+        .declare_queue(topology::declaration(&name, Queue::Exclusive))
+        .await?;
+    channel.publish(Publish {
+        exchange: "",
+        routing_key: name.as_bytes(),
+        mandatory: false,
+        immediate: false,
+        properties: &PropertiesBuilder::new()
+            .reply_to(Queue::Replies.name())
+            .build(),
+        body: &[],
+    })?;
+    loop {
+        let request = connection
+            .channel()
+            .await
+            .get(name.as_str().into(), true)
+            .await?;
+        let address = request.and_then(|request| {
+            request.with_view(|view| {
+                Some(
+                    String::from_utf8_lossy(
+                        Properties::trusted(view.properties).reply_to()?.as_ref(),
+                    )
+                    .into_owned(),
+                )
+            })?
+        });
+        if let Some(address) = address {
+            workload.state.with(|state| state.reply_address = address);
+            return Ok(());
+        }
+        // An alarm holds the request back.
+        connection
+            .pause_long(workload.publish_interval(), workload)
+            .await?;
+    }
+}

@@ -1,0 +1,186 @@
+//! A client that does only what the director of an aimed run tells it, and otherwise stays connected.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use amqp::{PropertiesBuilder, Table, Value};
+use broker::{Broker, Publish};
+use broker_core::metadata::QueueId;
+use broker_core::{MetadataChange, Refusal, VhostName};
+use tokio::sync::Notify;
+
+use super::connection::Connection;
+use super::{Role, Workload, backup, consumer, publisher, replies, requests, topology, worker};
+use crate::environment::shared::Shared;
+use crate::plan::operations::Act;
+use crate::queues::{PREFETCH, Queue, VHOST};
+
+/// How often an idle client checks whether the run is ending.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The key that publishers use until the workload sets another.
+const KEY: u64 = 0;
+
+/// What a client is to do.
+#[derive(Default)]
+pub(crate) struct Script {
+    /// An act stays here until it has succeeded.
+    acts: Shared<VecDeque<Act>>,
+    added: Notify,
+}
+
+impl Script {
+    pub(crate) fn push(&self, act: Act) {
+        self.acts.with(|acts| acts.push_back(act));
+    }
+
+    /// Must be called on the client's node.
+    pub(crate) fn wake(&self) {
+        self.added.notify_one();
+    }
+
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.acts.with(|acts| acts.is_empty())
+    }
+}
+
+/// Returns the client that does an act.
+pub(crate) fn role_of(act: &Act, queue: Queue) -> Role {
+    match act {
+        Act::Publish(_) => Role::Publisher(queue),
+        Act::Get => Role::Poller(queue),
+        Act::Consume
+        | Act::Settle(_)
+        | Act::Annotate
+        | Act::Throttle
+        | Act::Cancel
+        | Act::Close => Role::Consumer(queue),
+        _ => Role::Purger(queue),
+    }
+}
+
+/// Runs one connection, until it fails or the workload finishes.
+pub(crate) async fn run(role: Role, script: Arc<Script>, broker: Broker, workload: Arc<Workload>) {
+    if let Ok(mut connection) = Connection::open(&broker, &workload, role) {
+        let ended = follow(&mut connection, role, &script, &workload).await;
+        connection.end(&ended).await;
+    }
+}
+
+async fn follow(
+    connection: &mut Connection,
+    role: Role,
+    script: &Script,
+    workload: &Workload,
+) -> Result<(), Refusal> {
+    match role {
+        Role::Publisher(Queue::Transactions) => connection.tx_select().await?,
+        Role::Publisher(queue) if !queue.has_plain_publishers() => {
+            connection.confirm_select().await?
+        }
+        _ => {}
+    }
+    while !workload.is_finishing() {
+        match script.acts.with(|acts| acts.front().cloned()) {
+            Some(act) => {
+                perform(connection, &act, role.queue(), workload).await?;
+                script.acts.with(VecDeque::pop_front);
+                if act == Act::Close {
+                    break;
+                }
+            }
+            None => tokio::select! {
+                biased;
+                waited = connection.wait(IDLE_INTERVAL) => waited?,
+                () = script.added.notified() => {}
+            },
+        }
+    }
+    connection.await_answers().await.map(drop)
+}
+
+async fn perform(
+    connection: &mut Connection,
+    act: &Act,
+    queue: Queue,
+    workload: &Workload,
+) -> Result<(), Refusal> {
+    let broker = connection.broker.clone();
+    match *act {
+        Act::Publish(_) if queue == Queue::Transactions => {
+            let message = workload.next_id();
+            connection.publish(message, 0, None).await?;
+            publisher::commit_buffered(connection, &[message]).await?;
+        }
+        Act::Publish(count) => {
+            for _ in 0..count {
+                publisher::publish_one(connection, workload, queue).await?;
+            }
+        }
+        Act::Get => drop(connection.get().await?),
+        Act::Consume => {
+            if queue.is_temporary() {
+                topology::declare(connection, queue).await?;
+            }
+            consumer::subscribe(connection, queue, PREFETCH).await?;
+            if queue == Queue::Replies {
+                replies::announce_address(connection, workload).await?;
+            }
+        }
+        Act::Settle(step) => {
+            let oldest = connection
+                .received(|own| (!own.deliveries.is_empty()).then(|| own.deliveries.remove(0)));
+            if let Some((tag, message)) = oldest {
+                consumer::send_settlement(connection, tag, message, step).await?;
+            }
+        }
+        Act::Annotate => annotate(connection).await?,
+        Act::Throttle => {
+            let channel = connection.channel().await;
+            channel.flow(false);
+            channel.flow(true);
+            channel.qos_global(0, 1).await?;
+        }
+        Act::Cancel => connection.channel().await.cancel(consumer::TAG).await,
+        Act::Send(request) => requests::send(connection, queue, request).await?,
+        Act::Discard => worker::discard_one(connection, &broker, workload).await?,
+        Act::Declare => topology::declare(connection, queue).await?,
+        Act::Bind => topology::bind(connection, KEY).await?,
+        Act::Unbind => topology::unbind(connection, KEY).await?,
+        Act::SetLimit => {
+            let (vhost, name, value) = (
+                VhostName::new(VHOST),
+                "max-connections".into(),
+                1_000.into(),
+            );
+            broker
+                .apply(&MetadataChange::SetVhostLimit { vhost, name, value })
+                .await?;
+        }
+        Act::Inspect => {
+            broker
+                .members_of(QueueId(connection.resolve(queue).id))
+                .await;
+            broker.query_peers(Default::default()).await;
+        }
+        Act::Rebalance => broker.rebalance(),
+        Act::Backup => backup::take(&broker, workload).await,
+        Act::Close | Act::Idle | Act::Cause(_) => {}
+    }
+    Ok(())
+}
+
+async fn annotate(connection: &mut Connection) -> Result<(), Refusal> {
+    let headers = Table::from_iter([("delivery-tag", Value::I64(1))]);
+    for exchange in ["sluicemq.deadline", "sluicemq.reason"] {
+        connection.channel().await.publish(Publish {
+            exchange,
+            routing_key: b"",
+            mandatory: false,
+            immediate: false,
+            properties: &PropertiesBuilder::new().headers(&headers).build(),
+            body: b"reason",
+        })?;
+    }
+    Ok(())
+}

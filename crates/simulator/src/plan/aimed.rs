@@ -1,0 +1,134 @@
+//! An aimed run: one operation, with one fault at one of the messages that it causes between nodes.
+//!
+//! Its name is `OPERATION/MESSAGE/FAULT`, such as `purge/Response.1-2/lost`. The run `OPERATION` has
+//! no fault, and finds out which messages there are.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+use super::operations::{self, CLIENT, LEADER, Operation};
+use super::{Fault, Finale, Load, Machine, NodeSettings, Plan, Shape};
+use crate::environment::network::LinkFault;
+use crate::environment::scheduler::Jitter;
+use crate::queues::Queue;
+
+/// In place of a message: the fault begins just before the request.
+pub(crate) const START: &str = "start";
+
+/// What happens when the message is about to arrive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum AimedFault {
+    /// It and all later packets in its direction are dropped.
+    Lost,
+    /// The connections between its two nodes are reset once.
+    Reset,
+    PauseSender,
+    PauseReceiver,
+    /// All connections of its sender are reset and refused.
+    IsolateSender,
+    IsolateReceiver,
+    /// The leader transfers the queues' group.
+    Transfer,
+    /// The leader's machine loses power.
+    LeaderLoss,
+}
+
+impl AimedFault {
+    /// Returns the fault for a message between these machines.
+    pub(crate) fn between(self, from: Machine, to: Machine) -> Fault {
+        let isolate = |machine| Fault::Network(Shape::Split(vec![machine]), LinkFault::Refuse);
+        match self {
+            Self::Lost => Fault::Network(Shape::Links(vec![(from, to)]), LinkFault::Drop),
+            Self::Reset => Fault::Network(
+                Shape::Links(vec![(from, to), (to, from)]),
+                LinkFault::Refuse,
+            ),
+            Self::PauseSender => Fault::Pause(from),
+            Self::PauseReceiver => Fault::Pause(to),
+            Self::IsolateSender => isolate(from),
+            Self::IsolateReceiver => isolate(to),
+            Self::Transfer => Fault::Transfer(1, CLIENT),
+            Self::LeaderLoss => Fault::PowerLoss(LEADER),
+        }
+    }
+
+    /// Returns whether it outlasts every timeout. The others end at once.
+    pub(crate) fn is_lasting(self) -> bool {
+        !matches!(self, Self::Reset | Self::Transfer)
+    }
+}
+
+impl fmt::Display for AimedFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(
+            self.to_possible_value()
+                .as_ref()
+                .map_or("", |value| value.get_name()),
+        )
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct AimedRun {
+    pub(crate) operation: Operation,
+    /// The name of the message, and its fault.
+    pub(crate) aim: Option<(String, AimedFault)>,
+}
+
+impl FromStr for AimedRun {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let (operation, aim) = match Vec::from_iter(name.split('/'))[..] {
+            [operation, message, fault] => (
+                operation,
+                Some((message.to_owned(), ValueEnum::from_str(fault, false)?)),
+            ),
+            _ => (name, None),
+        };
+        let found = operations::all()
+            .into_iter()
+            .find(|known| known.name == operation);
+        let operation = found.ok_or_else(|| format!("there is no operation {operation}"))?;
+        Ok(Self { operation, aim })
+    }
+}
+
+impl AimedRun {
+    /// The plan does not depend on the fault, so the run equals that without a fault until the message.
+    pub(crate) fn into_plan(self) -> Plan {
+        let queue = self.operation.queue;
+        Plan {
+            machines: 3,
+            groups: 1,
+            group_size: 3,
+            node_settings: [NodeSettings {
+                workers: 0,
+                commit_threads: 1,
+                journal_file_bytes: 16 << 10,
+            }; 3],
+            jitter: Jitter {
+                preemption: 0.0,
+                delay_max: Duration::ZERO,
+            },
+            latency: Duration::from_millis(10),
+            sync_time: Duration::from_millis(1),
+            load: Load::Usual,
+            body_bytes_max: 200,
+            publish_interval: Duration::from_millis(200),
+            queues: [queue, Queue::Backlog]
+                .into_iter()
+                .chain(queue.dead_letter_target())
+                .collect(),
+            pipeline: None,
+            episodes: Vec::new(),
+            fault_kinds: Vec::new(),
+            finale: Finale::Nothing,
+            scenario: None,
+            aimed: Some(self),
+        }
+    }
+}

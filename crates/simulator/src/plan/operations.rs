@@ -1,0 +1,216 @@
+//! The operations that aimed faults interrupt. Together they send every kind of message between nodes.
+
+use super::{Alarm, Fault, Machine};
+use crate::history::{Request, Step};
+use crate::queues::{LENGTH_LIMIT, Queue};
+
+/// At first it leads both groups, and is the home of the classic queues.
+pub(crate) const LEADER: Machine = 0;
+/// Most requests are made here.
+pub(crate) const CLIENT: Machine = 1;
+pub(crate) const OTHER: Machine = 2;
+
+/// Enough messages for the leader to purge its log, so that an empty member needs a snapshot.
+const LOG_FILL: usize = 400;
+
+/// Something that a client or an operator does with the operation's queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Act {
+    /// Publishes this many messages, and does not wait for their confirms.
+    Publish(usize),
+    Get,
+    /// Starts a consumer, which holds its deliveries.
+    Consume,
+    /// Settles the consumer's oldest delivery.
+    Settle(Step),
+    /// Extends the timeout of that delivery, and gives a reason for its settlement.
+    Annotate,
+    /// Pauses and resumes the consumer, and changes its prefetch.
+    Throttle,
+    Cancel,
+    /// Closes the consumer's connection.
+    Close,
+    Send(Request),
+    Discard,
+    Declare,
+    Bind,
+    Unbind,
+    /// Gives the virtual host a limit that all nodes enforce together.
+    SetLimit,
+    /// Asks the other nodes for their state.
+    Inspect,
+    Rebalance,
+    Backup,
+    /// An event in the cluster, which lasts a few seconds.
+    Cause(Fault),
+    /// Nothing, so that only periodic messages are sent.
+    Idle,
+}
+
+/// A request, with what precedes and follows it. Clients on all nodes also publish meanwhile.
+#[derive(Clone, Debug)]
+pub(crate) struct Operation {
+    pub(crate) name: &'static str,
+    pub(crate) queue: Queue,
+    pub(crate) setup: Vec<(Machine, Act)>,
+    pub(crate) request: (Machine, Act),
+    /// Done on a healthy node, before a failed request is retried there.
+    pub(crate) meanwhile: Option<Act>,
+    /// Done on a healthy node after that.
+    pub(crate) afterwards: Option<Act>,
+}
+
+impl Operation {
+    fn new(name: &'static str, queue: Queue, request: Act) -> Self {
+        Self {
+            name,
+            queue,
+            setup: Vec::new(),
+            afterwards: match request {
+                Act::Send(Request::Purge) => None,
+                Act::Send(_) => Some(Act::Declare),
+                Act::Unbind => Some(Act::Bind),
+                _ => None,
+            },
+            meanwhile: (request == Act::Send(Request::Purge)).then_some(Act::Get),
+            request: (CLIENT, request),
+        }
+    }
+
+    fn on(mut self, machine: Machine) -> Self {
+        self.request.0 = machine;
+        self
+    }
+
+    fn after(mut self, machine: Machine, act: Act) -> Self {
+        self.setup.push((machine, act));
+        self
+    }
+
+    /// The queue has more messages than a consumer takes.
+    fn filled(self) -> Self {
+        self.after(LEADER, Act::Publish(LENGTH_LIMIT))
+    }
+
+    fn consumed(self) -> Self {
+        self.after(CLIENT, Act::Consume)
+    }
+
+    /// The queue is over its capacity, and a message waits for it.
+    fn blocking(self) -> Self {
+        self.filled()
+            .after(LEADER, Act::Publish(1))
+            .after(OTHER, Act::Publish(2))
+    }
+}
+
+/// Returns all operations.
+pub(crate) fn all() -> Vec<Operation> {
+    [messages(), consumers(), removals(), cluster()].concat()
+}
+
+fn messages() -> Vec<Operation> {
+    let publish = |name, queue| Operation::new(name, queue, Act::Publish(1));
+    let deliver = |name, queue| publish(name, queue).on(LEADER).consumed();
+    vec![
+        publish("publish", Queue::Work),
+        publish("publish-classic", Queue::Classic),
+        publish("publish-plain", Queue::Plain),
+        publish("publish-plain-classic", Queue::PlainClassic),
+        publish("publish-stream", Queue::Stream),
+        publish("publish-blocked", Queue::Capacity).blocking(),
+        publish("commit", Queue::Transactions),
+        deliver("deliver", Queue::Work),
+        deliver("deliver-auto-ack", Queue::AutoAcked),
+        deliver("deliver-auto-delete", Queue::AutoDelete),
+        deliver("deliver-expiring", Queue::Expiring),
+        deliver("deliver-exclusive", Queue::Exclusive),
+        deliver("timeout-close", Queue::TimeoutClose),
+        deliver("timeout-cancel", Queue::TimeoutCancel),
+        deliver("direct-reply", Queue::Replies),
+        Operation::new("get", Queue::Work, Act::Get).filled(),
+        Operation::new("get-auto-ack", Queue::Fetched, Act::Get).filled(),
+    ]
+}
+
+fn consumers() -> Vec<Operation> {
+    let holding = |name, queue, act| Operation::new(name, queue, act).filled().consumed();
+    vec![
+        Operation::new("consume", Queue::SingleActive, Act::Consume),
+        Operation::new("consume-stream", Queue::Stream, Act::Consume).filled(),
+        holding("ack", Queue::Work, Act::Settle(Step::Acked)),
+        holding("requeue", Queue::Retries, Act::Settle(Step::Requeued)),
+        holding("reject", Queue::Retries, Act::Settle(Step::Rejected)),
+        holding("annotate", Queue::Work, Act::Annotate),
+        holding("throttle", Queue::Work, Act::Throttle),
+        holding("cancel", Queue::Work, Act::Cancel),
+        holding("close", Queue::Work, Act::Close),
+    ]
+}
+
+fn removals() -> Vec<Operation> {
+    use Queue::{Purged, PurgedClassic};
+    use Request::{Delete, DeleteIfEmpty, DeleteIfUnused, Purge};
+    let send = |name, queue, request| Operation::new(name, queue, Act::Send(request));
+    vec![
+        send("purge", Purged, Purge)
+            .filled()
+            .after(OTHER, Act::Consume),
+        send("purge-on-leader", Purged, Purge).on(LEADER).filled(),
+        send("purge-classic", PurgedClassic, Purge).filled(),
+        send("purge-blocking", Queue::Capacity, Purge)
+            .on(LEADER)
+            .blocking(),
+        send("delete", Purged, Delete).filled(),
+        send("delete-classic", PurgedClassic, Delete)
+            .filled()
+            .consumed(),
+        send("delete-blocking", Queue::Capacity, Delete)
+            .on(LEADER)
+            .blocking(),
+        send("delete-if-empty", Purged, DeleteIfEmpty),
+        send("delete-if-empty-classic", PurgedClassic, DeleteIfEmpty),
+        send("delete-if-empty-refused", Purged, DeleteIfEmpty).filled(),
+        Operation {
+            meanwhile: Some(Act::Consume),
+            ..send("delete-if-unused", Purged, DeleteIfUnused).filled()
+        },
+        Operation::new("discard", Queue::Scheduled, Act::Discard)
+            .on(LEADER)
+            .filled(),
+        Operation::new("declare", Purged, Act::Declare).after(LEADER, Act::Send(Delete)),
+        Operation::new("declare-again", Purged, Act::Declare),
+        Operation {
+            afterwards: Some(Act::Unbind),
+            ..Operation::new("bind", Queue::Routed, Act::Bind)
+        },
+        Operation::new("unbind", Queue::Routed, Act::Unbind).after(LEADER, Act::Bind),
+    ]
+}
+
+fn cluster() -> Vec<Operation> {
+    let operation = |name, act| Operation::new(name, Queue::Work, act).filled();
+    let event = |name, fault| operation(name, Act::Cause(fault));
+    vec![
+        operation("idle", Act::Idle).consumed(),
+        operation("inspect", Act::Inspect),
+        operation("set-limit", Act::SetLimit),
+        operation("rebalance", Act::Rebalance),
+        operation("backup", Act::Backup),
+        event("alarm", Fault::Alarm(CLIENT, Alarm::Memory)),
+        event("store-limit", Fault::Alarm(CLIENT, Alarm::StoreLimit))
+            .after(LEADER, Act::Publish(LOG_FILL)),
+        event("drain", Fault::Drain(CLIENT)),
+        Operation {
+            queue: Queue::SingleActive,
+            ..event("transfer", Fault::Transfer(1, OTHER)).consumed()
+        },
+        event("failover", Fault::Kill(LEADER))
+            .after(CLIENT, Act::Get)
+            .after(OTHER, Act::Get),
+        event("move-replica", Fault::MoveReplica(1)),
+        event("replace-node", Fault::Replace(OTHER))
+            .after(LEADER, Act::Publish(LOG_FILL))
+            .after(LEADER, Act::Send(Request::Purge)),
+    ]
+}
