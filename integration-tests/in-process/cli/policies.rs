@@ -105,3 +105,26 @@ fn an_empty_file_prunes_nothing() {
     let error = ran.fails_with(65);
     assert!(error.contains("`vhosts: {}`"), "{error}");
 }
+
+#[test]
+fn declare_says_what_a_policy_replaces_and_displaces() {
+    let server = TestServer::start();
+    server.run("declare queue a").ok();
+    server.run("declare queue q").ok();
+    let declare = |words: &str| server.run(&format!("declare policy {words}")).err;
+    declare("own --pattern q --key max-length=5");
+    assert_eq!(
+        declare("own --pattern q --key max-length=5"),
+        "policy 'own': up to date\n"
+    );
+    insta::assert_snapshot!(declare("own --pattern q --key max-length=7"), @r#"
+    policy 'own': updated
+      definition: {"max-length":5} -> {"max-length":7}
+      queue 'q': max-length 5 -> 7
+    "#);
+    insta::assert_snapshot!(declare("all --key max-length=9"), @r"
+    policy 'all': created
+      queue 'q': policy own -> all, max-length 7 -> 9
+      queue 'a': policy none -> all, max-length none -> 9
+    ");
+}

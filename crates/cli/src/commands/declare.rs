@@ -12,6 +12,7 @@ use crate::input::read_secret;
 use crate::object_kinds::exchange_in_path;
 
 use super::bind::Bind;
+use super::policy;
 
 /// Create or update a queue, exchange, user, policy or other object.
 #[derive(Args, Debug)]
@@ -477,16 +478,26 @@ impl Declare {
             Declaration::Bind(bind) => return bind.bind(context),
             Declaration::Put { what, path, body } => (what, path, body),
         };
-        put(context, &what, &path, &body)
+        let client = context.client()?;
+        let failed = |error| Failure::from(error).while_doing(&format!("declare {what}"));
+        let (is_unchanged, details) = match self.what {
+            // The broker refuses a declaration that differs from the existing object.
+            DeclareTarget::Queue { .. } | DeclareTarget::Exchange { .. } => (true, Vec::new()),
+            DeclareTarget::Policy(_) | DeclareTarget::OperatorPolicy(_) if !context.quiet() => {
+                let change = policy::Change::preview(client, &path, &body).map_err(failed)?;
+                (change.is_unchanged, change.details)
+            }
+            _ => (false, Vec::new()),
+        };
+        let outcome = match (client.put(&path, &body).map_err(failed)?, is_unchanged) {
+            (true, _) => "created",
+            (false, true) => "up to date",
+            (false, false) => "updated",
+        };
+        context.print_status(format!("{what}: {outcome}"));
+        for line in details {
+            context.print_status(format!("  {line}"));
+        }
+        Ok(())
     }
-}
-
-fn put(context: &CommandContext, what: &str, path: &str, body: &Value) -> Result<()> {
-    let created = context
-        .client()?
-        .put(path, body)
-        .map_err(|error| Failure::from(error).while_doing(&format!("declare {what}")))?;
-    let outcome = if created { "created" } else { "up to date" };
-    context.print_status(format!("{what}: {outcome}"));
-    Ok(())
 }

@@ -4,6 +4,7 @@
 //! Files are parsed with the same code as in the broker, so a file that is valid here is valid
 //! there.
 
+mod change;
 mod setting_table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use clap::Subcommand;
 use management_api::{QueueSettings, SettingHints, api_path};
 use serde_json::{Value, json};
 
+pub(super) use self::change::Change;
 use super::queue::QueueArgument;
 use crate::command_context::CommandContext;
 use crate::escape;
