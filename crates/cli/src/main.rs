@@ -14,6 +14,7 @@ mod command_context;
 mod commands;
 mod compatibility;
 mod contexts;
+mod earlier_advice;
 mod escape;
 mod failure;
 mod input;

@@ -5,12 +5,14 @@
 //! `sluicectl doctor` for a broker that lacks that route. This module is shared by these two
 //! programs, and is not part of the library's stable API.
 
+mod command_text;
 mod disk_limits;
 mod fallback;
 mod problem_text;
 
 use serde_json::{Value, json};
 
+pub use self::command_text::{queue_command, vhost_command};
 pub use self::problem_text::{description, next_step, omissions};
 use crate::text::{bytes, counted, shell_quoted};
 use crate::{DEFAULT_DEAD_LETTER_QUEUE, Diagnosis, Problem, Problems, Risk};
@@ -182,7 +184,8 @@ impl BrokerSnapshot {
             add(
                 Risk::HINT,
                 what.into(),
-                "sluicectl declare user NAME --secret - --tags administrator; sluicectl delete user guest",
+                "change its password, or move its clients to another user before you delete it, \
+                 which closes their connections; see sluicectl list connections",
             );
         }
         let listeners = || items(&self.listeners);
@@ -240,7 +243,7 @@ fn check_node(node: &Value, add: &mut impl FnMut(&str, String, &str)) {
     {
         let (used, limit) = (size("mem_used"), size("mem_limit"));
         let what = format!("node {name} is close to its memory limit: {used} of {limit}");
-        add(Risk::SOON, what, "sluicectl top --by bytes");
+        add(Risk::SOON, what, "sluicectl top --once --by bytes");
     }
     if node["disk_free_alarm"] != json!(true)
         && number(node, "disk_free") < number(node, "disk_free_limit") * 2.0
@@ -249,11 +252,7 @@ fn check_node(node: &Value, add: &mut impl FnMut(&str, String, &str)) {
             "node {name} is close to its free disk space limit: {} free",
             size("disk_free")
         );
-        add(
-            Risk::SOON,
-            what,
-            "sluicectl top --by bytes; sluicectl queue disk NAME",
-        );
+        add(Risk::SOON, what, "sluicectl top --once --by bytes");
     }
     if number(node, "fd_total") > 0.0
         && number(node, "fd_used") > number(node, "fd_total") * (1.0 - LOW_FRACTION)
@@ -337,7 +336,8 @@ fn check_skipped_stream(stream: &Value, add: &mut impl FnMut(&str, String, &str)
         "stream '{name}' in vhost '{vhost}' was skipped by an import of an earlier release"
     );
     let next = format!(
-        "import the definitions again, then: sluicectl clear_global_parameter {SKIPPED_STREAMS}"
+        "declare it with its bindings; when all skipped streams exist, run \
+         `sluicectl clear_global_parameter {SKIPPED_STREAMS}`"
     );
     add(Risk::NOW, what, &next);
 }
@@ -361,32 +361,35 @@ fn check_retention(stream: &Value, add: &mut impl FnMut(&str, String, &str)) {
         "stream '{name}' in vhost '{vhost}' has no max-age or max-length-bytes in its arguments \
          or policies: it can fill the disk"
     );
-    let next = format!(
-        "sluicectl declare policy retention --apply-to streams --key max-age=7D --vhost {}",
-        shell_quoted(vhost)
-    );
-    add(Risk::HINT, what, &next);
+    let choice = "choose how much it must keep: either limit deletes older messages at once";
+    add(Risk::HINT, what, &limit_step(choice, stream));
+}
+
+/// Returns the next step for a queue without a limit. No command can set one safely: every limit
+/// deletes or refuses messages, and a policy replaces any other on the queues to which it applies.
+fn limit_step(choice: &str, queue: &Value) -> String {
+    let text = |key: &str| queue[key].as_str().unwrap_or_default();
+    // Adding a key to the present policy would limit its other queues too, or make those of
+    // another type skip it.
+    let kept = match text("policy") {
+        "" => String::new(),
+        policy => format!(", with the keys of policy '{policy}' and a higher priority"),
+    };
+    let show = queue_command("sluicectl show queue", text("name"), text("vhost"));
+    format!("{choice}; set it in a new policy that matches nothing else{kept}; see {show}")
 }
 
 fn check_queue(queue: &Value, add: &mut impl FnMut(&str, String, &str)) {
     let name = queue["name"].as_str().unwrap_or_default();
     let vhost = queue["vhost"].as_str().unwrap_or_default();
-    let why = format!(
-        "sluicectl queue why {} --vhost {}",
-        shell_quoted(name),
-        shell_quoted(vhost)
-    );
+    let why = queue_command("sluicectl queue why", name, vhost);
     if queue["type"] == "stream" {
         return check_retention(queue, add);
     }
     let ready = number(queue, "messages_ready");
     if queue["state"] == "paused" {
         let what = format!("queue '{name}' in vhost '{vhost}' is paused");
-        let resume = format!(
-            "sluicectl queue resume {} --vhost {}",
-            shell_quoted(name),
-            shell_quoted(vhost)
-        );
+        let resume = queue_command("sluicectl queue resume", name, vhost);
         add(Risk::SOON, what, &resume);
     }
     // If such a queue grows or is full, it is among the current problems. So is the default
@@ -408,7 +411,7 @@ fn check_queue(queue: &Value, add: &mut impl FnMut(&str, String, &str)) {
         add(
             Risk::HINT,
             what,
-            "delete the queue and declare it again as durable",
+            "declare a durable queue, and move the bindings, clients and messages to it",
         );
     }
 }
@@ -439,12 +442,8 @@ fn check_length_limits(queues: &Value, add: &mut impl FnMut(&str, String, &str))
         "no policy limits the length of queue '{name}' in vhost '{vhost}'{others}: a queue \
          without consumers can fill the disk"
     );
-    let next = match first["policy"].as_str().filter(|policy| !policy.is_empty()) {
-        Some(policy) => format!("add max-length or capacity to policy '{policy}'"),
-        None => format!(
-            "sluicectl declare policy bound --key max-length=1000000 --vhost {}",
-            shell_quoted(vhost)
-        ),
-    };
-    add(Risk::HINT, what, &next);
+    let choice = "choose a limit above its length: by default max-length deletes the oldest \
+                  messages, while SluiceMQ's capacity-messages blocks publishers, which then \
+                  need confirms";
+    add(Risk::HINT, what, &limit_step(choice, first));
 }

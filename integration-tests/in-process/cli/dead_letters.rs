@@ -23,9 +23,9 @@ fn queue_why_and_doctor_show_an_unrequested_drop() {
 }
 
 #[test]
-fn the_command_of_the_problem_returns_a_dead_letter_to_its_queue() {
+fn the_redrive_that_the_problem_previews_returns_a_dead_letter_to_its_queue() {
     let server = after_rejection("quorum");
-    let command = "sluicectl redrive 'sluicemq.dead-letters' --vhost '/'";
+    let command = "sluicectl redrive --dry-run 'sluicemq.dead-letters' --vhost '/'";
     let risks = server.wait_for_output("doctor", command);
     assert!(!risks.contains("and no consumers"), "{risks}");
     let moved = server.run("redrive sluicemq.dead-letters --vhost /").ok();

@@ -32,6 +32,6 @@ fn the_docker_health_check_fails_during_an_alarm() {
     let server = TestServer::start();
     let eval = || server.run_words(&["eval", DOCKER_HEALTH_CHECK]);
     assert_eq!(eval().ok(), "rabbitmq_node_is_healthy\n");
-    server.raise_disk_alarm();
+    server.set_disk_alarm(true);
     assert!(eval().fails_with(69).contains("not healthy"));
 }

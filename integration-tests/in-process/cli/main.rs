@@ -2,6 +2,7 @@
 
 mod contexts;
 mod dead_letters;
+mod doctor_advice;
 mod escaping;
 mod eval_probes;
 mod health;

@@ -302,7 +302,7 @@ fn a_client_that_leaks_channels_is_listed_as_an_incident_with_the_next_step() {
 fn status_and_doctor_show_the_current_problems_and_succeed() {
     let server = TestServer::start();
     assert!(server.run("status").ok().ends_with("\nno problems\n"));
-    server.raise_disk_alarm();
+    server.set_disk_alarm(true);
     let deadline = Instant::now() + Duration::from_secs(30);
     let alarm = "\n1 problem\ncritical  node rabbit@test is blocking all publishers";
     while !server.run("status").ok().contains(alarm) {

@@ -54,9 +54,9 @@ impl TestServer {
         }
     }
 
-    pub(crate) fn raise_disk_alarm(&self) {
+    pub(crate) fn set_disk_alarm(&self, is_raised: bool) {
         let _runtime = self.runtime.enter();
-        self.broker.simulate_alarms(None, Some(true));
+        self.broker.simulate_alarms(None, Some(is_raised));
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -77,8 +77,8 @@ impl TestServer {
         port
     }
 
-    /// Counts the failed logins over HTTP, asking as the operator.
-    pub(crate) fn failed_logins(&self) -> u64 {
+    /// Reads a path of the HTTP API as the operator.
+    pub(crate) fn get(&self, path: &str) -> serde_json::Value {
         let client = Client::new(ClientOptions {
             url: format!("http://{}", self.api),
             credentials: None,
@@ -87,8 +87,12 @@ impl TestServer {
             insecure: false,
         });
         let client = client.expect("valid options").as_local_operator();
-        let attempts = client.get("/api/auth/attempts/rabbit@test");
-        let failed = attempts.expect("an answer")[0]["auth_attempts_failed"].as_u64();
+        client.get(path).expect("an answer")
+    }
+
+    /// Counts the failed logins over HTTP, asking as the operator.
+    pub(crate) fn failed_logins(&self) -> u64 {
+        let failed = self.get("/api/auth/attempts/rabbit@test")[0]["auth_attempts_failed"].as_u64();
         failed.expect("a number")
     }
 
@@ -131,9 +135,27 @@ impl TestServer {
         Ran::of(command.output().expect("the program"))
     }
 
+    /// Runs a line as if it were pasted into a shell. One that does not end exits with 124.
+    pub(crate) fn run_in_shell(&self, line: &str) -> Ran {
+        let program = integration_tests::programs::built("sluicectl");
+        let programs = program.parent().expect("a directory").display();
+        let mut command = self.isolated(Command::new("timeout"));
+        command
+            .env("PATH", format!("{programs}:/usr/bin:/bin"))
+            .env("SLUICECTL_URL", format!("http://{}", self.api))
+            .arg(TIMEOUT.as_secs().to_string())
+            .args(["bash", "-c", line]);
+        Ran::of(command.output().expect("a shell"))
+    }
+
     /// The program with nothing but a file of contexts of its own.
     pub(crate) fn command(&self) -> Command {
-        let mut command = Command::new(integration_tests::programs::built("sluicectl"));
+        self.isolated(Command::new(integration_tests::programs::built(
+            "sluicectl",
+        )))
+    }
+
+    fn isolated(&self, mut command: Command) -> Command {
         command
             .env_clear()
             .env("SLUICECTL_CONFIG", self.dir.path().join("contexts.yaml"))

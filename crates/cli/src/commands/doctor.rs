@@ -8,6 +8,7 @@ use management_api::{Client, ClientError, Diagnosis, Risk};
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
+use crate::earlier_advice;
 use crate::escape;
 use crate::failure::{Result, is_not_found};
 use crate::output::Format;
@@ -20,10 +21,14 @@ pub(crate) struct Doctor {}
 impl Doctor {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let client = context.client()?;
-        let diagnosis = match client.get_as::<Diagnosis>("/api/diagnosis") {
+        let mut diagnosis = match client.get_as::<Diagnosis>("/api/diagnosis") {
             Err(ClientError::Refused { status: 404, .. }) => snapshot(client)?.diagnose(),
             response => response?,
         };
+        diagnosis
+            .risks
+            .iter_mut()
+            .for_each(earlier_advice::correct_risk);
         match context.format() {
             Format::Table => print(&text(&diagnosis.risks)),
             _ => {
@@ -132,11 +137,11 @@ mod tests {
         let risks = snapshot.diagnose().risks;
         insta::assert_snapshot!(text(&risks), @r"
         NOW   node a is blocking publishers: disk alarm (5 B free)
-              sluicectl top --by bytes; sluicectl queue disk NAME
+              sluicectl top --once --by bytes
         NOW   node b is down
               check the node's log, then start it
         SOON  node a is close to its memory limit: 90 B of 100 B
-              sluicectl top --by bytes
+              sluicectl top --once --by bytes
         hint  queue 'q' in vhost '/' has 5 messages and no consumers
               sluicectl queue why 'q' --vhost '/'
         ");
@@ -305,7 +310,7 @@ mod tests {
             text(&snapshot.diagnose().risks)
         };
         assert_eq!(with_policy(json!({"capacity": 9})), "no risks found\n");
-        assert!(with_policy(json!({"message-ttl": 9})).contains("capacity to policy 'p'"));
+        assert!(with_policy(json!({"message-ttl": 9})).contains("the keys of policy 'p'"));
     }
 
     #[test]

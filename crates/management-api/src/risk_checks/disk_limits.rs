@@ -34,6 +34,6 @@ pub(super) fn check(
             _ => continue,
         };
         let what = format!("node {name} {state} {limit}: {}", usage(&used));
-        add(severity, what, "sluicectl top --by bytes");
+        add(severity, what, "sluicectl top --once --by bytes");
     }
 }

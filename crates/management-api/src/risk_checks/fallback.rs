@@ -3,8 +3,9 @@
 
 use serde_json::Value;
 
+use super::command_text::queue_command;
 use super::problem_text::is_listed;
-use crate::text::{bytes, shell_quoted};
+use crate::text::bytes;
 use crate::{Problems, Risk};
 
 pub(super) fn check_node(
@@ -26,12 +27,12 @@ pub(super) fn check_node(
     if node["mem_alarm"] == true && is_missing("memory-alarm") {
         let used = size("mem_used");
         let what = format!("node {name} is blocking publishers: memory alarm ({used} used)");
-        add(Risk::NOW, what, "sluicectl top --by bytes");
+        add(Risk::NOW, what, "sluicectl top --once --by bytes");
     }
     if node["disk_free_alarm"] == true && is_missing("disk-alarm") {
         let free = size("disk_free");
         let what = format!("node {name} is blocking publishers: disk alarm ({free} free)");
-        let next = "sluicectl top --by bytes; sluicectl queue disk NAME";
+        let next = "sluicectl top --once --by bytes";
         add(Risk::NOW, what, next);
     }
 }
@@ -44,7 +45,6 @@ pub(super) fn check_queue(queue: &Value, add: &mut impl FnMut(&str, String, &str
     let name = queue["name"].as_str().unwrap_or_default();
     let vhost = queue["vhost"].as_str().unwrap_or_default();
     let what = format!("queue '{name}' in vhost '{vhost}' is in state \"{state}\"");
-    let (name, vhost) = (shell_quoted(name), shell_quoted(vhost));
-    let next = format!("sluicectl queue why {name} --vhost {vhost}");
+    let next = queue_command("sluicectl queue why", name, vhost);
     add(Risk::NOW, what, &next);
 }

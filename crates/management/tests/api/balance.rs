@@ -120,7 +120,7 @@ async fn the_default_dead_letter_queue_is_a_problem_until_it_is_redriven() {
     reject_without_target(&admin, "quorum").await;
     let problem = expect_waiting_dead_letter(&admin).await;
     assert_eq!(problem["count"], 1);
-    let command = "sluicectl redrive 'sluicemq.dead-letters' --vhost '/'";
+    let command = "sluicectl redrive --dry-run 'sluicemq.dead-letters' --vhost '/'";
     assert_eq!(problem["command"], command);
     let path = format!("/api/queues/%2F/{DEFAULT_QUEUE}");
     let why = admin.get(&format!("{path}/why")).await.json();

@@ -3,7 +3,8 @@
 use broker::admin::{DeadLetterFailure, RESERVE_FOR_ACKS_BYTES, Usage};
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
-use management_api::text::{bytes, counted, duration_ms, shell_quoted};
+use management_api::risk_checks::{queue_command, vhost_command};
+use management_api::text::{bytes, counted, duration_ms};
 use management_api::{Problem, ProblemObject, encoded};
 
 use crate::base::time::iso8601;
@@ -13,8 +14,10 @@ use crate::diagnosis::bottleneck::{
 use crate::findings::{BlockCause, Condition, Finding, NodeCondition, QueueCondition};
 
 /// The next step for the messages in a default dead-letter queue.
-pub(crate) const REDRIVE_STEP: &str =
-    "fix what made them fail, then redrive them to their queues, or purge them";
+pub(crate) const REDRIVE_STEP: &str = "fix what made them fail, then redrive them to their \
+     queues if those are not full, or purge them";
+/// A redrive into a queue at its length limit drops that queue's oldest messages.
+const REDRIVE_PREVIEW: &str = "sluicectl redrive --dry-run";
 /// The next step for dead letters that their target does not accept.
 pub(super) const REFUSED_STEP: &str = "consume from the target queue, or raise its length limit";
 /// The next step for messages that cannot be read from disk.
@@ -81,7 +84,7 @@ impl Audience<'_> {
                     None => "memory alarm".to_owned(),
                 },
                 "consume or purge the largest queues, or raise memory.high_watermark",
-                Some("sluicectl top --by bytes"),
+                Some("sluicectl top --once --by bytes"),
             ),
             NodeCondition::InFlightMemory(accounts) => (
                 "is short of memory for deliveries and links",
@@ -113,13 +116,13 @@ impl Audience<'_> {
                 self.node_limit_cause("persistent messages", usage),
                 "consume or purge the largest queues, lower the retention of streams, or raise \
                  storage.store_limit",
-                Some("sluicectl top --by bytes"),
+                Some("sluicectl top --once --by bytes"),
             ),
             NodeCondition::TempLimit(usage) => (
                 "is blocking publishers at storage.temp_limit",
                 self.node_limit_cause("transient and parked messages on disk", usage),
                 "consume or purge the largest queues, or raise storage.temp_limit",
-                Some("sluicectl top --by bytes"),
+                Some("sluicectl top --once --by bytes"),
             ),
             NodeCondition::AuthBackendFailing(failures) => (
                 "is refusing the users of an authentication back end that fails",
@@ -174,7 +177,7 @@ impl Audience<'_> {
                 "is drained",
                 "it is in maintenance mode, so it accepts no clients and leads no replica group"
                     .to_owned(),
-                "when the maintenance is done, run `sluicectl revive` on that node, or restart it",
+                "when the maintenance is done, run `sluicectl revive` on that node",
                 None,
             ),
             NodeCondition::Slow(slowness) => (
@@ -221,10 +224,7 @@ impl Audience<'_> {
             next: "consume or purge its largest queues, lower the retention of its streams, or \
                    raise max-disk"
                 .to_owned(),
-            command: Some(format!(
-                "sluicectl top --by bytes --vhost {}",
-                shell_quoted(vhost)
-            )),
+            command: Some(vhost_command("sluicectl top --once --by bytes", vhost)),
             ..Problem::default()
         }
     }
@@ -268,7 +268,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
         link: format!("#/queues/{}/{}", encoded(vhost), encoded(name)),
     };
     let subject = queue_subject(&object);
-    let (summary, cause, next, verb) = match condition {
+    let (summary, cause, next, command) = match condition {
         QueueCondition::PublishersRefused {
             messages,
             cause,
@@ -280,7 +280,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
                 block_cause(cause)
             ),
             unblocking_step(record.paused, cause, *consumers),
-            "queue why",
+            "sluicectl queue why",
         ),
         QueueCondition::PublishersBlocked {
             channels,
@@ -298,7 +298,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
                 counted(consumers, "consumer")
             ),
             unblocking_step(record.paused, cause, *consumers),
-            "queue why",
+            "sluicectl queue why",
         ),
         QueueCondition::ConsumerStuck { first, stuck, .. } => (
             format!("{subject} has {}", counted(stuck, "stuck consumer")),
@@ -310,7 +310,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
                 counted(first.unacked, "unacknowledged message")
             ),
             STUCK_NEXT_STEP.to_owned(),
-            "queue why",
+            "sluicectl queue why",
         ),
         QueueCondition::UnackedWithoutConsumer { client, unacked_ms } => (
             format!("{subject} has a delivery that is not being acknowledged"),
@@ -320,7 +320,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
                 duration_ms(*unacked_ms)
             ),
             STUCK_NEXT_STEP.to_owned(),
-            "peek --unacked",
+            "sluicectl peek --unacked",
         ),
         QueueCondition::DeadLettersHeld { why, messages } => (
             format!(
@@ -329,7 +329,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
             ),
             why.to_string(),
             dead_letter_step(record, *why),
-            "queue settings",
+            "sluicectl queue settings",
         ),
         QueueCondition::PoisonLoop {
             consumer,
@@ -347,19 +347,19 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
                 }
             ),
             POISON_LOOP_NEXT_STEP.to_owned(),
-            "peek",
+            "sluicectl peek",
         ),
         QueueCondition::DeadLettersWaiting { messages } => (
             format!("{subject} has {} waiting", counted(messages, "dead letter")),
             waiting_cause(record),
             REDRIVE_STEP.to_owned(),
-            "redrive",
+            REDRIVE_PREVIEW,
         ),
         QueueCondition::Growing { ready, added } => (
             format!("{subject} is growing and has no consumers"),
             format!("it has grown by {} to {ready}", counted(added, "message")),
             "start a consumer, move or purge the messages, or unbind the queue".to_owned(),
-            "queue why",
+            "sluicectl queue why",
         ),
         QueueCondition::DiskPinned {
             dead_bytes,
@@ -372,7 +372,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
             format!("its oldest message is waiting for {waits_for}"),
             "have that message acknowledged or rejected, so that its segment can be deleted"
                 .to_owned(),
-            "queue disk",
+            "sluicectl queue disk",
         ),
     };
     Problem {
@@ -380,7 +380,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
         summary,
         cause,
         next,
-        command: Some(queue_command(verb, record)),
+        command: Some(queue_command(command, name, vhost)),
         count: match condition {
             QueueCondition::PublishersBlocked { channels, .. } => Some(*channels),
             QueueCondition::ConsumerStuck { stuck, .. } => Some(*stuck),
@@ -392,15 +392,9 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
     }
 }
 
-fn queue_command(verb: &str, record: &QueueRecord) -> String {
-    let name = shell_quoted(record.name.as_str());
-    let vhost = shell_quoted(record.vhost.as_str());
-    format!("sluicectl {verb} {name} --vhost {vhost}")
-}
-
-/// Returns the command that sends a queue's dead letters back to their queues.
+/// Returns the command that shows where a redrive would send a queue's dead letters.
 pub(crate) fn redrive_command(record: &QueueRecord) -> String {
-    queue_command("redrive", record)
+    queue_command(REDRIVE_PREVIEW, record.name.as_str(), record.vhost.as_str())
 }
 
 fn waiting_cause(record: &QueueRecord) -> String {

@@ -6,7 +6,8 @@ use broker::admin::{DeadLetterFailure, DroppedMessages};
 use broker_core::metadata::Metadata;
 use broker_core::queue::RemovalReason;
 use broker_core::settings::QueueKind;
-use management_api::text::{counted, duration_ms, shell_quoted};
+use management_api::risk_checks::queue_command;
+use management_api::text::{counted, duration_ms};
 use management_api::{Problem, ProblemObject, encoded};
 
 use super::Check;
@@ -94,8 +95,7 @@ pub(super) fn problem(drops: &Drops, now_ms: u64) -> Problem {
     if drops.queue.is_none() && !drops.is_delayed_exchange {
         causes.push("the queue no longer exists".to_owned());
     }
-    let (name, vhost) = (shell_quoted(name), shell_quoted(vhost));
-    let command = format!("sluicectl queue why {name} --vhost {vhost}");
+    let command = queue_command("sluicectl queue why", name, vhost);
     let total = drops.messages.total();
     Problem {
         summary: summary(&object, total),

@@ -2,7 +2,7 @@
 
 use bridge::{Backpressure, LinkKind, LinkState, LinkStatus};
 use broker_core::metadata::QueueRecord;
-use management_api::text::shell_quoted;
+use management_api::risk_checks::vhost_command;
 use management_api::{Problem, ProblemObject, QueueWhy};
 
 use super::Check;
@@ -49,31 +49,26 @@ fn summary(link: &LinkStatus) -> String {
     format!("{} in vhost '{}' {state}", link.title, link.id.vhost)
 }
 
-/// Returns the next step, and the command that helps with it.
+/// Returns the next step, and the command that shows the link. Starting a link too early can use up
+/// a message's delivery limit, or take messages from the original of a restored broker.
 fn next_step(link: &LinkStatus) -> (&'static str, String) {
-    let (noun, name, vhost) = (
-        link.id.kind,
-        // Commands address a federation link by its short id.
-        shell_quoted(link.details.get("id").unwrap_or(&link.id.name)),
-        shell_quoted(link.id.vhost.as_str()),
-    );
-    let status = format!("sluicectl {noun} status --vhost {vhost}");
-    match link.state {
-        LinkState::Paused if link.id.kind == LinkKind::Federation => (
-            "restart it, which resumes all links of its upstream",
-            format!("sluicectl {noun} restart {name} --vhost {vhost}"),
-        ),
-        LinkState::Paused => (
-            "resume it",
-            format!("sluicectl {noun} resume {name} --vhost {vhost}"),
-        ),
-        LinkState::Running => ("let the destination accept the messages", status),
-        _ if link.counts.failures == 0 => ("correct the cause, or delete its definition", status),
-        _ => (
-            "correct the cause, then restart it or wait for its next attempt",
-            format!("sluicectl {noun} restart {name} --vhost {vhost}"),
-        ),
-    }
+    let step = match link.state {
+        LinkState::Paused if link.id.kind == LinkKind::Federation => {
+            "once the reason for the pause is gone, give its id to \
+             `sluicectl federation restart`, which resumes all links of its upstream"
+        }
+        LinkState::Paused => {
+            "once the reason for the pause is gone, resume it with `sluicectl shovel resume`"
+        }
+        LinkState::Running => "let the destination accept the messages",
+        _ if link.counts.failures == 0 => "correct the cause, or delete its definition",
+        _ => "correct the cause, then restart it or wait for its next attempt",
+    };
+    let status = match link.id.kind {
+        LinkKind::Shovel => "sluicectl shovel status",
+        LinkKind::Federation => "sluicectl federation status",
+    };
+    (step, vhost_command(status, link.id.vhost.as_str()))
 }
 
 pub(super) fn problem(link: &LinkStatus) -> Problem {
