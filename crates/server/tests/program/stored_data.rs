@@ -4,6 +4,7 @@
 //! `shop`, the user `alice`, the policy `limit`, and the queues `quorum` and `classic` with 100 and
 //! 70 messages, of which the first five were acknowledged. In the cluster, `classic` is on node 1.
 
+mod release;
 mod release_0_2_0;
 
 use std::fs;

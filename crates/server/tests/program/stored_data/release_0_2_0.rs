@@ -1,178 +1,29 @@
-//! Data directories and backups of release 0.2.0 open whole.
-//!
-//! That release (commit 7eb32482) wrote the fixtures with journal files of 1 MiB and a cap of 2 MiB,
-//! for a client of node 1. The `-backup` ones hold the archives of `sluicectl backup`. The others
-//! hold the directories after a stop with `SIGTERM`, without the operator key. All of them have:
-//!
-//! - The vhost `shop`, the administrator `alice`, and `bob`, who monitors and may read `out`.
-//! - The policy `limit`, which dead-letters to `dead`, and the operator policy `cap` for `dead`.
-//! - The queues `quorum` and `classic` with 100 and 70 messages. In each, 0 to 2 were acknowledged,
-//!   3 and 4 rejected, and 5 and 6 requeued.
-//! - The stream `events` with ten messages, of which the name `billing` has acknowledged four.
-//! - The paused queue `paused` with one message.
-//! - The shovel `move` from `in` to `out`, which has moved the message `before`.
+//! Data directories and backups of release 0.2.0 (commit 7eb32482) open whole.
 
-use std::net::SocketAddr;
-use std::path::Path;
-use std::process::Command;
+use super::release::{Release, assert_common_contents};
 
-use serde_json::{Value, json};
-
-use super::{
-    ALICE, MANAGEMENT, assert_whole, can_listen, member, request, run_cluster, run_task, stop,
-    unpack,
+const RELEASE: Release = Release {
+    version: "0.2.0",
+    made_by: "0.2.0",
+    links: [
+        "127.83.42.1:25699",
+        "127.83.42.2:25699",
+        "127.83.42.3:25699",
+    ],
+    assert_contents: assert_common_contents,
 };
-use crate::support::{Program, command, http_as, until};
-
-/// `bob:builder`, in base64.
-const BOB: &str = "Ym9iOmJ1aWxkZXI=";
-/// The addresses in the cluster's metadata.
-const LINKS: [&str; 3] = [
-    "127.83.42.1:25699",
-    "127.83.42.2:25699",
-    "127.83.42.3:25699",
-];
-
-fn status_as(credentials: &str, address: SocketAddr, method: &str, path: &str) -> u16 {
-    http_as(credentials, address, method, path, "").0
-}
-
-/// Returns the first messages of a queue, and leaves them in it.
-fn get(address: SocketAddr, queue: &str, count: u32) -> Vec<Value> {
-    let body = json!({"count": count, "ackmode": "ack_requeue_true", "encoding": "auto"});
-    let path = format!("/api/queues/shop/{queue}/get");
-    let answer = request(address, "POST", &path, &body.to_string());
-    answer.as_array().expect("a list").clone()
-}
-
-/// Returns the payloads without the filling of the large ones.
-fn texts(messages: &[Value]) -> Vec<String> {
-    let text = |message: &Value| {
-        let payload = message["payload"].as_str().expect("a text");
-        payload.trim_end_matches(['x', '-']).to_owned()
-    };
-    messages.iter().map(text).collect()
-}
-
-fn assert_users_and_policies(address: SocketAddr) {
-    assert_eq!(status_as(BOB, address, "GET", "/api/nodes"), 200);
-    let permissions = request(address, "GET", "/api/permissions/shop/bob", "");
-    assert_eq!(permissions["read"], "^out$");
-    assert_eq!(permissions["write"], "");
-    let limit = request(address, "GET", "/api/policies/shop/limit", "");
-    assert_eq!(limit["definition"]["dead-letter-exchange"], "rejected");
-    let cap = request(address, "GET", "/api/operator-policies/shop/cap", "");
-    assert_eq!(cap["definition"]["max-length"], 50);
-}
-
-fn assert_requeued_and_dead_lettered(address: SocketAddr) {
-    for queue in ["quorum", "classic"] {
-        let requeued = get(address, queue, 2);
-        assert_eq!(texts(&requeued), [5, 6].map(|at| format!("{queue}-{at}")));
-        for message in &requeued {
-            assert_eq!(message["redelivered"], true, "{queue}");
-            if queue == "quorum" {
-                assert_eq!(message["properties"]["headers"]["x-delivery-count"], 1);
-            }
-        }
-    }
-    let dead = get(address, "dead", 10);
-    assert_eq!(
-        texts(&dead),
-        ["quorum-3", "quorum-4", "classic-3", "classic-4"]
-    );
-    for (message, queue) in dead.iter().zip(["quorum", "quorum", "classic", "classic"]) {
-        let death = &message["properties"]["headers"]["x-death"][0];
-        assert_eq!(death["queue"], queue);
-        assert_eq!(death["reason"], "rejected");
-        assert_eq!(death["count"], 1);
-    }
-}
-
-fn assert_stream(address: SocketAddr) {
-    let path = "/api/queues/shop/events/peek?offset=0&count=20";
-    let peeked = request(address, "GET", path, "");
-    let rows = peeked.as_array().expect("a list").iter();
-    let messages = Vec::from_iter(rows.map(|row| row["message"].clone()));
-    let expected = Vec::from_iter((0..10).map(|offset| format!("event-{offset}")));
-    assert_eq!(texts(&messages), expected);
-    let offsets = request(address, "GET", "/api/queues/shop/events/offsets", "");
-    assert_eq!(offsets[0]["name"], "billing");
-    assert_eq!(offsets[0]["next_offset"], 4);
-}
-
-fn assert_paused_until_resumed(address: SocketAddr) {
-    assert!(get(address, "paused", 10).is_empty());
-    let resume = "/api/queues/shop/paused/resume";
-    assert_eq!(status_as(ALICE, address, "PUT", resume), 204);
-    let look = || texts(&get(address, "paused", 10));
-    until(look, |found| *found == ["waiting"]);
-}
-
-fn assert_shovel_runs(address: SocketAddr) {
-    let message =
-        r#"{"routing_key":"in","properties":{},"payload":"after","payload_encoding":"string"}"#;
-    let publish = "/api/exchanges/shop/amq.default/publish";
-    assert_eq!(request(address, "POST", publish, message)["routed"], true);
-    let look = || request(address, "GET", "/api/queues/shop/out", "");
-    until(look, |queue| queue["messages_ready"] == 2);
-    assert_eq!(texts(&get(address, "out", 10)), ["before", "after"]);
-}
-
-fn assert_everything(address: SocketAddr) {
-    assert_users_and_policies(address);
-    // This comes before `assert_whole`, which requeues every message.
-    assert_requeued_and_dead_lettered(address);
-    assert_whole(address);
-    assert_stream(address);
-    assert_paused_until_resumed(address);
-    assert_shovel_runs(address);
-}
-
-fn run_standalone(dir: &Path) {
-    let (code, report) = run_task("check-data", dir);
-    assert_eq!(code, Some(0), "{report}");
-    let mut program = Program::start(command(dir, &["--set", MANAGEMENT]));
-    assert_everything(program.listens("management"));
-    stop(vec![program]);
-}
-
-fn restore(mut node: Command, archive: &Path, options: &[&str]) {
-    let output = node.arg("restore").arg(archive).args(options).output();
-    let output = output.expect("it runs");
-    assert!(output.status.success(), "{output:?}");
-    let printed = String::from_utf8_lossy(&output.stdout);
-    assert!(printed.ends_with("made by SluiceMQ 0.2.0\n"), "{printed}");
-}
 
 #[test]
 fn a_standalone_node_opens_whole() {
-    let root = unpack("0.2.0/lone-node.tar.gz");
-    run_standalone(&root.path().join("lone"));
+    RELEASE.open_standalone();
 }
 
 #[test]
 fn the_backup_of_a_standalone_node_is_restored_whole() {
-    let root = unpack("0.2.0/lone-node-backup.tar.gz");
-    let dir = root.path().join("restored");
-    restore(command(&dir, &[]), &root.path().join("lone-node.tar"), &[]);
-    run_standalone(&dir);
+    RELEASE.restore_standalone();
 }
 
-/// One test has both, because the two clusters have the same addresses.
 #[test]
 fn a_cluster_opens_whole_and_its_backup_is_restored_whole() {
-    if !can_listen(LINKS) {
-        return;
-    }
-    let root = unpack("0.2.0/three-nodes.tar.gz");
-    run_cluster(root.path(), LINKS, assert_everything);
-
-    let root = unpack("0.2.0/three-nodes-backup.tar.gz");
-    let archive = root.path().join("three-nodes.tar");
-    for node in 1..=3 {
-        let command = member(root.path(), LINKS, node);
-        restore(command, &archive, &["--new-cluster"]);
-    }
-    run_cluster(root.path(), LINKS, assert_everything);
+    RELEASE.open_and_restore_cluster();
 }
