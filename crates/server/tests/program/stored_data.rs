@@ -6,6 +6,7 @@
 
 mod release;
 mod release_0_2_0;
+mod release_0_3_0;
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
