@@ -1,6 +1,8 @@
 //! A rolling upgrade from the previous release under load, by the steps of `docs/upgrading.md`.
 //! `integration-tests/upgrade/run` builds that release and runs the test.
 
+mod work_queues;
+
 use std::collections::BTreeSet;
 use std::env;
 use std::os::unix::fs::symlink;
@@ -15,7 +17,7 @@ use integration_tests::stream::{reader, start_reading, stream};
 use integration_tests::{
     BrokerProcess, Channel, Properties, Publication, QueueSpec, expect_after, expect_soon,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::clients::{Clients, LINES, line};
@@ -24,7 +26,7 @@ use crate::invariants::{confirmed_is_not_lost, order_is_kept};
 use crate::local_cluster::{NODES, others};
 
 const PREVIOUS_BINARY: &str = "SLUICEMQ_TEST_PREVIOUS_BINARY";
-const PREVIOUS_VERSION: &str = "0.2.0";
+const PREVIOUS_VERSION: &str = "0.3.0";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const ALL: [u64; 3] = [1, 2, 3];
 /// The time for the cluster to recover from a restart. The previous release is not optimised.
@@ -58,6 +60,17 @@ impl Node {
 
     fn runs_previous(&self) -> bool {
         self.link().exists()
+    }
+
+    /// Returns the version and the commit of the program that the node runs.
+    fn release(&self) -> Value {
+        let version = if self.runs_previous() {
+            PREVIOUS_VERSION
+        } else {
+            VERSION
+        };
+        let printed = self.process.run_task("--version");
+        json!([version, printed.split(['(', ')']).nth(1)])
     }
 
     fn channel(&self) -> Channel {
@@ -151,6 +164,7 @@ impl Cluster {
         for queue in [rejecting, stream("events"), QueueSpec::durable("classic")] {
             channel.declare(&queue);
         }
+        work_queues::declare(channel);
         self.node(1)
             .http()
             .add_shovel("s", &json!({"reconnect-delay": 0.1}));
@@ -174,13 +188,16 @@ impl Cluster {
         self.check(&format!("node {number} is upgraded"), &ALL);
     }
 
-    /// Returns an upgraded node to the previous release, which must refuse its data directory.
+    /// Returns an upgraded node to the previous release, first with its data directory and then
+    /// with an empty one. No stored format has a new version; once one has, the first start must
+    /// instead be refused with "has format version".
     fn go_back(&mut self, number: u64, previous_binary: &Path) {
         let node = self.stop(number);
         symlink(previous_binary, node.link()).expect("A link can be made.");
-        let refused = node.process.second_start();
-        let reason = String::from_utf8_lossy(&refused.stderr);
-        assert!(reason.contains("has format version"), "{reason}");
+        node.process.restart();
+        node.sluicectl("health ready");
+        self.check(&format!("node {number} has gone back with its data"), &ALL);
+        let node = self.stop(number);
         node.process.empty_disk();
         node.process.restart();
         node.sluicectl("health ready");
@@ -192,11 +209,10 @@ impl Cluster {
         println!("checking: {state}");
         self.expect_load_confirmed(running);
         for &number in running {
-            if !self.node(number).runs_previous() {
-                self.expect_versions(number, running);
-            }
+            self.expect_versions(number, running);
             let channel = self.node(number).channel();
-            let text = format!("{state}, through node {number}");
+            let text = format!("{}: {state}, through node {number}", self.backlog.len());
+            work_queues::check(self.node(number).channel(), &text, &self.backlog);
             for queue in ["backlog", "events", "in", "rejecting"] {
                 publish(&channel, queue, &text);
             }
@@ -235,18 +251,14 @@ impl Cluster {
         });
     }
 
-    /// Checks the node lists of an upgraded node.
+    /// Checks the node lists of a node.
     fn expect_versions(&self, asked: u64, running: &[u64]) {
         let node = self.node(asked);
-        let printed = node.process.run_task("--version");
-        let commit = printed.split(['(', ')']).nth(1);
         let expected = ALL.map(|number| {
-            if !running.contains(&number) {
-                json!([null, null])
-            } else if self.node(number).runs_previous() {
-                json!([PREVIOUS_VERSION, null])
+            if running.contains(&number) {
+                self.node(number).release()
             } else {
-                json!([VERSION, commit])
+                json!([null, null])
             }
         });
         for path in ["/api/nodes", "/api/cluster/nodes"] {
@@ -265,21 +277,18 @@ impl Cluster {
         }
     }
 
-    /// Sets a work queue policy through node 3, and returns the HTTP status.
-    fn enable_deduplication(&self) -> u16 {
+    /// Makes a queue of the previous release a work queue, by a policy set through node 3.
+    fn enable_deduplication(&self) {
         let policy =
             json!({"pattern": "^rejecting$", "definition": {"message-deduplication": true}});
-        self.node(3)
-            .http()
-            .send("PUT", "/api/policies/%2F/keys", Some(&policy))
-            .status
+        let http = self.node(3).http();
+        expect_after(RECOVERY, "the policy's status", &201, || {
+            http.send("PUT", "/api/policies/%2F/keys", Some(&policy))
+                .status
+        });
     }
 
-    /// Checks that a queue of the previous release becomes a work queue.
     fn expect_deduplication(&self) {
-        expect_after(RECOVERY, "the policy's status", &201, || {
-            self.enable_deduplication()
-        });
         let channel = self.node(1).channel();
         let keyed = Publication::to_queue("rejecting", "once")
             .with(Properties::persistent().header("x-deduplication-header", "k"));
@@ -306,6 +315,7 @@ impl Cluster {
         for (queue, texts) in [("backlog", &self.backlog), ("classic", &self.classic)] {
             expect_in_order(texts, || channel.get_soon(queue).text());
         }
+        work_queues::expect_all_kept(self.node(2), &self.backlog);
         for node in &self.nodes {
             let log = node.process.stderr_tail();
             assert!(!log.contains("task panicked"), "{log}");
@@ -323,10 +333,15 @@ impl Drop for Cluster {
     }
 }
 
-/// Publishes until the queue confirms. A publish may be nacked while a leader changes.
 #[track_caller]
 fn publish(channel: &Channel, queue: &str, text: &str) {
-    let publication = Publication::to_queue(queue, text).with(Properties::persistent());
+    publish_with(channel, queue, text, Properties::persistent());
+}
+
+/// Publishes until the queue confirms. A publish may be nacked while a leader changes.
+#[track_caller]
+fn publish_with(channel: &Channel, queue: &str, text: &str, properties: Properties) {
+    let publication = Publication::to_queue(queue, text).with(properties);
     expect_soon(&format!("a confirm from {queue}"), &true, || {
         channel.publish_confirmed(&publication)
     });
@@ -356,7 +371,7 @@ fn three_nodes_are_upgraded_one_by_one_under_load() {
     let clients = Clients::start(&addresses, &cluster.history);
     cluster.check("no node is upgraded", &ALL);
     cluster.upgrade(3);
-    assert_eq!(cluster.enable_deduplication(), 400);
+    cluster.enable_deduplication();
     cluster.go_back(3, &previous_binary);
     for number in ALL {
         cluster.upgrade(number);
