@@ -10,6 +10,11 @@
 //!
 //! Channel and consumer ids are unique in the cluster, because they include the id of their node.
 
+#[cfg(any(test, fuzzing))]
+pub(super) mod samples;
+#[cfg(test)]
+mod tests;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -467,26 +472,4 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Wire> {
     postcard::from_bytes(rest)
         .ok()
         .filter(protocol_validate::is_valid)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_wire_message_round_trips_and_invalid_bytes_are_rejected() {
-        let settle = Wire::Settle {
-            queue: 7,
-            channel_id: 1 << 50,
-            entries: vec![1, 2, 3],
-            how: WireSettlement::Requeue(WireCause::Nack),
-        };
-        let bytes = encode(&settle).unwrap();
-        assert!(matches!(
-            decode(&bytes),
-            Some(Wire::Settle { queue: 7, entries, .. }) if entries == [1, 2, 3]
-        ));
-        assert!(decode(&[]).is_none());
-        assert!(decode(&[9, 0, 0]).is_none());
-    }
 }

@@ -526,6 +526,51 @@ mod tests {
     }
 
     #[test]
+    fn each_statistic_keeps_its_position() {
+        let counts = QueueCounts {
+            ready: 2,
+            ready_bytes: 3,
+            unacked: 4,
+            unacked_bytes: 5,
+            returned: 6,
+            delayed: 7,
+            delayed_bytes: 8,
+            dead_lettering: 9,
+            dead_lettering_bytes: 10,
+            consumers: 11,
+            had_consumers: true,
+            late_settles: 13,
+            persistent: 14,
+            persistent_bytes: 15,
+        };
+        let traffic = QueueTraffic {
+            publish: 2,
+            deliver: 3,
+            deliver_no_ack: 4,
+            get: 5,
+            get_no_ack: 6,
+            get_empty: 7,
+            ack: 8,
+            redeliver: 9,
+        };
+        let stats = WireQueueStats::of(&counts, &traffic);
+        assert_eq!(
+            stats.counts,
+            [2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 1, 13, 14, 15]
+        );
+        assert_eq!(stats.traffic, [2, 3, 4, 5, 6, 7, 8, 9]);
+        assert_eq!(WireQueueStats::of(&stats.counts(), &stats.traffic()), stats);
+        let resident = ResidentCounts {
+            messages: 1,
+            ready: 2,
+            unacked: 3,
+            bytes: 4,
+        };
+        assert_eq!(resident_numbers(resident), [1, 2, 3, 4]);
+        assert_eq!(resident_counts([1, 2, 3, 4]), resident);
+    }
+
+    #[test]
     fn only_changed_stats_are_sent() {
         let remote_stats = RemoteStats::default();
         let (first, second) = (QueueId(1), QueueId(2));

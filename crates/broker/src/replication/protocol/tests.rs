@@ -1,0 +1,128 @@
+//! Pins the bytes of the messages. JSON names the variants and fields that postcard only counts, so
+//! a change of their order changes the bytes of a sample.
+
+use broker_core::flow::DiskLimit;
+use broker_core::queue::{Pause, RemovalReason};
+use broker_core::refusal::Tenant;
+use serde::de::{self, DeserializeOwned, Visitor};
+use serde_json::Value;
+
+use super::*;
+
+#[test]
+fn every_sample_keeps_its_bytes() {
+    let mut mismatches = Vec::new();
+    for (json, bytes) in samples::all() {
+        let message: Wire = match serde_json::from_str(json) {
+            Ok(message) => message,
+            Err(error) => {
+                mismatches.push(format!("{json} is not a message: {error}"));
+                continue;
+            }
+        };
+        let encoded = encode(&message).unwrap();
+        if encoded != bytes {
+            let hex = String::from_iter(encoded.iter().map(|byte| format!("{byte:02x}")));
+            mismatches.push(format!("{json} is encoded as {hex}"));
+        }
+        let decoded = format!("{:?}", decode(&bytes));
+        if decoded != format!("{:?}", Some(message)) {
+            mismatches.push(format!("{json} is decoded as {decoded}"));
+        }
+    }
+    assert!(mismatches.is_empty(), "\n{}", mismatches.join("\n"));
+}
+
+/// A deserializer that only records the names of an enum's variants.
+struct VariantNames(&'static [&'static str]);
+
+impl<'de> de::Deserializer<'de> for &mut VariantNames {
+    type Error = de::value::Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
+        Err(de::Error::custom("there is no input"))
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Self::Error> {
+        self.0 = variants;
+        self.deserialize_any(visitor)
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit
+        unit_struct newtype_struct seq tuple tuple_struct map struct identifier ignored_any
+    }
+}
+
+/// Returns the variants of `T` that no sample has at this JSON pointer.
+fn without_sample<T: DeserializeOwned>(pointer: &str) -> Vec<String> {
+    let mut variants = VariantNames(&[]);
+    assert!(T::deserialize(&mut variants).is_err() && !variants.0.is_empty());
+    let mut missing = variants.0.to_vec();
+    for (json, _) in samples::all() {
+        let sample: Value = serde_json::from_str(json).unwrap();
+        if let Some(value) = sample.pointer(pointer) {
+            missing.retain(|&name| value.as_str() != Some(name) && value.get(name).is_none());
+        }
+    }
+    Vec::from_iter(missing.iter().map(|name| format!("{pointer}/{name}")))
+}
+
+#[test]
+fn every_variant_has_a_sample() {
+    let missing = [
+        without_sample::<Wire>(""),
+        without_sample::<Call>("/Call/call"),
+        without_sample::<BackupStep>("/Call/call/Backup/step"),
+        without_sample::<StreamCall>("/Call/call/Stream"),
+        without_sample::<CallResponse>("/Response/response"),
+        without_sample::<WireError>("/Response/response/Error"),
+        without_sample::<BackupReply>("/Response/response/Backup/Ok"),
+        without_sample::<StreamResponse>("/Response/response/Stream"),
+        without_sample::<WireSettlement>("/Settle/how"),
+        without_sample::<WireCause>("/Settle/how/Requeue"),
+        without_sample::<Tenant>("/TenantUsage/0/0"),
+        without_sample::<DiskLimit>("/DiskHolds/alarms/0"),
+    ]
+    .concat();
+    assert!(missing.is_empty(), "samples.txt lacks {missing:#?}");
+}
+
+#[test]
+fn pause_and_removal_reasons_keep_their_numbers() {
+    let pauses = [
+        Pause::WINDOW,
+        Pause::CHANNEL_FLOW,
+        Pause::MEMORY,
+        Pause::TENANT,
+        Pause::LINK,
+    ];
+    assert_eq!(pauses.map(|pause| pause.bits()), [1, 2, 4, 8, 16]);
+    let names = RemovalReason::ALL.map(|reason| format!("{reason:?}"));
+    assert_eq!(
+        names.join(" "),
+        "Acked AutoAcked Discarded Expired MaxLength DeliveryLimit Refused Purged QueueDeleted \
+         Retention DeadLettered DefaultDeadLetterQueue DeadLetterUnroutable DeadLetterCycle \
+         DeadLetterRefused DeadLetterDropped Unreadable HoldTimeout PublisherGone \
+         DroppedWhileBlocked Duplicate Replaced DiscardedByOperator"
+    );
+    for (position, reason) in RemovalReason::ALL.into_iter().enumerate() {
+        assert_eq!(reason as usize, position);
+    }
+}
+
+#[test]
+fn a_truncated_message_or_another_version_is_rejected() {
+    for (json, mut bytes) in samples::all() {
+        for len in 0..bytes.len() {
+            assert!(decode(&bytes[..len]).is_none(), "{len} bytes of {json}");
+        }
+        bytes[0] = VERSION + 1;
+        assert!(decode(&bytes).is_none(), "{json}");
+    }
+}
