@@ -329,38 +329,15 @@ async fn a_leader_that_is_cut_off_during_its_transfer_does_not_depose_the_next_o
     assert!(group.iter().all(|member| member.status().term == next_term));
 }
 
-/// The first member stands for a leader of 0.2.0 that has resumed after sending the permit.
 #[tokio::test(start_paused = true)]
-async fn a_late_permit_of_the_previous_release_gives_no_two_members_a_lease() {
-    let cuts = Arc::<Cuts>::default();
-    let nodes = connect_nodes_with(&cuts);
+async fn a_repeated_permit_starts_only_one_election() {
+    let nodes = connect_nodes();
     let group = open_group(&nodes, LogStreamId(1)).await;
-    cuts.isolate(NODES[0]);
     let term = group[0].status().term;
-    deliver_permit(&nodes, &postcard::to_stdvec(&term).unwrap());
-    until("another member has the lease", || {
-        group[1..].iter().any(|member| member.has_quorum_lease())
-    })
-    .await;
-    assert!(!group[0].has_quorum_lease());
-}
-
-#[tokio::test(start_paused = true)]
-async fn permits_of_the_previous_release_transfer_the_leadership_in_one_election() {
-    for names_term in [true, false] {
-        let nodes = connect_nodes();
-        let group = open_group(&nodes, LogStreamId(1)).await;
-        let term = group[0].status().term;
-        let body = if names_term {
-            postcard::to_stdvec(&term).unwrap()
-        } else {
-            Vec::new()
-        };
-        // It repeats the permit for as long as the successor is paused.
-        deliver_permit(&nodes, &body);
-        deliver_permit(&nodes, &body);
-        until("the successor leads", || group[1].has_quorum_lease()).await;
-        assert!(group[1].leads_by_transfer());
-        assert_eq!(group[1].status().term, term + 1);
-    }
+    let body = postcard::to_stdvec(&(term, true)).unwrap();
+    deliver_permit(&nodes, &body);
+    deliver_permit(&nodes, &body);
+    until("the successor leads", || group[1].has_quorum_lease()).await;
+    assert!(group[1].leads_by_transfer());
+    assert_eq!(group[1].status().term, term + 1);
 }

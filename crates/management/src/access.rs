@@ -41,7 +41,6 @@ pub(crate) struct Caller {
     /// Whether the request carried the operator key, which permits everything.
     pub(crate) is_operator: bool,
     /// Whether `user` is only a label for the key's holder, and not the broker user of that name.
-    #[serde(default)]
     is_anonymous: bool,
     /// Set if a back end other than the internal one has accepted the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]

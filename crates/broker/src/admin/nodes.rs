@@ -48,7 +48,7 @@ pub enum NodeMembershipError {
         /// The queues and what they may lose, as sentences.
         losses: String,
     },
-    /// The node was removed, but a node of the previous release cannot take part in a recovery.
+    /// The node was removed, but the cluster has not finished its upgrade from 0.2.0 or earlier.
     #[error(
         "node {0} was removed, but its replica groups cannot be recovered before all nodes run \
          this release: upgrade or forget the others, and then forget node {0} again"

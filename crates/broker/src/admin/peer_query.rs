@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use futures::future::join_all;
 
 use crate::base::limits::PEER_QUERY_MS_MAX;
@@ -25,13 +25,6 @@ impl Broker {
         let others = self.node().other_nodes().into_iter();
         let queries = others.map(|node| self.query_peer(node.0, question.clone()));
         join_all(queries).await.into_iter().flatten().collect()
-    }
-
-    /// Returns whether another node understands a query about its publishers.
-    pub fn peer_diagnoses_publishers(&self, node: u64) -> bool {
-        let (node, capability) = (NodeId(node), Capability::PublisherDiagnosis);
-        let replication = self.node().replication.as_ref();
-        replication.is_some_and(|own| own.links.supports(node, capability))
     }
 
     /// Sends a query to one other node. Returns `None` if it does not respond in time.

@@ -1,7 +1,6 @@
 //! The answer to a forwarded batch: a list of 32-bit positions of its messages.
 //!
-//! A plain position is that of a rejected message. Release 0.2.0 sets no mark, and ignores a position
-//! that has one.
+//! A plain position is that of a rejected message.
 
 use bytes::Bytes;
 

@@ -56,17 +56,6 @@ impl Queue {
         Some(group)
     }
 
-    /// Logs the current watermark again, for a member whose snapshot lacks it and that misses the
-    /// original entry.
-    pub(crate) fn log_watermark_again(&self, context: &QueueContext) {
-        let watermark = self.with_state(|state| state.checkpoint.watermark());
-        if let (Some(group), Some(up_to_index @ 1..)) = (self.driver.group(), watermark) {
-            context
-                .groups
-                .log_delivery_watermark(group, self.id, up_to_index);
-        }
-    }
-
     /// Clears the watermark at a clean shutdown, when all unacked messages have been requeued with
     /// their exact counts.
     pub(crate) fn clear_watermark(&self, context: &QueueContext) {

@@ -18,7 +18,6 @@ pub fn run(input: &[u8]) -> bool {
     match &decoded {
         Wire::Publish { batch, .. } => return fuzz::read_batch(batch),
         Wire::Deliver { message, .. }
-        | Wire::DirectReply { message }
         | Wire::DirectReplyTo { message, .. }
         | Wire::Response {
             response: CallResponse::Fetched { message, .. },

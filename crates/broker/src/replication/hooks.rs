@@ -8,7 +8,7 @@ use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::{
     ChannelId, ConsumerId, EntryId, Pause, QueueCounts, ReturnCause, Settlement, TimedOut,
 };
-use cluster::{Capability, NodeId, ReplicaGroup};
+use cluster::{NodeId, ReplicaGroup};
 use smallvec::SmallVec;
 use storage::ReplayedRecord;
 
@@ -120,9 +120,7 @@ impl ClusterHooks for Replication {
     }
 
     fn mark_blocked_remote(&self, queue: &Queue, channel: ChannelId) {
-        if let Leader::Remote(node) = self.queue_leader(queue)
-            && self.links.supports(node, Capability::MessageAccounting)
-        {
+        if let Leader::Remote(node) = self.queue_leader(queue) {
             let (queue, channel_id) = (queue.id.0, channel.0);
             self.send_to(node, &Wire::ChannelBlocked { queue, channel_id });
         }

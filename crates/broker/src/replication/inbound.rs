@@ -220,10 +220,6 @@ impl Replication {
                 messages,
                 bytes,
             } => self.on_queue_depth(QueueId(queue), messages, bytes),
-            Wire::QueueStats(stats) => {
-                let rows = stats.into_iter().map(|(queue, own)| (queue, own, [0; 4]));
-                self.on_queue_stats(from, &Vec::from_iter(rows));
-            }
             Wire::ExtendedQueueStats(stats) => self.on_queue_stats(from, &stats),
             Wire::QueueBalances(rows) => self.remote_balances.receive(from, rows),
             Wire::ChannelBlocked { queue, channel_id } => {
@@ -251,7 +247,6 @@ impl Replication {
                 requested_ms,
                 last_index,
             } => self.on_lease_grant(from, requested_ms, last_index),
-            Wire::DirectReply { message } => self.on_direct_reply(&message),
             Wire::DirectReplyTo { name, message } => self.engine.direct_replies.deliver_local(
                 &self.engine,
                 &name,

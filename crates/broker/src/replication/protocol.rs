@@ -3,10 +3,8 @@
 //!
 //! A message is one version byte followed by a [`Wire`] in postcard encoding. That encoding is
 //! positional: variants and fields can be renamed but not reordered. New variants go at the end,
-//! and are sent only to nodes that have their `Capability`.
-//!
-//! A *superseded* variant is not sent. Release 0.2.0 chooses it for a node that it has not linked
-//! with yet, so it arrives if the link comes up between that choice and the send.
+//! need a line in `protocol/samples.txt`, and are sent only on links whose protocol version has
+//! them. A variant that no peer sends any more keeps its position as [`Retired`].
 //!
 //! Channel and consumer ids are unique in the cluster, because they include the id of their node.
 
@@ -34,6 +32,10 @@ use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 use crate::resources::disk_limits::DiskHolds;
 
 pub(super) const VERSION: u8 = 1;
+
+/// The content of a variant that only keeps its position. It can be neither created nor decoded.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Retired {}
 
 /// The settings of a consumer, as they are sent to its queue's leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -110,15 +112,7 @@ pub(crate) enum CallResponse {
         message: WireMessage,
     },
     Error(WireError),
-    /// Superseded by `ExtendedReplicaStatus`.
-    ReplicaStatus {
-        term: u64,
-        last_index: u64,
-        applied_index: u64,
-        checkpoint_index: u64,
-        messages: u64,
-        is_voter: bool,
-    },
+    RetiredReplicaStatus(Retired),
     /// The response of the node's query handler.
     Query(Bytes),
     /// The result of a backup step, or why it failed.
@@ -152,8 +146,7 @@ pub(crate) struct AttachRequest {
 /// A request that expects a [`CallResponse`]. Most go to the leader of a queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Call {
-    /// Adds a consumer, using its id as the consumer tag. Superseded by `AttachWithTag`.
-    Attach(AttachRequest),
+    RetiredAttach(Retired),
     Counts,
     Purge,
     Get {
@@ -303,16 +296,12 @@ pub(super) enum Wire {
         messages: u64,
         bytes: u64,
     },
-    /// Superseded by `ExtendedQueueStats`.
-    QueueStats(Vec<(u64, WireQueueStats)>),
+    RetiredQueueStats(Retired),
     /// The sender has applied a metadata change that the receiver proposed.
     MetadataApplied {
         index: u64,
     },
-    /// A direct reply whose routing key is the reply address. Superseded by `DirectReplyTo`.
-    DirectReply {
-        message: WireMessage,
-    },
+    RetiredDirectReply(Retired),
     /// The sender's memory and disk alarms. They block publishers on all nodes.
     Alarms {
         memory: bool,
@@ -410,8 +399,6 @@ pub(super) enum Wire {
 
     /// The sender's consumers and traffic for each of these streams.
     StreamReports(Vec<StreamReport>),
-
-    // `Capability::MessageAccounting`.
     /// What the sender has counted for each of these queues.
     QueueBalances(Vec<WireBalance>),
     /// To the leader: the sender is blocking the client of this channel.
@@ -419,14 +406,10 @@ pub(super) enum Wire {
         queue: u64,
         channel_id: u64,
     },
-
-    // `Capability::SharedSettings`.
     /// The replica groups that the sender runs. Replaces its previous report.
     Groups(GroupReport),
     /// The sender's shared settings. Replaces its previous ones.
     SharedSettings(SettingValues),
-
-    // `Capability::MessageAccounting`.
     /// Like `ReplaySettlements`, for requeues. Each entry has its acquired count at the delivery.
     ReplayRequeues {
         queue: u64,
@@ -434,8 +417,6 @@ pub(super) enum Wire {
         acquired_counts: Vec<u32>,
         cause: WireCause,
     },
-
-    // `Capability::LatencyProbes`.
     /// Requests a `LatencyReport`. `sent_ms` is the time on the sender's clock.
     LatencyProbe {
         sent_ms: u64,
@@ -445,8 +426,6 @@ pub(super) enum Wire {
         sent_ms: u64,
         report: LatencyReport,
     },
-
-    // `Capability::LinkRunners`.
     /// Whether the sender runs shovels and federation links.
     RunsLinks(bool),
 }

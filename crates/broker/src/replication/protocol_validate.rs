@@ -18,7 +18,7 @@ const TENANT_COUNT_MAX: u64 = 1 << 32;
 pub(super) fn is_valid(message: &Wire) -> bool {
     match message {
         Wire::Call {
-            call: Call::Attach(attach) | Call::AttachWithTag(attach, _) | Call::AttachNew(attach, _),
+            call: Call::AttachWithTag(attach, _) | Call::AttachNew(attach, _),
             ..
         } => are_valid_entry_ids(&attach.unacked),
         Wire::Deliver { entry, message, .. }
@@ -26,9 +26,7 @@ pub(super) fn is_valid(message: &Wire) -> bool {
             response: CallResponse::Fetched { entry, message, .. },
             ..
         } => is_valid_delivery(*entry, &message.view()),
-        Wire::DirectReply { message } | Wire::DirectReplyTo { message, .. } => {
-            has_short_names(&message.view())
-        }
+        Wire::DirectReplyTo { message, .. } => has_short_names(&message.view()),
         Wire::Settle { entries, .. }
         | Wire::ReplaySettlements { entries, .. }
         | Wire::ReplayRequeues { entries, .. }
@@ -38,9 +36,6 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         Wire::QueueDepth {
             messages, bytes, ..
         } => *messages.max(bytes) <= QUEUE_COUNT_MAX,
-        Wire::QueueStats(queues) => queues
-            .iter()
-            .all(|(_, stats)| stats.largest() <= QUEUE_COUNT_MAX),
         Wire::ExtendedQueueStats(queues) => queues.iter().all(|(_, stats, resident)| {
             resident.iter().copied().fold(stats.largest(), u64::max) <= QUEUE_COUNT_MAX
         }),
@@ -114,7 +109,8 @@ mod tests {
                 index: 1,
                 nodes: vec![node],
             }),
-            (255, |len| Wire::DirectReply {
+            (255, |len| Wire::DirectReplyTo {
+                name: String::new(),
                 message: WireMessage {
                     exchange: String::new(),
                     routing_key: WireKey::of(RoutingKey::new(&vec![0xFF; len as usize])),

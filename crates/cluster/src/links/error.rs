@@ -9,7 +9,12 @@ use crate::group::NodeId;
 
 /// How to continue with a node whose release is too old to link with this one.
 pub(super) const UPGRADE_PATH: &str =
-    "upgrade it to 0.2.0 first, or stop all nodes and upgrade them together";
+    "upgrade it to 0.3.0 first, one release at a time, or stop all nodes and upgrade them together";
+
+/// Returns the release whose newest protocol version is this unsupported one.
+fn old_release(version: u16) -> &'static str {
+    if version <= 9 { "0.1.0" } else { "0.2.0" }
+}
 
 /// Why a link could not be established.
 #[derive(Debug, Error)]
@@ -47,8 +52,9 @@ pub enum LinkError {
     Unanswered,
     /// The other node's newest protocol version is older than any that this release supports.
     #[error(
-        "the other node runs release 0.1.0 (cluster protocol {version}), which cannot link with \
-         this release; {path}",
+        "the other node runs release {release} (cluster protocol {version}), which cannot link \
+         with this release; {path}",
+        release = old_release(*.version),
         path = UPGRADE_PATH
     )]
     OldRelease {

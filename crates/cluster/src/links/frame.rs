@@ -28,9 +28,7 @@ pub(crate) enum LinkFrameKind {
     Vote = 3,
     /// A piece of a snapshot.
     Snapshot = 4,
-    /// A batch that is forwarded to the leader. Only release 0.2.0 sends it, while its first link to
-    /// the leader comes up.
-    Propose = 5,
+    // 5 is retired.
     /// The result of a forwarded batch.
     Outcome = 6,
     /// The leader asks this member to start an election at once.
@@ -79,7 +77,6 @@ impl LinkFrameKind {
             2 => Self::Append,
             3 => Self::Vote,
             4 => Self::Snapshot,
-            5 => Self::Propose,
             6 => Self::Outcome,
             7 => Self::TimeoutNow,
             8 => Self::Message,
@@ -151,12 +148,7 @@ impl Frame {
     pub(crate) fn is_retried(frame: &[u8]) -> bool {
         matches!(
             frame.first().copied().and_then(LinkFrameKind::of),
-            Some(
-                LinkFrameKind::Append
-                    | LinkFrameKind::Snapshot
-                    | LinkFrameKind::Propose
-                    | LinkFrameKind::ProposeInTerm
-            )
+            Some(LinkFrameKind::Append | LinkFrameKind::Snapshot | LinkFrameKind::ProposeInTerm)
         )
     }
 

@@ -24,44 +24,7 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 14, max: 15 };
-
-/// A feature that a peer may lack, because it is newer than the oldest supported protocol version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Capability {
-    /// Queue statistics include the counts of removed messages by reason, and requeues can be marked
-    /// as caused by the broker. Added in 0.3.0; delete when 0.2.0 can no longer be a peer.
-    MessageAccounting,
-    /// Nodes report the settings that they must share. Added in 0.3.0; delete when 0.2.0 can no
-    /// longer be a peer.
-    SharedSettings,
-    /// Nodes report their logs for the recovery of a replica group. Added in 0.3.0; delete when
-    /// 0.2.0 can no longer be a peer.
-    GroupRecovery,
-    /// Nodes exchange the latencies of their disks and links. Added in 0.3.0; delete when 0.2.0 can
-    /// no longer be a peer.
-    LatencyProbes,
-    /// Nodes announce when they run shovels and federation links. Added in 0.3.0; delete when 0.2.0
-    /// can no longer be a peer.
-    LinkRunners,
-    /// Nodes diagnose their publishers for each other. Added in 0.3.0; delete when 0.2.0 can no
-    /// longer be a peer.
-    PublisherDiagnosis,
-}
-
-impl Capability {
-    /// Returns the protocol version that introduced the capability.
-    pub(super) fn since(self) -> u16 {
-        match self {
-            Self::MessageAccounting
-            | Self::PublisherDiagnosis
-            | Self::SharedSettings
-            | Self::GroupRecovery
-            | Self::LatencyProbes
-            | Self::LinkRunners => 15,
-        }
-    }
-}
+pub(super) const VERSIONS: Versions = Versions { min: 15, max: 15 };
 
 /// A range of protocol versions. Two nodes use the newest one that both support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -313,12 +276,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_previous_release_links_without_the_new_capabilities() {
-        let previous = Versions { min: 1, max: 14 };
+    async fn the_previous_release_links_with_its_newest_version() {
+        let previous = Versions { min: 14, max: 15 };
         for (dialer, acceptor) in [(previous, VERSIONS), (VERSIONS, previous)] {
             let (dialed, accepted) = meet_in("s", dialer, "s", acceptor, 2).await;
-            assert!(dialed.unwrap() < Capability::MessageAccounting.since());
+            assert_eq!(dialed.unwrap(), 15);
             assert_eq!(accepted.unwrap(), NodeId(1));
+        }
+    }
+
+    #[tokio::test]
+    async fn older_releases_are_refused_with_their_upgrade_path() {
+        for (max, release) in [(9, "runs release 0.1.0"), (14, "runs release 0.2.0")] {
+            let old = Versions { min: 1, max };
+            let (dialed, _) = meet_in("s", VERSIONS, "s", old, 2).await;
+            let why = dialed.unwrap_err().to_string();
+            assert!(why.contains(release) && why.contains("to 0.3.0"), "{why}");
+            let (_, accepted) = meet_in("s", old, "s", VERSIONS, 2).await;
+            assert!(matches!(accepted, Err(LinkError::Unanswered)));
         }
     }
 

@@ -24,20 +24,19 @@ async fn a_batch_for_a_group_that_is_not_open_yet_is_sent_back() {
         Arc::new(RecordingTransport::default()),
     );
     links.connect(sent.clone());
-    for kind in [LinkFrameKind::Propose, LinkFrameKind::ProposeInTerm] {
-        links.receive(
-            NodeId(1),
-            Frame::write(kind, LogStreamId(4), 7, b"a batch.."),
-        );
-        let not_leader = Frame {
-            kind: LinkFrameKind::Outcome,
-            group: LogStreamId(4),
-            number: 7,
-            body: Bytes::from_static(&[2]),
-        };
-        let replies = std::mem::take(&mut *sent.0.lock());
-        assert_eq!(replies, [(NodeId(1), Some(not_leader))]);
-    }
+    let kind = LinkFrameKind::ProposeInTerm;
+    links.receive(
+        NodeId(1),
+        Frame::write(kind, LogStreamId(4), 7, b"a batch.."),
+    );
+    let not_leader = Frame {
+        kind: LinkFrameKind::Outcome,
+        group: LogStreamId(4),
+        number: 7,
+        body: Bytes::from_static(&[2]),
+    };
+    let replies = std::mem::take(&mut *sent.0.lock());
+    assert_eq!(replies, [(NodeId(1), Some(not_leader))]);
 }
 
 #[tokio::test]

@@ -37,7 +37,7 @@ pub(super) struct NonMemberView(Mutex<Option<ReceivedAnnouncement>>);
 struct ReceivedAnnouncement {
     leader: NodeId,
     announcement: Announcement,
-    /// The leader's commit index. Older releases do not send it.
+    /// The leader's commit index, once it has applied an entry of its own term.
     committed: Option<LogId>,
     at: Instant,
 }

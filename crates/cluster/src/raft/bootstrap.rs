@@ -55,7 +55,7 @@ use crate::group::NodeId;
 use crate::links::{Frame, LinkFrameKind};
 
 /// The first byte of a probe from a blank member; one that is catching up sends an empty probe. The
-/// sender's incarnation follows, except from older releases.
+/// sender's incarnation follows.
 const FROM_BLANK: u8 = 1;
 /// Stands for a member that sent no incarnation, or several different ones. It matches no real one.
 const UNKNOWN_INCARNATION: u64 = 0;
@@ -476,11 +476,7 @@ impl Bootstrap {
         let calls = nodes.map(|from| async move {
             let call = self.replica.call(from, LinkFrameKind::Probe, body);
             let reply = timeout(PROBE_TIMEOUT, call).await.ok()?.ok()?;
-            let (summary, rest) = postcard::take_from_bytes(&reply).ok()?;
-            // Older releases omit the following fields.
-            let (info, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-            let (members, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-            let incarnations = postcard::from_bytes(rest).unwrap_or_default();
+            let (summary, info, members, incarnations) = postcard::from_bytes(&reply).ok()?;
             Some(ProbeReply {
                 from,
                 log: summary,
@@ -724,7 +720,7 @@ mod tests {
         );
         assert!(
             !was_initialized_with(&[FROM_BLANK]),
-            "an older release sends no incarnation"
+            "the probe has no incarnation"
         );
         assert!(!was_initialized_with(&[]), "the sender is not blank");
         assert!(!member.handle_probe(early, &probe).initialized_with_sender);

@@ -111,14 +111,13 @@ pub(super) fn deserialize<'a, T: Encoded, D: Deserializer<'a>>(from: D) -> Resul
     T::Form::deserialize(from).map(T::from_form)
 }
 
-/// The error in a reply. Older releases send openraft's error, whose details are not decoded: they
-/// nest without a limit, so a peer could overflow the stack with one.
+/// The error in a reply. The bytes that follow it are not decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, thiserror::Error)]
 #[error("the replica group has stopped on the other node; its log has the reason")]
 pub(super) struct GroupStopped;
 
 impl Serialize for GroupStopped {
-    /// Writes what release 0.1.0 decodes as `RaftError::Fatal(Fatal::Stopped)`.
+    /// Writes openraft 0.9's encoding of `RaftError::Fatal(Fatal::Stopped)`.
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         (1_u8, 2_u8).serialize(to)
     }

@@ -237,8 +237,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         let (mut batch, leading) = (&frame.body[..], self.replica.leading_term());
         // A batch for an earlier term may have been abandoned, and later batches may have been
         // committed by another leader since.
-        let is_stale =
-            frame.kind == LinkFrameKind::ProposeInTerm && batch.try_get_u64_le().ok() != leading;
+        let is_stale = batch.try_get_u64_le().ok() != leading;
         if leading.is_none() || is_stale {
             // The sender may know the new leader by now.
             return self.send_outcome(from, number, &ProposalOutcome::NotLeader);

@@ -348,16 +348,18 @@ fn ask_for_voters(voters: &[u64]) -> Vec<u8> {
     step(3, LinkFrameKind::Members, &voters)
 }
 
+/// Node 3 forwards a batch to the leader of this term.
+fn forward_batch(term: u64) -> Vec<u8> {
+    let body = (term.to_le_bytes(), b"batch");
+    step(3, LinkFrameKind::ProposeInTerm, &body)
+}
+
 fn leading() -> Vec<u8> {
     [
         elected(),
         success(2).repeat(3),
-        step(3, LinkFrameKind::Propose, b"batch"),
-        step(
-            3,
-            LinkFrameKind::ProposeInTerm,
-            &(2_u64.to_le_bytes(), b"batch"),
-        ),
+        forward_batch(2),
+        forward_batch(2),
         success(2).repeat(5),
         step(
             3,
@@ -376,7 +378,7 @@ fn leaving() -> Vec<u8> {
     [
         elected(),
         both.repeat(2),
-        step(3, LinkFrameKind::Propose, b"batch"),
+        forward_batch(2),
         both.repeat(2),
         ask_for_voters(&[2, 3]),
         both.repeat(6),

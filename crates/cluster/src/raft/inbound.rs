@@ -38,7 +38,7 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
             LinkFrameKind::Append => this.on_append(from, frame),
             LinkFrameKind::Vote => this.on_vote(from, frame),
             LinkFrameKind::Snapshot => this.on_snapshot(from, frame),
-            LinkFrameKind::Propose | LinkFrameKind::ProposeInTerm => this.on_propose(from, frame),
+            LinkFrameKind::ProposeInTerm => this.on_propose(from, frame),
             LinkFrameKind::Outcome => this.on_outcome(from, &frame),
             LinkFrameKind::TimeoutNow => this.on_timeout_now(from, &frame),
             LinkFrameKind::PreVote => this.on_pre_vote(from, frame),
@@ -266,12 +266,12 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     fn on_leader_announcement(&self, from: NodeId, frame: &Frame) {
-        match postcard::take_from_bytes::<Announcement>(&frame.body) {
-            Ok((announcement, rest)) => {
+        match postcard::from_bytes::<(Announcement, _)>(&frame.body) {
+            Ok((announcement, committed)) => {
                 if let Err(error) = validation::check_term(announcement.term) {
                     return validation::log_invalid(self.replica.stream, from, error);
                 }
-                let committed = encoding::decode(rest).unwrap_or_default();
+                let committed = Encoded::from_form(committed);
                 non_member::depose_stale_leader(&self.replica, from, &announcement);
                 self.replica
                     .non_member
@@ -303,7 +303,7 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     fn on_timeout_now(self: Arc<Self>, from: NodeId, frame: &Frame) {
         match transfer_state::read_timeout_now(&frame.body) {
-            Ok((term, is_final)) => self.obey_timeout_now(from, term, is_final),
+            Ok(term) => self.obey_timeout_now(from, term),
             Err(error) => log_decode_error(from, &error),
         }
     }

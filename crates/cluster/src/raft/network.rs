@@ -309,8 +309,6 @@ impl RaftNetwork<TypeConfig> for MemberClient {
         request: VoteRequest<u64>,
         _option: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError<openraft::error::Infallible>> {
-        let term = request.vote.leader_id().get_term();
-        self.transfer_permit.wait_until_may_ask(self.to, term).await;
         let reply: VoteResponse<u64> = self
             .call(
                 LinkFrameKind::Vote,
@@ -319,9 +317,6 @@ impl RaftNetwork<TypeConfig> for MemberClient {
             .await?;
         let vote = validation::replied_vote(reply.vote, request.vote)
             .map_err(|error| self.invalid(error))?;
-        if reply.vote_granted && vote == request.vote {
-            self.transfer_permit.record_vote(self.to, term);
-        }
         Ok(VoteResponse { vote, ..reply })
     }
 

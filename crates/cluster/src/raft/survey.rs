@@ -17,7 +17,7 @@ use super::replica::Replica;
 use super::types::LogId;
 use super::validation;
 use crate::group::NodeId;
-use crate::links::{Capability, LinkFrameKind};
+use crate::links::LinkFrameKind;
 
 /// The body of a probe that asks for a [`ReplicaReport`].
 pub(super) const SURVEY_PROBE: [u8; 1] = [2];
@@ -184,9 +184,6 @@ async fn report_of(
 ) -> Option<ReplicaReport> {
     if node == replica.node() {
         return own_report(replica, bootstrap).await;
-    }
-    if !replica.links.supports(node, Capability::GroupRecovery) {
-        return None;
     }
     let kind = LinkFrameKind::Probe;
     let reply = replica.call(node, kind, &SURVEY_PROBE);

@@ -29,19 +29,6 @@
 //!   skips that term, so the late candidate is outvoted and deposes nobody.
 //! - The leader voids the permit only while a majority replies to it. If it raised its term while
 //!   it is cut off, it would depose the next leader when it returns.
-//!
-//! # Peers of release 0.2.0
-//!
-//! - As a voter, it checks a permit as in step 4, whatever the candidate's term is.
-//! - As the leader, it resumes in the permit's term and relies on its lease again. Its permits lack
-//!   the flag that marks them as *final*. The successor then asks nobody else for a vote until the
-//!   leader has granted its own, and so has stepped down. A late permit can cost an election, but
-//!   waives no lease that is in use.
-//! - As the successor, it ignores the flag, and the rules above hold with one exception: it also
-//!   obeys a `TimeoutNow` that it handles after the first entry of a later leader. That election
-//!   has no permit, so all other members keep their leases, but it deposes the leader. If a majority
-//!   has lost contact with that leader, the rest of its lease can overlap with the next one. Only
-//!   the successor can prevent this.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,7 +39,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::pending::ProposerRequest;
 use super::shared::GroupState;
-use super::transfer_state::Permit;
+use super::transfer_state::{Permit, write_timeout_now};
 use super::types::{LogId, Raft, Vote};
 use super::workarounds::forged;
 use crate::group::NodeId;
@@ -151,12 +138,12 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
     }
 
-    /// Sends a final permit to a member once it has the whole log. Returns the permit's term if it
+    /// Sends a permit to a member once it has the whole log. Returns the permit's term if it
     /// may have been sent.
     async fn send_permit(&self, raft: &Raft, to: NodeId, timeout: Duration) -> Option<u64> {
         let has_all = self.await_replicated(raft, to, timeout).await;
         let term = self.replica.leading_term().filter(|_| has_all)?;
-        let body = postcard::to_stdvec(&(term, true)).ok()?;
+        let body = write_timeout_now(term).ok()?;
         self.replica.send(to, LinkFrameKind::TimeoutNow, 0, &body);
         Some(term)
     }
@@ -200,12 +187,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     /// Starts an election at the leader's request, unless the permit's term is over.
-    pub(super) fn obey_timeout_now(
-        self: Arc<Self>,
-        from: NodeId,
-        term: Option<u64>,
-        is_final: bool,
-    ) {
+    pub(super) fn obey_timeout_now(self: Arc<Self>, from: NodeId, term: u64) {
         let Some(raft) = self.replica.raft() else {
             return;
         };
@@ -218,7 +200,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             let Ok(vote) = raft.with_raft_state(|state| *state.vote_ref()).await else {
                 return;
             };
-            if let Some(permit) = Permit::for_successor(vote, from, term, is_final) {
+            if let Some(permit) = Permit::for_successor(vote, from, term) {
                 self.campaign(&raft, permit).await;
             }
         });

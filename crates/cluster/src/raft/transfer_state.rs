@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use super::encoding::{self, Encoded};
 use super::types::Vote;
@@ -75,24 +74,15 @@ pub(super) struct Permit {
     given_in: u64,
     /// The term of the election that it is used for.
     election: u64,
-    /// The leader that gave a permit that is not final, until it has voted in that election.
-    awaited: Option<NodeId>,
 }
 
 impl Permit {
     /// Returns the permit that `TimeoutNow` from `leader` gives to a member with this vote, or
     /// `None` if the member no longer follows that leader in the permit's term.
-    pub(super) fn for_successor(
-        vote: Vote,
-        leader: NodeId,
-        term: Option<u64>,
-        is_final: bool,
-    ) -> Option<Self> {
-        let given_in = term.unwrap_or(vote.leader_id.term);
+    pub(super) fn for_successor(vote: Vote, leader: NodeId, given_in: u64) -> Option<Self> {
         (vote == Vote::new_committed(given_in, leader.0)).then(|| Self {
             given_in,
             election: given_in + 1,
-            awaited: (!is_final).then_some(leader),
         })
     }
 
@@ -102,22 +92,21 @@ impl Permit {
         Self {
             given_in: term,
             election: term + 2,
-            awaited: None,
         }
     }
 }
 
 /// The permit of the last election that this member started with one.
 #[derive(Clone, Default)]
-pub(super) struct TransferPermit(Arc<watch::Sender<Option<Permit>>>);
+pub(super) struct TransferPermit(Arc<Mutex<Option<Permit>>>);
 
 impl TransferPermit {
     pub(super) fn set(&self, permit: Permit) {
-        self.0.send_replace(Some(permit));
+        *self.0.lock() = Some(permit);
     }
 
     fn of_election(&self, term: u64) -> Option<Permit> {
-        let permit = *self.0.borrow();
+        let permit = *self.0.lock();
         permit.filter(|permit| permit.election == term)
     }
 
@@ -128,26 +117,7 @@ impl TransferPermit {
 
     /// Forgets the permit if it was given for the election of this term.
     pub(super) fn expire(&self, term: u64) {
-        self.0
-            .send_if_modified(|permit| permit.take_if(|own| own.election == term).is_some());
-    }
-
-    /// Waits until `voter` may be asked for its vote in the election of this term.
-    pub(super) async fn wait_until_may_ask(&self, voter: NodeId, term: u64) {
-        let mut changes = self.0.subscribe();
-        let awaited = || self.of_election(term).and_then(|permit| permit.awaited);
-        while awaited().is_some_and(|leader| leader != voter) {
-            // This cannot fail, because `self` has the sender.
-            let _ = changes.changed().await;
-        }
-    }
-
-    /// Records that `voter` has granted its vote in the election of this term.
-    pub(super) fn record_vote(&self, voter: NodeId, term: u64) {
-        self.0.send_if_modified(|permit| {
-            let permit = permit.as_mut().filter(|own| own.election == term);
-            permit.is_some_and(|own| own.awaited.take_if(|leader| *leader == voter).is_some())
-        });
+        self.0.lock().take_if(|permit| permit.election == term);
     }
 
     /// Encodes a vote request. The permit is appended if it was given for this election.
@@ -163,14 +133,18 @@ impl TransferPermit {
     }
 }
 
-/// Decodes `TimeoutNow`: the permit's term, and whether the permit is final. Release 0.2.0 sends no
-/// flag, and no term either while it has not linked with every member.
-pub(super) fn read_timeout_now(body: &[u8]) -> Result<(Option<u64>, bool), postcard::Error> {
-    if body.is_empty() {
-        return Ok((None, false));
+/// Encodes `TimeoutNow`: the permit's term, and a flag that says that the leader will not resume in
+/// that term. Release 0.3.0 reads the flag, and always sets it.
+pub(super) fn write_timeout_now(term: u64) -> Result<Vec<u8>, postcard::Error> {
+    postcard::to_stdvec(&(term, true))
+}
+
+/// Decodes `TimeoutNow`, and returns the permit's term. A permit without the flag is invalid.
+pub(super) fn read_timeout_now(body: &[u8]) -> Result<u64, postcard::Error> {
+    match postcard::from_bytes(body)? {
+        (term, true) => Ok(term),
+        (_, false) => Err(postcard::Error::DeserializeBadEncoding),
     }
-    let (term, rest) = postcard::take_from_bytes::<u64>(body)?;
-    Ok((Some(term), postcard::from_bytes(rest).unwrap_or(false)))
 }
 
 /// Decodes a vote request and the term of the candidate's permit, if it has one.
@@ -181,23 +155,15 @@ pub(super) fn read_vote(body: &[u8]) -> Result<(VoteRequest<u64>, Option<u64>), 
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
-
     use super::*;
 
-    fn permit(awaited: Option<NodeId>) -> TransferPermit {
+    #[test]
+    fn vote_request_carries_the_permit_only_in_its_election() {
         let permit = TransferPermit::default();
         permit.set(Permit {
             given_in: 4,
             election: 5,
-            awaited,
         });
-        permit
-    }
-
-    #[test]
-    fn vote_request_carries_the_permit_only_in_its_election() {
-        let permit = permit(None);
         let round_trip = |term| {
             let request = VoteRequest::new(Vote::new(term, 2), None);
             let body = permit.write_vote(&request).expect("it can be written");
@@ -211,29 +177,11 @@ mod tests {
     }
 
     #[test]
-    fn a_permit_that_is_not_final_needs_the_vote_of_its_leader_first() {
-        let (leader, other) = (NodeId(1), NodeId(3));
-        let permit = permit(Some(leader));
-        let may_ask = |voter, term| {
-            let waiting = permit.wait_until_may_ask(voter, term);
-            waiting.now_or_never().is_some()
-        };
-        assert!(may_ask(leader, 5) && may_ask(other, 6));
-        permit.record_vote(other, 5);
-        permit.record_vote(leader, 4);
-        assert!(!may_ask(other, 5));
-        permit.record_vote(leader, 5);
-        assert!(may_ask(other, 5));
-    }
-
-    #[test]
-    fn timeout_now_is_compatible_with_the_previous_release() {
-        let body = postcard::to_stdvec(&(4_u64, true)).expect("it can be written");
-        let read = |body: &[u8]| read_timeout_now(body).expect("it can be read");
-        assert_eq!(read(&body), (Some(4), true));
-        assert_eq!(read(&[4]), (Some(4), false));
-        assert_eq!(read(&[]), (None, false));
-        // This is how 0.2.0 reads it.
-        assert_eq!(postcard::from_bytes::<u64>(&body).ok(), Some(4));
+    fn timeout_now_keeps_its_bytes_and_needs_its_flag() {
+        assert_eq!(write_timeout_now(4), Ok(vec![4, 1]));
+        assert_eq!(read_timeout_now(&[4, 1]), Ok(4));
+        for body in [&[4, 0][..], &[4], &[]] {
+            assert!(read_timeout_now(body).is_err(), "{body:?}");
+        }
     }
 }

@@ -57,7 +57,7 @@ pub(crate) enum PeerQuery {
     Errand(Box<QueueOperation>),
     /// Whether the caller of an operation that the node has forwarded may do something.
     Permission(delegation::Ticket, AccessRequest<'static>),
-    /// Runs the action on the node. A node of 0.2.0 does not know this query.
+    /// Runs the action on the node.
     NodeAction(NodeAction),
     /// The node's recent audit records, as one list.
     Audit,
@@ -95,8 +95,7 @@ pub(crate) enum PeerQuery {
     Disk(usize),
     /// The state of the node's logs in its replica groups.
     Groups,
-    /// The node's channels that match a name, limited to one user's unless that is `None`. Not for
-    /// nodes of release 0.2.0.
+    /// The node's channels that match a name, limited to one user's unless that is `None`.
     Publishers {
         name: String,
         user: Option<String>,
@@ -111,7 +110,6 @@ pub(crate) struct PeerRequest {
     /// The query string of the HTTP request, which controls how rows are rendered.
     pub(crate) query: ListQuery,
     /// Who made the HTTP request.
-    #[serde(default)]
     pub(crate) actor: Option<Actor>,
 }
 

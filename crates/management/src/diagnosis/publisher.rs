@@ -88,11 +88,8 @@ pub(crate) async fn diagnose(api: &Api, caller: &Caller, name: String) -> Result
     choose(parts, &unreported)
 }
 
-/// Returns `None` if the node does not respond, or runs a release without this query.
+/// Returns `None` if the node does not respond.
 async fn remote_matches(api: &Api, node: u64, question: PeerQuery) -> Option<Matches> {
-    if !api.broker().peer_diagnoses_publishers(node) {
-        return None;
-    }
     let mut rows = peers::query_node(api, node, question, &ListQuery::default()).await;
     serde_json::from_value(rows.pop()?).ok()
 }
@@ -119,7 +116,7 @@ fn choose(parts: Vec<Matches>, unreported: &[String]) -> Result<PublisherWhy> {
             return Err(ApiError::ObjectNotFound);
         }
         return Err(ApiError::NotFound(format!(
-            "no such publisher on the nodes that answered; ask {} directly, or finish the upgrade",
+            "no such publisher on the nodes that answered; ask {} directly",
             unreported.join(" or ")
         )));
     };

@@ -45,7 +45,6 @@ struct ConsumerReport {
     /// Set by the queue's leader: whether the consumer is active, and its activity status.
     activity: Option<(bool, String)>,
     /// Set by the queue's leader.
-    #[serde(default)]
     load: Option<LoadReport>,
 }
 

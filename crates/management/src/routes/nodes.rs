@@ -66,8 +66,7 @@ async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
 
 /// Renders all nodes, ordered by name.
 pub(super) async fn all_json(api: &Api, query: &ListQuery) -> Vec<Value> {
-    let reported = peers::query_all(api, PeerQuery::Node, None, query).await;
-    let mut nodes: Vec<Value> = reported.into_iter().map(node_version::complete).collect();
+    let mut nodes = peers::query_all(api, PeerQuery::Node, None, query).await;
     nodes.push(local_node_json(api, query));
     let is_there = |name: &str| nodes.iter().any(|node| node["name"] == name);
     let silent = api.broker().cluster_nodes().into_iter();
@@ -150,14 +149,12 @@ async fn run_action(
     }
     let node = api.node_number(&name).ok_or(ApiError::ObjectNotFound)?;
     let action = NodeAction::parse(&body.required_text("action")?)?;
-    let is_old = node_version::runs_0_2_0(&api, node).await;
-    if is_old.ok_or_else(|| peers::unavailable(&api, node))? {
-        return Err(ApiError::bad_request(format!(
-            "node {name} runs 0.2.0, which takes no action through another node; send the \
-             request to its own HTTP API"
-        )));
-    }
     let plain = ListQuery::default();
+    // A paused node must not get the action, which it would run long after the request has failed.
+    let rows = peers::query_node(&api, node, PeerQuery::Node, &plain).await;
+    if rows.is_empty() {
+        return Err(peers::unavailable(&api, node));
+    }
     peers::query_required::<bool>(&api, node, PeerQuery::NodeAction(action), &plain).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -202,7 +199,7 @@ async fn one(
         let Some(rendered) = rows.pop() else {
             return Ok(query.respond_one(unresponsive_node(&node)));
         };
-        node_version::complete(rendered)
+        rendered
     };
     // A node that does not send its memory in time is shown without it.
     if query.is_true("memory")

@@ -20,8 +20,6 @@ use crate::statistics::{BLOCKED, Readings};
 #[derive(Serialize, Deserialize)]
 pub(super) struct QueueReport {
     flow: Option<QueueFlow>,
-    /// Release 0.2.0 does not send it.
-    #[serde(default)]
     refusals: Refusals,
     blocked: Readings,
     /// Set by the queue's leader.

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, EntryId, ReturnCause, Settlement};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -349,7 +349,7 @@ impl Replication {
     ) {
         if leader == self.me() {
             apply_replayed_requeues(&self.engine, queue, entries, &acquired_counts, cause);
-        } else if self.links.supports(leader, Capability::MessageAccounting) {
+        } else {
             let requeues = Wire::ReplayRequeues {
                 queue: queue.0,
                 entries: entries.iter().map(|entry| entry.0).collect(),

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use storage::SyncTimes;
@@ -173,9 +173,7 @@ impl Replication {
         log_change(before, after);
         let sent_ms = self.latency_monitor.now_ms();
         for node in self.other_nodes() {
-            if self.links.supports(node, Capability::LatencyProbes) {
-                self.send_latency_message(node, &Wire::LatencyProbe { sent_ms });
-            }
+            self.send_latency_message(node, &Wire::LatencyProbe { sent_ms });
         }
         if let Some((attempt, faster)) = attempt {
             self.transfer_groups_to(&faster, attempt);

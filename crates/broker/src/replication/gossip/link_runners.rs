@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::Mutex;
 
 use crate::engine::Engine;
@@ -56,7 +56,7 @@ impl Replication {
         let mut own = self.link_runners.own.lock();
         *own = runs_links;
         for node in nodes {
-            self.send_runs_links(node, runs_links);
+            self.send_to(node, &Wire::RunsLinks(runs_links));
         }
     }
 
@@ -64,19 +64,12 @@ impl Replication {
     pub(in crate::replication) fn resend_runs_links(&self, to: NodeId) {
         let own = self.link_runners.own.lock();
         if *own {
-            self.send_runs_links(to, true);
+            self.send_to(to, &Wire::RunsLinks(true));
         }
     }
 
-    fn send_runs_links(&self, to: NodeId, runs_links: bool) {
-        if self.links.supports(to, Capability::LinkRunners) {
-            self.send_to(to, &Wire::RunsLinks(runs_links));
-        }
-    }
-
-    /// Returns whether another node runs links. One that cannot announce it is assumed to.
+    /// Returns whether another node runs links.
     pub(crate) fn peer_runs_links(&self, node: NodeId) -> bool {
-        !self.links.supports(node, Capability::LinkRunners)
-            || self.link_runners.others.lock().contains(&node)
+        self.link_runners.others.lock().contains(&node)
     }
 }

@@ -9,7 +9,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{MessageBalance, RemovalCounts, RemovalReason, WorkCounts};
 use broker_core::time::Stopwatch;
 use broker_core::{Millis, Timestamp};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use dashmap::DashMap;
 use serde::{Deserialize, Serialize};
 
@@ -117,8 +117,7 @@ impl Replication {
             reports.retain(|(queue, _), _| self.context().has_queue(*queue));
         }
         let rows = Vec::from_iter(queues.iter().filter_map(|queue| self.local_balance(queue)));
-        let mut nodes = self.other_nodes();
-        nodes.retain(|node| self.links.supports(*node, Capability::MessageAccounting));
+        let nodes = self.other_nodes();
         for some in rows.chunks(QUEUES_PER_MESSAGE) {
             let message = Wire::QueueBalances(some.to_vec());
             for node in &nodes {

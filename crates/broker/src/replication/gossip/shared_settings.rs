@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::Mutex;
 
 use crate::replication::Replication;
@@ -93,10 +93,8 @@ impl Replication {
     }
 
     pub(in crate::replication) fn send_shared_settings(&self, to: NodeId) {
-        if self.links.supports(to, Capability::SharedSettings) {
-            let own = self.shared_settings.own.lock();
-            self.send_to(to, &Wire::SharedSettings(own.clone()));
-        }
+        let own = self.shared_settings.own.lock();
+        self.send_to(to, &Wire::SharedSettings(own.clone()));
     }
 }
 

@@ -26,7 +26,7 @@ impl Replication {
             let is_named = recorded.is_some() && (configured.is_none() || configured == recorded);
             (is_named, metadata.has_feature(Feature::MessageAccounting))
         };
-        // The feature keeps out nodes of 0.2.0, which cannot read the change.
+        // Until the feature is enabled, the change could reach a node that cannot read it.
         if is_named || !has_feature {
             return is_named;
         }

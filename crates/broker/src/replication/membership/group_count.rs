@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use broker_core::metadata::{Feature, GroupChange, MetadataChange, NodeId as CoreNodeId};
-use cluster::{Capability, NodeId, ReplicaGroup};
+use cluster::{NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -156,16 +156,10 @@ impl Replication {
         }
     }
 
-    fn send_report_to(&self, node: NodeId, report: GroupReport) {
-        if self.links.supports(node, Capability::SharedSettings) {
-            self.send_to(node, &Wire::Groups(report));
-        }
-    }
-
     /// Sends this node's report to a node that may have missed it.
     pub(in crate::replication) fn resend_group_report(&self, node: NodeId) {
         let _sending = self.group_counts.sent.lock();
-        self.send_report_to(node, self.own_group_report());
+        self.send_to(node, &Wire::Groups(self.own_group_report()));
     }
 
     fn send_changed_group_report(&self) {
@@ -173,7 +167,7 @@ impl Replication {
         let report = self.own_group_report();
         if std::mem::replace(&mut *sent, report) != report {
             for node in self.other_nodes() {
-                self.send_report_to(node, report);
+                self.send_to(node, &Wire::Groups(report));
             }
         }
     }
@@ -195,8 +189,8 @@ impl Replication {
         )
     }
 
-    /// The last step of a start. Waits for the first number to be recorded, unless a node runs the
-    /// previous release. The metadata must be up to date.
+    /// The last step of a start. Waits for the first number to be recorded. The metadata must be up
+    /// to date.
     ///
     /// # Errors
     /// This node runs fewer groups than its cluster uses or, while no number is recorded, than
@@ -213,14 +207,7 @@ impl Replication {
                 }
                 return Ok(());
             }
-            let is_older = |node: NodeId| {
-                self.links.has_linked(node)
-                    && !self.links.supports(node, Capability::SharedSettings)
-            };
-            if self.group_counts.recorded().is_some()
-                || self.other_nodes().into_iter().any(is_older)
-                || Instant::now() >= end
-            {
+            if self.group_counts.recorded().is_some() || Instant::now() >= end {
                 return Ok(());
             }
             self.enable_features().await;
@@ -281,7 +268,7 @@ impl Replication {
     fn next_group_change(&self) -> Option<GroupChange> {
         let reports = self.all_group_reports()?;
         let metadata = self.engine.metadata.read();
-        // The feature keeps out nodes of 0.2.0, which cannot read the change.
+        // Until the feature is enabled, the change could reach a node that cannot read it.
         if !metadata.has_feature(Feature::MessageAccounting) {
             return None;
         }

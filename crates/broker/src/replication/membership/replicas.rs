@@ -103,22 +103,6 @@ impl Replication {
                 messages,
                 is_voter: votes,
             }),
-            Some(CallResponse::ReplicaStatus {
-                term,
-                last_index,
-                applied_index,
-                checkpoint_index: saved_index,
-                messages,
-                is_voter: votes,
-            }) => Some(ReplicaStatus {
-                term,
-                last_index,
-                commit_index: applied_index,
-                applied_index,
-                checkpoint_index: saved_index,
-                messages,
-                is_voter: votes,
-            }),
             _ => None,
         }
     }

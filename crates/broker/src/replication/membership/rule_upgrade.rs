@@ -1,7 +1,9 @@
 //! Switches a cluster to the current metadata rules and features once all its nodes know them.
+//!
+//! Every node that can link with this one knows them. One that has not linked may run an older
+//! release, and still receive the log from a node of a release in between.
 
 use broker_core::metadata::{Feature, MetadataChange};
-use cluster::Capability;
 
 use crate::replication::Replication;
 
@@ -19,32 +21,18 @@ impl Replication {
         }
     }
 
-    /// Proposes the features that are not enabled yet, once this node has seen that all others have
-    /// them. Nodes that differ in `quorum.groups` do not finish their upgrade.
+    /// Proposes the features that are not enabled yet, once this node has linked with all others.
+    /// Nodes that differ in `quorum.groups` do not finish their upgrade.
     pub(crate) async fn enable_features(&self) {
         let feature = Feature::MessageAccounting;
-        let supports = |node| self.links.supports(node, Capability::MessageAccounting);
         if self.engine.metadata.read().has_feature(feature)
-            || !self.other_nodes().into_iter().all(supports)
+            || !self.has_linked_with_all()
             || !self.group_counts.conflicts(&self.engine).is_empty()
         {
             return;
         }
         if let Err(refusal) = self.apply(&MetadataChange::EnableFeature { feature }).await {
             tracing::warn!(%refusal, "failed to enable the features of this release; retrying");
-        }
-    }
-
-    /// Refuses new links with nodes that lack an enabled feature. They would skip the changes that
-    /// they cannot read, and so give later queues other ids.
-    pub(in crate::replication) fn require_enabled_features(&self) {
-        if self
-            .engine
-            .metadata
-            .read()
-            .has_feature(Feature::MessageAccounting)
-        {
-            self.identity().require(Capability::MessageAccounting);
         }
     }
 }

@@ -64,6 +64,7 @@ fn without_sample<T: DeserializeOwned>(pointer: &str) -> Vec<String> {
     let mut variants = VariantNames(&[]);
     assert!(T::deserialize(&mut variants).is_err() && !variants.0.is_empty());
     let mut missing = variants.0.to_vec();
+    missing.retain(|name| !name.starts_with("Retired"));
     for (json, _) in samples::all() {
         let sample: Value = serde_json::from_str(json).unwrap();
         if let Some(value) = sample.pointer(pointer) {

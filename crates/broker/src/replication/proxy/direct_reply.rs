@@ -22,13 +22,4 @@ impl Replication {
         let name = name.to_owned();
         self.send_to(to, &Wire::DirectReplyTo { name, message });
     }
-
-    pub(in crate::replication) fn on_direct_reply(&self, message: &WireMessage) {
-        let reply = message.as_new_message();
-        if let Ok(name) = str::from_utf8(&reply.routing_key.bytes()) {
-            self.engine
-                .direct_replies
-                .deliver_local(&self.engine, name, &reply);
-        }
-    }
 }

@@ -109,10 +109,6 @@ impl Replication {
                 channel_id: channel,
                 no_ack,
             } => self.serve_get(from, &queue, channel, no_ack),
-            Call::Attach(attach) => {
-                let tag = attach.consumer.id.to_string();
-                self.serve_attach(from, &queue, &attach, tag, AttachKind::Existing)
-            }
             Call::AttachWithTag(attach, tag) => {
                 self.serve_attach(from, &queue, &attach, tag, AttachKind::Existing)
             }

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 
 use amqp::Properties;
 use broker_core::Timestamp;
-use broker_core::metadata::{Feature, QueueId};
+use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryState, EntryView, QUORUM_PRIORITY_DEFAULT};
 use bytes::Bytes;
 use cluster::{NodeId, Scratch, SnapshotMachine};
@@ -86,7 +86,7 @@ pub(super) struct SnapshotMessage {
 pub(super) const WORK_RECORDS_ENTRY: u64 = 0;
 
 /// The entry id of a [`SnapshotMessage`] whose blob is the queue's delivery watermark, as a
-/// little-endian `u64`. It is sent once the cluster has [`Feature::MessageAccounting`].
+/// little-endian `u64`.
 pub(super) const WATERMARK_ENTRY: u64 = 1;
 
 /// The number of remembered keys read each time the queue's lock is taken.
@@ -160,8 +160,6 @@ impl ReplicatedGroup {
         if !knows_all || replication.early_batches.has_any(self.stream()) {
             return Err(SnapshotError::UndeclaredQueues);
         }
-        let metadata = &replication.engine.metadata;
-        let sends_watermarks = metadata.read().has_feature(Feature::MessageAccounting);
         let mut out = ChunkWriter::default();
         for queue in replication.engine.queues_of(self.stream()) {
             if let Some(own) = queue.as_stream() {
@@ -171,9 +169,7 @@ impl ReplicatedGroup {
                 }
                 continue;
             }
-            if !sends_watermarks {
-                queue.log_watermark_again(replication.context());
-            } else if let Some(watermark) = SnapshotMessage::of_watermark(&queue)
+            if let Some(watermark) = SnapshotMessage::of_watermark(&queue)
                 && !out.add(watermark, chunk)?
             {
                 return Ok(0);

@@ -196,7 +196,7 @@ async fn a_vote_overtakes_a_large_frame_which_arrives_once_and_in_order() -> io:
     for (kind, number, body) in [
         (LinkFrameKind::Append, 1, &large[..]),
         (LinkFrameKind::Append, 1, &large[..]),
-        (LinkFrameKind::Propose, 2, &large[..9]),
+        (LinkFrameKind::ProposeInTerm, 2, &large[..9]),
         (LinkFrameKind::Vote, 3, &large[..9]),
     ] {
         assert!(

@@ -10,7 +10,7 @@ fn mutated_frames_never_panic_a_member() {
 #[test]
 fn member_drops_invalid_messages_and_keeps_running() {
     let (start, first) = (id(0, 0, 0), id(1, 2, 1));
-    let oversized = [vec![2, LinkFrameKind::Propose as u8, 200], vec![0; 200]].concat();
+    let oversized = (2_u64.to_le_bytes(), vec![0_u8; 200]);
     let invalid = [
         append(1, 2, start, vec![batch(id(1, 2, 5))], start),
         append(1, 2, start, vec![batch(first)], id(0, 9, 50)),
@@ -20,12 +20,11 @@ fn member_drops_invalid_messages_and_keeps_running() {
         assert!(!run(&input));
         assert!(run(&[input, following()].concat()));
     }
-    assert!(!run(&step(2, LinkFrameKind::TimeoutNow, &u64::MAX)));
+    assert!(!run(&step(2, LinkFrameKind::TimeoutNow, &(u64::MAX, true))));
     let misled_leader = [
-        step(2, LinkFrameKind::TimeoutNow, &()),
-        vote_reply(2, Vote::new(2, 1), true),
+        elected(),
         append_reply(2, AppendEntriesResponse::Conflict),
-        oversized,
+        step(2, LinkFrameKind::ProposeInTerm, &oversized),
     ];
     assert!(!run(&misled_leader.concat()));
 }
@@ -58,7 +57,8 @@ fn a_candidate_gives_up_when_a_reply_names_it_in_a_later_term() {
         vote_reply(3, Vote::new(7, 1), false),
         vote_reply(2, Vote::new(2, 1), true),
         ask_for_voters(&[1, 2]),
-        step(3, LinkFrameKind::Propose, b"batch"),
+        forward_batch(2),
+        forward_batch(7),
         success(2).repeat(6),
     ];
     assert!(!run(&input.concat()));
