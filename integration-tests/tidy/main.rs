@@ -28,6 +28,7 @@ const CRATE_LAYERS: &[&[&str]] = &[
         "tls",
         "proxy-protocol",
         "platform",
+        "node-id",
     ],
     // The library for applications. As the lowest layer, it can use no crate of the broker.
     &["listener"],

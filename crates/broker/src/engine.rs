@@ -192,7 +192,7 @@ impl Engine {
         self.hooks.as_ref()?.upgrade()
     }
 
-    /// Returns this node's id as `broker-core` uses it. It is 0 on a standalone node.
+    /// Returns this node's id. It is 0 on a standalone node.
     pub(crate) fn node_id(&self) -> NodeId {
         self.node_id
     }

@@ -9,9 +9,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use thiserror::Error;
 
-/// A node of the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct NodeId(pub u64);
+pub use node_id::NodeId;
 
 /// A batch of commands that is proposed as one entry, with the proposer's contexts.
 #[derive(Debug)]

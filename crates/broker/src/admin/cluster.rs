@@ -190,7 +190,7 @@ impl Broker {
 
     /// Returns whether the queue is a classic queue whose home node is unreachable.
     pub fn is_queue_down(&self, record: &QueueRecord) -> bool {
-        record.kind == QueueKind::Classic && self.node().is_unreachable(NodeId(record.home.0))
+        record.kind == QueueKind::Classic && self.node().is_unreachable(record.home)
     }
 
     /// Returns whether this node runs the queue, as opposed to forwarding to another node. Sums

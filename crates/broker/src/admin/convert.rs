@@ -16,7 +16,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use broker_core::metadata::{self, MetadataChange};
+use broker_core::metadata::MetadataChange;
 use cluster::NodeId;
 use storage::{LogStreamId, Storage, StorageError};
 
@@ -68,9 +68,7 @@ pub async fn convert_to_cluster(mut options: BrokerOptions, node: u64) -> Result
     let broker = Broker::open_without_timers(options.clone()).await?;
     let changes = [
         MetadataChange::DropTransient { node: None },
-        MetadataChange::AssignHome {
-            node: metadata::NodeId(node),
-        },
+        MetadataChange::AssignHome { node: NodeId(node) },
     ];
     for change in &changes {
         let applied = broker.apply(change).await;

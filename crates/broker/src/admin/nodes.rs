@@ -1,7 +1,7 @@
 //! Adds nodes to the cluster and removes them.
 
 use broker_core::Refusal;
-use broker_core::metadata::{Feature, MetadataChange, NodeId as CoreNodeId, RecoveryStep};
+use broker_core::metadata::{Feature, MetadataChange, RecoveryStep};
 use cluster::{NodeId, Survey};
 
 use crate::broker::Broker;
@@ -79,7 +79,7 @@ impl Broker {
             return Err(NodeMembershipError::Malformed);
         }
         let change = MetadataChange::JoinNode {
-            node: CoreNodeId(node),
+            node: NodeId(node),
             address: address.into(),
             recall: true,
         };
@@ -103,8 +103,8 @@ impl Broker {
         let Some(replication) = &self.node().replication else {
             return Err(NodeMembershipError::NoCluster);
         };
-        let id = CoreNodeId(node);
-        let is_known = replication.nodes.address(NodeId(node)).is_some();
+        let id = NodeId(node);
+        let is_known = replication.nodes.address(id).is_some();
         if !is_known
             && !replication
                 .engine
@@ -115,10 +115,10 @@ impl Broker {
         {
             return Err(NodeMembershipError::Unknown(node));
         }
-        if is_known && self.is_up(NodeId(node)) {
+        if is_known && self.is_up(id) {
             return Err(NodeMembershipError::Running(node));
         }
-        let lost = groups_without_majority(replication, NodeId(node)).await;
+        let lost = groups_without_majority(replication, id).await;
         if lost.is_empty() {
             if !is_known {
                 return Err(NodeMembershipError::Unknown(node));

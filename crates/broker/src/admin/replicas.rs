@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use broker_core::Refusal;
-use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId, QueueId};
+use broker_core::metadata::{MetadataChange, QueueId};
 use cluster::{MemberChange, MemberError, NodeId, ReplicaGroup};
 use tokio::time::{Instant, sleep};
 
@@ -212,7 +212,7 @@ impl Broker {
         }
         let decision = MetadataChange::SetMember {
             group: number,
-            node: CoreNodeId(node.0),
+            node,
             is_wanted: wanted,
         };
         if recording == Recording::Recorded {

@@ -16,7 +16,6 @@ use std::time::Duration;
 use broker_core::VhostName;
 use broker_core::flow::{DiskDecision, DiskLimit};
 use broker_core::settings::QueueKind;
-use cluster::NodeId;
 use tokio::time::timeout;
 
 use super::Engine;
@@ -147,7 +146,7 @@ impl Engine {
 
     /// Returns the replica groups of which this node is a member.
     fn own_groups(&self) -> Vec<u32> {
-        let me = NodeId(self.node_id().0);
+        let me = self.node_id();
         let groups = (1..=self.group_count).filter(|group| {
             let status = self.context.groups.status(*group);
             status.is_some_and(|status| status.members.contains(&me))

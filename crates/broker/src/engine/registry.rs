@@ -86,7 +86,7 @@ impl Engine {
         // real ones and are bounded too.
         let driver = GROUPS_MAX + record.home.0 as u32;
         self.context.groups.open_remote(driver, || {
-            self.new_staging(driver, hooks.remote_group(cluster::NodeId(record.home.0)))
+            self.new_staging(driver, hooks.remote_group(record.home))
         });
         Some(QueueDriver::Remote(driver))
     }

@@ -147,7 +147,7 @@ impl Replication {
     pub(crate) fn queue_leader(&self, queue: &Queue) -> Leader {
         match queue.driver {
             QueueDriver::Logged(_) | QueueDriver::Transient => Leader::Local,
-            QueueDriver::Remote(_) => Leader::Remote(NodeId(queue.home.0)),
+            QueueDriver::Remote(_) => Leader::Remote(queue.home),
             QueueDriver::Replicated(group) => match self.group(group) {
                 Some(group) if group.is_leading() => Leader::Local,
                 Some(group) => match group.leader() {
@@ -262,11 +262,10 @@ impl Replication {
             // rabbitmq: a classic queue is unavailable while its home node is down, and operations
             // on it fail at once.
             if let QueueDriver::Remote(_) = queue.driver
-                && let home = NodeId(queue.home.0)
-                && !self.links.is_up(home)
+                && !self.links.is_up(queue.home)
             {
                 return Err(CallError::Refused(Refusal::QueueDown {
-                    node: self.node_name(home).into(),
+                    node: self.node_name(queue.home).into(),
                     queue: queue.name.clone(),
                     vhost: queue.vhost.clone(),
                 }));

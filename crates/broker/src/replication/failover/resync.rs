@@ -154,7 +154,7 @@ pub(crate) fn apply_replayed_settlements(
     if let Some(queue) = engine.context.queue(queue) {
         let mut deferred = Deferred::default();
         let is_other_client =
-            |channel: ChannelId| from.is_none_or(|from| node_of_id(channel.0).0 != from.0);
+            |channel: ChannelId| from.is_none_or(|from| node_of_id(channel.0) != from);
         queue.settle_after_failover(
             &engine.context,
             entries,

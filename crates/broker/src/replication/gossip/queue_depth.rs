@@ -167,7 +167,7 @@ impl Replication {
     pub(in crate::replication) fn on_queue_depth(&self, queue: QueueId, messages: u64, bytes: u64) {
         let queue = self.context().queue(queue);
         if let Some(queue) =
-            queue.filter(|queue| !self.has_replica(NodeId(self.engine.node_id().0), queue.driver))
+            queue.filter(|queue| !self.has_replica(self.engine.node_id(), queue.driver))
         {
             let size = Some((messages, bytes));
             queue.admission.remote_size_changed(

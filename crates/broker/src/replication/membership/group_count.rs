@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use broker_core::metadata::{Feature, GroupChange, MetadataChange, NodeId as CoreNodeId};
+use broker_core::metadata::{Feature, GroupChange, MetadataChange};
 use cluster::{NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -235,7 +235,7 @@ impl Replication {
             group.stop_initializing();
         }
         let groups = self.engine.metadata.read().replica_groups().clone();
-        let planned: Vec<(u32, CoreNodeId)> = groups.planned().collect();
+        let planned: Vec<(u32, NodeId)> = groups.planned().collect();
         for (number, founder) in planned {
             if founder != self.engine.node_id() || !self.metadata_lease.is_up_to_date() {
                 continue;
@@ -281,8 +281,7 @@ impl Replication {
         drop(metadata);
         let count = common_count(&reports)?;
         if count > groups.required() || lacks_founder {
-            let nodes = self.nodes.ids().into_iter();
-            let nodes = nodes.map(|node| CoreNodeId(node.0)).collect();
+            let nodes = self.nodes.ids();
             return Some(GroupChange::Plan { count, nodes });
         }
         let (count, _) = groups.planned().last()?;

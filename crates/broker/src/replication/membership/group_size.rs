@@ -81,7 +81,7 @@ impl Replication {
         let targets = demands.into_iter().map(|demand| {
             let sizes = demand.sizes.iter();
             let sizes = sizes.map(|size| self.effective_group_size(*size));
-            let (size, home) = (sizes.fold(0, usize::max), NodeId(demand.home.0));
+            let (size, home) = (sizes.fold(0, usize::max), demand.home);
             (demand.group, GroupTarget { size, home })
         });
         targets.collect()

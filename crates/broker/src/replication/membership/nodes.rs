@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use broker_core::metadata::{MetadataChange, NodeId as CoreNodeId};
+use broker_core::metadata::MetadataChange;
 use cluster::{NodeId, PeerStatus, ReplicaGroup, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
@@ -139,9 +139,7 @@ pub(in crate::replication) async fn forget_other_nodes(weak: Weak<Replication>) 
     }
     let others = weak.upgrade().map(|this| this.other_nodes());
     for other in others.unwrap_or_default() {
-        let change = MetadataChange::ForgetNode {
-            node: CoreNodeId(other.0),
-        };
+        let change = MetadataChange::ForgetNode { node: other };
         while let Some(this) = weak.upgrade() {
             match this.apply(&change).await {
                 Ok(_) => break,
@@ -167,18 +165,17 @@ impl Replication {
         let metadata = self.engine.metadata.read();
         let roster = metadata.membership();
         let configured = self.options.members.iter();
-        let nodes =
-            roster.nodes(configured.map(|member| (CoreNodeId(member.node), &*member.address)));
+        let nodes = roster.nodes(configured.map(|member| (NodeId(member.node), &*member.address)));
         let mut nodes: BTreeMap<NodeId, String> = nodes
             .into_iter()
-            .map(|(node, address)| (NodeId(node.0), address.to_owned()))
+            .map(|(node, address)| (node, address.to_owned()))
             .collect();
         let mut known = self.nodes.addresses.write();
         for (node, address) in known
             .iter()
             .filter(|(node, _)| self.is_metadata_voter(**node))
         {
-            if !roster.is_forgotten(CoreNodeId(node.0)) {
+            if !roster.is_forgotten(*node) {
                 nodes.entry(*node).or_insert_with(|| address.clone());
             }
         }
@@ -188,7 +185,7 @@ impl Replication {
         let gone: Vec<NodeId> = gone.copied().collect();
 
         let forgotten = before.keys().chain(nodes.keys()).copied();
-        let forgotten = forgotten.filter(|node| roster.is_forgotten(CoreNodeId(node.0)));
+        let forgotten = forgotten.filter(|node| roster.is_forgotten(*node));
         self.nodes.forgotten.write().extend(forgotten);
         drop(metadata);
         for node in nodes.keys() {
@@ -337,10 +334,9 @@ impl Replication {
             let metadata = self.engine.metadata.read();
             let roster = metadata.membership();
             let known = self.nodes.addresses.read();
-            let unwritten = known.iter().filter(|(node, _)| {
-                let number = CoreNodeId(node.0);
-                !roster.has_joined(number) && !roster.is_forgotten(number)
-            });
+            let unwritten = known
+                .iter()
+                .filter(|(node, _)| !roster.has_joined(**node) && !roster.is_forgotten(**node));
             unwritten.map(|(node, at)| (*node, at.clone())).collect()
         };
         for (founder, address) in founders {
@@ -373,7 +369,7 @@ impl Replication {
             return;
         }
         let change = MetadataChange::JoinNode {
-            node: CoreNodeId(from.0),
+            node: from,
             address: address.into(),
             recall: false,
         };

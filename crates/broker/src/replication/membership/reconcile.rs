@@ -1,6 +1,5 @@
 //! Adds and removes the members of a replica group, one at a time, until it has its target size.
 
-use broker_core::metadata::NodeId as CoreNodeId;
 use cluster::{GroupStatus, MemberChange, NodeId, ReplicaGroup};
 
 use super::group_size::reserved_groups;
@@ -38,9 +37,8 @@ impl Replication {
         let demand = self.group_targets().get(&(number - 1)).copied();
         let size = demand.map_or(self.effective_group_size(None), |demand| demand.size);
         let roster = self.engine.metadata.read().membership().clone();
-        let may_join = |other: NodeId| {
-            !self.is_unreachable(other) && roster.may_auto_add(number, CoreNodeId(other.0))
-        };
+        let may_join =
+            |other: NodeId| !self.is_unreachable(other) && roster.may_auto_add(number, other);
         let load = |other| {
             self.queue_groups()
                 .filter(|group| group.status().members.contains(&other))

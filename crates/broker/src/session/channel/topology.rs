@@ -12,7 +12,6 @@ use broker_core::metadata::{
 };
 use broker_core::permission::Operation;
 use broker_core::{ExchangeName, QueueName, Refusal, VhostName};
-use cluster::NodeId;
 
 use super::Channel;
 use crate::base::generated_name;
@@ -405,8 +404,7 @@ impl Channel {
             let found = metadata.vhost(&vhost).ok();
             found.and_then(|found| found.queue(queue.as_str()).cloned())
         };
-        let home = |record: &QueueRecord| NodeId(record.home.0);
-        let Some(record) = record.filter(|record| self.node.is_unreachable(home(record))) else {
+        let Some(record) = record.filter(|record| self.node.is_unreachable(record.home)) else {
             return false;
         };
         let why = QueueDeleteReason::OwnerGone;

@@ -75,7 +75,7 @@ impl Replication {
             let waited = own
                 .detached_since
                 .is_some_and(|since| since.elapsed() > DETACHED_TIMEOUT);
-            waited && lives_elsewhere && self.is_unreachable(NodeId(own.queue.home.0))
+            waited && lives_elsewhere && self.is_unreachable(own.queue.home)
         };
         let attachments = self.attachments.iter();
         let lost = attachments.filter(|own| is_lost(own)).map(|own| *own.key());
