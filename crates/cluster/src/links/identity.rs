@@ -128,6 +128,7 @@ impl StoredIdentity {
             (None, None) => {
                 let mut next = self.clone();
                 if !next.linked.contains(&peer.directory_id) {
+                    // There is no excess until the list is full.
                     let excess = (next.linked.len() + 1).saturating_sub(LINKED_MAX);
                     next.linked.drain(..excess);
                     next.linked.push(peer.directory_id);

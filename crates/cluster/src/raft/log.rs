@@ -354,6 +354,7 @@ impl RaftLog {
             Bound::Excluded(before) => before + 1,
             Bound::Unbounded => 0,
         };
+        // The range may be unbounded, or begin at an entry that is no longer in memory.
         let (skip, mut bytes) = (from.saturating_sub(first) as usize, 0);
         let wanted = state.entries.iter().skip(skip).map(|logged| &logged.entry);
         wanted

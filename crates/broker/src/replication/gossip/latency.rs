@@ -82,6 +82,7 @@ impl LatencyMonitor {
 /// Returns the mean duration of the syncs between two readings, if there were any.
 fn mean_sync_ms(before: &SyncTimes, after: &SyncTimes) -> Option<u64> {
     let count = |times: &SyncTimes| times.syncs.iter().sum::<u64>();
+    // These are differences of statistics. A reading that is not later gives no mean.
     let syncs = count(after).saturating_sub(count(before));
     let mean_us = after.us.saturating_sub(before.us).checked_div(syncs)?;
     Some(mean_us.div_ceil(1_000))
@@ -198,6 +199,7 @@ impl Replication {
         sent_ms: u64,
         report: LatencyReport,
     ) {
+        // The probe may be from before a restart of this node, and so of its clock.
         let round_trip_ms = self.latency_monitor.now_ms().saturating_sub(sent_ms).max(1);
         self.links
             .record_round_trip(from, Duration::from_millis(round_trip_ms));

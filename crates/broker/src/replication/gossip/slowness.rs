@@ -150,6 +150,7 @@ impl PartHistory {
                 self.healthy_rounds = 0;
             }
             Some(Level::Slow(_)) => self.progress += 1,
+            // A contrary round can outweigh all progress so far.
             Some(_) => self.progress = self.progress.saturating_sub(CONTRARY_ROUND_WEIGHT),
             None => {}
         }
@@ -163,8 +164,10 @@ impl PartHistory {
         if self.was_normal {
             self.progress += 1;
         } else if level.is_some() {
+            // A contrary round can outweigh all progress so far.
             self.progress = self.progress.saturating_sub(CONTRARY_ROUND_WEIGHT);
         }
+        debug_assert!(self.onsets > 0, "a slow node has had an onset");
         let doublings = self.onsets.saturating_sub(1).min(RECOVERY_DOUBLINGS_MAX);
         if self.progress >= RECOVERY_ROUNDS << doublings {
             self.slowness = None;

@@ -221,7 +221,7 @@ impl SnapshotMachine for ReplicatedGroup {
         Ok(Box::new(replication.context().data_dir.temporary_file()?))
     }
 
-    /// Returns the space that is left before the disk alarm.
+    /// Returns the space that is left before the disk alarm, or 0 if the disk is fuller than that.
     fn scratch_bytes_free(&self) -> u64 {
         self.replication().map_or(0, |replication| {
             let free_bytes = replication.context().storage.free_bytes().unwrap_or(0);

@@ -89,6 +89,7 @@ impl RaftLogState {
     }
 
     pub(crate) fn truncate(&mut self, from: u64) {
+        // An index before the first entry in memory keeps nothing.
         let keep = from.saturating_sub(self.first_index()) as usize;
         if keep < self.entries.len() {
             self.discarded.extend(self.entries.drain(keep..));
