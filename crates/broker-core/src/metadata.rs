@@ -79,7 +79,7 @@ pub use snapshot::{MetadataSnapshot, UnsortedSnapshot};
 pub use vhost::Vhost;
 pub(crate) use vhost_lifecycle::is_standard_exchange;
 
-pub use crate::ids::{ConnectionId, NodeId, QueueId};
+pub use crate::ids::{ConnectionId, GroupId, NodeId, QueueId};
 
 use self::group_demand::QueuesByGroup;
 use self::rule_upgrade::UpgradedRules;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use broker_core::flow::ClientFlow;
 use broker_core::metadata::{
-    ConnectionId, Feature, Metadata, MetadataChange, MetadataOutcome, QueueDeleteReason,
+    ConnectionId, Feature, GroupId, Metadata, MetadataChange, MetadataOutcome, QueueDeleteReason,
 };
 use broker_core::{Refusal, UserName, VhostName};
 use cluster::{CommitShards, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
@@ -258,7 +258,7 @@ impl Broker {
             .open(Staging::new(metadata, move |batch, why| {
                 refused(batch.contexts.len(), why);
             }));
-        let stagings = (0..=node.engine.group_count).map(|number| {
+        let stagings = (0..=node.engine.group_count).map(GroupId).map(|number| {
             let replicated = node.replication.as_ref().and_then(|own| own.group(number));
             let group: Arc<dyn ReplicaGroup<Completion>> = match replicated {
                 Some(replicated) => replicated.clone(),
@@ -441,7 +441,7 @@ impl Broker {
             // redelivered. A panic in this task has already been reported.
             let node = self.node.clone();
             let commit = move || {
-                (1..=node.engine.group_count)
+                GroupId::up_to(node.engine.group_count)
                     .for_each(|group| node.context().groups.wait_for_removals(group))
             };
             let _ = tokio::task::spawn_blocking(commit).await;
@@ -455,7 +455,10 @@ impl Broker {
             }
             // The replicated groups have stopped already.
             let engine = &broker.node.engine;
-            for group in (0..=engine.group_count).filter(|group| !engine.replicates(*group)) {
+            for group in (0..=engine.group_count)
+                .map(GroupId)
+                .filter(|group| !engine.replicates(*group))
+            {
                 engine.context.groups.propose_all(group);
             }
             broker.node.context().stats.death_log.flush();

@@ -62,7 +62,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use broker_core::flow::FlowPolicy;
-use broker_core::metadata::{ClusterDefaults, Metadata, NodeId};
+use broker_core::metadata::{ClusterDefaults, GroupId, Metadata, NodeId};
 use storage::Storage;
 
 use self::apply_pool::ApplyPool;
@@ -198,7 +198,7 @@ impl Engine {
     }
 
     /// Returns whether this group has members on other nodes.
-    pub(crate) fn replicates(&self, group: u32) -> bool {
+    pub(crate) fn replicates(&self, group: GroupId) -> bool {
         self.context.is_clustered() && group != LOCAL_GROUP
     }
 

@@ -22,7 +22,7 @@ pub(crate) mod republish_progress;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{EntryId, KeyDecisions};
 use cluster::{BATCH_LARGE_BYTES, GroupStatus, Staging, StagingGuard};
 use dashmap::DashMap;
@@ -49,14 +49,14 @@ const BUFFERED_COMMANDS_MAX: usize = 1_024;
 pub(crate) const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The group of this node's durable classic queues.
-pub(crate) const LOCAL_GROUP: u32 = 0;
+pub(crate) const LOCAL_GROUP: GroupId = GroupId(0);
 
 #[derive(Default)]
 pub(crate) struct GroupLogs {
     groups: OnceLock<Vec<GroupLog>>,
     /// The groups that forward to other nodes, by group number. Bounded by the number of nodes that
     /// the cluster has ever had.
-    remote: DashMap<u32, GroupLog>,
+    remote: DashMap<GroupId, GroupLog>,
 }
 
 struct GroupLog {
@@ -196,7 +196,7 @@ pub(crate) struct PublishCommand<'a> {
 /// Messages for queues of one group, already encoded as commands.
 #[derive(Default)]
 pub(crate) struct EncodedPublishes {
-    pub(crate) group: u32,
+    pub(crate) group: GroupId,
     /// A complete batch, including its version byte. If it is large and nothing else is staged, it
     /// becomes the log entry without being copied.
     pub(crate) batch: Vec<u8>,
@@ -209,7 +209,7 @@ pub(crate) struct EncodedPublishes {
 
 /// Returns whether a message must be written to disk. Durable classic queues store only persistent
 /// messages. Their transient messages still pass through the group, to keep the order.
-pub(crate) fn is_logged(group: u32, meta: &EntryMeta) -> bool {
+pub(crate) fn is_logged(group: GroupId, meta: &EntryMeta) -> bool {
     group != LOCAL_GROUP || meta.persistent
 }
 
@@ -218,9 +218,10 @@ impl GroupLogs {
     pub(crate) fn open(
         &self,
         stagings: Vec<Arc<Staging<Completion>>>,
-        is_replicated: impl Fn(u32) -> bool,
+        is_replicated: impl Fn(GroupId) -> bool,
     ) {
         let groups = (0..)
+            .map(GroupId)
             .zip(stagings)
             .map(|(number, staging)| GroupLog {
                 staging,
@@ -242,7 +243,7 @@ impl GroupLogs {
     /// Opens the group that forwards to another node, unless it is already open.
     pub(crate) fn open_remote(
         &self,
-        driver: u32,
+        driver: GroupId,
         staging: impl FnOnce() -> Arc<Staging<Completion>>,
     ) {
         self.remote.entry(driver).or_insert_with(|| GroupLog {
@@ -252,17 +253,17 @@ impl GroupLogs {
     }
 
     /// Returns the status of a group's log, or `None` before [`Self::open`].
-    pub(crate) fn status(&self, group: u32) -> Option<GroupStatus> {
+    pub(crate) fn status(&self, group: GroupId) -> Option<GroupStatus> {
         self.with_group(group, |group| group.staging.group().status())
     }
 
     /// Returns the index of the group's last entry that this node knows to be committed.
-    pub(crate) fn commit_index(&self, group: u32) -> Option<u64> {
+    pub(crate) fn commit_index(&self, group: GroupId) -> Option<u64> {
         self.with_group(group, |group| group.staging.group().commit_index())
     }
 
-    fn with_group<T>(&self, group: u32, then: impl FnOnce(&GroupLog) -> T) -> Option<T> {
-        if let Some(group) = self.groups.get()?.get(group as usize) {
+    fn with_group<T>(&self, group: GroupId, then: impl FnOnce(&GroupLog) -> T) -> Option<T> {
+        if let Some(group) = self.groups.get()?.get(group.0 as usize) {
             return Some(then(group));
         }
         let remote = self.remote.get(&group)?;
@@ -273,7 +274,7 @@ impl GroupLogs {
     /// copied.
     pub(crate) fn publish(
         &self,
-        group: u32,
+        group: GroupId,
         backlog: &WriteBacklog,
         publication: &PublishCommand<'_>,
         completion: Completion,
@@ -335,7 +336,7 @@ impl GroupLogs {
     /// describes them, and is kept until the removal is committed.
     pub(crate) fn log_removal(
         &self,
-        group: u32,
+        group: GroupId,
         queue: QueueId,
         entries: &[EntryId],
         ended: Option<&mut RemovedMessages>,
@@ -352,7 +353,12 @@ impl GroupLogs {
     /// already been removed on this node, so every member must still learn of it.
     ///
     /// The commands are staged by the next tick and not here, because the caller may hold locks.
-    pub(crate) fn retry_abandoned(&self, group: u32, payload: &[u8], completions: &[Completion]) {
+    pub(crate) fn retry_abandoned(
+        &self,
+        group: GroupId,
+        payload: &[u8],
+        completions: &[Completion],
+    ) {
         self.with_group(group, |group| {
             let mut settles = group.buffer.lock();
             let Some(open_ends) = &mut settles.pending_removals else {
@@ -390,7 +396,7 @@ impl GroupLogs {
     }
 
     /// Marks the removals of a committed batch as committed.
-    pub(crate) fn on_committed(&self, group: u32, completions: &[Completion]) {
+    pub(crate) fn on_committed(&self, group: GroupId, completions: &[Completion]) {
         for removal_batch in completion::removal_batches(completions) {
             self.with_pending_removals(group, |ends| ends.on_committed(removal_batch));
         }
@@ -398,14 +404,18 @@ impl GroupLogs {
 
     /// Flushes the buffered commands and returns the id of the latest removal batch, or `None` if
     /// all removals are committed.
-    pub(crate) fn flush_removals(&self, group: u32) -> Option<RemovalBatchId> {
+    pub(crate) fn flush_removals(&self, group: GroupId) -> Option<RemovalBatchId> {
         let last = self.with_pending_removals(group, |ends| ends.last_pending())??;
         self.flush_group(group);
         Some(last)
     }
 
     /// Returns the commit status of this removal batch and all earlier ones.
-    pub(crate) fn commit_status(&self, group: u32, removal_batch: RemovalBatchId) -> CommitStatus {
+    pub(crate) fn commit_status(
+        &self,
+        group: GroupId,
+        removal_batch: RemovalBatchId,
+    ) -> CommitStatus {
         self.with_pending_removals(group, |ends| {
             ends.commit_status(removal_batch, Instant::now())
         })
@@ -415,7 +425,7 @@ impl GroupLogs {
     /// Calls `visit` with each uncommitted removal of a queue. Call under the queue's lock.
     pub(crate) fn for_each_pending_removal(
         &self,
-        group: u32,
+        group: GroupId,
         queue: QueueId,
         visit: impl FnMut(&RemovedMessages),
     ) {
@@ -423,7 +433,7 @@ impl GroupLogs {
     }
 
     /// Blocks until all removals so far are committed or overdue.
-    pub(crate) fn wait_for_removals(&self, group: u32) {
+    pub(crate) fn wait_for_removals(&self, group: GroupId) {
         let Some(removal_batch) = self.flush_removals(group) else {
             return;
         };
@@ -434,7 +444,7 @@ impl GroupLogs {
 
     fn with_pending_removals<T>(
         &self,
-        group: u32,
+        group: GroupId,
         then: impl FnOnce(&mut PendingRemovals) -> T,
     ) -> Option<T> {
         self.with_group(group, |group| {
@@ -446,7 +456,7 @@ impl GroupLogs {
     /// queue while it is being dead-lettered.
     pub(crate) fn log_requeue(
         &self,
-        group: u32,
+        group: GroupId,
         queue: QueueId,
         entry: EntryId,
         counted: DeliveryState,
@@ -462,7 +472,7 @@ impl GroupLogs {
 
     /// Buffers a delivery watermark: the queue's messages up to this log index may have been
     /// delivered.
-    pub(crate) fn log_delivery_watermark(&self, group: u32, queue: QueueId, up_to_index: u64) {
+    pub(crate) fn log_delivery_watermark(&self, group: GroupId, queue: QueueId, up_to_index: u64) {
         self.with_group(group, |group| {
             group.push(BufferedCommand::DeliveryWatermark { queue, up_to_index });
         });
@@ -474,7 +484,7 @@ impl GroupLogs {
     /// duplicate could stay without its key, or the key of a discarded message be remembered.
     pub(crate) fn log_key_decisions(
         &self,
-        group: u32,
+        group: GroupId,
         queue: QueueId,
         decisions: KeyDecisions,
         entries: &[EntryId],
@@ -501,7 +511,7 @@ impl GroupLogs {
     /// When the barrier completes, all of those commands are durable.
     pub(crate) fn channel_barrier(
         &self,
-        group: u32,
+        group: GroupId,
         backlog: &WriteBacklog,
         channel: &Arc<ChannelState>,
     ) {
@@ -510,7 +520,12 @@ impl GroupLogs {
     }
 
     /// Stages the buffered commands, followed by a barrier with this completion.
-    pub(crate) fn stage_barrier(&self, group: u32, backlog: &WriteBacklog, completion: Completion) {
+    pub(crate) fn stage_barrier(
+        &self,
+        group: GroupId,
+        backlog: &WriteBacklog,
+        completion: Completion,
+    ) {
         self.with_group(group, |group| {
             group.push_barrier(backlog, completion);
             group.flush();
@@ -521,7 +536,7 @@ impl GroupLogs {
     /// entry of its own it would delay them by a round trip.
     pub(crate) fn buffer_barrier(
         &self,
-        group: u32,
+        group: GroupId,
         backlog: &WriteBacklog,
         completion: Completion,
     ) {
@@ -536,7 +551,7 @@ impl GroupLogs {
     /// Stages commands for a stream, with a barrier in the same batch whose outcome is theirs.
     pub(crate) fn stage_stream_commands(
         &self,
-        group: u32,
+        group: GroupId,
         backlog: &WriteBacklog,
         (stream, commands): (QueueId, &[StreamCommand<'_>]),
         completion: Completion,
@@ -555,7 +570,7 @@ impl GroupLogs {
     }
 
     /// Stages the buffered commands of one group.
-    pub(crate) fn flush_group(&self, group: u32) {
+    pub(crate) fn flush_group(&self, group: GroupId) {
         self.with_group(group, GroupLog::flush);
     }
 
@@ -573,7 +588,7 @@ impl GroupLogs {
     }
 
     /// Passes all commands of a group to its log at once, even if they would wait for their turn.
-    pub(crate) fn propose_all(&self, group: u32) {
+    pub(crate) fn propose_all(&self, group: GroupId) {
         self.with_group(group, |group| {
             group.flush();
             group.staging.propose_all();

@@ -64,7 +64,7 @@ mod work;
 
 use std::sync::Arc;
 
-use broker_core::metadata::{QueueDeleteReason, QueueId, QueueRecord};
+use broker_core::metadata::{GroupId, QueueDeleteReason, QueueId, QueueRecord};
 use broker_core::queue::{
     ChannelId, DispatchBudget, DispatchEnd, Effects, EntryId, QueueCounts, QueueMachine,
     ReturnCause, Settlement, TimedOut,
@@ -110,17 +110,17 @@ pub(crate) enum QueueDriver {
     /// Commands take effect at once, and nothing is logged.
     Transient,
     /// The queue is durable on this node only. Commands are first logged in this group.
-    Logged(u32),
+    Logged(GroupId),
     /// The queue is replicated. Commands are first committed by this replica group.
-    Replicated(u32),
+    Replicated(GroupId),
     /// The queue lives on another node, to which commands are forwarded.
-    Remote(u32),
+    Remote(GroupId),
 }
 
 impl QueueDriver {
     /// Returns the group whose log holds the queue's commands, whether or not it is replicated.
     #[inline]
-    pub(crate) fn group(self) -> Option<u32> {
+    pub(crate) fn group(self) -> Option<GroupId> {
         match self {
             Self::Logged(group) | Self::Replicated(group) => Some(group),
             Self::Transient | Self::Remote(_) => None,

@@ -50,6 +50,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+use broker_core::metadata::GroupId;
 use cluster::{Links, NodeId, NodeIdentity, RaftGroup, ReplayedLog};
 use parking_lot::Mutex;
 use storage::{LogStreamId, Storage};
@@ -234,9 +235,9 @@ impl Replication {
         self.metadata_group.get()
     }
 
-    /// Returns the queue group with this number. Numbers start at 1.
-    pub(crate) fn group(&self, group: u32) -> Option<&Arc<RaftGroup<ReplicatedGroup>>> {
-        self.queue_groups.get()?.get(group.checked_sub(1)? as usize)
+    /// Returns the queue group with this id.
+    pub(crate) fn group(&self, group: GroupId) -> Option<&Arc<RaftGroup<ReplicatedGroup>>> {
+        self.queue_groups.get()?.get(group.index()? as usize)
     }
 
     /// Returns the queue groups that this node runs, including those that are not in use yet.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{Destination, ParameterAuthor, PauseCause, VhostRecord};
 use super::{ClusterDefaults, Feature, GroupChange, RecoveryStep};
-use crate::ids::{ConnectionId, NodeId, QueueId};
+use crate::ids::{ConnectionId, GroupId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
 use crate::policy_value::PolicyValue;
@@ -242,7 +242,7 @@ pub enum MetadataChange {
     /// Records that an operator added a node to a replica group or removed it, so that automatic
     /// membership changes do not undo that.
     SetMember {
-        group: u32,
+        group: GroupId,
         node: NodeId,
         is_wanted: bool,
     },

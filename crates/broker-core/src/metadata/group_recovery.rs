@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::event::MetadataEvent;
-use super::{Metadata, NodeId};
+use super::{GroupId, Metadata, NodeId};
 
 /// A step in the recovery of replica groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,20 +14,20 @@ use super::{Metadata, NodeId};
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum RecoveryStep {
     /// Forgets the node, and allows these groups to continue without their majority.
-    Begin { node: NodeId, groups: Vec<u32> },
+    Begin { node: NodeId, groups: Vec<GroupId> },
     /// Gives the node the lock, unless another node has it or no group is left.
     Lock { node: NodeId },
     /// Frees the lock if this node has it.
     Unlock { node: NodeId },
     /// Records that the group has a leader and a majority.
-    Finish { group: u32 },
+    Finish { group: GroupId },
 }
 
 /// The state of the recovery of replica groups. Their numbers start at 1.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupRecovery {
-    groups: BTreeSet<u32>,
+    groups: BTreeSet<GroupId>,
     lock_holder: Option<NodeId>,
     /// The nodes that were forgotten before or during a recovery. Their logs may belong to another
     /// history of a recovered group.
@@ -36,7 +36,7 @@ pub struct GroupRecovery {
 
 impl GroupRecovery {
     /// Returns the groups whose recovery has begun and not finished.
-    pub fn groups(&self) -> &BTreeSet<u32> {
+    pub fn groups(&self) -> &BTreeSet<GroupId> {
         &self.groups
     }
 
@@ -112,7 +112,7 @@ mod tests {
     fn recovering() -> Metadata {
         let mut metadata = Metadata::new(ClusterDefaults::default());
         forget(&mut metadata, 4);
-        let (node, groups) = (NodeId(5), vec![2]);
+        let (node, groups) = (NodeId(5), vec![GroupId(2)]);
         take(&mut metadata, RecoveryStep::Begin { node, groups });
         metadata
     }
@@ -137,7 +137,7 @@ mod tests {
     fn nodes_that_were_forgotten_before_a_recovery_ended_never_rejoin() {
         let mut metadata = recovering();
         forget(&mut metadata, 6);
-        take(&mut metadata, RecoveryStep::Finish { group: 2 });
+        take(&mut metadata, RecoveryStep::Finish { group: GroupId(2) });
         forget(&mut metadata, 7);
         let join = |node| {
             metadata.check(&MetadataChange::JoinNode {

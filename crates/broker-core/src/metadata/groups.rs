@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Metadata, NodeId};
+use super::{GroupId, Metadata, NodeId};
 
 /// The maximum number of replica groups for queues.
 pub const GROUPS_MAX: u32 = 256;
@@ -46,8 +46,10 @@ impl ReplicaGroups {
     }
 
     /// Returns the number and the founder of each planned group.
-    pub fn planned(&self) -> impl Iterator<Item = (u32, NodeId)> {
-        (self.count + 1..).zip(self.founders.iter().copied())
+    pub fn planned(&self) -> impl Iterator<Item = (GroupId, NodeId)> {
+        (self.count + 1..)
+            .map(GroupId)
+            .zip(self.founders.iter().copied())
     }
 
     pub(super) fn is_unrecorded(&self) -> bool {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::event::MetadataEvent;
-use super::{GroupRecovery, Metadata, NodeId, QueueDeleteReason, QueueId};
+use super::{GroupId, GroupRecovery, Metadata, NodeId, QueueDeleteReason, QueueId};
 use crate::refusal::{Refusal, Result};
 
 /// The membership changes made since the cluster was formed.
@@ -24,14 +24,14 @@ pub struct ClusterMembership {
     forgotten: BTreeSet<NodeId>,
     /// Pairs of a replica group and a node that an operator removed from it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    unwanted: BTreeSet<(u32, NodeId)>,
+    unwanted: BTreeSet<(GroupId, NodeId)>,
     /// The groups from which an operator removed a member since a node last joined or was
     /// forgotten.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    shrunk: BTreeSet<u32>,
+    shrunk: BTreeSet<GroupId>,
     /// The groups to which an operator added a member.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    grown: BTreeSet<u32>,
+    grown: BTreeSet<GroupId>,
     /// The first cluster id that the nodes agreed on.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_id: Option<Box<str>>,
@@ -57,16 +57,16 @@ impl ClusterMembership {
 
     /// Returns whether this node may be added automatically to a replica group with too few
     /// members.
-    pub fn may_auto_add(&self, group: u32, node: NodeId) -> bool {
+    pub fn may_auto_add(&self, group: GroupId, node: NodeId) -> bool {
         !self.shrunk.contains(&group) && !self.unwanted.contains(&(group, node))
     }
 
     /// Returns whether members may be removed automatically from a replica group with too many.
-    pub fn may_auto_remove(&self, group: u32) -> bool {
+    pub fn may_auto_remove(&self, group: GroupId) -> bool {
         !self.grown.contains(&group) && !self.shrunk.contains(&group)
     }
 
-    pub(super) fn set_member(&mut self, group: u32, node: NodeId, is_wanted: bool) {
+    pub(super) fn set_member(&mut self, group: GroupId, node: NodeId, is_wanted: bool) {
         if is_wanted {
             self.unwanted.remove(&(group, node));
             self.grown.insert(group);
@@ -238,10 +238,10 @@ mod tests {
         let mut metadata = Metadata::new(ClusterDefaults::default());
         let mut after = |change| {
             metadata.apply(&change).unwrap();
-            [3, 4].map(|node| metadata.membership().may_auto_add(1, NodeId(node)))
+            [3, 4].map(|node| metadata.membership().may_auto_add(GroupId(1), NodeId(node)))
         };
         let set = |is_wanted| MetadataChange::SetMember {
-            group: 1,
+            group: GroupId(1),
             node: NodeId(3),
             is_wanted,
         };

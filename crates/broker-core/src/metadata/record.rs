@@ -39,7 +39,8 @@ pub struct QueueRecord {
     pub auto_delete: bool,
     /// The declared arguments, with `x-queue-type` set to the actual type.
     pub arguments: Arc<Table>,
-    /// The replica group of a quorum queue or a stream, or 0 for a classic queue.
+    /// The zero-based index of the replica group of a quorum queue or a stream, or 0 for a classic
+    /// queue. See [`GroupId::from_index`](super::GroupId::from_index).
     #[serde(default)]
     pub group: u32,
     /// The home node, which hosts the queue if it is a classic queue.

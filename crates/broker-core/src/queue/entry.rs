@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::iter;
 
+use serde::{Deserialize, Serialize};
+
 use super::message::Message;
 use crate::dead_letter::DeathReason;
 use crate::time::Timestamp;
@@ -17,7 +19,8 @@ pub struct ConsumerId(pub u64);
 
 /// The id of a channel. A channel holds the unacked deliveries of its consumers and of its
 /// `basic.get` calls.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct ChannelId(pub u64);
 
 /// When a message expires, in half the space of an `Option<Timestamp>`.

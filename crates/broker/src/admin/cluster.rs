@@ -150,7 +150,7 @@ impl Broker {
     pub fn group_of(&self, queue: QueueId) -> Option<GroupView> {
         let number = self.node().context().queue(queue)?.driver.group()?;
         let group = self.node().replication.as_ref()?.group(number)?;
-        Some(self.group_view(number, cluster::ReplicaGroup::status(&**group)))
+        Some(self.group_view(number.0, cluster::ReplicaGroup::status(&**group)))
     }
 
     /// Removes a queue's ready messages, whichever node leads it. Returns `None` if the queue no

@@ -16,7 +16,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use broker_core::metadata::MetadataChange;
+use broker_core::metadata::{GroupId, MetadataChange};
 use cluster::NodeId;
 use storage::{LogStreamId, Storage, StorageError};
 
@@ -127,7 +127,7 @@ async fn replayed_files_flushed(node: &Node) -> Result<(), ConvertError> {
 fn last_indexes(node: &Node) -> Result<Vec<(LogStreamId, u64)>, ConvertError> {
     let metadata = node.engine.metadata.checkpoint(&mut Vec::new());
     let metadata = metadata.map(|index| (METADATA_STREAM, index));
-    let groups = (1..=node.engine.group_count).map(|group| {
+    let groups = GroupId::up_to(node.engine.group_count).map(|group| {
         Some((
             stream_of(group),
             node.context().groups.status(group)?.last_index,

@@ -1,6 +1,6 @@
 //! What federation links need to know about the local queues and exchanges.
 
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use tokio::sync::{broadcast, watch};
 
 use crate::broker::Broker;
@@ -32,7 +32,7 @@ impl Broker {
         let Some(replication) = &self.node().replication else {
             return Vec::new();
         };
-        (1..=self.node().engine.group_count)
+        GroupId::up_to(self.node().engine.group_count)
             .filter_map(|number| replication.group(number))
             .map(|group| (group.is_leading(), group.leader().map(|node| node.0)))
             .collect()

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use broker_core::metadata::GroupId;
 use storage::StoreId;
 
 use super::LogView;
@@ -35,7 +36,7 @@ impl Broker {
         let mut logs: BTreeMap<u32, LogView> = BTreeMap::new();
         let mut stored: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
         for (id, driver) in node.context().queues.drivers() {
-            let Some(group) = driver.group().filter(|group| *group != LOCAL_GROUP) else {
+            let Some(GroupId(group)) = driver.group().filter(|group| *group != LOCAL_GROUP) else {
                 continue;
             };
             let (checkpoint_index, segments) = stored.entry(group).or_default();

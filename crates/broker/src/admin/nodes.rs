@@ -1,7 +1,7 @@
 //! Adds nodes to the cluster and removes them.
 
 use broker_core::Refusal;
-use broker_core::metadata::{Feature, MetadataChange, RecoveryStep};
+use broker_core::metadata::{Feature, GroupId, MetadataChange, RecoveryStep};
 use cluster::{NodeId, Survey};
 
 use crate::broker::Broker;
@@ -151,7 +151,10 @@ impl Broker {
 }
 
 /// Returns the groups that have no majority without this node and the forgotten ones.
-async fn groups_without_majority(replication: &Replication, node: NodeId) -> Vec<(u32, Survey)> {
+async fn groups_without_majority(
+    replication: &Replication,
+    node: NodeId,
+) -> Vec<(GroupId, Survey)> {
     let mut remaining = replication.other_nodes();
     remaining.retain(|other| *other != node);
     let used = replication.used_group_count();
@@ -161,20 +164,21 @@ async fn groups_without_majority(replication: &Replication, node: NodeId) -> Vec
         .read()
         .replica_groups()
         .required();
-    let numbers = Vec::from_iter(1..=used.max(required));
+    let numbers = Vec::from_iter(GroupId::up_to(used.max(required)));
     let mut surveys = replication.survey_groups(numbers, &remaining).await;
     // A planned group of which no log remains is founded again instead.
     surveys.retain(|(group, survey)| {
-        !survey.keeps_majority() && (*group <= used || survey.is_founded())
+        !survey.keeps_majority() && (group.0 <= used || survey.is_founded())
     });
     surveys
 }
 
 /// Names the queues of these groups and what they may lose. Returns `None` if there is no queue.
-fn describe_losses(replication: &Replication, lost: &[(u32, Survey)]) -> Option<String> {
+fn describe_losses(replication: &Replication, lost: &[(GroupId, Survey)]) -> Option<String> {
     let (mut with_replica, mut without_replica) = (Vec::new(), Vec::new());
     for queue in replication.context().queues.iter() {
-        let is_own = |(group, _): &&(u32, Survey)| queue.driver == QueueDriver::Replicated(*group);
+        let is_own =
+            |(group, _): &&(GroupId, Survey)| queue.driver == QueueDriver::Replicated(*group);
         let Some((_, survey)) = lost.iter().find(is_own) else {
             continue;
         };

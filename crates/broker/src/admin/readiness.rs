@@ -7,6 +7,7 @@
 //! A queue's group that has lost its majority does not make a node unready. The node still serves
 //! all other queues, and the rule would take every node out of service at once.
 
+use broker_core::metadata::GroupId;
 use cluster::ReplicaGroup;
 
 use crate::broker::Broker;
@@ -74,8 +75,8 @@ impl Broker {
             let is_member = status.members.contains(&replication.me());
             // Every node joins the metadata group. A node with an empty log learns from the leader
             // which other groups it is in, or from the other nodes if there is no leader.
-            let is_unknown =
-                status.members.is_empty() && !replication.survey_findings.is_foreign_group(group);
+            let is_unknown = status.members.is_empty()
+                && !replication.survey_findings.is_foreign_group(GroupId(group));
             let may_be_needed = is_member || group == 0 || is_unknown;
             if may_be_needed && !(is_member && status.votes) {
                 return Err(NotReady::CatchingUp { group });

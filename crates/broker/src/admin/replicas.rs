@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use broker_core::Refusal;
-use broker_core::metadata::{MetadataChange, QueueId};
+use broker_core::metadata::{GroupId, MetadataChange, QueueId};
 use cluster::{MemberChange, MemberError, NodeId, ReplicaGroup};
 use tokio::time::{Instant, sleep};
 
@@ -96,6 +96,7 @@ impl Broker {
     /// # Errors
     /// The change is refused or times out.
     pub async fn add_member(&self, number: u32, node: u64) -> Result<(), ReplicaChangeError> {
+        let number = GroupId(number);
         // rabbitmq: adding a node that is already a member succeeds.
         self.change_members(number, MemberChange::Add(NodeId(node)), Recording::Recorded)
             .await
@@ -106,6 +107,7 @@ impl Broker {
     /// # Errors
     /// The change is refused or times out.
     pub async fn remove_member(&self, number: u32, node: u64) -> Result<(), ReplicaChangeError> {
+        let number = GroupId(number);
         self.change_members(
             number,
             MemberChange::Remove(NodeId(node)),
@@ -124,6 +126,7 @@ impl Broker {
         number: u32,
         nodes: &BTreeSet<u64>,
     ) -> Result<(), ReplicaChangeError> {
+        let number = GroupId(number);
         let members = self
             .confirmed_members(number, Instant::now() + CHANGE_TIME_MAX)
             .await?;
@@ -157,7 +160,7 @@ impl Broker {
     /// have no leader until an election completes.
     async fn transfer_leader_from(
         &self,
-        number: u32,
+        number: GroupId,
         node: NodeId,
     ) -> Result<(), ReplicaChangeError> {
         let group = self.replica_group(number)?;
@@ -182,7 +185,7 @@ impl Broker {
 
     async fn change_members(
         &self,
-        number: u32,
+        number: GroupId,
         change: MemberChange,
         recording: Recording,
     ) -> Result<(), ReplicaChangeError> {
@@ -240,7 +243,7 @@ impl Broker {
     /// node that is behind or outside the group.
     async fn confirmed_members(
         &self,
-        number: u32,
+        number: GroupId,
         end: Instant,
     ) -> Result<Vec<NodeId>, ReplicaChangeError> {
         let group = self.replica_group(number)?;
@@ -261,6 +264,7 @@ impl Broker {
     /// # Errors
     /// The transfer is refused or times out.
     pub async fn transfer_leader(&self, number: u32, to: u64) -> Result<(), ReplicaChangeError> {
+        let number = GroupId(number);
         if !self.is_up(NodeId(to)) {
             return Err(ReplicaChangeError::NodeNotRunning(to));
         }
@@ -279,7 +283,7 @@ impl Broker {
 
     fn replica_group(
         &self,
-        number: u32,
+        number: GroupId,
     ) -> Result<std::sync::Arc<cluster::RaftGroup<ReplicatedGroup>>, ReplicaChangeError> {
         let replication = self.node().replication.as_ref();
         replication

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use broker_core::MetadataChange;
-use broker_core::metadata::{Feature, NodeId, QueueDeclaration, initial_changes};
+use broker_core::metadata::{Feature, GroupId, NodeId, QueueDeclaration, initial_changes};
 use broker_core::queue::{EntryId, Settlement};
 use cluster::{ReplicaGroup, Secret, SnapshotMachine, TcpNetwork};
 use tempfile::TempDir;
@@ -103,7 +103,7 @@ async fn a_leader_that_ignores_settlements_because_it_stops_confirms_no_barrier(
 async fn a_snapshot_carries_the_delivery_watermark() {
     let (_dir, broker, queue) = leader_of_a_queue().await;
     let replication = broker.node().replication.clone().unwrap();
-    let (group, mut chunks) = (replication.group(1).unwrap(), Vec::new());
+    let (group, mut chunks) = (replication.group(GroupId(1)).unwrap(), Vec::new());
     queue.with_state(|state| state.checkpoint.raise_watermark(500));
     let keep = &mut |chunk| {
         chunks.push(Ok(chunk));

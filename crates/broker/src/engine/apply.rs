@@ -16,7 +16,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Weak};
 
 use broker_core::channel::PublishOutcome;
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::EntryId;
 use broker_core::{Timestamp, push_in_place};
 use bytes::Bytes;
@@ -163,11 +163,11 @@ impl Engine {
     /// rejected.
     pub(crate) fn new_staging(
         &self,
-        number: u32,
+        number: GroupId,
         group: Arc<dyn ReplicaGroup<Completion>>,
     ) -> Arc<Staging<Completion>> {
         let engine = self.weak_engine.clone();
-        let is_remote = number > broker_core::metadata::GROUPS_MAX;
+        let is_remote = number.0 > broker_core::metadata::GROUPS_MAX;
         Staging::new(group, move |batch, why| {
             let waiting = completion::message_count(&batch.contexts);
             if is_remote {
@@ -553,7 +553,7 @@ mod tests {
         };
         let outcomes = Arc::new(Outcomes::default());
         let completions = [Completion::Peer(outcomes.clone(), 0)];
-        engine.apply_batch(stream_of(1), &entry, &completions, |_| {});
+        engine.apply_batch(stream_of(GroupId(1)), &entry, &completions, |_| {});
         let outcome = outcomes.0.lock().pop();
         outcome.expect("the publish has an outcome")
     }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use broker_core::VhostName;
 use broker_core::flow::{DiskDecision, DiskLimit};
+use broker_core::metadata::GroupId;
 use broker_core::settings::QueueKind;
 use tokio::time::timeout;
 
@@ -38,7 +39,7 @@ pub(crate) type MeasuredQueues = BTreeMap<VhostName, Vec<(Arc<Queue>, QueueDiskB
 fn is_stored_here(queue: &Queue, own_groups: &[u32]) -> bool {
     match queue.driver {
         QueueDriver::Transient | QueueDriver::Logged(_) => true,
-        QueueDriver::Replicated(group) => own_groups.contains(&group),
+        QueueDriver::Replicated(group) => own_groups.contains(&group.0),
         QueueDriver::Remote(_) => false,
     }
 }
@@ -148,7 +149,7 @@ impl Engine {
     fn own_groups(&self) -> Vec<u32> {
         let me = self.node_id();
         let groups = (1..=self.group_count).filter(|group| {
-            let status = self.context.groups.status(*group);
+            let status = self.context.groups.status(GroupId(*group));
             status.is_some_and(|status| status.members.contains(&me))
         });
         groups.collect()

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use amqp::Properties;
 use broker_core::ExchangeName;
-use broker_core::metadata::{Feature, GROUPS_MAX, QueueId, QueueRecord};
+use broker_core::metadata::{Feature, GROUPS_MAX, GroupId, QueueId, QueueRecord};
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::work_queue::DELIVERY_TIME_HEADER;
 use storage::{LogStreamId, StoreId};
@@ -54,10 +54,10 @@ impl Engine {
             return remote;
         }
         // A queue has the same group on every node, even on one that does not run that group.
-        let group = record.group.saturating_add(1);
+        let group = GroupId::from_index(record.group);
         match (record.kind, record.durable) {
             (QueueKind::Quorum | QueueKind::Stream, _) if self.context.is_clustered() => {
-                self.require_groups(group);
+                self.require_groups(group.0);
                 QueueDriver::Replicated(group)
             }
             (QueueKind::Quorum | QueueKind::Stream, _) => QueueDriver::Logged(group),
@@ -84,7 +84,7 @@ impl Engine {
         }
         // Node ids start at 1 and are bounded by `NODES_MAX`, so these group numbers follow the
         // real ones and are bounded too.
-        let driver = GROUPS_MAX + record.home.0 as u32;
+        let driver = GroupId(GROUPS_MAX + record.home.0 as u32);
         self.context.groups.open_remote(driver, || {
             self.new_staging(driver, hooks.remote_group(record.home))
         });

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use broker_core::router::RouteResult;
 use broker_core::settings::{Overflow, QueueKind};
 use broker_core::time::Millis;
@@ -30,7 +30,7 @@ pub(crate) struct Route {
     /// The transient queues.
     pub(super) transient: SmallVec<[Arc<Queue>; 2]>,
     /// The ids of the other queues, by group.
-    groups: SmallVec<[(u32, SmallVec<[u64; 4]>); 2]>,
+    groups: SmallVec<[(GroupId, SmallVec<[u64; 4]>); 2]>,
     /// The queues that `groups` refers to.
     grouped: SmallVec<[Arc<Queue>; 2]>,
     /// The stores of delayed exchanges, each with the delay in milliseconds.
@@ -246,7 +246,7 @@ impl Route {
         }
     }
 
-    fn add_to_group(&mut self, group: u32, queue: u64) {
+    fn add_to_group(&mut self, group: GroupId, queue: u64) {
         match self.groups.iter_mut().find(|(known, _)| *known == group) {
             Some((_, queues)) => queues.push(queue),
             None => self.groups.push((group, SmallVec::from_slice(&[queue]))),
@@ -259,7 +259,7 @@ impl Route {
     }
 
     /// Returns the group and its queue ids if that group is the route's only target.
-    pub(crate) fn sole_group(&self) -> Option<(u32, &[u64])> {
+    pub(crate) fn sole_group(&self) -> Option<(GroupId, &[u64])> {
         match &self.groups[..] {
             [(group, queues)]
                 if self.transient.is_empty() && self.delays.is_empty() && !self.has_replies() =>

@@ -1,5 +1,6 @@
 //! Computes the ids of queue entries, journal streams and stores.
 
+use broker_core::metadata::GroupId;
 use broker_core::queue::EntryId;
 use storage::{LogStreamId, StoreId};
 
@@ -35,13 +36,13 @@ pub(crate) fn ordinal(id: EntryId) -> usize {
 pub(crate) const METADATA_STREAM: LogStreamId = LogStreamId(0);
 
 /// Returns the journal stream of a group.
-pub(crate) fn stream_of(group: u32) -> LogStreamId {
-    LogStreamId(group + 1)
+pub(crate) fn stream_of(group: GroupId) -> LogStreamId {
+    LogStreamId(group.0 + 1)
 }
 
 /// Returns the group that writes this stream, or `None` for the metadata stream.
-pub(crate) fn group_of(stream: LogStreamId) -> Option<u32> {
-    stream.0.checked_sub(1)
+pub(crate) fn group_of(stream: LogStreamId) -> Option<GroupId> {
+    stream.0.checked_sub(1).map(GroupId)
 }
 
 /// The store of the metadata. Queue ids never reach this value.

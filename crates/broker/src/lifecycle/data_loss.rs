@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use broker_core::metadata::{Metadata, QueueId, QueueRecord};
+use broker_core::metadata::{GroupId, Metadata, QueueId, QueueRecord};
 use broker_core::queue::EntryId;
 use storage::{
     DirectoryReport, Loss, LostFile, Recovery, Repair, ScannedData, Storage, StorageError, StoreId,
@@ -167,7 +167,9 @@ fn plan_repair(
     let metadata = known.metadata.read();
     let last_group = metadata.queues().map(|queue| queue.group).max();
     // The stream of the classic queues comes first, followed by those of the quorum queue groups.
-    let streams = (0..=last_group.unwrap_or(0) + 1).map(stream_of);
+    let streams = (0..=last_group.unwrap_or(0) + 1)
+        .map(GroupId)
+        .map(stream_of);
     repair.last_indexes = streams.map(|stream| (stream, last_index)).collect();
     Ok(repair)
 }

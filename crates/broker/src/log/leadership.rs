@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
+use broker_core::metadata::GroupId;
 use parking_lot::Mutex;
 
 /// This node's role in one replicated group.
@@ -32,7 +33,7 @@ pub(crate) struct GroupLeadership {
     groups: OnceLock<Vec<Arc<dyn Leadership>>>,
     /// Groups in which a queue did not deliver for lack of a quorum lease. No other event would run
     /// those queues again.
-    fenced: Mutex<BTreeSet<u32>>,
+    fenced: Mutex<BTreeSet<GroupId>>,
 }
 
 impl GroupLeadership {
@@ -42,26 +43,26 @@ impl GroupLeadership {
         debug_assert!(opened.is_ok(), "the groups are opened once");
     }
 
-    fn group(&self, number: u32) -> Option<&dyn Leadership> {
-        Some(&**self.groups.get()?.get(number.checked_sub(1)? as usize)?)
+    fn group(&self, number: GroupId) -> Option<&dyn Leadership> {
+        Some(&**self.groups.get()?.get(number.index()? as usize)?)
     }
 
-    pub(crate) fn is_leading(&self, number: u32) -> bool {
+    pub(crate) fn is_leading(&self, number: GroupId) -> bool {
         self.group(number).is_some_and(Leadership::is_leading)
     }
 
-    pub(crate) fn is_resyncing(&self, number: u32) -> bool {
+    pub(crate) fn is_resyncing(&self, number: GroupId) -> bool {
         self.group(number).is_some_and(Leadership::is_resyncing)
     }
 
-    pub(crate) fn leads_by_transfer(&self, number: u32) -> bool {
+    pub(crate) fn leads_by_transfer(&self, number: GroupId) -> bool {
         self.group(number)
             .is_some_and(Leadership::leads_by_transfer)
     }
 
     /// Whether the group's queues must not deliver now. A group that lacks only its lease is
     /// remembered for [`GroupLeadership::take_fenced`].
-    pub(crate) fn is_fenced(&self, number: u32) -> bool {
+    pub(crate) fn is_fenced(&self, number: GroupId) -> bool {
         let Some(group) = self.group(number) else {
             return false;
         };
@@ -76,7 +77,7 @@ impl GroupLeadership {
     }
 
     /// Returns the groups that were found without a lease since the last call.
-    pub(crate) fn take_fenced(&self) -> BTreeSet<u32> {
+    pub(crate) fn take_fenced(&self) -> BTreeSet<GroupId> {
         std::mem::take(&mut *self.fenced.lock())
     }
 }

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker_core::Timestamp;
+use broker_core::metadata::GroupId;
 use broker_core::queue::{DispatchBudget, DispatchEnd, Effect, EntryId};
 use broker_core::settings::QueueKind;
 
@@ -151,7 +152,7 @@ impl Queue {
     }
 
     /// Returns the queue's group if the next message waits for a record.
-    fn awaited_group(&self, state: &QueueState) -> Option<u32> {
+    fn awaited_group(&self, state: &QueueState) -> Option<GroupId> {
         let next = state.machine.next_ready()?;
         self.driver.group().filter(|_| state.awaits_record(next))
     }
@@ -163,7 +164,7 @@ impl Queue {
         context: &QueueContext,
         prefetch: u16,
         deferred: &mut Deferred,
-    ) -> Option<u32> {
+    ) -> Option<GroupId> {
         let watermark_group = self.needs_first_watermark(context);
         if self.kind != QueueKind::Quorum {
             return watermark_group;

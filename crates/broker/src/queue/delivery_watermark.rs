@@ -18,6 +18,7 @@
 
 use std::sync::Arc;
 
+use broker_core::metadata::GroupId;
 use broker_core::queue::{EntryId, QueueMachine};
 
 use super::context::QueueContext;
@@ -175,7 +176,7 @@ impl Queue {
 
     /// Stages a watermark for the head of the queue if one is due, before a client takes messages.
     /// Returns whether the committed watermark does not cover the head yet.
-    pub(super) fn cover_head(&self, context: &QueueContext, group: u32) -> bool {
+    pub(super) fn cover_head(&self, context: &QueueContext, group: GroupId) -> bool {
         let next = context
             .groups
             .status(group)

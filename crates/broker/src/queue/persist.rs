@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use broker_core::metadata::GroupId;
 use broker_core::queue::{Delivery, EntryId, Expiry, RemovalReason};
 
 use super::context::QueueContext;
@@ -37,7 +38,7 @@ impl Queue {
 
     /// Returns the queue's group if deliveries need a watermark that is not in the log yet. The
     /// caller must wait for that group before the first delivery.
-    pub(super) fn needs_first_watermark(&self, context: &QueueContext) -> Option<u32> {
+    pub(super) fn needs_first_watermark(&self, context: &QueueContext) -> Option<GroupId> {
         let group = self.driver.group()?;
         if self.driver.is_replicated() {
             return (context.leads(self.driver) && self.cover_head(context, group))

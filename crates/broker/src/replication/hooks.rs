@@ -121,7 +121,7 @@ impl ClusterHooks for Replication {
 
     fn mark_blocked_remote(&self, queue: &Queue, channel: ChannelId) {
         if let Leader::Remote(node) = self.queue_leader(queue) {
-            let (queue, channel_id) = (queue.id.0, channel.0);
+            let (queue, channel_id) = (queue.id, channel);
             self.send_to(node, &Wire::ChannelBlocked { queue, channel_id });
         }
     }

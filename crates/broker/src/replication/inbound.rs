@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use broker_core::metadata::QueueId;
-use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause};
+use broker_core::queue::{ConsumerId, EntryId, Pause};
 use bytes::Bytes;
 use cluster::{NodeId, PeerStatus, Service};
 
@@ -134,30 +133,25 @@ impl Replication {
                 self.attachments.on_consumer_cancelled(ConsumerId(consumer))
             }
             Wire::ActiveConsumer { queue, consumer } => {
-                self.on_active_consumer(from, QueueId(queue), ConsumerId(consumer))
+                self.on_active_consumer(from, queue, ConsumerId(consumer))
             }
             Wire::TimedOut {
                 channel_id: channel,
                 timeout_ms,
-            } => close_timed_out_channel(self.context(), ChannelId(channel), timeout_ms),
+            } => close_timed_out_channel(self.context(), channel, timeout_ms),
             Wire::Withdrawn {
                 queue,
                 channel_id: channel,
                 entries,
             } => {
-                on_deliveries_withdrawn(
-                    &self.engine,
-                    QueueId(queue),
-                    ChannelId(channel),
-                    &entry_ids(entries),
-                );
+                on_deliveries_withdrawn(&self.engine, queue, channel, &entry_ids(entries));
             }
             Wire::Granted {
                 queue,
                 grants,
                 leader,
             } => {
-                if let Some(queue) = self.context().queue(QueueId(queue)) {
+                if let Some(queue) = self.context().queue(queue) {
                     self.on_grants(&queue, &grants, leader);
                 }
             }
@@ -187,7 +181,7 @@ impl Replication {
                 apply_replayed_settlements(
                     &self.engine,
                     Some(from),
-                    QueueId(queue),
+                    queue,
                     &entry_ids(entries),
                     how.settlement(),
                 );
@@ -198,7 +192,7 @@ impl Replication {
                 acquired_counts,
                 cause,
             } => {
-                let (queue, entries) = (QueueId(queue), entry_ids(entries));
+                let entries = entry_ids(entries);
                 apply_replayed_requeues(
                     &self.engine,
                     queue,
@@ -219,12 +213,12 @@ impl Replication {
                 queue,
                 messages,
                 bytes,
-            } => self.on_queue_depth(QueueId(queue), messages, bytes),
+            } => self.on_queue_depth(queue, messages, bytes),
             Wire::ExtendedQueueStats(stats) => self.on_queue_stats(from, &stats),
             Wire::QueueBalances(rows) => self.remote_balances.receive(from, rows),
             Wire::ChannelBlocked { queue, channel_id } => {
-                if let Some(queue) = self.context().queue(QueueId(queue)) {
-                    queue.mark_blocked(ChannelId(channel_id));
+                if let Some(queue) = self.context().queue(queue) {
+                    queue.mark_blocked(channel_id);
                 }
             }
             Wire::StreamReports(reports) => on_stream_reports(self.context(), from, reports),
@@ -233,15 +227,11 @@ impl Replication {
                 channel_id,
                 channel_number,
                 client_name,
-            } => self.remote_channels.on_channel_client(
-                ChannelId(channel_id),
-                channel_number,
-                client_name,
-            ),
+            } => self
+                .remote_channels
+                .on_channel_client(channel_id, channel_number, client_name),
             Wire::MetadataApplied { index } => self.apply_barrier.pass([from], index),
-            Wire::WithoutLease { index, nodes } => self
-                .apply_barrier
-                .pass(nodes.into_iter().map(NodeId), index),
+            Wire::WithoutLease { index, nodes } => self.apply_barrier.pass(nodes, index),
             Wire::LeaseRequest { requested_ms } => self.on_lease_request(from, requested_ms),
             Wire::LeaseGrant {
                 requested_ms,
@@ -281,7 +271,7 @@ impl Replication {
                 how,
                 ..
             } => {
-                let (channel_state, entries) = (ChannelId(channel_state), entry_ids(entries));
+                let entries = entry_ids(entries);
                 self.engine.with_queue(queue, |deferred| {
                     queue.settle_local(
                         self.context(),
@@ -296,9 +286,7 @@ impl Replication {
                 channel_id: channel_state,
                 cause,
                 ..
-            } => {
-                detach_remote_channel(&self.engine, queue, ChannelId(channel_state), cause.cause())
-            }
+            } => detach_remote_channel(&self.engine, queue, channel_state, cause.cause()),
             Wire::Pause { consumer, why, .. } => {
                 queue.pause(ConsumerId(consumer), Pause::from_bits(why))
             }
@@ -321,12 +309,7 @@ impl Replication {
                 ..
             } => {
                 self.engine.with_queue(queue, |deferred| {
-                    queue.extend_timeout(
-                        self.context(),
-                        ChannelId(channel_state),
-                        EntryId(entry),
-                        deferred,
-                    )
+                    queue.extend_timeout(self.context(), channel_state, EntryId(entry), deferred)
                 });
             }
             Wire::SetReason {
@@ -335,7 +318,7 @@ impl Replication {
                 reason,
                 ..
             } => {
-                queue.set_application_reason(ChannelId(channel_state), EntryId(entry), &reason);
+                queue.set_application_reason(channel_state, EntryId(entry), &reason);
             }
             Wire::WasActive { consumer, .. } => self.on_was_active(queue, ConsumerId(consumer)),
             Wire::CancelDelete { .. } => queue.cancel_deletion(),
@@ -348,7 +331,7 @@ impl Replication {
             } => self.restore_remote_unacked(
                 from,
                 queue.id,
-                (ChannelId(channel_state), channel),
+                (channel_state, channel),
                 &entry_ids(entries),
             ),
             other => debug_assert!(false, "not a message for a leader: {other:?}"),

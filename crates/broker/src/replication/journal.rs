@@ -3,6 +3,7 @@
 
 use std::sync::Weak;
 
+use broker_core::metadata::GroupId;
 use cluster::{LogError, LogObserver, ReplayedLog};
 use storage::{FileId, LogStreamId, Position, Recovery, ReplayedRecord, StoreId};
 
@@ -18,7 +19,7 @@ impl Replication {
     pub(crate) fn prepare_replay(&self, recovery: &Recovery) -> Result<(), OpenError> {
         let identity = identity::load(&self.context().data_dir, self.options.node)?;
         self.identity.get_or_init(|| identity);
-        let streams = (1..=self.engine.group_count)
+        let streams = GroupId::up_to(self.engine.group_count)
             .map(stream_of)
             .chain([METADATA_STREAM]);
         let mut logs = self.replayed_logs.lock();
@@ -54,7 +55,7 @@ impl Replication {
             return Ok(true);
         }
         let own = LogStreamId(stream.0 & !(1 << 30));
-        if let Some(group) = group_of(own).filter(|group| *group > self.engine.group_count) {
+        if let Some(group) = group_of(own).filter(|group| group.0 > self.engine.group_count) {
             // The start fails after the replay, when the highest such group is known.
             self.group_counts.record_replayed(group);
             return Ok(true);
@@ -89,6 +90,7 @@ impl Replication {
         // Check the queues last, because the queues of an entry are recorded when it is applied.
         metadata.is_none_or(|group| group.has_applied(last_of(METADATA_STREAM)))
             && (1..)
+                .map(GroupId)
                 .zip(self.queue_groups())
                 .all(|(number, group)| group.has_applied(last_of(stream_of(number))))
             && files
@@ -103,7 +105,7 @@ impl Replication {
         if stream == METADATA_STREAM {
             return self.metadata_group()?.checkpoint(flushed, out);
         }
-        self.group(stream.0 - 1)?.checkpoint(flushed, out)
+        self.group(group_of(stream)?)?.checkpoint(flushed, out)
     }
 
     /// Lets the logs discard the entries that checkpoints cover. Called after a journal file has
@@ -113,7 +115,7 @@ impl Replication {
         if let Some(metadata) = self.metadata_group() {
             metadata.compact_log(files.flushed_index(METADATA_STREAM));
         }
-        for (number, group) in (1..).zip(self.queue_groups()) {
+        for (number, group) in (1..).map(GroupId).zip(self.queue_groups()) {
             group.compact_log(files.flushed_index(stream_of(number)));
         }
     }

@@ -13,7 +13,10 @@ pub(super) mod samples;
 #[cfg(test)]
 mod tests;
 
+use broker_core::metadata::{GroupId, QueueId};
+use broker_core::queue::ChannelId;
 use bytes::Bytes;
+use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::gossip::latency::LatencyReport;
@@ -128,7 +131,7 @@ pub(crate) enum CallResponse {
         is_voter: bool,
     },
     /// The committed members of a group, or `None` if the responding node cannot be sure of them.
-    CommittedMembers(Option<Vec<u64>>),
+    CommittedMembers(Option<Vec<NodeId>>),
 
     /// The response to a call about a stream.
     Stream(StreamResponse),
@@ -137,7 +140,7 @@ pub(crate) enum CallResponse {
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct AttachRequest {
-    pub(super) channel_id: u64,
+    pub(super) channel_id: ChannelId,
     pub(super) channel_number: u16,
     pub(super) consumer: WireConsumer,
     pub(super) unacked: Vec<u64>,
@@ -150,7 +153,7 @@ pub(crate) enum Call {
     Counts,
     Purge,
     Get {
-        channel_id: u64,
+        channel_id: ChannelId,
         no_ack: bool,
     },
     /// Requests the status of a replica. It can be sent to any member.
@@ -175,7 +178,7 @@ pub(crate) enum Call {
     AttachNew(AttachRequest, String),
     /// Asks the leader of a group for its committed members. It concerns no queue.
     CommittedMembers {
-        group: u32,
+        group: GroupId,
     },
 
     /// A call about a stream.
@@ -187,7 +190,7 @@ pub(crate) enum Call {
 pub(super) enum Wire {
     Call {
         number: u64,
-        queue: u64,
+        queue: QueueId,
         call: Call,
     },
     Response {
@@ -195,27 +198,27 @@ pub(super) enum Wire {
         response: CallResponse,
     },
     Cancel {
-        queue: u64,
+        queue: QueueId,
         consumer: u64,
     },
     Settle {
-        queue: u64,
-        channel_id: u64,
+        queue: QueueId,
+        channel_id: ChannelId,
         entries: Vec<u64>,
         how: WireSettlement,
     },
     Detach {
-        queue: u64,
-        channel_id: u64,
+        queue: QueueId,
+        channel_id: ChannelId,
         cause: WireCause,
     },
     Pause {
-        queue: u64,
+        queue: QueueId,
         consumer: u64,
         why: u8,
     },
     Resume {
-        queue: u64,
+        queue: QueueId,
         consumer: u64,
         why: u8,
     },
@@ -233,7 +236,7 @@ pub(super) enum Wire {
     /// To the channel's node: a delivery was not acknowledged in time, so the channel must be
     /// closed.
     TimedOut {
-        channel_id: u64,
+        channel_id: ChannelId,
         timeout_ms: u64,
     },
     /// The sender may have dropped the receiver's consumers, which must be attached again.
@@ -260,39 +263,39 @@ pub(super) enum Wire {
     /// From a group's new leader: asks for the receiver's unacknowledged deliveries and uncommitted
     /// settlements.
     ResyncRequest {
-        group: u32,
+        group: GroupId,
     },
     /// To the group's leader: the sender's resync response is complete.
     ResyncDone {
-        group: u32,
+        group: GroupId,
     },
     /// Settlements that clients made under an earlier leader.
     ReplaySettlements {
-        queue: u64,
+        queue: QueueId,
         entries: Vec<u64>,
         how: WireSettlement,
     },
     /// Unacknowledged deliveries of a channel that belong to no attached consumer.
     Unacked {
-        queue: u64,
-        channel_id: u64,
+        queue: QueueId,
+        channel_id: ChannelId,
         channel_number: u16,
         entries: Vec<u64>,
     },
     /// To the group's leader: asks to be notified when all settlements that the sender has sent to
     /// the group are committed.
     BarrierRequest {
-        group: u32,
+        group: GroupId,
         barrier: u64,
     },
     /// The response to a `BarrierRequest`: those settlements are committed.
     BarrierCommitted {
-        group: u32,
+        group: GroupId,
         barrier: u64,
     },
     /// The depth of a queue that the receiver may publish to.
     QueueDepth {
-        queue: u64,
+        queue: QueueId,
         messages: u64,
         bytes: u64,
     },
@@ -324,44 +327,44 @@ pub(super) enum Wire {
     /// applied the change at `index`.
     WithoutLease {
         index: u64,
-        nodes: Vec<u64>,
+        nodes: Vec<NodeId>,
     },
     /// To the channel's node: these deliveries timed out and have been requeued.
     Withdrawn {
-        queue: u64,
-        channel_id: u64,
+        queue: QueueId,
+        channel_id: ChannelId,
         entries: Vec<u64>,
     },
     /// Restarts the acknowledgement timeout of a delivery.
     ExtendTimeout {
-        queue: u64,
-        channel_id: u64,
+        queue: QueueId,
+        channel_id: ChannelId,
         entry: u64,
     },
     /// The application's reason for how it is about to settle a delivery.
     SetReason {
-        queue: u64,
-        channel_id: u64,
+        queue: QueueId,
+        channel_id: ChannelId,
         entry: u64,
         reason: String,
     },
     /// Cancels a `PrepareDelete`, because the deletion was refused.
     CancelDelete {
-        queue: u64,
+        queue: QueueId,
     },
     /// To the leader: these channels are blocked by the queue.
     Blocked {
-        queue: u64,
+        queue: QueueId,
         reports: Vec<ParkedReport>,
     },
     /// From the leader: these messages may enter the queue.
     Granted {
-        queue: u64,
+        queue: QueueId,
         grants: Vec<CapacityGrant>,
         leader: LeaderState,
     },
     /// The statistics of queues that the sender leads, each with the fields of its `ResidentCounts`.
-    ExtendedQueueStats(Vec<(u64, WireQueueStats, [u64; 4])>),
+    ExtendedQueueStats(Vec<(QueueId, WireQueueStats, [u64; 4])>),
     /// A direct reply for the client of the receiver that has the reply address `name`.
     DirectReplyTo {
         name: String,
@@ -369,31 +372,31 @@ pub(super) enum Wire {
     },
     /// To the leader: changes the prefetch of a consumer.
     SetPrefetch {
-        queue: u64,
+        queue: QueueId,
         consumer: u64,
         prefetch: u16,
     },
     /// To the leader: how its incidents should name a channel that has just attached a consumer or
     /// got a delivery.
     ChannelClient {
-        channel_id: u64,
+        channel_id: ChannelId,
         channel_number: u16,
         client_name: String,
     },
     /// Follows `ExtendedQueueStats`. Each row has a queue, its milliseconds with every consumer at
     /// its prefetch, and whether that time is still growing.
-    TimeAtPrefetch(Vec<(u64, u64, bool)>),
+    TimeAtPrefetch(Vec<(QueueId, u64, bool)>),
     /// The publishers that the sender's disk limits hold. Replaces its previous report.
     DiskHolds(DiskHolds),
     /// From the queue's leader: this is now its single active consumer.
     ActiveConsumer {
-        queue: u64,
+        queue: QueueId,
         consumer: u64,
     },
     /// To the queue's leader: this consumer, which has just been attached again, was the single
     /// active one.
     WasActive {
-        queue: u64,
+        queue: QueueId,
         consumer: u64,
     },
 
@@ -403,8 +406,8 @@ pub(super) enum Wire {
     QueueBalances(Vec<WireBalance>),
     /// To the leader: the sender is blocking the client of this channel.
     ChannelBlocked {
-        queue: u64,
-        channel_id: u64,
+        queue: QueueId,
+        channel_id: ChannelId,
     },
     /// The replica groups that the sender runs. Replaces its previous report.
     Groups(GroupReport),
@@ -412,7 +415,7 @@ pub(super) enum Wire {
     SharedSettings(SettingValues),
     /// Like `ReplaySettlements`, for requeues. Each entry has its acquired count at the delivery.
     ReplayRequeues {
-        queue: u64,
+        queue: QueueId,
         entries: Vec<u64>,
         acquired_counts: Vec<u32>,
         cause: WireCause,

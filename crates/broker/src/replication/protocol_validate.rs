@@ -47,7 +47,7 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         Wire::TenantUsage(tenants) => tenants.iter().all(|(_, open)| {
             open.connections.max(open.channels).max(open.consumers) <= TENANT_COUNT_MAX
         }),
-        Wire::WithoutLease { nodes, .. } => nodes.iter().all(|node| *node <= NODES_MAX),
+        Wire::WithoutLease { nodes, .. } => nodes.iter().all(|node| node.0 <= NODES_MAX),
         _ => true,
     }
 }
@@ -67,8 +67,11 @@ fn has_short_names(message: &MessageView<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use broker_core::VhostName;
+    use broker_core::metadata::QueueId;
+    use broker_core::queue::ChannelId;
     use broker_core::refusal::Tenant;
     use bytes::Bytes;
+    use cluster::NodeId;
 
     use super::*;
     use crate::format::routing_key::RoutingKey;
@@ -81,20 +84,20 @@ mod tests {
         type Case = (u64, fn(u64) -> Wire);
         let cases: [Case; 7] = [
             (QUEUE_COUNT_MAX, |ms| {
-                Wire::TimeAtPrefetch(vec![(1, ms, true)])
+                Wire::TimeAtPrefetch(vec![(QueueId(1), ms, true)])
             }),
             (255, |len| Wire::ChannelClient {
-                channel_id: 1,
+                channel_id: ChannelId(1),
                 channel_number: 1,
                 client_name: "a".repeat(len as usize),
             }),
             (ENTRY_ID_MAX, |entry| Wire::ReplaySettlements {
-                queue: 1,
+                queue: QueueId(1),
                 entries: vec![1, entry],
                 how: WireSettlement::Ack,
             }),
             (QUEUE_COUNT_MAX, |bytes| Wire::QueueDepth {
-                queue: 1,
+                queue: QueueId(1),
                 messages: 1,
                 bytes,
             }),
@@ -107,7 +110,7 @@ mod tests {
             }),
             (NODES_MAX, |node| Wire::WithoutLease {
                 index: 1,
-                nodes: vec![node],
+                nodes: vec![NodeId(node)],
             }),
             (255, |len| Wire::DirectReplyTo {
                 name: String::new(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{QueueError, ReturnCause, Settlement};
+use broker_core::queue::{ChannelId, QueueError, ReturnCause, Settlement};
 use cluster::{CallIds, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -61,12 +61,12 @@ struct WaitingCall {
 /// A `basic.get` whose message stays unacknowledged at the leader.
 #[derive(Clone, Copy)]
 pub(super) struct GetRequest {
-    queue: u64,
-    channel_id: u64,
+    queue: QueueId,
+    channel_id: ChannelId,
 }
 
 impl GetRequest {
-    pub(super) fn of(queue: u64, call: &Call) -> Option<Self> {
+    pub(super) fn of(queue: QueueId, call: &Call) -> Option<Self> {
         match *call {
             Call::Get {
                 channel_id,
@@ -190,7 +190,6 @@ impl Replication {
         time_limit: Duration,
     ) -> Option<CallResponse> {
         let calls = &self.pending_calls;
-        let queue = queue.0;
         let (number, receiver) = calls.add(to, GetRequest::of(queue, &call));
         let is_sent = self.send_to(
             to,
@@ -292,8 +291,11 @@ mod tests {
     fn a_fetched_message_is_requeued_only_if_its_caller_has_stopped_waiting() {
         let (calls, leader) = (PendingCalls::default(), NodeId(2));
         let get = |no_ack| {
-            let channel_id = 5;
-            calls.add(leader, GetRequest::of(3, &Call::Get { channel_id, no_ack }))
+            let channel_id = ChannelId(5);
+            calls.add(
+                leader,
+                GetRequest::of(QueueId(3), &Call::Get { channel_id, no_ack }),
+            )
         };
         let is_requeued = |number| {
             let fetched = CallResponse::Fetched {
@@ -309,7 +311,7 @@ mod tests {
             };
             matches!(
                 calls.complete(number, fetched),
-                Some(Wire::Settle { queue: 3, channel_id: 5, entries, .. }) if entries == [7]
+                Some(Wire::Settle { queue: QueueId(3), channel_id: ChannelId(5), entries, .. }) if entries == [7]
             )
         };
         let (awaited, mut response) = get(false);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::metadata::GroupId;
 use cluster::{
     JournalDisk, NodeId, RaftGroup, RaftTimeouts, ReplayedLog, StartMode, TcpOptions, TcpTransport,
 };
@@ -81,7 +82,7 @@ impl Replication {
                 .await?;
             let set = self.metadata_group.set(metadata).is_ok();
             let mut groups = Vec::new();
-            for group in 1..=self.engine.group_count {
+            for group in GroupId::up_to(self.engine.group_count) {
                 let stream = stream_of(group);
                 let machine = Arc::new(ReplicatedGroup::new(self, stream));
                 let members = self.initial_members(group);
@@ -165,14 +166,14 @@ impl Replication {
     /// Returns the initial members of a group: consecutive configured nodes in id order, starting
     /// at an offset given by the group's number and wrapping around. A group that the cluster does
     /// not use yet has none, because the metadata will name its founder.
-    fn initial_members(&self, group: u32) -> Vec<NodeId> {
-        if group > self.used_group_count() {
+    fn initial_members(&self, group: GroupId) -> Vec<NodeId> {
+        if group.0 > self.used_group_count() {
             return Vec::new();
         }
         let mut nodes: Vec<u64> = self.options.members.iter().map(|m| m.node).collect();
         nodes.sort_unstable();
         let size = self.options.group_size.min(nodes.len());
-        let first = group as usize % nodes.len().max(1);
+        let first = group.0 as usize % nodes.len().max(1);
         let round = nodes.iter().cycle().skip(first).take(size);
         round.map(|node| NodeId(*node)).collect()
     }

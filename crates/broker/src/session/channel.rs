@@ -34,7 +34,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker_core::channel::{ChannelMode, Prefetch, SettledTags, Transaction};
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{ConsumerId, EntryId, ReturnCause, Settlement};
 use broker_core::{ConsumerTag, QueueName, Refusal, Timestamp};
 use smallvec::SmallVec;
@@ -105,7 +105,7 @@ pub struct Channel {
     /// The channel's latest settlements in replicated queues.
     last_settles: LastSettlements,
     /// The unreplicated groups in whose queues the channel has settled a delivery.
-    settled_groups: SmallVec<[u32; 2]>,
+    settled_groups: SmallVec<[GroupId; 2]>,
     /// Whether publishes may carry the `user_id` of any user.
     trusts_user_ids: bool,
     /// The queue that all publishes enter instead of being routed, if there is one.

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use broker_core::flow::FlowPolicy;
-use broker_core::metadata::{NodeId, QueueId, QueueRecord};
+use broker_core::metadata::{GroupId, NodeId, QueueId, QueueRecord};
 use broker_core::queue::{ChannelId, Entry};
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{QueueName, VhostName};
@@ -53,7 +53,7 @@ fn queue(context: &QueueContext, settings: QueueSettings, count: u64) -> Arc<Que
         settings: Arc::new(settings),
     };
     let role = QueueRole::of(&record, &context.flow.memory);
-    let queue = Queue::new(&record, role, QueueDriver::Logged(1));
+    let queue = Queue::new(&record, role, QueueDriver::Logged(GroupId(1)));
     for id in 1..=count {
         let content = MessageRef::Stored(Location {
             segment: 1,

@@ -25,7 +25,7 @@ impl Replication {
         consumer: ConsumerId,
     ) {
         self.attachments.set_active(queue, consumer);
-        let (queue, consumer) = (queue.0, consumer.0);
+        let consumer = consumer.0;
         for node in self.other_nodes() {
             self.send_to(node, &Wire::ActiveConsumer { queue, consumer });
         }
@@ -63,7 +63,7 @@ impl Replication {
         if leader == self.me() {
             self.on_was_active(queue, consumer);
         } else {
-            let (queue, consumer) = (queue.id.0, consumer.0);
+            let (queue, consumer) = (queue.id, consumer.0);
             self.send_to(leader, &Wire::WasActive { queue, consumer });
         }
     }

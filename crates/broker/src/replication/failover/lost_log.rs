@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use broker_core::Refusal;
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::EntryId;
 use parking_lot::Mutex;
 
@@ -22,11 +22,11 @@ const REASON: &str = "a queue has lost its majority and is being recovered; conn
 
 /// The groups that were being recovered at the last metadata change.
 #[derive(Default)]
-pub(in crate::replication) struct RecoveringGroups(Mutex<BTreeSet<u32>>);
+pub(in crate::replication) struct RecoveringGroups(Mutex<BTreeSet<GroupId>>);
 
 /// Closes the connection of a channel that has deliveries from this group. Until it has closed,
 /// their acks have no effect.
-fn close_if_holding(context: &QueueContext, channel: &ChannelState, group: u32) {
+fn close_if_holding(context: &QueueContext, channel: &ChannelState, group: GroupId) {
     let mut held: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
     for delivery in channel.deliveries.lock().outstanding() {
         held.entry(delivery.queue).or_default().push(delivery.entry);

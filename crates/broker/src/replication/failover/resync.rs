@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{ChannelId, EntryId, ReturnCause, Settlement};
 use cluster::NodeId;
 use parking_lot::Mutex;
@@ -110,7 +110,7 @@ impl Resync {
 /// The resyncs that this node still has to respond to. For each group, it holds the leader and
 /// whether the first part of the response has been sent.
 #[derive(Default)]
-pub(in crate::replication) struct PendingResyncs(Mutex<BTreeMap<u32, (NodeId, bool)>>);
+pub(in crate::replication) struct PendingResyncs(Mutex<BTreeMap<GroupId, (NodeId, bool)>>);
 
 /// Returns the channels of this node's clients.
 pub(super) fn local_channels(context: &QueueContext) -> Vec<Arc<ChannelState>> {
@@ -121,7 +121,7 @@ pub(super) fn local_channels(context: &QueueContext) -> Vec<Arc<ChannelState>> {
     channels
 }
 
-pub(super) fn is_in_group(context: &QueueContext, queue: QueueId, group: u32) -> bool {
+pub(super) fn is_in_group(context: &QueueContext, queue: QueueId, group: GroupId) -> bool {
     let queue = context.queue(queue);
     queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
 }
@@ -198,7 +198,7 @@ pub(in crate::replication) fn detach_if_closed(
 impl Replication {
     /// Schedules a full response to this leader, which may have missed everything that was sent so
     /// far.
-    fn schedule_resync_response(&self, group: u32, leader: NodeId) {
+    fn schedule_resync_response(&self, group: GroupId, leader: NodeId) {
         // Reset now. The leader's next message may confirm an earlier barrier, which would discard
         // the settlements before that barrier.
         self.settlement_buffer.reset(group);
@@ -206,14 +206,14 @@ impl Replication {
     }
 
     /// Returns how often this node has stepped down as the leader of the group.
-    pub(super) fn step_downs(&self, group: u32) -> u64 {
+    pub(super) fn step_downs(&self, group: GroupId) -> u64 {
         self.group(group).map_or(0, |group| {
             group.machine().resync().step_downs.load(Ordering::Acquire)
         })
     }
 
     /// Starts the resync of a group that this node has just begun to lead.
-    pub(crate) fn start_resync(&self, group: u32, resync: &Resync) {
+    pub(crate) fn start_resync(&self, group: GroupId, resync: &Resync) {
         self.remote_stats.request_full_scan();
         let others = self.other_nodes().into_iter();
         let others: BTreeSet<NodeId> = others.filter(|node| self.links.is_up(*node)).collect();
@@ -229,7 +229,7 @@ impl Replication {
     /// Sends a resync request for every group that this node leads to a node whose link has come
     /// up. That node may have missed the election, and so cannot tell that it has to respond.
     pub(in crate::replication) fn request_resyncs_from(&self, node: NodeId) {
-        for group in 1..=self.engine.group_count {
+        for group in GroupId::up_to(self.engine.group_count) {
             // The request of a replaced leader would cancel the response to its successor.
             if let Some(own) = self.group(group).filter(|own| own.has_quorum_lease()) {
                 own.machine().resync().wait_also_for(node);
@@ -239,9 +239,9 @@ impl Replication {
     }
 
     /// Handles a resync request from the leader of a group.
-    pub(in crate::replication) fn on_resync_request(&self, leader: NodeId, group: u32) {
+    pub(in crate::replication) fn on_resync_request(&self, leader: NodeId, group: GroupId) {
         // A response for a group that does not exist would stay pending forever.
-        if (1..=self.engine.group_count).contains(&group) {
+        if (1..=self.engine.group_count).contains(&group.0) {
             self.schedule_resync_response(group, leader);
         }
         if let Some(this) = self.weak_self.upgrade() {
@@ -253,8 +253,8 @@ impl Replication {
     /// re-established. Messages on the old link may have been lost, and `node` has requeued the
     /// unacknowledged deliveries of this node's clients.
     pub(in crate::replication) fn resync_after_reconnect(&self, node: NodeId) {
-        for group in
-            (1..=self.engine.group_count).filter(|group| self.group_leader(*group) == Some(node))
+        for group in GroupId::up_to(self.engine.group_count)
+            .filter(|group| self.group_leader(*group) == Some(node))
         {
             self.schedule_resync_response(group, node);
         }
@@ -308,7 +308,7 @@ impl Replication {
 
     /// Returns the leader of a group. This node counts as the leader only once its state machine
     /// has begun to lead.
-    pub(in crate::replication) fn group_leader(&self, group: u32) -> Option<NodeId> {
+    pub(in crate::replication) fn group_leader(&self, group: GroupId) -> Option<NodeId> {
         let own = self.group(group)?;
         if own.is_leading() {
             Some(self.me())
@@ -318,7 +318,7 @@ impl Replication {
     }
 
     /// Sends a leader the buffered settlements that have not been sent to it.
-    pub(in crate::replication) fn replay_settlements(&self, group: u32, leader: NodeId) {
+    pub(in crate::replication) fn replay_settlements(&self, group: GroupId, leader: NodeId) {
         for (queue, entries, counts, how) in self.settlement_buffer.take_unsent(group, leader) {
             if let Settlement::Requeue(cause) = how {
                 self.replay_requeues(leader, queue, &entries, counts, cause);
@@ -329,7 +329,7 @@ impl Replication {
                 continue;
             }
             let entries = entries.iter().map(|entry| entry.0).collect();
-            let (queue, how) = (queue.0, WireSettlement::of(how));
+            let how = WireSettlement::of(how);
             let settled = Wire::ReplaySettlements {
                 queue,
                 entries,
@@ -351,7 +351,7 @@ impl Replication {
             apply_replayed_requeues(&self.engine, queue, entries, &acquired_counts, cause);
         } else {
             let requeues = Wire::ReplayRequeues {
-                queue: queue.0,
+                queue,
                 entries: entries.iter().map(|entry| entry.0).collect(),
                 acquired_counts,
                 cause: WireCause::of(cause),
@@ -362,7 +362,7 @@ impl Replication {
 
     /// Reports the unacknowledged deliveries that no reattached consumer covers: those from
     /// `basic.get` and those of cancelled consumers.
-    fn report_unacked(&self, group: u32, leader: NodeId) {
+    fn report_unacked(&self, group: GroupId, leader: NodeId) {
         for channel in local_channels(self.context()) {
             let deliveries = channel.deliveries.lock();
             let mut loose: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
@@ -388,8 +388,8 @@ impl Replication {
             // one.
             for (queue, entries) in loose.iter().filter(|_| deliveries.open) {
                 let unacked = Wire::Unacked {
-                    queue: queue.0,
-                    channel_id: channel.id.0,
+                    queue: *queue,
+                    channel_id: channel.id,
                     channel_number: channel.number,
                     entries: entries.iter().map(|entry| entry.0).collect(),
                 };
@@ -401,7 +401,7 @@ impl Replication {
 
     /// Returns whether all consumers of the group's queues are attached to this leader, and no
     /// settlements for those queues are unsent.
-    fn is_group_attached(&self, group: u32, leader: NodeId) -> bool {
+    fn is_group_attached(&self, group: GroupId, leader: NodeId) -> bool {
         let mut own = self.attachments.iter();
         own.all(|own| {
             own.queue.driver != QueueDriver::Replicated(group) || own.is_attached_to(leader)
@@ -411,7 +411,7 @@ impl Replication {
     }
 
     /// Handles a node's message that its resync response is complete.
-    pub(in crate::replication) fn on_resync_done(&self, from: NodeId, group: u32) {
+    pub(in crate::replication) fn on_resync_done(&self, from: NodeId, group: GroupId) {
         self.advance_resync(group, |node| node == from);
     }
 
@@ -419,12 +419,12 @@ impl Replication {
     /// tick.
     pub(in crate::replication) fn tick_resyncs(&self) {
         let me = self.me();
-        for group in 1..=self.engine.group_count {
+        for group in GroupId::up_to(self.engine.group_count) {
             self.advance_resync(group, |node| node != me && !self.links.is_up(node));
         }
     }
 
-    fn advance_resync(&self, group: u32, is_done: impl Fn(NodeId) -> bool) {
+    fn advance_resync(&self, group: GroupId, is_done: impl Fn(NodeId) -> bool) {
         let own = self.group(group);
         let Some(unresponsive) =
             own.and_then(|own| own.machine().resync().stop_waiting_for(is_done))
@@ -435,7 +435,7 @@ impl Replication {
             if !unresponsive.is_empty() && !queues.is_empty() {
                 let nodes: Vec<u64> = unresponsive.iter().map(|node| node.0).collect();
                 tracing::warn!(
-                    group,
+                    group = group.0,
                     ?nodes,
                     "resuming deliveries after failover: some nodes did not report their \
                      unacknowledged messages, which may be redelivered"
@@ -449,7 +449,7 @@ impl Replication {
     /// caller is the tick or a link, and the node loses its leases if either stalls.
     pub(super) fn with_queues_in_background(
         &self,
-        group: u32,
+        group: GroupId,
         work: impl FnOnce(&Engine, &[Arc<Queue>]) + Send + 'static,
     ) {
         let (engine, count) = (self.engine.clone(), self.context().queues.len() as u64);
@@ -468,7 +468,7 @@ impl Replication {
     ) {
         let (queue, remote_channel) = (
             self.context().queue(queue),
-            self.remote_channel(from, channel_state.0, channel),
+            self.remote_channel(from, channel_state, channel),
         );
         if let Some(queue) = queue {
             queue.reserve_entries(self.context(), &remote_channel, entries);

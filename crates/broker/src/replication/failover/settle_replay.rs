@@ -21,7 +21,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use broker_core::channel::PublishOutcome;
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{EntryId, Settlement};
 use cluster::{CallIds, NodeId};
 use dashmap::DashMap;
@@ -56,7 +56,7 @@ type Entries = SmallVec<[EntryId; 2]>;
 /// The settlements of this node's clients that are not known to be committed, by group.
 #[derive(Default)]
 pub(in crate::replication) struct SettlementBuffer {
-    groups: DashMap<u32, GroupSettlements>,
+    groups: DashMap<GroupId, GroupSettlements>,
     barrier_ids: CallIds,
     /// How often a link to any node has broken or come up.
     link_changes: AtomicU64,
@@ -94,7 +94,7 @@ struct PendingBarrier {
 
 /// A buffered run that is being sent to the leader.
 pub(crate) struct SettlementTicket {
-    group: u32,
+    group: GroupId,
     seq: u64,
     /// The leader of the group just before the run was sent.
     leader: Option<NodeId>,
@@ -104,7 +104,7 @@ pub(crate) struct SettlementTicket {
 
 /// The sequence number of a channel's latest run in each group.
 #[derive(Default)]
-pub(crate) struct LastSettlements(BTreeMap<u32, u64>);
+pub(crate) struct LastSettlements(BTreeMap<GroupId, u64>);
 
 impl LastSettlements {
     pub(crate) fn record(&mut self, sending: &SettlementTicket) {
@@ -149,7 +149,7 @@ impl SettlementBuffer {
     /// Buffers a run and returns its sequence number.
     fn push(
         &self,
-        group: u32,
+        group: GroupId,
         queue: QueueId,
         (entries, acquired_counts): (&[EntryId], &[u32]),
         how: Settlement,
@@ -171,7 +171,7 @@ impl SettlementBuffer {
     }
 
     /// Returns the ticket for a buffered run that is about to be sent to `leader`.
-    fn ticket(&self, group: u32, seq: u64, leader: Option<NodeId>) -> SettlementTicket {
+    fn ticket(&self, group: GroupId, seq: u64, leader: Option<NodeId>) -> SettlementTicket {
         SettlementTicket {
             group,
             seq,
@@ -208,8 +208,8 @@ impl SettlementBuffer {
     fn next_actions(
         &self,
         now: Instant,
-        leader_of: impl Fn(u32) -> Option<NodeId>,
-    ) -> Vec<(u32, NodeId, ReplayAction)> {
+        leader_of: impl Fn(GroupId) -> Option<NodeId>,
+    ) -> Vec<(GroupId, NodeId, ReplayAction)> {
         let mut due = Vec::new();
         for mut own in self.groups.iter_mut() {
             let is_requested =
@@ -242,7 +242,7 @@ impl SettlementBuffer {
     }
 
     /// Drops the runs that a committed barrier covers.
-    pub(in crate::replication) fn on_barrier_committed(&self, group: u32, barrier_id: u64) {
+    pub(in crate::replication) fn on_barrier_committed(&self, group: GroupId, barrier_id: u64) {
         let Some(mut own) = self.groups.get_mut(&group) else {
             return;
         };
@@ -254,7 +254,7 @@ impl SettlementBuffer {
     }
 
     /// Drops all runs of a group without sending them.
-    pub(super) fn discard(&self, group: u32) {
+    pub(super) fn discard(&self, group: GroupId) {
         if let Some(mut own) = self.groups.get_mut(&group) {
             own.barrier = None;
             while !own.runs.is_empty() {
@@ -265,7 +265,7 @@ impl SettlementBuffer {
 
     /// Marks all runs of a group as unsent and forgets its pending barrier. Called for each resync,
     /// because what earlier leaders received or confirm no longer counts.
-    pub(super) fn reset(&self, group: u32) {
+    pub(super) fn reset(&self, group: GroupId) {
         if let Some(mut own) = self.groups.get_mut(&group) {
             own.mark_unsent();
         }
@@ -273,7 +273,7 @@ impl SettlementBuffer {
 
     /// Returns the settlements that have not been sent to this leader, and marks them as sent to
     /// it.
-    pub(super) fn take_unsent(&self, group: u32, leader: NodeId) -> Vec<ReplayRun> {
+    pub(super) fn take_unsent(&self, group: GroupId, leader: NodeId) -> Vec<ReplayRun> {
         let Some(mut own) = self.groups.get_mut(&group) else {
             return Vec::new();
         };
@@ -414,7 +414,7 @@ impl Replication {
     pub(in crate::replication) fn on_barrier_request(
         &self,
         from: NodeId,
-        group: u32,
+        group: GroupId,
         barrier_id: u64,
     ) {
         if self.group_leader(group) != Some(self.me())
@@ -440,7 +440,7 @@ impl Replication {
     /// Confirms a committed barrier to the node that requested it. Does nothing if this node has
     /// stepped down since the request, because settlements before the barrier may then have been
     /// lost.
-    fn confirm_barrier(&self, from: NodeId, group: u32, barrier_id: u64, step_downs: u64) {
+    fn confirm_barrier(&self, from: NodeId, group: GroupId, barrier_id: u64, step_downs: u64) {
         if self.step_downs(group) != step_downs {
             return;
         }
@@ -463,7 +463,7 @@ impl Replication {
 struct BarrierReceipt {
     replication: Weak<Replication>,
     from: NodeId,
-    group: u32,
+    group: GroupId,
     barrier: u64,
     /// How often this node had stepped down as the group's leader when the request arrived.
     step_downs: u64,
@@ -484,27 +484,28 @@ mod tests {
     use super::*;
 
     const ENTRIES: [EntryId; 2] = [EntryId(1), EntryId(2)];
+    const GROUP: GroupId = GroupId(1);
     const LEADER: NodeId = NodeId(1);
     const NEXT: NodeId = NodeId(2);
 
-    fn leader(_: u32) -> Option<NodeId> {
+    fn leader(_: GroupId) -> Option<NodeId> {
         Some(LEADER)
     }
 
     fn keep(settled: &SettlementBuffer, entries: &[EntryId]) -> u64 {
-        settled.push(1, QueueId(7), (entries, &[]), Settlement::Ack)
+        settled.push(GROUP, QueueId(7), (entries, &[]), Settlement::Ack)
     }
 
     /// Returns the id of the barrier that is requested next.
     fn barrier_id(settled: &SettlementBuffer) -> u64 {
         match settled.next_actions(Instant::now(), leader)[..] {
-            [(1, LEADER, ReplayAction::RequestBarrier(barrier_id))] => barrier_id,
+            [(GROUP, LEADER, ReplayAction::RequestBarrier(barrier_id))] => barrier_id,
             ref due => panic!("a mark is due, not {due:?}"),
         }
     }
 
     fn sent_count(settled: &SettlementBuffer, to: NodeId) -> usize {
-        let unsent = settled.take_unsent(1, to);
+        let unsent = settled.take_unsent(GROUP, to);
         unsent.iter().map(|run| run.1.len()).sum()
     }
 
@@ -513,30 +514,30 @@ mod tests {
         let settled = SettlementBuffer::default();
         let first = keep(&settled, &ENTRIES);
         let second = keep(&settled, &ENTRIES[..1]);
-        settled.mark_sent(&settled.ticket(1, first, Some(LEADER)));
+        settled.mark_sent(&settled.ticket(GROUP, first, Some(LEADER)));
         let barrier_id = barrier_id(&settled);
         assert_eq!(
             settled.next_actions(Instant::now(), leader),
             [],
             "one question at a time"
         );
-        settled.on_barrier_committed(1, barrier_id);
-        settled.mark_sent(&settled.ticket(1, second, Some(LEADER)));
+        settled.on_barrier_committed(GROUP, barrier_id);
+        settled.mark_sent(&settled.ticket(GROUP, second, Some(LEADER)));
         assert_eq!(
-            settled.take_unsent(1, NEXT),
+            settled.take_unsent(GROUP, NEXT),
             [(QueueId(7), vec![EntryId(1)], Vec::new(), Settlement::Ack)]
         );
-        assert_eq!(settled.take_unsent(1, NEXT), [], "once is enough");
+        assert_eq!(settled.take_unsent(GROUP, NEXT), [], "once is enough");
     }
 
     #[test]
     fn a_barrier_covers_only_settlements_sent_to_the_same_leader() {
         let settled = SettlementBuffer::default();
         let run = keep(&settled, &ENTRIES);
-        settled.mark_sent(&settled.ticket(1, run, Some(NEXT)));
+        settled.mark_sent(&settled.ticket(GROUP, run, Some(NEXT)));
         assert_eq!(
             settled.next_actions(Instant::now(), leader),
-            [(1, LEADER, ReplayAction::Replay)]
+            [(GROUP, LEADER, ReplayAction::Replay)]
         );
         assert_eq!(sent_count(&settled, LEADER), 2);
         barrier_id(&settled);
@@ -546,10 +547,10 @@ mod tests {
     fn a_barrier_from_before_the_last_resync_is_ignored() {
         let settled = SettlementBuffer::default();
         let run = keep(&settled, &ENTRIES);
-        settled.mark_sent(&settled.ticket(1, run, Some(LEADER)));
+        settled.mark_sent(&settled.ticket(GROUP, run, Some(LEADER)));
         let barrier_id = barrier_id(&settled);
-        settled.reset(1);
-        settled.on_barrier_committed(1, barrier_id);
+        settled.reset(GROUP);
+        settled.on_barrier_committed(GROUP, barrier_id);
         assert_eq!(sent_count(&settled, LEADER), 2);
     }
 
@@ -567,12 +568,12 @@ mod tests {
     fn a_barrier_covers_nothing_that_was_sent_on_an_earlier_link() {
         let settled = SettlementBuffer::default();
         let [sent, being_sent] =
-            [(); 2].map(|()| settled.ticket(1, keep(&settled, &ENTRIES), Some(LEADER)));
+            [(); 2].map(|()| settled.ticket(GROUP, keep(&settled, &ENTRIES), Some(LEADER)));
         settled.mark_sent(&sent);
         let barrier = barrier_id(&settled);
         settled.on_link_change(LEADER);
         settled.mark_sent(&being_sent);
-        settled.on_barrier_committed(1, barrier);
+        settled.on_barrier_committed(GROUP, barrier);
         assert_eq!(sent_count(&settled, LEADER), 4);
     }
 }

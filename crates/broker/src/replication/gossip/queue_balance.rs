@@ -41,7 +41,7 @@ fn decode(counts: &WireCounts) -> impl Iterator<Item = (RemovalReason, u64)> {
 /// What one node has counted for one queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(in crate::replication) struct WireBalance {
-    queue: u64,
+    queue: QueueId,
     /// From the leader: the messages that have entered, are present and were removed.
     led: Option<(u64, u64, WireCounts)>,
     parked: WireCounts,
@@ -56,7 +56,7 @@ pub(in crate::replication) struct RemoteBalances(DashMap<(QueueId, NodeId), Wire
 impl RemoteBalances {
     pub(in crate::replication) fn receive(&self, from: NodeId, rows: Vec<WireBalance>) {
         for row in rows {
-            self.0.insert((QueueId(row.queue), from), row);
+            self.0.insert((row.queue, from), row);
         }
     }
 
@@ -145,7 +145,7 @@ impl Replication {
         let parked = self.context().stats.removals.parked_for(queue.id);
         (led.is_some() || parked.is_some() || work.is_some()).then(|| WireBalance {
             work,
-            queue: queue.id.0,
+            queue: queue.id,
             led: led.map(|own| (own.entered, own.present, encode(&own.removed))),
             parked: encode(&parked.unwrap_or_default()),
         })

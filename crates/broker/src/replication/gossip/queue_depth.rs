@@ -137,7 +137,6 @@ impl Replication {
     }
 
     fn send_depth(&self, to: NodeId, queue: QueueId, (messages, bytes): (u64, u64)) {
-        let queue = queue.0;
         self.send_to(
             to,
             &Wire::QueueDepth {

@@ -185,7 +185,7 @@ impl PackedStats {
 }
 
 /// A row of `Wire::ExtendedQueueStats`: a queue, its statistics and its resident counts.
-type ExtendedRow = (u64, WireQueueStats, [u64; 4]);
+type ExtendedRow = (QueueId, WireQueueStats, [u64; 4]);
 
 fn resident_numbers(own: ResidentCounts) -> [u64; 4] {
     [own.messages, own.ready, own.unacked, own.bytes]
@@ -279,13 +279,13 @@ impl RemoteStats {
     fn receive(&self, from: NodeId, rows: &[ExtendedRow]) {
         for &(queue, stats, resident) in rows {
             // The time at prefetch follows in its own message. Until then the last one is kept.
-            let at_prefetch = self.time_at_prefetch(QueueId(queue), from);
+            let at_prefetch = self.time_at_prefetch(queue, from);
             let stats = PackedStats::of(&WireQueueStats {
                 resident: resident_counts(resident),
                 at_prefetch: at_prefetch.unwrap_or_default(),
                 ..stats
             });
-            self.received.insert(QueueId(queue), (from, stats));
+            self.received.insert(queue, (from, stats));
         }
     }
 
@@ -294,11 +294,11 @@ impl RemoteStats {
     pub(in crate::replication) fn receive_time_at_prefetch(
         &self,
         from: NodeId,
-        rows: Vec<(u64, u64, bool)>,
+        rows: Vec<(QueueId, u64, bool)>,
     ) {
         let now = clock::now();
         for (queue, total_ms, is_running) in rows {
-            if let Some(mut received) = self.received.get_mut(&QueueId(queue))
+            if let Some(mut received) = self.received.get_mut(&queue)
                 && received.0 == from
             {
                 let watch = Stopwatch::showing(now, Millis(total_ms), is_running);
@@ -318,7 +318,7 @@ impl RemoteStats {
         &self,
         stats: impl Iterator<Item = (QueueId, WireQueueStats)>,
         scan: Scan,
-    ) -> Vec<(u64, PackedStats)> {
+    ) -> Vec<(QueueId, PackedStats)> {
         let mut last_sent = self.last_sent.lock();
         let mut gone = FxHashMap::default();
         match scan {
@@ -332,7 +332,7 @@ impl RemoteStats {
             let last = gone.remove(&queue).or_else(|| last_sent.remove(&queue));
             let is_same = now == last.as_ref().map(PackedStats::unpack).unwrap_or_default();
             if !is_same || was_led_elsewhere {
-                to_send.push((queue.0, PackedStats::of(&now)));
+                to_send.push((queue, PackedStats::of(&now)));
             }
             if now != WireQueueStats::default() {
                 let packed = last.filter(|_| is_same);
@@ -354,13 +354,13 @@ impl RemoteStats {
     }
 }
 
-fn extended_row((queue, packed): &(u64, PackedStats)) -> ExtendedRow {
+fn extended_row((queue, packed): &(QueueId, PackedStats)) -> ExtendedRow {
     let stats = packed.unpack();
     (*queue, stats, resident_numbers(stats.resident))
 }
 
 /// Returns the rows of `Wire::TimeAtPrefetch`. Queues that were never at prefetch are left out.
-fn prefetch_rows(now: Timestamp, stats: &[(u64, PackedStats)]) -> Vec<(u64, u64, bool)> {
+fn prefetch_rows(now: Timestamp, stats: &[(QueueId, PackedStats)]) -> Vec<(QueueId, u64, bool)> {
     let watches = stats
         .iter()
         .map(|(queue, queue_stats)| (*queue, queue_stats.at_prefetch()));
@@ -374,7 +374,7 @@ impl Replication {
     /// Stores what a leader has reported.
     pub(in crate::replication) fn on_queue_stats(&self, from: NodeId, rows: &[ExtendedRow]) {
         self.remote_stats.receive(from, rows);
-        let queues = rows.iter().map(|(queue, ..)| QueueId(*queue));
+        let queues = rows.iter().map(|(queue, ..)| *queue);
         self.context().changes.record(queues);
     }
 
@@ -520,7 +520,7 @@ mod tests {
         remote_stats: &RemoteStats,
         stats: Vec<(QueueId, WireQueueStats)>,
         scan: Scan,
-    ) -> Vec<(u64, WireQueueStats)> {
+    ) -> Vec<(QueueId, WireQueueStats)> {
         let sent = remote_stats.take_changed(stats.into_iter(), scan);
         sent.iter().map(|(id, own)| (*id, own.unpack())).collect()
     }
@@ -577,16 +577,16 @@ mod tests {
         let to_send = |stats: Vec<_>| scanned(&remote_stats, stats, Scan::All);
         assert_eq!(
             to_send(vec![(first, ready(1)), (second, WireQueueStats::default())]),
-            [(1, ready(1))]
+            [(QueueId(1), ready(1))]
         );
         assert_eq!(to_send(vec![(first, ready(1))]), []);
-        assert_eq!(to_send(vec![(first, ready(2))]), [(1, ready(2))]);
+        assert_eq!(to_send(vec![(first, ready(2))]), [(QueueId(1), ready(2))]);
         let resent = scanned(&remote_stats, vec![(first, ready(2))], Scan::Resend);
-        assert_eq!(resent, [(1, ready(2))]);
+        assert_eq!(resent, [(QueueId(1), ready(2))]);
         let some = |stats: Vec<_>| scanned(&remote_stats, stats, Scan::Changed);
         assert_eq!(some(vec![]), []);
         assert_eq!(some(vec![(first, ready(2))]), []);
-        assert_eq!(some(vec![(first, ready(3))]), [(1, ready(3))]);
+        assert_eq!(some(vec![(first, ready(3))]), [(QueueId(1), ready(3))]);
     }
 
     #[test]
@@ -605,11 +605,11 @@ mod tests {
     #[test]
     fn a_new_leader_replaces_the_stats_of_the_previous_one() {
         let remote_stats = RemoteStats::default();
-        remote_stats.receive(NodeId(2), &[(1, ready(9), [0; 4])]);
+        remote_stats.receive(NodeId(2), &[(QueueId(1), ready(9), [0; 4])]);
         let now = [(QueueId(1), WireQueueStats::default())];
         assert_eq!(
             scanned(&remote_stats, now.to_vec(), Scan::All),
-            [(1, WireQueueStats::default())]
+            [(QueueId(1), WireQueueStats::default())]
         );
     }
 
@@ -625,17 +625,17 @@ mod tests {
     #[test]
     fn the_time_at_prefetch_is_kept_until_another_node_reports_the_queue() {
         let remote_stats = RemoteStats::default();
-        let report = |node| remote_stats.receive(node, &[(1, ready(9), [0; 4])]);
+        let report = |node| remote_stats.receive(node, &[(QueueId(1), ready(9), [0; 4])]);
         let total = |node| {
             let watch = remote_stats.time_at_prefetch(QueueId(1), node);
             watch.map(|watch| watch.total(Timestamp(0)).0)
         };
         report(NodeId(2));
-        remote_stats.receive_time_at_prefetch(NodeId(2), vec![(1, 70, false)]);
+        remote_stats.receive_time_at_prefetch(NodeId(2), vec![(QueueId(1), 70, false)]);
         report(NodeId(2));
         assert_eq!(total(NodeId(2)), Some(70));
         report(NodeId(3));
-        remote_stats.receive_time_at_prefetch(NodeId(2), vec![(1, 80, false)]);
+        remote_stats.receive_time_at_prefetch(NodeId(2), vec![(QueueId(1), 80, false)]);
         assert_eq!((total(NodeId(2)), total(NodeId(3))), (None, Some(0)));
     }
 

@@ -22,7 +22,7 @@ const REPORTS_PER_MESSAGE: usize = 64;
 /// Part of the link protocol.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::replication) struct StreamReport {
-    queue: u64,
+    queue: QueueId,
     activity: NodeActivity,
     /// Only from the leader, to a node without a replica.
     summary: Option<StreamSummary>,
@@ -49,7 +49,7 @@ pub(in crate::replication) fn on_stream_reports(
     reports: Vec<StreamReport>,
 ) {
     for report in reports {
-        if let Some(queue) = context.queue(QueueId(report.queue))
+        if let Some(queue) = context.queue(report.queue)
             && let Some(stream) = queue.as_stream()
         {
             if let Some(summary) = &report.summary {
@@ -82,7 +82,7 @@ impl Replication {
                 let needs_summary =
                     self.context().leads(queue.driver) && !self.has_replica(*node, queue.driver);
                 reports.entry(*node).or_default().push(StreamReport {
-                    queue: queue.id.0,
+                    queue: queue.id,
                     activity,
                     summary: needs_summary.then(|| stream.summary()),
                 });

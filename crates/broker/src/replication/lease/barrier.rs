@@ -82,7 +82,7 @@ impl Replication {
             }
             self.send_to(proposer, &Wire::MetadataApplied { index });
             if !without_lease.is_empty() {
-                let nodes = without_lease.iter().map(|node| node.0).collect();
+                let nodes = without_lease.clone();
                 self.send_to(proposer, &Wire::WithoutLease { index, nodes });
             }
         }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use broker_core::metadata::{Feature, GroupChange, MetadataChange};
+use broker_core::metadata::{Feature, GroupChange, GroupId, MetadataChange};
 use cluster::{NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -71,8 +71,8 @@ fn common_count(reports: &[GroupReport]) -> Option<u32> {
 }
 
 impl GroupCounts {
-    pub(in crate::replication) fn record_replayed(&self, group: u32) {
-        self.replayed.fetch_max(group, Ordering::AcqRel);
+    pub(in crate::replication) fn record_replayed(&self, group: GroupId) {
+        self.replayed.fetch_max(group.0, Ordering::AcqRel);
     }
 
     /// Returns the number of groups in use, or `None` until the metadata has it.
@@ -235,7 +235,7 @@ impl Replication {
             group.stop_initializing();
         }
         let groups = self.engine.metadata.read().replica_groups().clone();
-        let planned: Vec<(u32, NodeId)> = groups.planned().collect();
+        let planned: Vec<(GroupId, NodeId)> = groups.planned().collect();
         for (number, founder) in planned {
             if founder != self.engine.node_id() || !self.metadata_lease.is_up_to_date() {
                 continue;
@@ -245,7 +245,7 @@ impl Replication {
             };
             if let Err(error) = group.found(&self.other_nodes()).await {
                 tracing::warn!(
-                    group = number,
+                    group = number.0,
                     error,
                     "failed to found a replica group; retrying"
                 );
@@ -284,7 +284,7 @@ impl Replication {
             let nodes = self.nodes.ids();
             return Some(GroupChange::Plan { count, nodes });
         }
-        let (count, _) = groups.planned().last()?;
+        let (GroupId(count), _) = groups.planned().last()?;
         let are_complete = groups
             .planned()
             .all(|(number, _)| self.has_all_members(number));
@@ -292,8 +292,8 @@ impl Replication {
     }
 
     /// Returns whether a group has a leader and as many members as it should have.
-    fn has_all_members(&self, number: u32) -> bool {
-        let target = self.group_targets().get(&(number - 1)).copied();
+    fn has_all_members(&self, number: GroupId) -> bool {
+        let target = self.group_targets().get(&number).copied();
         let size = target.map_or(self.effective_group_size(None), |target| target.size);
         self.group(number).is_some_and(|group| {
             let status = group.status();

@@ -28,7 +28,7 @@
 
 use std::collections::BTreeSet;
 
-use broker_core::metadata::{MetadataChange, RecoveryStep};
+use broker_core::metadata::{GroupId, MetadataChange, RecoveryStep};
 use cluster::{NodeId, ReplicaGroup, Survey, SurveyResult};
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -40,14 +40,14 @@ use crate::replication::Replication;
 pub(crate) struct SurveyFindings {
     /// The groups whose members this node does not know, and of which no reachable node names it as
     /// a member.
-    foreign_groups: Mutex<BTreeSet<u32>>,
+    foreign_groups: Mutex<BTreeSet<GroupId>>,
     /// The nodes that a recovery waits for, as they were last logged.
     awaited_nodes: Mutex<BTreeSet<NodeId>>,
 }
 
 impl SurveyFindings {
     /// Returns whether this node is known not to be needed in a group that has told it no members.
-    pub(crate) fn is_foreign_group(&self, number: u32) -> bool {
+    pub(crate) fn is_foreign_group(&self, number: GroupId) -> bool {
         self.foreign_groups.lock().contains(&number)
     }
 
@@ -67,9 +67,9 @@ impl Replication {
     /// Surveys these groups on this node and `others`.
     pub(crate) async fn survey_groups(
         &self,
-        numbers: Vec<u32>,
+        numbers: Vec<GroupId>,
         others: &[NodeId],
-    ) -> Vec<(u32, Survey)> {
+    ) -> Vec<(GroupId, Survey)> {
         let mut surveys = Vec::new();
         for number in numbers {
             if let Some(group) = self.group(number) {
@@ -107,7 +107,7 @@ impl Replication {
     }
 
     /// Takes the lock, and continues those of these groups for which this node is still the one.
-    async fn recover_groups(&self, mut numbers: Vec<u32>) {
+    async fn recover_groups(&self, mut numbers: Vec<GroupId>) {
         let node = self.engine.node_id();
         if !self.log_recovery_step(RecoveryStep::Lock { node }).await {
             return;
@@ -143,7 +143,7 @@ impl Replication {
     /// leader announces them, and a group without a majority has none.
     async fn find_foreign_groups(&self) {
         let mut unknown = Vec::new();
-        for (number, group) in (1..).zip(self.used_groups()) {
+        for (number, group) in (1..).map(GroupId).zip(self.used_groups()) {
             if group.status().members.is_empty() {
                 unknown.push(number);
             }

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use amqp::Value;
-use broker_core::metadata::{MetadataOutcome, QueueDeclaration, QueueRecord};
+use broker_core::metadata::{GroupId, MetadataOutcome, QueueDeclaration, QueueRecord};
 use cluster::{NodeId, ReplicaGroup};
 use tokio::time::{Instant, sleep};
 
@@ -39,8 +39,8 @@ pub(in crate::replication) struct GroupTarget {
     pub(in crate::replication) home: NodeId,
 }
 
-/// The targets of the groups that have queues, by zero-based group index.
-pub(in crate::replication) type GroupTargets = BTreeMap<u32, GroupTarget>;
+/// The targets of the groups that have queues.
+pub(in crate::replication) type GroupTargets = BTreeMap<GroupId, GroupTarget>;
 
 /// Returns the zero-based indexes of the reserved groups, given the total number of groups.
 pub(super) fn reserved_groups(groups: u32) -> Range<u32> {
@@ -58,7 +58,11 @@ fn choose_reserved_group(
     mut spare: impl Iterator<Item = u32> + Clone,
     demands: &GroupTargets,
 ) -> Option<u32> {
-    let size_of = |group: &u32| demands.get(group).map(|demand| demand.size);
+    let size_of = |index: &u32| {
+        demands
+            .get(&GroupId::from_index(*index))
+            .map(|demand| demand.size)
+    };
     let alike = spare.clone().find(|group| size_of(group) == Some(size));
     alike.or_else(|| spare.find(|group| size_of(group).is_none()))
 }
@@ -82,7 +86,10 @@ impl Replication {
             let sizes = demand.sizes.iter();
             let sizes = sizes.map(|size| self.effective_group_size(*size));
             let (size, home) = (sizes.fold(0, usize::max), demand.home);
-            (demand.group, GroupTarget { size, home })
+            (
+                GroupId::from_index(demand.group),
+                GroupTarget { size, home },
+            )
         });
         targets.collect()
     }
@@ -99,14 +106,15 @@ impl Replication {
         let mut spare = reserved_groups(count.unwrap_or(self.engine.group_count));
         if count.is_none() {
             // Another node may run fewer groups than this one, so no further group gets a queue.
-            let occupied = self.group_targets().keys().max().map_or(1, |last| last + 1);
+            let occupied = self.group_targets().keys().max().map_or(1, |last| last.0);
             spare = spare.start.min(occupied)..spare.end.min(occupied);
         }
         let is_unusual = size != self.effective_group_size(None);
-        let led = spare.clone().filter(|group| {
-            self.group_leader(group + 1)
+        let led = spare.clone().filter(|index| {
+            let group = GroupId::from_index(*index);
+            self.group_leader(group)
                 .is_some_and(|leader| !self.is_unreachable(leader))
-                && self.has_majority_in(group + 1)
+                && self.has_majority_in(group)
         });
         let group = is_unusual.then(|| choose_reserved_group(size, led, &self.group_targets()));
         let group = group.flatten();
@@ -119,7 +127,7 @@ impl Replication {
     /// Chooses a group with a majority for a replicated queue, if an ordinary group has none. It is
     /// a reserved one only if no ordinary group has a majority.
     fn group_with_majority(&self, wanted: &QueueDeclaration, reserved: &Range<u32>) -> Option<u32> {
-        let has_majority = |group: &u32| self.has_majority_in(group + 1);
+        let has_majority = |index: &u32| self.has_majority_in(GroupId::from_index(*index));
         let mut usable = Vec::from_iter((0..reserved.start).filter(has_majority));
         if usable.len() == reserved.start as usize
             || !self.engine.metadata.read().creates_replicated_queue(wanted)
@@ -137,7 +145,7 @@ impl Replication {
     }
 
     /// Returns whether this node reaches a majority of a group, and the group awaits no recovery.
-    fn has_majority_in(&self, number: u32) -> bool {
+    fn has_majority_in(&self, number: GroupId) -> bool {
         let Some(group) = self.group(number) else {
             return false;
         };
@@ -162,7 +170,7 @@ impl Replication {
     /// a queue that asked for that. A reserved group stays like that when more groups are added.
     fn is_in_small_group(&self, record: &QueueRecord) -> bool {
         let usual = self.effective_group_size(None);
-        let group = self.group(record.group + 1);
+        let group = self.group(GroupId::from_index(record.group));
         if !record.kind.is_replicated()
             || group.is_none_or(|group| group.status().members.len() >= usual)
         {
@@ -187,7 +195,11 @@ impl Replication {
             return;
         }
         let end = Instant::now() + RESIZE_TIMEOUT;
-        while self.next_member_change(record.group + 1).is_some() && Instant::now() < end {
+        while self
+            .next_member_change(GroupId::from_index(record.group))
+            .is_some()
+            && Instant::now() < end
+        {
             sleep(RESIZE_POLL_INTERVAL).await;
         }
     }
@@ -203,12 +215,12 @@ mod tests {
             size,
             home: NodeId(1),
         };
-        let mut demands = GroupTargets::from([(7, of(5))]);
+        let mut demands = GroupTargets::from([(GroupId(8), of(5))]);
         assert_eq!(
             [5, 1].map(|size| choose_reserved_group(size, reserved_groups(8), &demands)),
             [Some(7), Some(6)]
         );
-        demands.insert(6, of(1));
+        demands.insert(GroupId(7), of(1));
         assert_eq!(choose_reserved_group(2, reserved_groups(8), &demands), None);
         assert_eq!(
             choose_reserved_group(1, reserved_groups(4), &GroupTargets::new()),

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use broker_core::metadata::MetadataChange;
+use broker_core::metadata::{GroupId, MetadataChange};
 use cluster::{NodeId, PeerStatus, ReplicaGroup, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
@@ -316,6 +316,7 @@ impl Replication {
             }
         }
         for (number, group) in (1..)
+            .map(GroupId)
             .zip(self.queue_groups())
             .filter(|(_, group)| group.is_leading())
         {

@@ -1,5 +1,6 @@
 //! Adds and removes the members of a replica group, one at a time, until it has its target size.
 
+use broker_core::metadata::GroupId;
 use cluster::{GroupStatus, MemberChange, NodeId, ReplicaGroup};
 
 use super::group_size::reserved_groups;
@@ -32,9 +33,9 @@ pub(super) fn next_change(
 impl Replication {
     /// Returns the next membership change for a queue group. This includes shrinking a reserved
     /// group that has more members than its queues ask for.
-    pub(super) fn next_member_change(&self, number: u32) -> Option<MemberChange> {
+    pub(super) fn next_member_change(&self, number: GroupId) -> Option<MemberChange> {
         let status = self.group(number)?.status();
-        let demand = self.group_targets().get(&(number - 1)).copied();
+        let demand = self.group_targets().get(&number).copied();
         let size = demand.map_or(self.effective_group_size(None), |demand| demand.size);
         let roster = self.engine.metadata.read().membership().clone();
         let may_join =
@@ -45,7 +46,7 @@ impl Replication {
                 .count()
         };
         next_change(&status, &self.nodes.ids(), size, may_join, load).or_else(|| {
-            let is_spare = reserved_groups(self.used_group_count()).contains(&(number - 1));
+            let is_spare = reserved_groups(self.used_group_count()).contains(&number.index()?);
             let has_surplus = size < self.effective_group_size(None) && status.members.len() > size;
             let home = demand
                 .filter(|_| is_spare && has_surplus && roster.may_auto_remove(number))?
@@ -68,9 +69,9 @@ impl Replication {
 
     /// Returns whether reconciliation would undo a change that leaves a queue group with this many
     /// members, or interfere with it.
-    pub(crate) fn resists_member_count(&self, number: u32, count: usize) -> bool {
+    pub(crate) fn resists_member_count(&self, number: GroupId, count: usize) -> bool {
         let usual = self.effective_group_size(None);
-        let target = self.group_targets().get(&(number - 1)).copied();
+        let target = self.group_targets().get(&number).copied();
         let size = target.map_or(usual, |target| target.size);
         count < size || size < usual
     }

@@ -1,7 +1,7 @@
 //! Queries the members of a replica group for the status of their replica of a queue, and its leader
 //! for the members.
 
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use cluster::NodeId;
 
 use crate::queue::Queue;
@@ -52,23 +52,21 @@ pub(in crate::replication) fn local_replica_status(
 impl Replication {
     /// Returns the members of a group as its leader has committed them. Returns `None` while there
     /// is no leader or a change is uncommitted.
-    pub(crate) async fn committed_members(&self, group: u32) -> Option<Vec<NodeId>> {
+    pub(crate) async fn committed_members(&self, group: GroupId) -> Option<Vec<NodeId>> {
         let (own, leader) = (self.group(group)?, self.group_leader(group)?);
         if leader == self.me() {
             return own.committed_members();
         }
         let call = Call::CommittedMembers { group };
         match self.call(leader, QueueId(0), call).await? {
-            CallResponse::CommittedMembers(members) => {
-                Some(members?.into_iter().map(NodeId).collect())
-            }
+            CallResponse::CommittedMembers(members) => members,
             _ => None,
         }
     }
 
-    pub(in crate::replication) fn serve_committed_members(&self, group: u32) -> CallResponse {
+    pub(in crate::replication) fn serve_committed_members(&self, group: GroupId) -> CallResponse {
         let members = self.group(group).and_then(|own| own.committed_members());
-        CallResponse::CommittedMembers(members.map(|own| own.iter().map(|node| node.0).collect()))
+        CallResponse::CommittedMembers(members)
     }
 
     /// Asks another node to rebalance the groups that it leads.

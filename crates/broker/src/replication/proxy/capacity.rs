@@ -23,7 +23,6 @@ impl Replication {
     }
 
     pub(crate) fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>) {
-        let queue = queue.0;
         self.send_to(leader, &Wire::Blocked { queue, reports });
     }
 
@@ -35,7 +34,7 @@ impl Replication {
         leader: LeaderState,
     ) {
         let message = Wire::Granted {
-            queue: queue.0,
+            queue,
             grants,
             leader,
         };

@@ -251,7 +251,7 @@ impl Replication {
         kind: AttachKind,
     ) -> Result<Option<NodeId>, CallError> {
         let attach = AttachRequest {
-            channel_id: channel.id.0,
+            channel_id: channel.id,
             channel_number: channel.number,
             consumer: consumer.into(),
             unacked: held.into_iter().map(|entry| entry.0).collect(),
@@ -289,7 +289,7 @@ impl Replication {
     }
 
     fn send_cancel(&self, at: NodeId, queue: &Queue, consumer: ConsumerId) {
-        let (queue, consumer) = (queue.id.0, consumer.0);
+        let (queue, consumer) = (queue.id, consumer.0);
         self.send_to(at, &Wire::Cancel { queue, consumer });
     }
 
@@ -332,7 +332,7 @@ impl Replication {
     }
 
     fn send_pause(&self, at: NodeId, (queue, consumer): (QueueId, ConsumerId), why: Pause) {
-        let (queue, consumer, why) = (queue.0, consumer.0, why.bits());
+        let (consumer, why) = (consumer.0, why.bits());
         self.send_to(
             at,
             &Wire::Pause {
@@ -344,7 +344,7 @@ impl Replication {
     }
 
     fn send_resume(&self, at: NodeId, (queue, consumer): (QueueId, ConsumerId), why: Pause) {
-        let (queue, consumer, why) = (queue.0, consumer.0, why.bits());
+        let (consumer, why) = (consumer.0, why.bits());
         self.send_to(
             at,
             &Wire::Resume {
@@ -391,8 +391,8 @@ impl Replication {
             self.send_to(
                 node,
                 &Wire::Detach {
-                    queue: queue.id.0,
-                    channel_id: channel.0,
+                    queue: queue.id,
+                    channel_id: channel,
                     cause: WireCause::of(cause),
                 },
             );

@@ -140,17 +140,17 @@ impl Replication {
 
     /// Tells the queue's leader that a conditional deletion was refused.
     pub(crate) fn cancel_deletion(&self, queue: &Queue) {
-        self.send_to_leader(queue, &Wire::CancelDelete { queue: queue.id.0 });
+        self.send_to_leader(queue, &Wire::CancelDelete { queue: queue.id });
     }
 
     /// Asks the queue's leader to restart the acknowledgement timeout of a delivery.
     pub(crate) fn extend_timeout_remote(&self, queue: &Queue, channel: ChannelId, entry: EntryId) {
-        let (channel, entry) = (channel.0, entry.0);
+        let entry = entry.0;
         // If the message is lost, the timeout restarts under the next leader anyway.
         self.send_to_leader(
             queue,
             &Wire::ExtendTimeout {
-                queue: queue.id.0,
+                queue: queue.id,
                 channel_id: channel,
                 entry,
             },
@@ -166,11 +166,11 @@ impl Replication {
         entry: EntryId,
         reason: &str,
     ) -> bool {
-        let (channel, entry, reason) = (channel.0, entry.0, reason.to_owned());
+        let (entry, reason) = (entry.0, reason.to_owned());
         self.send_to_leader(
             queue,
             &Wire::SetReason {
-                queue: queue.id.0,
+                queue: queue.id,
                 channel_id: channel,
                 entry,
                 reason,
@@ -223,7 +223,7 @@ impl Replication {
             .call_leader(
                 queue,
                 Call::Get {
-                    channel_id: channel.id.0,
+                    channel_id: channel.id,
                     no_ack,
                 },
             )

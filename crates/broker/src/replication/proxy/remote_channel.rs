@@ -262,18 +262,18 @@ impl Replication {
     pub(in crate::replication) fn remote_channel(
         &self,
         from: NodeId,
-        channel_state: u64,
+        channel_state: ChannelId,
         channel: u16,
     ) -> Arc<ChannelState> {
         self.remote_channels
-            .get_or_create(self, from, ChannelId(channel_state), channel)
+            .get_or_create(self, from, channel_state, channel)
     }
 
     /// Tells a queue's leader whose channel this is. Call it after the request that makes the
     /// leader create its remote channel.
     pub(in crate::replication) fn send_channel_client(&self, to: NodeId, channel: &ChannelState) {
         let message = Wire::ChannelClient {
-            channel_id: channel.id.0,
+            channel_id: channel.id,
             channel_number: channel.number,
             client_name: channel.connection.client_name(),
         };
@@ -292,7 +292,7 @@ impl Replication {
         else {
             return;
         };
-        let (channel, timeout_ms) = (late.channel.0, late.timeout_ms);
+        let (channel, timeout_ms) = (late.channel, late.timeout_ms);
         let message = if late.action == TimeoutAction::CloseChannel {
             Wire::TimedOut {
                 channel_id: channel,
@@ -300,7 +300,7 @@ impl Replication {
             }
         } else {
             Wire::Withdrawn {
-                queue: queue.0,
+                queue,
                 channel_id: channel,
                 entries: late.entries.iter().map(|entry| entry.0).collect(),
             }

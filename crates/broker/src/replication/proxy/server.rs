@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use broker_core::ConsumerTag;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{Consumer, ConsumerId, EntryId, Pause};
+use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Pause};
 use cluster::NodeId;
 
 use super::queue_ops;
@@ -23,8 +23,8 @@ use crate::replication::rpc::{GetRequest, Leader};
 
 impl Replication {
     /// Returns the queue if this node leads it and is not shutting down.
-    pub(in crate::replication) fn led_queue(&self, queue: u64) -> Option<Arc<Queue>> {
-        let queue = self.context().queue(QueueId(queue))?;
+    pub(in crate::replication) fn led_queue(&self, queue: QueueId) -> Option<Arc<Queue>> {
+        let queue = self.context().queue(queue)?;
         let is_ending = self.is_shutting_down.load(Ordering::Acquire);
         (self.queue_leader(&queue) == Leader::Local && !is_ending).then_some(queue)
     }
@@ -33,7 +33,7 @@ impl Replication {
         &self,
         from: NodeId,
         number: u64,
-        queue: u64,
+        queue: QueueId,
         call: Call,
     ) {
         match call {
@@ -75,7 +75,7 @@ impl Replication {
         });
     }
 
-    fn serve_call(&self, from: NodeId, queue: u64, call: Call) -> CallResponse {
+    fn serve_call(&self, from: NodeId, queue: QueueId, call: Call) -> CallResponse {
         match call {
             Call::ReplicaStatus => return self.serve_replica_status(queue),
             Call::CommittedMembers { group } => return self.serve_committed_members(group),
@@ -118,8 +118,8 @@ impl Replication {
         }
     }
 
-    fn serve_replica_status(&self, queue: u64) -> CallResponse {
-        let queue = self.context().queue(QueueId(queue));
+    fn serve_replica_status(&self, queue: QueueId) -> CallResponse {
+        let queue = self.context().queue(queue);
         match queue.and_then(|queue| local_replica_status(self.context(), &queue)) {
             Some(copy) => CallResponse::ExtendedReplicaStatus {
                 term: copy.term,
@@ -138,7 +138,7 @@ impl Replication {
         &self,
         from: NodeId,
         queue: &Arc<Queue>,
-        channel: u64,
+        channel: ChannelId,
         no_ack: bool,
     ) -> CallResponse {
         let remote_channel = self.remote_channel(from, channel, 0);

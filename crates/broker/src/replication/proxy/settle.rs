@@ -127,8 +127,8 @@ impl Replication {
         let is_sent = self.send_to(
             node,
             &Wire::Settle {
-                queue: queue.id.0,
-                channel_id: settle.channel.0,
+                queue: queue.id,
+                channel_id: settle.channel,
                 entries: settle.entries.iter().map(|entry| entry.0).collect(),
                 how: WireSettlement::of(settle.how),
             },

@@ -220,7 +220,13 @@ impl Replication {
     }
 
     /// Serves a call in its own task, because it may wait for a message or for the disk.
-    pub(super) fn on_stream_call(&self, from: NodeId, number: u64, queue: u64, call: StreamCall) {
+    pub(super) fn on_stream_call(
+        &self,
+        from: NodeId,
+        number: u64,
+        queue: QueueId,
+        call: StreamCall,
+    ) {
         let Some(this) = self.weak_self.upgrade() else {
             return;
         };
@@ -232,11 +238,9 @@ impl Replication {
         });
     }
 
-    async fn serve_stream_call(&self, queue: u64, call: StreamCall) -> Option<StreamResponse> {
+    async fn serve_stream_call(&self, queue: QueueId, call: StreamCall) -> Option<StreamResponse> {
         let queue = match call {
-            StreamCall::ReplicaEnd | StreamCall::ReadReplica { .. } => {
-                self.context().queue(QueueId(queue))
-            }
+            StreamCall::ReplicaEnd | StreamCall::ReadReplica { .. } => self.context().queue(queue),
             StreamCall::Bounds { .. } | StreamCall::Read { .. } | StreamCall::NamedOffsets => {
                 self.led_queue(queue)
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use amqp::{Properties, PropertiesBuilder, SHORT_STRING_BYTES_MAX};
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use broker_core::router::has_carbon_copies;
 use broker_core::{ExchangeName, Millis, Refusal, Timestamp, expiration};
 
@@ -248,7 +248,7 @@ impl PreparedPublish {
 
     /// Returns the group and its queue ids if the message only needs to be staged there, and can
     /// therefore join the channel's publish batch.
-    pub(super) fn batch_group(&self, node: &Node, body_bytes: usize) -> Option<(u32, &[u64])> {
+    pub(super) fn batch_group(&self, node: &Node, body_bytes: usize) -> Option<(GroupId, &[u64])> {
         let group = self.route.sole_group()?;
         let is_plain = body_bytes <= BATCHED_BODY_BYTES_MAX
             && !self.route_may_be_stale

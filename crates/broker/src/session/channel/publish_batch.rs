@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use broker_core::channel::ChannelMode;
+use broker_core::metadata::GroupId;
 use smallvec::SmallVec;
 
 use super::Channel;
@@ -93,7 +94,7 @@ impl PublishBatch {
     }
 
     /// Makes the batch of another group the current one.
-    fn switch_to(&mut self, group: u32) {
+    fn switch_to(&mut self, group: GroupId) {
         self.end_run();
         let mut others = self.others.iter_mut();
         match others.find(|other| other.encoded.group == group) {
@@ -107,7 +108,7 @@ impl Channel {
     #[inline]
     pub(super) fn add_to_batch(
         &mut self,
-        (group, queues): (u32, &[u64]),
+        (group, queues): (GroupId, &[u64]),
         meta: &EntryMeta,
         message: &NewMessage<'_>,
     ) -> EncodedPublish {

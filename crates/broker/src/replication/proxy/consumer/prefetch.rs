@@ -36,7 +36,7 @@ impl Replication {
     /// Sends a consumer's prefetch to its leader, and returns whether it was sent.
     pub(super) fn send_prefetch(&self, at: NodeId, own: &Attachment) -> bool {
         let message = Wire::SetPrefetch {
-            queue: own.queue.id.0,
+            queue: own.queue.id,
             consumer: own.consumer.id.0,
             prefetch: own.consumer.prefetch,
         };
