@@ -2,7 +2,6 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use integration_tests::request::queue_declare;
 use integration_tests::{
     BrokerProcess, Channel, ConsumerSpec, ExchangeSpec, Method, Properties, Publication, QueueSpec,
     expect_soon,
@@ -334,7 +333,7 @@ fn a_retry_loop_and_a_transaction_keep_their_message_despite_its_key() {
 }
 
 #[test]
-fn bad_settings_are_refused_by_name_and_bad_headers_are_reported() {
+fn bad_policies_are_refused_and_bad_arguments_and_headers_are_reported() {
     let broker = BrokerProcess::start();
     let bad: [(&str, integration_tests::wire::Value); 5] = [
         ("x-delivery-rate", "fast".into()),
@@ -344,17 +343,15 @@ fn bad_settings_are_refused_by_name_and_bad_headers_are_reported() {
         ("x-max-unacked", 0.into()),
     ];
     for (name, value) in bad {
-        let spec = QueueSpec::quorum("q").argument(name, value.clone());
-        let refused = broker.channel().refused(&queue_declare(&spec));
-        assert!(
-            refused.code == 406 && refused.text.contains(name),
-            "{refused:?}"
-        );
+        broker
+            .channel()
+            .declare(&QueueSpec::quorum(name).argument(name, value));
+        let shown = broker.http().get(&format!("/api/queues/%2F/{name}"));
+        assert_eq!(shown["unknown_arguments"], json!([name]));
     }
-    let stream = QueueSpec::durable("s")
-        .argument("x-queue-type", "stream")
-        .argument("x-max-unacked", 1);
-    assert_eq!(broker.channel().refused(&queue_declare(&stream)).code, 406);
+    let redeclared = QueueSpec::quorum("x-max-unacked").argument("x-group-header", "g");
+    broker.channel().declare(&redeclared);
+    assert!(broker.stderr_tail().contains("exists without this value"));
     for definition in [json!({"delivery-rate": 0}), json!({"delivery-burst": 1})] {
         let policy = json!({"pattern": "q", "definition": definition});
         let answer = broker
@@ -399,4 +396,30 @@ fn the_slower_rate_wins_with_its_period_and_why_names_it() {
     assert!(why["text"].to_string().contains("enough for 2 h"), "{why}");
     broker.http().remove_policy("q");
     assert_eq!(channel.expect_texts(2), ["b", "c"]);
+}
+
+#[test]
+fn every_node_accepts_arguments_without_effect_over_http_and_in_imports() {
+    let cluster = TestCluster::start();
+    let name = "x-message-deduplication";
+    let queue = json!({"name": "imported", "vhost": "/", "durable": true, "auto_delete": false,
+        "arguments": {name: "true"}});
+    expect_soon("the cluster accepts the queue", &201, || {
+        cluster
+            .http(1)
+            .send("PUT", "/api/queues/%2F/put", Some(&queue))
+            .status
+    });
+    let definitions = json!({"queues": [queue]});
+    let answer = cluster
+        .http(2)
+        .send("POST", "/api/definitions", Some(&definitions));
+    assert!(answer.status < 300, "{}", answer.status);
+    for node in NODES {
+        for queue in ["put", "imported"] {
+            cluster.channel(node).declare(&QueueSpec::durable(queue));
+            let shown = cluster.http(node).get(&format!("/api/queues/%2F/{queue}"));
+            assert_eq!(shown["unknown_arguments"], json!([name]));
+        }
+    }
 }

@@ -387,8 +387,8 @@ pub(crate) fn check_queue_arguments(
     }
 }
 
-/// Checks the work queue arguments of a new queue. Earlier releases accepted any value for any type
-/// of queue, so call this only for a declaration that was logged after the cluster's upgrade.
+/// Checks the work queue arguments of a new queue. Only release 0.3.0 did so, so call this only for
+/// a declaration that was logged under its rules.
 ///
 /// # Errors
 /// `InvalidArgument`, and `UnsupportedArgument` for a stream.
@@ -429,10 +429,17 @@ pub(crate) fn compared_arguments(kind: QueueKind) -> impl Iterator<Item = &'stat
         ARGUMENTS
             .iter()
             .filter(move |argument| argument.kinds.contains(&kind))
+            .filter(|argument| !matches!(argument.check, ArgumentCheck::Work))
             .map(|argument| argument.key)
             .filter(move |key| (kind == QueueKind::Quorum && *key == MESSAGE_TTL) == is_late)
     };
     keys(false).chain(keys(true))
+}
+
+/// Returns the names of the work queue arguments.
+pub(crate) fn work_argument_names() -> impl Iterator<Item = &'static str> + Clone {
+    let is_work = |spec: &&ArgumentSpec| matches!(spec.check, ArgumentCheck::Work);
+    ARGUMENTS.iter().filter(is_work).map(|spec| spec.key)
 }
 
 /// Returns the argument, if any, because of which release 0.1.0 refused a new queue that is valid
@@ -582,6 +589,8 @@ pub struct ConsumerArguments {
     pub priority: i64,
     /// The longest time that a delivery may stay unacknowledged, in milliseconds.
     pub timeout_ms: Option<u64>,
+    /// An argument that has no effect, because its value is invalid.
+    pub ignored: Option<&'static str>,
 }
 
 impl ConsumerArguments {
@@ -610,16 +619,22 @@ impl ConsumerArguments {
             return Err(unsupported_argument(CONSUMER_TIMEOUT, kind, queue, vhost));
         }
         let mut keys = [CONSUMER_TIMEOUT, QUORUM_CONSUMER_TIMEOUT].into_iter();
+        let mut ignored = None;
         let timeout_ms = match keys.find_map(|key| Some((key, arguments.get(key)?))) {
-            Some((key, value)) if kind != QueueKind::Classic => {
-                let ms = at_least_zero(value).map_err(|why| invalid(key, why))?;
-                u64::try_from(ms).ok()
-            }
+            Some((key, value)) if kind != QueueKind::Classic => match at_least_zero(value) {
+                Ok(ms) => u64::try_from(ms).ok(),
+                Err(why) if key == CONSUMER_TIMEOUT => return Err(invalid(key, why)),
+                Err(_) => {
+                    ignored = Some(key);
+                    None
+                }
+            },
             _ => None,
         };
         Ok(Self {
             priority,
             timeout_ms,
+            ignored,
         })
     }
 }

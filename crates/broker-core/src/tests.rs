@@ -12,5 +12,6 @@ mod routing;
 mod script;
 mod streams;
 mod users;
+mod work_arguments;
 
 use script::check;

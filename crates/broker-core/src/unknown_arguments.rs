@@ -1,12 +1,14 @@
-//! Finds the `x-` arguments of a queue or an exchange that have no effect. Such a declaration
-//! succeeds, as in RabbitMQ, so a misspelled name would otherwise go unnoticed.
+//! Finds the arguments of a queue or an exchange that have no effect. Such a declaration
+//! succeeds, as in RabbitMQ, so a misspelled name or a wrong value would otherwise go unnoticed.
 
 use amqp::Table;
 
-use crate::arguments::queue_argument_names;
+use crate::arguments::{is_same_argument, queue_argument_names, work_argument_names};
 use crate::exchange::ExchangeKind;
 use crate::federation::INTERNAL_PURPOSE;
 use crate::metadata::{ExchangeRecord, QueueRecord};
+use crate::policy::{QPID_GROUP_HEADER, first_work_argument, ineffective_work_arguments};
+use crate::settings::QueueKind;
 use crate::spelling::nearest_word;
 
 /// An argument that has no effect.
@@ -16,11 +18,25 @@ pub struct UnknownArgument {
     pub name: String,
     /// The known argument that was probably meant.
     pub nearest: Option<String>,
+    /// Why it has no effect, if its name is known.
+    reason: Option<String>,
 }
 
 impl UnknownArgument {
+    /// Describes a known argument that has no effect.
+    pub fn because(name: impl Into<String>, reason: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            nearest: None,
+            reason: Some(reason.into()),
+        }
+    }
+
     /// Returns what to do about it.
     pub fn next_step(&self) -> String {
+        if let Some(reason) = &self.reason {
+            return format!("correct the declaration: {reason}");
+        }
         match &self.nearest {
             Some(nearest) => format!("declare it anew with '{nearest}', if that was meant"),
             None => "remove the argument from the declaration".to_owned(),
@@ -28,9 +44,44 @@ impl UnknownArgument {
     }
 }
 
-/// Returns the unknown arguments of a queue.
+/// Returns the arguments of a queue that have no effect.
 pub fn of_queue(record: &QueueRecord) -> Vec<UnknownArgument> {
-    unknown(&record.arguments, queue_argument_names(record.kind))
+    let arguments = &record.arguments;
+    let mut found = unknown(
+        arguments,
+        queue_argument_names(record.kind).chain(work_argument_names()),
+    );
+    if first_work_argument(arguments).is_none() {
+        return found;
+    }
+    if record.kind == QueueKind::Stream {
+        let given = work_argument_names().filter(|name| arguments.contains_key(name));
+        found.extend(given.map(|name| UnknownArgument::because(name, "streams do not support it")));
+        return found;
+    }
+    for (name, reason) in ineffective_work_arguments(arguments, record.settings.work.as_deref()) {
+        found.push(UnknownArgument::because(name, reason));
+    }
+    let headers = arguments
+        .get("x-group-header")
+        .zip(arguments.get(QPID_GROUP_HEADER));
+    if headers.is_some_and(|(own, alias)| !is_same_argument(own, alias)) {
+        let reason = "x-group-header overrides it";
+        found.push(UnknownArgument::because(QPID_GROUP_HEADER, reason));
+    }
+    found
+}
+
+/// Returns the work queue arguments that a redeclaration adds or changes. The queue keeps its own.
+pub fn of_redeclaration(record: &QueueRecord, received: &Table) -> Vec<UnknownArgument> {
+    const REASON: &str = "the queue exists without this value; a policy can change its settings";
+    let differs = |name: &&str| {
+        let current = record.arguments.get(name);
+        let is_current = |value| current.is_some_and(|own| is_same_argument(own, value));
+        received.get(name).is_some_and(|value| !is_current(value))
+    };
+    let names = work_argument_names().filter(differs);
+    Vec::from_iter(names.map(|name| UnknownArgument::because(name, REASON)))
 }
 
 /// Returns the unknown arguments of an exchange.
@@ -62,6 +113,7 @@ fn unknown(
         UnknownArgument {
             nearest: nearest_word(&name, known.clone()),
             name,
+            reason: None,
         }
     });
     described.collect()

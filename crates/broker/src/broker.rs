@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use broker_core::flow::ClientFlow;
 use broker_core::metadata::{
-    ConnectionId, Feature, GroupId, Metadata, MetadataChange, MetadataOutcome, QueueDeleteReason,
+    ConnectionId, GroupId, Metadata, MetadataChange, MetadataOutcome, QueueDeleteReason,
 };
 use broker_core::{Refusal, UserName, VhostName};
 use cluster::{CommitShards, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
@@ -178,14 +178,15 @@ impl Broker {
     /// Switches a standalone node to the current metadata rules and features, unless its log has
     /// done so.
     async fn upgrade_standalone_rules(&self) {
-        let (node, feature) = (&self.node, Feature::MessageAccounting);
-        if node.replication.is_some() || node.engine.metadata.read().has_feature(feature) {
+        let node = &self.node;
+        if node.replication.is_some() {
             return;
         }
-        drop(node.engine.propose(&MetadataChange::UpgradeRules));
-        let applied = node
-            .engine
-            .propose(&MetadataChange::EnableFeature { feature });
+        let due = node.engine.metadata.read().due_upgrades();
+        let mut proposed = Vec::from_iter(due.iter().map(|change| node.engine.propose(change)));
+        let Some(applied) = proposed.pop() else {
+            return;
+        };
         // A node with a full disk must start, so that consumers can free space. Later changes are
         // logged behind this one whether or not the start waits for it.
         let free_bytes = node.context().storage.free_bytes().unwrap_or(u64::MAX);

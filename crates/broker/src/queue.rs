@@ -63,6 +63,7 @@ mod wait_list;
 mod work;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use broker_core::metadata::{GroupId, QueueDeleteReason, QueueId, QueueRecord};
 use broker_core::queue::{
@@ -201,6 +202,8 @@ pub(crate) struct Queue {
     pub(crate) home: broker_core::metadata::NodeId,
     pub(crate) auto_delete: bool,
     pub(crate) is_default_dead_letter_queue: bool,
+    /// Whether an ignored argument of a redeclaration or a consumer has been logged.
+    pub(crate) has_logged_ignored_arguments: AtomicBool,
     /// Decides whether a publish is enqueued or parked.
     pub(crate) admission: AdmissionControl,
     pub(crate) role: QueueRole,
@@ -308,6 +311,7 @@ impl Queue {
             home: record.home,
             auto_delete: record.auto_delete,
             is_default_dead_letter_queue: record.is_default_dead_letter_queue,
+            has_logged_ignored_arguments: AtomicBool::new(false),
             admission: AdmissionControl::new(&record.settings),
             role,
         }

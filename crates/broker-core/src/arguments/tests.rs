@@ -50,6 +50,7 @@ fn consumers_have_a_priority_and_on_quorum_queues_a_timeout() {
     let key = "x-quorum-consumer-timeout";
     assert_eq!(consumer(quorum, key, 60_000), Ok((0, Some(60_000))));
     assert_eq!(consumer(classic, key, 60_000), Ok((0, None)));
+    assert_eq!(consumer(quorum, key, "soon"), Ok((0, None)));
     assert_eq!(
         consumer(classic, "x-cancel-on-ha-failover", true),
         Ok((0, None))

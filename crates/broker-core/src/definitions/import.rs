@@ -223,13 +223,28 @@ impl<'a> ImportPlanner<'a> {
 
     /// Reports a queue or exchange that already exists. `declaration` is only compared with it.
     fn keep_existing(&mut self, object: ImportedObject, declaration: Result<MetadataChange>) {
-        match declaration.and_then(|change| self.metadata.check(&change)) {
+        match declaration.and_then(|change| self.compare(&change)) {
             Ok(()) => self.report.unchanged += 1,
             Err(refusal) => {
                 let reason = format!("it exists with other settings, which are kept: {refusal}");
                 self.report.skip(object, reason);
             }
         }
+    }
+
+    /// Compares a declaration with the existing object, also in the work queue arguments, in which a
+    /// client's redeclaration may differ.
+    fn compare(&self, declaration: &MetadataChange) -> Result<()> {
+        self.metadata.check(declaration)?;
+        if let MetadataChange::DeclareQueue(wanted) = declaration
+            && let Some(current) = self
+                .metadata
+                .vhost(&wanted.vhost)?
+                .queue(wanted.queue.as_str())
+        {
+            current.compare_work_arguments(&wanted.arguments)?;
+        }
+        Ok(())
     }
 
     /// Returns the vhost that an element goes into. It must exist or be part of the definitions.

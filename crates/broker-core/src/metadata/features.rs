@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event::MetadataEvent;
 use super::reconfigure::ChangedPolicies;
-use super::{DefaultQueueSettings, Metadata};
+use super::{DefaultQueueSettings, Metadata, MetadataChange};
 
 /// A feature that the previous release lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -17,12 +17,28 @@ pub enum Feature {
     /// classic queues that ignore the consumer timeout, work queues, and delivery watermarks in
     /// snapshots.
     MessageAccounting,
+    /// Since 0.4.0: work queue arguments never cause a declaration to be refused.
+    CompatibleDeclarations,
 }
 
 impl Metadata {
     /// Returns whether `MetadataChange::EnableFeature` has been applied for this feature.
     pub fn has_feature(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    /// Returns the changes that are still needed to reach the rules and features of this release, in
+    /// the order in which they must be logged.
+    pub fn due_upgrades(&self) -> Vec<MetadataChange> {
+        let enable = |feature| {
+            (!self.has_feature(feature)).then_some(MetadataChange::EnableFeature { feature })
+        };
+        let changes = [
+            enable(Feature::CompatibleDeclarations),
+            (!self.has_upgraded_rules()).then_some(MetadataChange::UpgradeRules),
+            enable(Feature::MessageAccounting),
+        ];
+        changes.into_iter().flatten().collect()
     }
 
     pub(super) fn enable_feature(&mut self, feature: Feature, events: &mut Vec<MetadataEvent>) {

@@ -12,7 +12,7 @@ use super::queue_checks::{
 use super::record::QueueRecord;
 use super::size_limits::QUEUES_MAX;
 use super::vhost::Vhost;
-use super::{Metadata, check_capacity, check_name_length, limits};
+use super::{Feature, Metadata, check_capacity, check_name_length, limits};
 use crate::arguments::{
     check_dead_letter_exchange, check_queue_arguments, check_work_queue_arguments, queue_kind,
 };
@@ -70,6 +70,7 @@ impl Metadata {
                 wanted,
                 default,
                 self.defaults.relaxed_redeclaration,
+                !self.has_feature(Feature::CompatibleDeclarations),
             )?;
             return Ok(DeclareQueueAction::Exists(current.clone()));
         }
@@ -92,7 +93,9 @@ impl Metadata {
             return Err(Refusal::ServerNamedQueue { kind });
         }
         check_queue_arguments(kind, &wanted.arguments, queue, &wanted.vhost)?;
-        if self.has_feature(super::Feature::MessageAccounting) {
+        if self.has_feature(Feature::MessageAccounting)
+            && !self.has_feature(Feature::CompatibleDeclarations)
+        {
             check_work_queue_arguments(kind, &wanted.arguments, queue, &wanted.vhost)?;
         }
         check_properties(kind, wanted)?;

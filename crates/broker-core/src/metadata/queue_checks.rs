@@ -7,7 +7,7 @@ use super::change::{QueueDeclaration, QueueDeletion};
 use super::record::QueueRecord;
 use crate::arguments::{
     MAX_AGE, QUEUE_LEADER_LOCATOR, QUEUE_MASTER_LOCATOR, QUEUE_TYPE, compare_flag, compare_text,
-    compare_value, compared_arguments, is_same_argument, leader_locator,
+    compare_value, compared_arguments, is_same_argument, leader_locator, work_argument_names,
 };
 use crate::ids::QueueId;
 use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
@@ -71,6 +71,7 @@ pub(super) fn check_equivalence(
     wanted: &QueueDeclaration,
     default: QueueKind,
     is_relaxed: bool,
+    compares_work_arguments: bool,
 ) -> Result<()> {
     let resource = || Resource::queue(&current.name, &current.vhost);
     let received = with_default_type(&wanted.arguments, default);
@@ -111,7 +112,23 @@ pub(super) fn check_equivalence(
         }
         compare_value(key, received, current, resource)?;
     }
+    if compares_work_arguments {
+        current.compare_work_arguments(&received)?;
+    }
     Ok(())
+}
+
+impl QueueRecord {
+    /// Compares the work queue arguments of a redeclaration with those of the queue.
+    pub(crate) fn compare_work_arguments(&self, received: &Table) -> Result<()> {
+        if self.kind == QueueKind::Stream {
+            return Ok(());
+        }
+        let resource = || Resource::queue(&self.name, &self.vhost);
+        work_argument_names().try_for_each(|key| {
+            compare_value(key, received.get(key), self.arguments.get(key), resource)
+        })
+    }
 }
 
 /// Returns a valid `x-max-age` in milliseconds. Ages are compared by value: `60m` equals `1h`.

@@ -6,6 +6,7 @@ use amqp::Table;
 use super::keys::check_value;
 use crate::policy_value::PolicyValue;
 use crate::refusal::{ArgumentError, PolicyError};
+use crate::work_queue::WorkSettings;
 
 /// The policy keys of work queues. Each is also a queue argument, with the prefix `x-`.
 pub const WORK_KEYS: [&str; 13] = [
@@ -53,13 +54,6 @@ pub(super) enum KeyConflict {
 }
 
 impl KeyConflict {
-    fn key(&self) -> &'static str {
-        match self {
-            Self::Needs(key, _) | Self::Excludes(key, _) => key,
-            Self::LastWithWindow => "deduplication-keep",
-        }
-    }
-
     /// Returns the text for an error, with `prefix` before each key.
     pub(super) fn describe(&self, prefix: &str) -> String {
         match self {
@@ -84,28 +78,41 @@ pub(super) fn check_combination(
     get: impl Fn(&str) -> Option<PolicyValue>,
     is_operator: bool,
 ) -> Result<(), KeyConflict> {
+    let is_exempt = |conflict: &KeyConflict| {
+        is_operator && matches!(conflict, KeyConflict::Needs("group-max-unacked", _))
+    };
+    let first = conflicts(get).into_iter().find(|own| !is_exempt(own));
+    first.map_or(Ok(()), Err)
+}
+
+fn conflicts(get: impl Fn(&str) -> Option<PolicyValue>) -> Vec<KeyConflict> {
     let has = |key: &str| get(key).is_some();
+    let mut found = Vec::new();
     for (key, needed) in REFINEMENTS {
-        let is_exempt = is_operator && key == "group-max-unacked";
-        if has(key) && !is_exempt && !needed.iter().any(|other| has(other)) {
-            return Err(KeyConflict::Needs(key, needed));
+        if has(key) && !needed.iter().any(|other| has(other)) {
+            found.push(KeyConflict::Needs(key, needed));
         }
     }
-    if let Some((key, other)) = ALTERNATIVES
-        .iter()
-        .find(|(key, other)| has(key) && has(other))
-    {
-        return Err(KeyConflict::Excludes(key, other));
+    for (key, other) in ALTERNATIVES {
+        if has(key) && has(other) {
+            found.push(KeyConflict::Excludes(key, other));
+        }
     }
     let window = get("deduplication-window").and_then(|value| value.as_integer());
     if get("deduplication-keep") == Some("last".into()) && window > Some(0) {
-        return Err(KeyConflict::LastWithWindow);
+        found.push(KeyConflict::LastWithWindow);
     }
-    Ok(())
+    found
+}
+
+/// Returns the value of the argument for a policy key, unless it is invalid.
+pub(super) fn valid_argument(arguments: &Table, key: &str) -> Option<PolicyValue> {
+    let (_, value) = argument_of(arguments, key)?;
+    check_value(key, &value).is_ok().then_some(value)
 }
 
 /// Returns the name and the value of the argument for a policy key.
-pub(super) fn argument_of(arguments: &Table, key: &str) -> Option<(String, PolicyValue)> {
+fn argument_of(arguments: &Table, key: &str) -> Option<(String, PolicyValue)> {
     let alias = (key == "group-header").then(|| QPID_GROUP_HEADER.to_owned());
     let mut names = std::iter::once(format!("x-{key}")).chain(alias);
     names.find_map(|name| {
@@ -129,19 +136,48 @@ pub fn first_work_argument(arguments: &Table) -> Option<String> {
 /// # Errors
 /// The name of an argument, and what is wrong with it.
 pub(crate) fn check_work_arguments(arguments: &Table) -> Result<(), (String, ArgumentError)> {
+    match ineffective_work_arguments(arguments, None)
+        .into_iter()
+        .next()
+    {
+        Some((name, why)) => Err((name, ArgumentError::Explained(why.into()))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the work queue arguments that have no effect, each with the reason. An argument may refine
+/// what a policy has enabled in the queue's `settings`.
+pub(crate) fn ineffective_work_arguments(
+    arguments: &Table,
+    settings: Option<&WorkSettings>,
+) -> Vec<(String, String)> {
+    let mut found = Vec::new();
     for key in WORK_KEYS {
         if let Some((name, value)) = argument_of(arguments, key)
             && let Err(PolicyError::Value { noun, .. }) = check_value(key, &value)
         {
-            return Err((
-                name,
-                ArgumentError::Explained(format!("invalid {noun}").into()),
-            ));
+            found.push((name, format!("invalid {noun}")));
         }
     }
-    let get = |key: &str| argument_of(arguments, key).map(|(_, value)| value);
-    check_combination(get, false).map_err(|conflict| {
-        let why = ArgumentError::Explained(conflict.describe("x-").into());
-        (format!("x-{}", conflict.key()), why)
-    })
+    let refines_policy = |key: &str| {
+        settings.is_some_and(|settings| match key {
+            // A period belongs to the rate of the same origin.
+            "delivery-rate-period" => false,
+            "delivery-burst" => settings.rate.is_some(),
+            "group-max-unacked" => settings.groups.is_some(),
+            _ => settings.deduplication.is_some(),
+        })
+    };
+    for conflict in conflicts(|key| valid_argument(arguments, key)) {
+        let key = match conflict {
+            KeyConflict::Needs(key, _) if refines_policy(key) => continue,
+            KeyConflict::Needs(key, _) | KeyConflict::Excludes(_, key) => key,
+            KeyConflict::LastWithWindow => "deduplication-window",
+        };
+        let name = format!("x-{key}");
+        if found.iter().all(|(other, _)| *other != name) {
+            found.push((name, conflict.describe("x-")));
+        }
+    }
+    found
 }

@@ -6,8 +6,7 @@
 
 use amqp::Table;
 
-use super::keys::check_value;
-use super::work_keys::{WORK_KEYS, argument_of};
+use super::work_keys::{WORK_KEYS, valid_argument};
 use super::{Definition, Policy};
 use crate::policy_value::PolicyValue;
 use crate::settings::SettingOrigin;
@@ -50,13 +49,9 @@ pub(super) fn work_settings(
     [policy, operator]: [Option<&Policy>; 2],
     vhost_defaults: &Definition,
 ) -> (Option<WorkSettings>, Vec<Chosen>) {
-    // A queue of an earlier release may have any value in these arguments.
-    let valid_argument = |key: &'static str| {
-        let (_, value) = argument_of(arguments, key)?;
-        check_value(key, &value).ok().map(|()| (key.into(), value))
-    };
+    let argument = |key: &'static str| Some((key.into(), valid_argument(arguments, key)?));
     let mut layers = vec![Layer {
-        values: WORK_KEYS.into_iter().filter_map(valid_argument).collect(),
+        values: WORK_KEYS.into_iter().filter_map(argument).collect(),
         origin: SettingOrigin::Argument,
     }];
     let mut add = |definition: &Definition, origin| {

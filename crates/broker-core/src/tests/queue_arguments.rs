@@ -7,19 +7,21 @@ use crate::ids::NodeId;
 use crate::metadata::{Metadata, MetadataChange, QueueDeclaration, VhostRecord};
 use crate::names::{QueueName, VhostName};
 
-fn declare(kind: &str, entries: Vec<(&'static str, Value)>) -> Result<(), String> {
+pub(super) fn with_vhost() -> Metadata {
     let mut metadata = Metadata::default();
-    let vhost = VhostName::new("/");
     metadata
         .apply(&MetadataChange::PutVhost {
-            vhost: vhost.clone(),
+            vhost: VhostName::new("/"),
             record: VhostRecord::default(),
         })
         .unwrap();
-    let mut arguments: Table = entries.into_iter().collect();
+    metadata
+}
+
+pub(super) fn declaration(kind: &str, mut arguments: Table) -> MetadataChange {
     arguments.insert(QUEUE_TYPE, kind);
-    let declaration = QueueDeclaration {
-        vhost,
+    MetadataChange::DeclareQueue(QueueDeclaration {
+        vhost: VhostName::new("/"),
         queue: QueueName::new("q"),
         server_named: false,
         durable: true,
@@ -31,8 +33,11 @@ fn declare(kind: &str, entries: Vec<(&'static str, Value)>) -> Result<(), String
         node: NodeId(0),
         groups: 1,
         group: None,
-    };
-    match metadata.apply(&MetadataChange::DeclareQueue(declaration)) {
+    })
+}
+
+fn declare(kind: &str, entries: Vec<(&'static str, Value)>) -> Result<(), String> {
+    match with_vhost().apply(&declaration(kind, entries.into_iter().collect())) {
         Ok(_) => Ok(()),
         Err(refusal) => Err(refusal.to_string()),
     }

@@ -43,6 +43,7 @@ impl Engine {
             return self.on_events(events);
         };
         self.record_change(change, events, &origin);
+        self.log_redeclaration(change, events);
         // The scope names the actor in the event stream, and for connections that the change closes.
         AuditScope::new(origin.actor).run_sync(|| self.on_events(events));
     }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use broker_core::metadata::MetadataEvent;
+use broker_core::metadata::{MetadataChange, MetadataEvent, QueueRecord};
 use broker_core::refusal::Tenant;
 use broker_core::unknown_arguments::{self, UnknownArgument};
 use broker_core::{Refusal, VhostName};
@@ -110,6 +110,30 @@ impl Engine {
         self.context.stats.topology.on_events(events);
     }
 
+    /// Logs the arguments that have no effect, if the change has redeclared a queue.
+    pub(super) fn log_redeclaration(&self, change: &MetadataChange, events: &[MetadataEvent]) {
+        if let MetadataChange::DeclareQueue(wanted) = change
+            && let [MetadataEvent::QueueDeclared { record, .. }] = events
+        {
+            let ignored = unknown_arguments::of_redeclaration(record, &wanted.arguments);
+            self.log_ignored_arguments(record, &ignored);
+        }
+    }
+
+    /// Logs these arguments of a request, but only once for a queue, because clients repeat them.
+    pub(crate) fn log_ignored_arguments(&self, record: &QueueRecord, ignored: &[UnknownArgument]) {
+        if !ignored.is_empty()
+            && let Some(queue) = self.context.queue(record.id)
+            && !queue
+                .has_logged_ignored_arguments
+                .swap(true, Ordering::Relaxed)
+        {
+            for argument in ignored {
+                log_unknown_argument(&record.vhost, "queue", record.name.as_str(), argument);
+            }
+        }
+    }
+
     /// Drops the state that the node keeps for a deleted vhost, and closes its connections. Its
     /// queues and exchanges have already been deleted.
     fn forget_vhost(&self, vhost: &VhostName) {
@@ -142,5 +166,5 @@ impl Engine {
 
 fn log_unknown_argument(vhost: &VhostName, kind: &str, name: &str, argument: &UnknownArgument) {
     tracing::warn!(%vhost, kind, name, argument = argument.name,
-        "an argument of a declaration is unknown and has no effect; {}", argument.next_step());
+        "an argument of a declaration has no effect; {}", argument.next_step());
 }

@@ -9,6 +9,7 @@ use broker_core::arguments::ConsumerArguments;
 use broker_core::permission::Operation;
 use broker_core::queue::{Consumer, ConsumerId, Pause, QueueError};
 use broker_core::settings::QueueKind;
+use broker_core::unknown_arguments::UnknownArgument;
 use broker_core::{ConsumerTag, QueueName, Refusal};
 
 use super::Channel;
@@ -128,6 +129,10 @@ impl Channel {
         }
         let arguments =
             ConsumerArguments::parse(&consume.arguments, record.kind, &record.name, &record.vhost)?;
+        if let Some(name) = arguments.ignored {
+            let ignored = UnknownArgument::because(name, "it must be an integer of at least 0");
+            self.node.engine.log_ignored_arguments(&record, &[ignored]);
+        }
         let queue = self.live_queue(&record)?;
         self.await_log(&queue, self.prefetch.count()).await;
         let id = ConsumerId(self.node.engine.next_id());
