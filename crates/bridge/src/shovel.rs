@@ -98,7 +98,12 @@ impl Shovel {
             ParameterAuthor::File(_) => ParameterAuthor::File(NodeId(0)),
             other => other.clone(),
         };
-        let definition = Definition::read(&parameter.name, &parameter.value, author.is_file());
+        let mut definition = Definition::read(&parameter.name, &parameter.value, author.is_file());
+        if let Ok(definition) = &mut definition
+            && metadata.keeps_unroutable(parameter)
+        {
+            definition.mandatory = Some(true);
+        }
         let permissions = match (&author, &definition) {
             (ParameterAuthor::User(user), Ok(definition)) => definition
                 .local_vhosts()
@@ -537,4 +542,26 @@ fn forward_options(definition: &Definition, limit: Option<u64>) -> (ForwardOptio
     };
     options.limit = Some((limit, prefetch));
     (options, prefetch)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_shovel_of_0_2_0_keeps_unroutable_messages_by_default() {
+        let shovel = json!({"component": "shovel", "vhost": "/", "name": "s", "value":
+            {"src-uri": "amqp://", "src-exchange": "a", "dest-uri": "amqp://", "dest-exchange": "b"}});
+        let vhost = json!({"name": "/", "record": broker_core::metadata::VhostRecord::default(),
+            "parameters": [shovel], "exchanges": [], "queues": [], "bindings": []});
+        for (features, drops) in [(json!([]), false), (json!(["message_accounting"]), true)] {
+            let stored = json!({"vhosts": [vhost], "upgraded_rules": {}, "features": features});
+            let metadata: Metadata = serde_json::from_value(stored).unwrap();
+            let parameter = metadata.parameter(COMPONENT, &VhostName::new("/"), "s");
+            let shovel = Shovel::of(&metadata, parameter.unwrap());
+            assert_eq!(shovel.definition.unwrap().drops_unroutable(), drops);
+        }
+    }
 }

@@ -222,6 +222,14 @@ pub struct ParameterDefinition {
         skip_serializing_if = "Option::is_none"
     )]
     pub author: Option<ParameterAuthor>,
+    /// See [`Metadata::keeps_unroutable`](crate::Metadata::keeps_unroutable). It is not part of the
+    /// value, because RabbitMQ does not know `dest-mandatory`.
+    #[serde(
+        default,
+        rename = "sluicemq_keeps_unroutable",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub keeps_unroutable: bool,
 }
 
 /// A cluster-wide parameter.

@@ -18,6 +18,7 @@ mod apply;
 mod binding;
 mod change;
 mod default_dead_letters;
+mod earlier_shovels;
 mod event;
 mod event_exchange;
 mod exchange;
@@ -55,6 +56,7 @@ use serde::{Deserialize, Serialize};
 pub use change::{
     FileDefaults, FilePolicy, MetadataChange, QueueDeclaration, QueueDeleteReason, QueueDeletion,
 };
+pub(crate) use earlier_shovels::has_changed_default;
 pub use event::{MetadataEvent, MetadataOutcome};
 pub use event_exchange::EVENT_EXCHANGE;
 pub use exchange::CONTROL_EXCHANGE_NAMES;

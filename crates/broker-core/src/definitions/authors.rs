@@ -33,11 +33,11 @@ impl<'a> LinkAuthors<'a> {
             _ => None,
         });
         // Release 0.2.0 enforced authors, but did not export them.
-        let version = definitions.product_version.as_deref().unwrap_or_default();
+        let is_old = definitions.may_be_of_release_0_2_0();
         Self {
             metadata,
             granted: granted.collect(),
-            may_omit_authors: version.starts_with("0.2.") && has_policymaker(metadata, definitions),
+            may_omit_authors: is_old && has_policymaker(metadata, definitions),
         }
     }
 

@@ -42,7 +42,11 @@ impl Definitions {
                     .collect(),
             ),
             exchanges: Some(vhosts().flat_map(|v| exchanges(v, &of_all(v))).collect()),
-            parameters: Some(vhosts().flat_map(|v| parameters(v, &of_all(v))).collect()),
+            parameters: Some(
+                vhosts()
+                    .flat_map(|v| parameters(metadata, v, &of_all(v)))
+                    .collect(),
+            ),
             policies: Some(vhosts().flat_map(|v| policies(v, &of_all(v))).collect()),
             queues: Some(vhosts().flat_map(|v| queues(v, &of_all(v))).collect()),
             bindings: Some(vhosts().flat_map(|v| bindings(v, &of_all(v))).collect()),
@@ -69,7 +73,7 @@ impl Definitions {
             metadata: Some(definition.metadata),
             limits: definition.limits,
             exchanges: Some(exchanges(found, &None)),
-            parameters: Some(parameters(found, &None)),
+            parameters: Some(parameters(metadata, found, &None)),
             policies: Some(policies(found, &None)),
             queues: Some(queues(found, &None)),
             bindings: Some(bindings(found, &None)),
@@ -160,19 +164,25 @@ fn limits(limits: &Limits) -> PolicyValue {
 
 /// Returns the runtime parameters, plus the vhost limits and operator policies, which RabbitMQ
 /// stores as parameters.
-fn parameters(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<ParameterDefinition> {
+fn parameters(
+    metadata: &Metadata,
+    vhost: &Vhost,
+    shown: &Option<VhostName>,
+) -> Vec<ParameterDefinition> {
     let parameter = |component: &str, name: &str, value| ParameterDefinition {
         value,
         vhost: shown.clone(),
         component: component.into(),
         name: name.into(),
         author: None,
+        keeps_unroutable: false,
     };
     let own = vhost
         .parameters()
         .filter(|p| !p.author.is_file())
         .map(|p| ParameterDefinition {
             author: (p.author != ParameterAuthor::Operator).then(|| p.author.clone()),
+            keeps_unroutable: metadata.keeps_unroutable(p),
             ..parameter(&p.component, &p.name, p.value.clone())
         });
     let bounds = (!vhost.limits().is_empty())

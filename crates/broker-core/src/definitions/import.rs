@@ -17,7 +17,7 @@ use crate::arguments::QUEUE_TYPE;
 use crate::ids::NodeId;
 use crate::metadata::{
     Destination, EVENT_EXCHANGE, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
-    is_standard_exchange,
+    has_changed_default, is_standard_exchange,
 };
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
@@ -68,6 +68,11 @@ impl Definitions {
                 user.hashing_algorithm = Some(algorithm);
             }
         }
+    }
+
+    /// Returns whether release 0.2.0 may have made this export. It named itself 0.1.0.
+    pub(super) fn may_be_of_release_0_2_0(&self) -> bool {
+        matches!(self.product_version.as_deref(), Some("0.1.0" | "0.2.0"))
     }
 
     fn hashing_algorithm(&self) -> &'static str {
@@ -354,7 +359,24 @@ impl<'a> ImportPlanner<'a> {
             self.binding(binding)?;
         }
         for parameter in late {
-            self.parameter(parameter, &authors)?;
+            let mut parameter = parameter.clone();
+            if parameter.keeps_unroutable || definitions.may_be_of_release_0_2_0() {
+                self.keep_unroutable(&mut parameter)?;
+            }
+            self.parameter(&parameter, &authors)?;
+        }
+        Ok(())
+    }
+
+    /// Gives a shovel of release 0.2.0 the default that it had, unless an equal one is stored.
+    fn keep_unroutable(&self, link: &mut ParameterDefinition) -> Result<()> {
+        let vhost = self.resolve_vhost(link.vhost.as_ref())?;
+        let stored = self.metadata.parameter(&link.component, &vhost, &link.name);
+        if has_changed_default(&link.component, &link.value)
+            && stored.is_none_or(|stored| stored.value != link.value)
+            && let PolicyValue::Map(keys) = &mut link.value
+        {
+            keys.push(("dest-mandatory".into(), PolicyValue::Bool(true)));
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Tests of importing and exporting definitions in RabbitMQ's format.
 
 mod authors;
+mod earlier_shovels;
 
 use serde_json::{Value as Json, json};
 

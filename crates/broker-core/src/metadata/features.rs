@@ -17,7 +17,8 @@ pub enum Feature {
     /// classic queues that ignore the consumer timeout, work queues, and delivery watermarks in
     /// snapshots.
     MessageAccounting,
-    /// Since 0.4.0: work queue arguments never cause a declaration to be refused.
+    /// Since 0.4.0: work queue arguments never cause a declaration to be refused, and the shovels of
+    /// 0.2.0 are marked. It precedes the other upgrades, which would hide the origin of the shovels.
     CompatibleDeclarations,
 }
 
@@ -42,6 +43,9 @@ impl Metadata {
     }
 
     pub(super) fn enable_feature(&mut self, feature: Feature, events: &mut Vec<MetadataEvent>) {
+        if feature == Feature::CompatibleDeclarations {
+            self.mark_earlier_shovels();
+        }
         if self.features.insert(feature) {
             self.default_settings = DefaultQueueSettings::of(&self.defaults, &self.features);
             events.push(MetadataEvent::DefaultsChanged);

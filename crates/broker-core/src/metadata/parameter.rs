@@ -99,6 +99,7 @@ impl Metadata {
             author: author.clone(),
             paused: before.is_some_and(|before| before.paused),
             pause_cause: before.and_then(|before| before.pause_cause),
+            is_of_release_0_2_0: before.is_some_and(|before| before.is_of_release_0_2_0),
         };
         let key = (parameter.component.clone(), parameter.name.clone());
         let created = self

@@ -238,6 +238,9 @@ pub struct Parameter {
     /// Why the broker has paused it; `None` if it runs, or an operator has paused it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_cause: Option<PauseCause>,
+    /// Whether it is a shovel that keeps the defaults of release 0.2.0 until it is deleted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_of_release_0_2_0: bool,
 }
 
 /// Why the broker has paused a link.

@@ -71,7 +71,7 @@ fn another_author_is_a_change_and_one_without_permissions_is_warned_about() {
 #[test]
 fn a_new_link_from_an_export_of_0_2_0_is_warned_about() {
     let mut old = with_author(Json::Null);
-    old["product_version"] = json!("0.2.0");
+    old["product_version"] = json!("0.1.0");
     assert_eq!(
         import(&mut Metadata::default(), old),
         (ParameterAuthor::Operator, 0, 1)
