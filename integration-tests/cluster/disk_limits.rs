@@ -34,3 +34,39 @@ fn a_node_at_its_limit_holds_remote_dead_letter_sources_but_no_neutral_commit() 
     }
     home.expect_ready("out", 5);
 }
+
+#[test]
+fn a_worker_on_another_node_drains_its_queue_and_is_stopped_if_it_never_acks() {
+    for spec in [QueueSpec::durable, QueueSpec::quorum] {
+        let cluster = TestCluster::start();
+        let home = cluster.channel(1);
+        home.declare(&spec("in"));
+        home.declare(&spec("out").argument("x-hold-timeout", 3_000));
+        for _ in 0..7 {
+            assert!(home.publish_confirmed(&message("in")));
+        }
+        let limit = json!({"value": 50_000});
+        cluster
+            .http(1)
+            .put("/api/vhost-limits/%2F/max-disk", &limit);
+        // At least one of these nodes does not lead the queues.
+        for node in [2, 3] {
+            expect_soon("the target is held", &true, || {
+                let why = cluster.http(node).get("/api/queues/%2F/out/why");
+                why["text"].to_string().contains("max-disk is reached")
+            });
+            let worker = cluster.channel(node);
+            for _ in 0..3 {
+                let delivery = worker.get_soon("in");
+                assert!(worker.publish_confirmed(&message("out")));
+                worker.ack(&delivery);
+            }
+            worker.close();
+        }
+        let worker = cluster.channel(2);
+        worker.get_soon("in");
+        expect_soon("the allowance is used up", &false, || {
+            worker.publish_confirmed(&message("out"))
+        });
+    }
+}

@@ -1,4 +1,5 @@
-//! A disk limit blocks everything that adds to the usage, and nothing that leaves it as it is.
+//! A disk limit blocks everything that adds to the usage, and nothing that leaves it as it is. Workers
+//! have a bounded allowance.
 
 use integration_tests::http::Http;
 use integration_tests::stream::stream;
@@ -73,9 +74,63 @@ fn dead_letters_block_the_publishers_of_their_empty_source() {
 }
 
 #[test]
-fn a_commit_passes_only_if_it_frees_as_much_as_it_adds() {
+fn a_worker_that_publishes_before_it_acks_drains_its_queue() {
+    for (has_own_channel, commits) in [(false, false), (true, false), (true, true)] {
+        let broker = BrokerProcess::start_with(&[]);
+        let (_, blocked) = over_the_limit(&broker, &QueueSpec::quorum("out"));
+        blocked.publish(&message("out", BODY_BYTES));
+        blocked.connection().wait_for(0, &["connection.blocked"]);
+        let connection = broker.connect();
+        let (consumer, own) = (connection.channel(1), connection.channel(2));
+        let publisher = if has_own_channel { &own } else { &consumer };
+        for _ in 0..BACKLOG {
+            let (delivery, result) = (consumer.get_soon("in"), message("out", BODY_BYTES + 10));
+            if commits {
+                publisher.call(&Method::new("tx.select", vec![]));
+                publisher.publish(&result);
+                publisher.call(&Method::new("tx.commit", vec![]));
+            } else {
+                assert!(publisher.publish_confirmed(&result));
+            }
+            consumer.ack(&delivery);
+        }
+        assert_eq!((consumer.ready("in"), consumer.ready("out")), (0, BACKLOG));
+    }
+}
+
+/// Publishes one message of twice the allowance to `out`, as a worker that never acknowledges. The
+/// broker needs a short hold timeout.
+fn use_up_allowance(broker: &BrokerProcess) {
+    let worker = broker.channel();
+    worker.get_soon("in");
+    expect_soon("the allowance is open", &true, || {
+        worker.publish_confirmed(&message("out", 2 * BODY_BYTES))
+    });
+    assert!(!worker.publish_confirmed(&message("out", 1)));
+    worker.close();
+}
+
+#[test]
+fn only_removals_renew_the_allowance_and_only_workers_get_it() {
+    let broker = BrokerProcess::start_with(&["flow.hold_timeout=300ms"]);
+    let (_, publisher) = over_the_limit(&broker, &QueueSpec::quorum("out"));
+    use_up_allowance(&broker);
+    let worker = broker.channel();
+    worker.get_soon("in");
+    assert!(!worker.publish_confirmed(&message("out", 1)));
+    assert_eq!(publisher.purge("out"), 1);
+    expect_soon("the allowance is renewed", &true, || {
+        worker.publish_confirmed(&message("out", 1))
+    });
+    assert!(!worker.publish_confirmed(&message("in", 1)));
+    assert!(!publisher.publish_confirmed(&message("out", 1)));
+}
+
+#[test]
+fn beyond_the_allowance_a_commit_passes_only_if_it_frees_as_much_as_it_adds() {
     let broker = BrokerProcess::start_with(&["flow.hold_timeout=300ms"]);
     let (_, observer) = over_the_limit(&broker, &QueueSpec::quorum("out"));
+    use_up_allowance(&broker);
     let (worker, commit) = (broker.channel(), Method::new("tx.commit", vec![]));
     worker.call(&Method::new("tx.select", vec![]));
     for _ in 1..BACKLOG {
@@ -87,7 +142,7 @@ fn a_commit_passes_only_if_it_frees_as_much_as_it_adds() {
     worker.publish(&message("out", BODY_BYTES + 1));
     assert_eq!(worker.refused(&commit).code, 406);
     observer.expect_ready("in", 1);
-    observer.expect_ready("out", BACKLOG - 1);
+    observer.expect_ready("out", BACKLOG);
 }
 
 #[test]

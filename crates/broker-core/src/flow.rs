@@ -47,7 +47,8 @@
 //! # Disk
 //!
 //! A [`DiskLimit`] also holds the publishers of the largest queues first ([`DiskDecision`]). It
-//! does not hold work that removes as much as it adds ([`DiskWeight`]).
+//! does not hold work that removes as much as it adds ([`DiskWeight`]), and leaves some space to
+//! clients that publish before they acknowledge ([`WorkerAllowance`]).
 
 mod admission;
 mod capacity;
@@ -70,7 +71,7 @@ pub use channel_block::{
     ChannelHold, HoldBounds, HoldEffect, HoldEffects, HoldState, ParkLocation,
 };
 pub use client::{ClientFlow, SignalMode};
-pub use disk_limit::{DiskDecision, DiskLimit};
+pub use disk_limit::{DiskDecision, DiskLimit, DiskPass, WorkerAllowance};
 pub use disk_weight::{DiskWeight, message_weight};
 pub use in_flight::{IN_FLIGHT_EXEMPT_BYTES, InFlightKind, InFlightUsage, in_flight_limit};
 pub use log_messages::{

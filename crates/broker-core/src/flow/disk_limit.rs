@@ -3,15 +3,22 @@
 //! At the limit, the publishers of the queues that use at least their fair share are held. The
 //! usage may grow by a tenth of the limit, in whichever queue, and then all publishers are held.
 //! Everyone resumes when the usage is down to nine tenths of the limit.
+//!
+//! A worker that publishes before it acknowledges could then never drain its queue, so workers get a
+//! [`WorkerAllowance`].
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::fair_share;
+use crate::time::{Millis, Timestamp};
 
 /// The margin above and below a limit is the limit divided by this.
 const MARGIN_DIVISOR: u64 = 10;
+
+/// The time in which the messages arrive that were admitted, on any node, before a hold began.
+const ARRIVAL_TIME: Millis = Millis(1_000);
 
 /// A limit on the disk space that messages use. Part of the link protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +98,50 @@ impl DiskDecision {
     }
 }
 
+/// How far a publish or a commit may pass a disk limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskPass {
+    /// Not at all.
+    None,
+    /// Within the [`WorkerAllowance`], because its connection has a delivery to acknowledge.
+    Worker,
+    /// Always, because it removes as much as it adds.
+    Neutral,
+}
+
+/// The space that workers may use once a limit has held all publishers: a tenth of the limit, beyond
+/// the usage at that time. It is a fixed level of the usage, so only removals renew it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WorkerAllowance {
+    opens_at: Timestamp,
+    is_open: bool,
+    ceiling_bytes: u64,
+}
+
+impl WorkerAllowance {
+    /// Creates the allowance of a limit that has just begun to hold all publishers.
+    pub fn new(now: Timestamp) -> Self {
+        Self {
+            opens_at: now + ARRIVAL_TIME,
+            is_open: false,
+            ceiling_bytes: 0,
+        }
+    }
+
+    /// Returns the usage below which workers pass. It is `None` while earlier messages may still
+    /// arrive, which must not use up the allowance.
+    pub fn update(&mut self, limit: u64, queued_bytes: u64, now: Timestamp) -> Option<u64> {
+        if !self.is_open {
+            let ceiling_bytes = queued_bytes.saturating_add(limit / MARGIN_DIVISOR);
+            self.ceiling_bytes = self.ceiling_bytes.max(ceiling_bytes);
+            // A clock that was set back must not prolong the wait.
+            self.opens_at = self.opens_at.min(now + ARRIVAL_TIME);
+            self.is_open = now >= self.opens_at;
+        }
+        self.is_open.then_some(self.ceiling_bytes)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -123,6 +174,16 @@ mod tests {
         assert_eq!(held(true, &[0, 1_100], 0), [0, 1_100]);
         let decision = DiskDecision::new(1_000, false, &[1_050], 0);
         assert_eq!(decision.stop_at_bytes, 1_100);
+    }
+
+    #[test]
+    fn the_allowance_of_workers_follows_the_usage_only_until_it_opens() {
+        let mut allowance = WorkerAllowance::new(Timestamp(0));
+        let mut ceiling = |bytes, at| allowance.update(1_000, bytes, Timestamp(at));
+        assert_eq!(ceiling(1_100, 0), None);
+        assert_eq!(ceiling(3_000, 1_000), Some(3_100));
+        assert_eq!(ceiling(3_100, 2_000), Some(3_100));
+        assert_eq!(ceiling(3_100, 0), Some(3_100));
     }
 
     #[test]

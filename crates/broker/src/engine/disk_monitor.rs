@@ -14,15 +14,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker_core::VhostName;
-use broker_core::flow::{DiskDecision, DiskLimit};
+use broker_core::flow::{DiskDecision, DiskLimit, WorkerAllowance};
 use broker_core::metadata::GroupId;
 use broker_core::settings::QueueKind;
 use tokio::time::timeout;
 
 use super::Engine;
+use crate::base::clock;
 use crate::queue::disk_usage::QueueDiskBytes;
 use crate::queue::{Queue, QueueDriver};
-use crate::resources::disk_limits::{DiskPool, DiskPools, DiskScope, DiskStatus};
+use crate::resources::disk_limits::{DiskHolds, DiskPool, DiskPools, DiskScope, DiskStatus};
 
 /// A limit is near when less than this is left, which is more than publishers can store between two
 /// ticks. Its queues then take the slower path through admission control.
@@ -156,7 +157,7 @@ impl Engine {
     }
 
     /// Adds the state of one limit to `status`. If the limit is near, returns its pool and the
-    /// total at which that pool is to stop.
+    /// totals at which that pool is to stop publishers and workers.
     fn check_disk_limit(
         &self,
         scope: DiskScope,
@@ -164,7 +165,7 @@ impl Engine {
         queues: &MeasuredQueues,
         before: &DiskStatus,
         status: &mut DiskStatus,
-    ) -> Option<(Arc<DiskPool>, u64)> {
+    ) -> Option<(Arc<DiskPool>, [u64; 2])> {
         let in_scope: Vec<&(Arc<Queue>, QueueDiskBytes)> = match scope.vhost() {
             Some(vhost) => queues.get(vhost).into_iter().flatten().collect(),
             None => queues.values().flatten().collect(),
@@ -181,9 +182,17 @@ impl Engine {
         let was_reached = before.reached.get(&scope) == Some(&limit_bytes);
         let decision = DiskDecision::new(limit_bytes, was_reached, &sizes, parked_bytes);
         let used_bytes = decision.used_bytes;
+        let queued_bytes = used_bytes - parked_bytes;
+        let earlier = before.allowances.get(&scope).filter(|_| was_reached);
+        let mut ceiling = None;
+        if let Some(mut allowance) = self.worker_allowance(&decision, earlier) {
+            ceiling = allowance.update(limit_bytes, queued_bytes, clock::now());
+            status.allowances.insert(scope.clone(), allowance);
+        }
+        let is_open_to_workers = ceiling.is_some_and(|bytes| queued_bytes < bytes);
         for (id, bytes) in ids.into_iter().zip(sizes) {
             if decision.holds(bytes) {
-                status.holds.queues.entry(id).or_insert(limit);
+                status.holds.add(id, limit, is_open_to_workers);
             }
         }
         // Paging stops at the temporary limit, also for dead letters.
@@ -222,7 +231,23 @@ impl Engine {
         let pool = before.pools.get(&scope).cloned();
         let pool = pool.unwrap_or_else(|| self.context.flow.disk.new_pool(limit));
         status.pools.insert(scope, pool.clone());
-        Some((pool, decision.stop_at_bytes.saturating_sub(paged_bytes)))
+        let stop_at = decision.stop_at_bytes;
+        let stops = [stop_at, ceiling.unwrap_or(stop_at)];
+        Some((pool, stops.map(|bytes| bytes.saturating_sub(paged_bytes))))
+    }
+
+    /// Returns a limit's allowance, which lasts while the limit is reached. It begins only when all
+    /// queues are loaded, because loading them would use it up.
+    fn worker_allowance(
+        &self,
+        decision: &DiskDecision,
+        earlier: Option<&WorkerAllowance>,
+    ) -> Option<WorkerAllowance> {
+        decision.held_from_bytes?;
+        let is_due = decision.holds_all() && self.context.preload.is_finished();
+        earlier
+            .copied()
+            .or_else(|| is_due.then(|| WorkerAllowance::new(clock::now())))
     }
 
     /// Holds the queues and delay stores of these vhosts that pass messages on by themselves. A
@@ -275,21 +300,29 @@ impl Engine {
     /// disk holds. Returns the queues whose hold has changed.
     fn apply_disk_holds(&self, status: &DiskStatus) -> Vec<Arc<Queue>> {
         let disk = &self.context.flow.disk;
-        let mut wanted = BTreeMap::new();
-        for holds in disk.remote.lock().values().chain([&status.holds]) {
-            wanted.extend(holds.queues.iter().map(|(id, limit)| (*id, *limit)));
+        let mut wanted = DiskHolds::default();
+        for holds in [&status.holds]
+            .into_iter()
+            .chain(disk.remote.lock().values())
+        {
+            for (id, limit) in &holds.queues {
+                wanted.add(*id, *limit, holds.open_to_workers.contains(id));
+            }
         }
         // Another node may hold a queue whose declaration has not arrived here yet.
-        wanted.retain(|id, _| self.context.has_queue(*id));
+        wanted.queues.retain(|id, _| self.context.has_queue(*id));
         let before = std::mem::replace(&mut *disk.applied.lock(), wanted.clone());
-        let lifted = before.keys().filter(|id| !wanted.contains_key(*id));
+        let lifted = before
+            .queues
+            .keys()
+            .filter(|id| !wanted.queues.contains_key(*id));
         let mut changed = Vec::new();
-        for id in lifted.chain(wanted.keys()) {
-            let limit = wanted.get(id).copied();
-            if limit != before.get(id).copied()
+        for id in lifted.chain(wanted.queues.keys()) {
+            if wanted.of(*id) != before.of(*id)
                 && let Some(queue) = self.context.queue(*id)
             {
-                queue.admission.set_disk_hold(&queue, limit);
+                let (limit, is_open) = wanted.of(*id);
+                queue.admission.set_disk_hold(&queue, limit, is_open);
                 changed.push(queue);
             }
         }

@@ -14,16 +14,17 @@
 
 mod commit;
 mod disk;
-mod disk_neutral;
+mod disk_pass;
 mod exit;
 mod round_robin;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use broker_core::flow::{
-    CapacityLimits, DiskLimit, Fullness, FullnessChange, OverfullLine, QueueSubject, UnderfullLine,
+    CapacityLimits, DiskLimit, DiskPass, Fullness, FullnessChange, OverfullLine, QueueSubject,
+    UnderfullLine,
 };
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, QueueCounts};
@@ -125,10 +126,12 @@ pub(crate) struct AdmissionState {
     memory: MemoryLimit,
     /// The disk limit, of this node or another, that holds the queue's publishers.
     disk_hold: Option<DiskLimit>,
+    /// Whether workers may pass `disk_hold`.
+    is_open_to_workers: bool,
     /// Set while a disk limit of this node that counts the queue is near.
     disk_charge: Option<Box<DiskCharge>>,
-    /// The held channels that have asked to admit disk-neutral work.
-    disk_neutral_channels: BTreeSet<ChannelId>,
+    /// The held channels whose work may pass a disk limit, each with its latest pass.
+    disk_passes: BTreeMap<ChannelId, DiskPass>,
     hold_timeout_ms: Option<u64>,
     message_ttl_ms: Option<u64>,
     /// Whether a message of an admitted commit has been parked since the wait list was last empty.
@@ -154,8 +157,7 @@ pub(crate) struct IncomingPublish {
     pub(crate) is_persistent: bool,
     /// Whether it belongs to a commit that has been admitted.
     pub(crate) is_of_commit: bool,
-    /// Whether it replaces a message that takes as much disk space.
-    pub(crate) is_disk_neutral: bool,
+    pub(crate) disk_pass: DiskPass,
 }
 
 /// The decision about one publish.
@@ -199,8 +201,9 @@ impl AdmissionState {
             is_out_of_memory: false,
             memory: MemoryLimit::of(settings),
             disk_hold: None,
+            is_open_to_workers: false,
             disk_charge: None,
-            disk_neutral_channels: BTreeSet::new(),
+            disk_passes: BTreeMap::new(),
             hold_timeout_ms: settings.hold_timeout_ms,
             message_ttl_ms: settings.message_ttl_ms,
             may_have_commit_parts: false,
@@ -387,8 +390,8 @@ impl AdmissionControl {
         }
         let must_park = if publish.is_of_commit {
             state.must_park_commit_part(context, channel.id)
-        } else if publish.is_disk_neutral && state.disk_limit().is_some() {
-            state.must_park_disk_neutral(context, channel.id)
+        } else if state.passes_disk_limit(publish.disk_pass) {
+            state.must_park_with_disk_pass(context, channel.id)
         } else {
             state.must_park(context, now)
         };
@@ -402,9 +405,7 @@ impl AdmissionControl {
         self.update_fullness(context, queue, now, &mut state);
         if state.fullness.is_overfull() {
             self.hold(context, queue, &mut state, channel);
-            if publish.is_disk_neutral {
-                state.disk_neutral_channels.insert(channel.id);
-            }
+            state.record_disk_pass(channel.id, publish.disk_pass);
         }
         Admission::Admit
     }
@@ -468,9 +469,7 @@ impl AdmissionControl {
         let waiting = state.wait_list.parked_of(channel.id).len();
         parked.ticket = state.round_robin.issue_ticket(channel.id, waiting);
         state.may_have_commit_parts |= parked.is_commit_part();
-        if parked.is_disk_neutral {
-            state.disk_neutral_channels.insert(channel.id);
-        }
+        state.record_disk_pass(channel.id, parked.disk_pass);
         if let ParkedContent::Commit(turn) = &parked.content {
             state.readers = Some(turn.readers);
         }
@@ -522,7 +521,7 @@ impl AdmissionControl {
         let is_awaited =
             !state.wait_list.is_empty() || state.round_robin.remote.waiting_channels() > 0;
         let may_pass_hold = state.may_have_commit_parts
-            || (!state.disk_neutral_channels.is_empty() && !state.fullness.is_overfull());
+            || (!state.disk_passes.is_empty() && !state.fullness.is_overfull());
         let has_capacity = (!state.needs_draining() || may_pass_hold) && !state.lacks_memory();
         is_awaited && has_capacity || state.has_delayed_reports()
     }
@@ -704,7 +703,7 @@ impl AdmissionControl {
         }
         released.messages = state.take_commit_parts(context, queue, now);
         if released.messages.is_empty() {
-            released.messages = state.take_disk_neutral(context, queue, now);
+            released.messages = state.take_with_disk_pass(context, queue, now);
         }
         let can_publish = released.messages.is_empty() && state.has_resources(context);
         let needs_grants = has_leader && state.fullness.limits().is_some();
@@ -737,7 +736,7 @@ impl AdmissionControl {
                 |channel: &Arc<ChannelState>| channel.release_hold(&context.flow, queue.id);
             state.wait_list.release_idle(let_go);
         }
-        state.release_disk_neutral(context, queue.id);
+        state.release_with_disk_pass(context, queue.id);
         self.set_flags(state);
     }
 

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use broker_core::flow::ParkLocation;
+use broker_core::flow::{DiskPass, ParkLocation};
 use broker_core::{Refusal, Timestamp};
 use bytes::Bytes;
 
@@ -131,8 +131,7 @@ pub(crate) struct ParkedPublish {
     /// The message's sequence number among those parked for the queue on this node. Admission
     /// control assigns it.
     pub(crate) ticket: u64,
-    /// Whether it may pass a disk limit, because it removes as much as it adds.
-    pub(crate) is_disk_neutral: bool,
+    pub(crate) disk_pass: DiskPass,
 }
 
 /// What waits for the queue.
@@ -149,13 +148,13 @@ pub(crate) enum ParkedContent {
 
 impl ParkedPublish {
     /// Returns the entry that stands for a waiting commit.
-    pub(crate) fn of_commit(turn: Arc<CommitTurn>, now: Timestamp, is_disk_neutral: bool) -> Self {
+    pub(crate) fn of_commit(turn: Arc<CommitTurn>, now: Timestamp, disk_pass: DiskPass) -> Self {
         Self {
             bytes: u32::try_from(turn.load.bytes).unwrap_or(u32::MAX),
             content: ParkedContent::Commit(turn),
             since: now,
             ticket: 0,
-            is_disk_neutral,
+            disk_pass,
         }
     }
 

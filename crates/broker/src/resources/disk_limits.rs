@@ -5,15 +5,15 @@
 //! every change to a [`DiskPool`], which stops them at once.
 // ActiveMQ: storeUsage and tempUsage
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use broker_core::VhostName;
-use broker_core::flow::DiskLimit;
+use broker_core::flow::{DiskLimit, WorkerAllowance};
 use broker_core::metadata::QueueId;
 use parking_lot::{Mutex, RwLock};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
@@ -52,6 +52,36 @@ pub(crate) struct DiskHolds {
     pub(crate) alarms: Vec<DiskLimit>,
     /// The queues whose publishers are held, each with the limit that holds them.
     pub(crate) queues: BTreeMap<QueueId, DiskLimit>,
+    /// Those of the queues that workers may publish to. It must end its message, because release
+    /// 0.3.0 neither sends nor reads it.
+    #[serde(
+        default,
+        deserialize_with = "empty_if_absent",
+        skip_serializing_if = "BTreeSet::is_empty"
+    )]
+    pub(crate) open_to_workers: BTreeSet<QueueId>,
+}
+
+fn empty_if_absent<'de, D: Deserializer<'de>>(rest: D) -> Result<BTreeSet<QueueId>, D::Error> {
+    Ok(BTreeSet::deserialize(rest).unwrap_or_default())
+}
+
+impl DiskHolds {
+    /// Adds a limit's hold. A queue is open to workers only if all of its holds are.
+    pub(crate) fn add(&mut self, queue: QueueId, limit: DiskLimit, is_open_to_workers: bool) {
+        if !is_open_to_workers {
+            self.open_to_workers.remove(&queue);
+        } else if !self.queues.contains_key(&queue) {
+            self.open_to_workers.insert(queue);
+        }
+        self.queues.entry(queue).or_insert(limit);
+    }
+
+    /// Returns the limit that holds a queue, and whether workers pass it.
+    pub(crate) fn of(&self, queue: QueueId) -> (Option<DiskLimit>, bool) {
+        let limit = self.queues.get(&queue).copied();
+        (limit, self.open_to_workers.contains(&queue))
+    }
 }
 
 /// The result of the last measurement.
@@ -59,6 +89,8 @@ pub(crate) struct DiskHolds {
 pub(crate) struct DiskStatus {
     /// The limits that are reached, each with its value in bytes.
     pub(crate) reached: BTreeMap<DiskScope, u64>,
+    /// The allowances of the limits that have held all publishers since they were reached.
+    pub(crate) allowances: BTreeMap<DiskScope, WorkerAllowance>,
     /// The limits on persistent messages that are near or reached.
     pub(crate) pools: BTreeMap<DiskScope, Arc<DiskPool>>,
     pub(crate) holds: DiskHolds,
@@ -84,6 +116,7 @@ pub(crate) struct DiskPool {
     pub(crate) limit: DiskLimit,
     used_bytes: AtomicU64,
     stop_at_bytes: AtomicU64,
+    workers_stop_at_bytes: AtomicU64,
     /// Whether the monitor knows that the pool is exhausted.
     is_reported: AtomicBool,
     check_due: Arc<Notify>,
@@ -95,20 +128,32 @@ impl DiskPool {
         self.used_bytes.load(Ordering::Relaxed) >= self.stop_at_bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns whether not even workers may add to the pool's queues.
+    pub(crate) fn stops_workers(&self) -> bool {
+        self.used_bytes.load(Ordering::Relaxed)
+            >= self.workers_stop_at_bytes.load(Ordering::Relaxed)
+    }
+
     /// Replaces one queue's part of the total, and wakes the monitor if that exhausts the pool.
     pub(crate) fn update(&self, before: u64, after: u64) {
         if after <= before {
             self.used_bytes.fetch_sub(before - after, Ordering::Relaxed);
             return;
         }
+        let stopped_workers = self.stops_workers();
         self.used_bytes.fetch_add(after - before, Ordering::Relaxed);
-        if self.is_exhausted() && !self.is_reported.swap(true, Ordering::Relaxed) {
+        if (self.is_exhausted() && !self.is_reported.swap(true, Ordering::Relaxed))
+            || (self.stops_workers() && !stopped_workers)
+        {
             self.check_due.notify_one();
         }
     }
 
-    /// Sets the total at which the pool is exhausted. With 0, there is nothing left to decide.
-    pub(crate) fn set_stop_at(&self, bytes: u64) {
+    /// Sets the total at which the pool is exhausted, and that at which workers stop too. If the
+    /// first is 0, there is nothing left to decide about other publishers.
+    pub(crate) fn set_stop_at(&self, [bytes, worker_bytes]: [u64; 2]) {
+        self.workers_stop_at_bytes
+            .store(worker_bytes, Ordering::Relaxed);
         self.stop_at_bytes.store(bytes, Ordering::Relaxed);
         self.is_reported.store(bytes == 0, Ordering::Relaxed);
     }
@@ -125,7 +170,7 @@ pub(crate) struct DiskLimits {
     /// The holds that other nodes report, by node number.
     pub(crate) remote: Mutex<BTreeMap<u64, DiskHolds>>,
     /// The holds that the queues' admission controls have been given, local and remote ones.
-    pub(crate) applied: Mutex<BTreeMap<QueueId, DiskLimit>>,
+    pub(crate) applied: Mutex<DiskHolds>,
     /// Wakes the monitor before its next tick.
     pub(crate) check_due: Arc<Notify>,
 }
@@ -184,6 +229,7 @@ impl DiskLimits {
             limit,
             used_bytes: AtomicU64::new(0),
             stop_at_bytes: AtomicU64::new(UNLIMITED),
+            workers_stop_at_bytes: AtomicU64::new(UNLIMITED),
             is_reported: AtomicBool::new(false),
             check_due: self.check_due.clone(),
         })
@@ -198,5 +244,36 @@ impl DiskLimits {
             remote.insert(node, holds)
         };
         self.check_due.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holds_are_exchanged_with_release_0_3_0() {
+        type Earlier = (Vec<DiskLimit>, BTreeMap<QueueId, DiskLimit>);
+        let mut holds = DiskHolds::default();
+        holds.add(QueueId(7), DiskLimit::Vhost, true);
+        let bytes = postcard::to_extend(&holds, Vec::new()).unwrap();
+        assert_eq!(bytes, [0, 1, 7, 2, 1, 7]);
+        assert_eq!(postcard::from_bytes::<DiskHolds>(&bytes).unwrap(), holds);
+
+        let earlier: Earlier = postcard::from_bytes(&bytes).unwrap();
+        let bytes = postcard::to_extend(&earlier, Vec::new()).unwrap();
+        let read: DiskHolds = postcard::from_bytes(&bytes).unwrap();
+        assert_eq!(read.of(QueueId(7)), (Some(DiskLimit::Vhost), false));
+    }
+
+    #[test]
+    fn workers_pass_only_if_every_hold_lets_them() {
+        for order in [[true, false], [false, true], [true, true]] {
+            let mut holds = DiskHolds::default();
+            for is_open in order {
+                holds.add(QueueId(7), DiskLimit::Store, is_open);
+            }
+            assert_eq!(holds.of(QueueId(7)).1, order == [true, true]);
+        }
     }
 }

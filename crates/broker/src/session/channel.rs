@@ -11,6 +11,7 @@ mod consume;
 mod consume_stream;
 mod consumer_events;
 mod disk_neutral;
+mod disk_pass;
 mod get;
 mod only_queue;
 mod patterns;

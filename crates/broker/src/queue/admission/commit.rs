@@ -4,7 +4,7 @@
 //! the *parts*, wait only for memory and for alarms, and are never refused.
 
 use broker_core::Timestamp;
-use broker_core::flow::{AdmissionRequest, can_admit_commit};
+use broker_core::flow::{AdmissionRequest, DiskPass, can_admit_commit};
 use broker_core::queue::ChannelId;
 
 use super::{AdmissionControl, AdmissionState, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Load};
@@ -90,7 +90,7 @@ impl AdmissionControl {
         context: &QueueContext,
         load: Load,
         has_had_turn: bool,
-        is_disk_neutral: bool,
+        disk_pass: DiskPass,
     ) -> bool {
         if self.is_unrestricted() && !context.flow.alarms.any() {
             return false;
@@ -98,7 +98,7 @@ impl AdmissionControl {
         let state = self.state();
         // A commit that needs a reader is parked first. Its release then looks for one.
         let lacks_capacity = !state.has_capacity_for_commit(load, false);
-        let must_wait = if is_disk_neutral && state.disk_limit().is_some() {
+        let must_wait = if state.passes_disk_limit(disk_pass) {
             let is_full = state.fullness.is_overfull() || lacks_capacity;
             !state.accepts_commit_parts(context) || (is_full && !has_had_turn)
         } else if has_had_turn {

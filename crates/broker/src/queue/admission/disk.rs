@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use broker_core::Millis;
-use broker_core::flow::DiskLimit;
+use broker_core::flow::{DiskLimit, DiskPass};
 use broker_core::settings::QueueKind;
 
 use super::{AdmissionControl, AdmissionState, Load};
@@ -24,6 +24,18 @@ impl AdmissionState {
             .or_else(|| self.disk_charge.as_ref()?.exhausted_limit())
     }
 
+    /// Returns whether a disk limit holds the queue's publishers, but not work with this pass.
+    pub(super) fn passes_disk_limit(&self, pass: DiskPass) -> bool {
+        match pass {
+            DiskPass::None => false,
+            DiskPass::Worker => {
+                let mut pools = self.disk_charge.iter().flat_map(|charge| charge.pools());
+                self.is_open_to_workers && !pools.any(|pool| pool.stops_workers())
+            }
+            DiskPass::Neutral => self.disk_limit().is_some(),
+        }
+    }
+
     /// Counts an admitted message towards the disk limits that are near.
     pub(super) fn charge_disk(&mut self, load: Load, is_persistent: bool) {
         if let Some(charge) = &mut self.disk_charge {
@@ -40,9 +52,15 @@ impl AdmissionControl {
 
     /// Sets the disk limit that holds the queue's publishers, or lifts that hold. The caller then
     /// releases the parked messages.
-    pub(crate) fn set_disk_hold(&self, queue: &Queue, limit: Option<DiskLimit>) {
+    pub(crate) fn set_disk_hold(
+        &self,
+        queue: &Queue,
+        limit: Option<DiskLimit>,
+        is_open_to_workers: bool,
+    ) {
         let mut state = self.state();
         state.disk_hold = limit;
+        state.is_open_to_workers = is_open_to_workers;
         self.set_flags(&state);
         if let Some(limit) = limit {
             let waiting = state

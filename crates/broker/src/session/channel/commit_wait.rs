@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker_core::Refusal;
+use broker_core::flow::DiskPass;
 use broker_core::metadata::QueueId;
 use broker_core::queue::Settlement;
 
@@ -111,18 +112,25 @@ impl WaitingCommit {
         for (at, target) in self.targets.iter().enumerate() {
             let (queue, admission) = (&target.queue, &target.queue.admission);
             let (load, has_had_turn) = (target.load, target.has_had_turn);
-            if !admission.holds_commit(node.context(), load, has_had_turn, false) {
+            if !admission.holds_commit(node.context(), load, has_had_turn, DiskPass::None) {
                 continue;
             }
             // Weighing may read messages from the disk, so it is done at most once.
             let is_neutral = *neutrality.get_or_insert_with(|| self.commit.is_disk_neutral(node));
-            if is_neutral && !admission.holds_commit(node.context(), load, has_had_turn, true) {
+            let pass = if is_neutral {
+                DiskPass::Neutral
+            } else if self.commit.is_of_worker(node, &channel.connection, queue) {
+                DiskPass::Worker
+            } else {
+                DiskPass::None
+            };
+            if !admission.holds_commit(node.context(), load, has_had_turn, pass) {
                 continue;
             }
             node.context().flow.block_if_alarmed(&channel.connection);
             let readers = node.engine.readers_of(queue);
             let turn = Arc::new(CommitTurn::new(channel.clone(), target.load, readers));
-            let parked = ParkedPublish::of_commit(turn.clone(), clock::now(), is_neutral);
+            let parked = ParkedPublish::of_commit(turn.clone(), clock::now(), pass);
             if admission
                 .park(node.context(), queue, channel, parked)
                 .is_none()

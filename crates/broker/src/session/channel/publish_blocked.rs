@@ -44,7 +44,7 @@ impl Channel {
                 load: Load::of(bytes, message.blob_len() as u64),
                 is_persistent: meta.persistent,
                 is_of_commit,
-                is_disk_neutral: prepared.is_disk_neutral,
+                disk_pass: self.disk_pass(prepared, queue, || queue.admission.is_held_for_disk()),
             };
             match queue
                 .admission
@@ -100,7 +100,8 @@ impl Channel {
                 bytes,
                 since: meta.published_at,
                 ticket: 0,
-                is_disk_neutral: prepared.is_disk_neutral,
+                // A hold may begin while the message is parked.
+                disk_pass: self.disk_pass(prepared, &queue, || node.context().flow.disk.may_hold()),
             };
             match queue
                 .admission

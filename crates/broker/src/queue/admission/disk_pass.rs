@@ -1,9 +1,10 @@
-//! The admission of disk-neutral work (`engine::disk_balance`).
+//! The admission of work with a [`DiskPass`]: that of workers, and disk-neutral work.
 //!
 //! It passes a disk limit, and the channels that wait for that limit. It still waits for the queue's
 //! capacity, for memory and for alarms, and stays behind the earlier messages of its own channel.
 
 use broker_core::Timestamp;
+use broker_core::flow::DiskPass;
 use broker_core::metadata::QueueId;
 use broker_core::queue::ChannelId;
 
@@ -13,8 +14,15 @@ use crate::queue::context::QueueContext;
 use crate::queue::parked::ParkedPublish;
 
 impl AdmissionState {
-    /// Returns whether a disk-neutral publish must be parked while a disk limit holds the queue.
-    pub(super) fn must_park_disk_neutral(
+    /// Records the pass of a channel that is being held.
+    pub(super) fn record_disk_pass(&mut self, channel: ChannelId, pass: DiskPass) {
+        if pass != DiskPass::None {
+            self.disk_passes.insert(channel, pass);
+        }
+    }
+
+    /// Returns whether a publish that passes the disk limit must be parked for another cause.
+    pub(super) fn must_park_with_disk_pass(
         &self,
         context: &QueueContext,
         channel: ChannelId,
@@ -22,14 +30,14 @@ impl AdmissionState {
         self.fullness.is_overfull() || self.must_park_commit_part(context, channel)
     }
 
-    /// Takes the disk-neutral messages and commits that wait only for a disk limit.
-    pub(super) fn take_disk_neutral(
+    /// Takes the messages and commits that wait only for a disk limit that they pass.
+    pub(super) fn take_with_disk_pass(
         &mut self,
         context: &QueueContext,
         queue: &Queue,
         now: Timestamp,
     ) -> Vec<ParkedPublish> {
-        if self.disk_neutral_channels.is_empty()
+        if self.disk_passes.is_empty()
             || self.disk_limit().is_none()
             || !self.accepts_commit_parts(context)
         {
@@ -39,7 +47,7 @@ impl AdmissionState {
         let mut batch = Load::default();
         let taken = wait_list.take_heads(|head| {
             let load = head.load();
-            let is_taken = head.is_disk_neutral
+            let is_taken = self.passes_disk_limit(head.disk_pass)
                 && batch.messages < BATCH_MESSAGES_MAX as u64
                 && batch.bytes < BATCH_BYTES_MAX
                 && self.has_capacity_for(load.bytes)
@@ -56,15 +64,17 @@ impl AdmissionState {
         taken
     }
 
-    /// Releases the channels that were held during disk-neutral work and have nothing parked,
+    /// Releases the channels that pass the disk limit and have nothing parked,
     /// unless the queue has another cause than a disk limit to hold them.
-    pub(super) fn release_disk_neutral(&mut self, context: &QueueContext, queue: QueueId) {
+    pub(super) fn release_with_disk_pass(&mut self, context: &QueueContext, queue: QueueId) {
         let is_open = !self.fullness.is_overfull()
             && !self.fullness.is_reported_overfull()
             && self.accepts_commit_parts(context);
+        let workers_pass = self.passes_disk_limit(DiskPass::Worker);
         let wait_list = &mut self.wait_list;
-        self.disk_neutral_channels.retain(|id| {
-            let is_released = is_open && wait_list.parked_of(*id).next().is_none();
+        self.disk_passes.retain(|id, pass| {
+            let passes = workers_pass || *pass == DiskPass::Neutral;
+            let is_released = is_open && passes && wait_list.parked_of(*id).next().is_none();
             if is_released && let Some(line) = wait_list.remove(*id) {
                 line.channel.release_hold(&context.flow, queue);
             }
