@@ -8,6 +8,7 @@
 //! Start with [`metadata`] for the topology, [`router`] for the path from an exchange to queues,
 //! [`queue`] for the queue state machine and [`stream`] for streams. [`Refusal`] is the error type.
 
+pub mod accounting;
 pub mod arguments;
 pub mod audit;
 pub mod channel;

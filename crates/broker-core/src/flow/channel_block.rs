@@ -8,6 +8,7 @@
 
 use smallvec::SmallVec;
 
+use crate::accounting;
 use crate::time::{Millis, Timestamp};
 
 /// The limits on what a channel may park, and the intervals that apply while it is held.
@@ -293,9 +294,8 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
             ParkLocation::Disk => &mut self.spilled_bytes,
             ParkLocation::Rejected => return out,
         };
-        debug_assert!(*part >= bytes, "more is taken out than is parked");
-        *part = part.saturating_sub(bytes);
-        self.parked = self.parked.saturating_sub(1);
+        accounting::release(part, bytes);
+        accounting::release(&mut self.parked, 1);
         if self.memory_bytes + self.spilled_bytes < self.bounds.memory_bytes / 2 {
             self.unblock(&mut out);
         }

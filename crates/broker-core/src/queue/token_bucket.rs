@@ -83,6 +83,7 @@ impl TokenBucket {
     }
 
     pub(super) fn take(&mut self) {
+        debug_assert!(self.credit >= self.token_cost(), "a delivery has no token");
         self.credit = self.credit.saturating_sub(self.token_cost());
     }
 

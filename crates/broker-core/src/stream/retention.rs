@@ -81,6 +81,7 @@ impl Retention {
             if !is_over_size && !is_too_old {
                 break;
             }
+            // The newest segment can be too old as well, and is not in `closed_bytes`.
             closed_bytes = closed_bytes.saturating_sub(segment.bytes);
             count += 1;
         }

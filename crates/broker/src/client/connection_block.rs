@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use broker_core::accounting::release;
 use broker_core::flow::ClientFlow;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -27,7 +28,7 @@ pub(crate) struct ConnectionFlow {
 /// The causes that block a connection, and whether the client has been notified.
 #[derive(Debug, Default)]
 struct BlockedState {
-    channels: u32,
+    channels: u64,
     alarm: bool,
     notified: bool,
 }
@@ -83,9 +84,7 @@ impl ConnectionFlow {
     /// Undoes one `block_for_channel`.
     pub(crate) fn unblock_for_channel(&self, signals: &Signals) {
         self.blocking_channels.fetch_sub(1, Ordering::AcqRel);
-        self.unblock(signals, |blocked| {
-            blocked.channels = blocked.channels.saturating_sub(1);
-        });
+        self.unblock(signals, |blocked| release(&mut blocked.channels, 1));
     }
 
     /// Blocks the connection because it published during an alarm.

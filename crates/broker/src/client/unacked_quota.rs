@@ -198,6 +198,7 @@ impl ChannelDeliveries {
 
     /// Records that this many deliveries with a reserved slot are now among the unacked ones.
     pub(crate) fn use_reservations(&mut self, deliveries: usize) {
+        // A delivery reserves nothing while its channel has no quota.
         self.quota_share.reserved = self.quota_share.reserved.saturating_sub(deliveries as u64);
         self.update_quotas();
     }

@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
+use broker_core::accounting::release;
 use broker_core::flow::{
     CapacityLimits, DiskLimit, DiskPass, Fullness, FullnessChange, OverfullLine, QueueSubject,
     UnderfullLine,
@@ -101,9 +102,18 @@ impl Load {
     }
 
     pub(super) fn subtract(&mut self, less: Load) {
-        self.messages = self.messages.saturating_sub(less.messages);
-        self.bytes = self.bytes.saturating_sub(less.bytes);
-        self.memory_bytes = self.memory_bytes.saturating_sub(less.memory_bytes);
+        release(&mut self.messages, less.messages);
+        release(&mut self.bytes, less.bytes);
+        release(&mut self.memory_bytes, less.memory_bytes);
+    }
+
+    /// Returns the part of this load that does not exceed `bound`.
+    pub(super) fn at_most(self, bound: Load) -> Load {
+        Load {
+            messages: self.messages.min(bound.messages),
+            bytes: self.bytes.min(bound.bytes),
+            memory_bytes: self.memory_bytes.min(bound.memory_bytes),
+        }
     }
 }
 
@@ -749,6 +759,8 @@ impl AdmissionControl {
         now: Timestamp,
     ) -> ExpiredWaits {
         let mut state = self.state();
+        #[cfg(debug_assertions)]
+        state.check_invariants();
         if now.since(state.last_admitted_at) > Millis(IN_FLIGHT_MAX_MS) {
             let lost = state.estimate.in_flight();
             state.estimate.remove_in_flight(lost);
@@ -791,6 +803,27 @@ impl AdmissionControl {
 }
 
 impl AdmissionState {
+    /// Recounts what waits for the queue, and asserts that the running totals agree.
+    #[cfg(debug_assertions)]
+    fn check_invariants(&self) {
+        self.wait_list.check_invariants();
+        self.round_robin.remote.check_invariants();
+        for line in self.wait_list.iter() {
+            let mut found = Load::default();
+            for parked in line.parked.iter().filter(|own| !own.is_waiting_commit()) {
+                found.add(parked.load());
+            }
+            // The channel also counts what it has parked for other queues.
+            let hold = &line.channel.flow.lock().hold;
+            let messages = hold.parked_messages();
+            let bytes = hold.memory_bytes() + hold.spilled_bytes() + messages * ENTRY_BYTES;
+            assert!(
+                found.messages <= messages && found.memory_bytes <= bytes,
+                "{found:?} is parked, but its channel counts {messages} messages of {bytes} bytes"
+            );
+        }
+    }
+
     /// Removes the messages that have waited too long. Returns them, and the channels that have.
     fn take_overdue(
         &mut self,

@@ -152,6 +152,7 @@ impl DiskCharge {
             QueueKind::Stream => self.stored_bytes + arrived_bytes,
             kind => stored_bytes(kind, counts, self.overhead_bytes),
         };
+        // Dead letters, transient messages and those of other nodes arrive without being counted.
         self.set(stored, self.arriving_bytes.saturating_sub(arrived_bytes));
     }
 

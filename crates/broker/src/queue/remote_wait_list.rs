@@ -147,6 +147,21 @@ impl RemoteWaitList {
         }
     }
 
+    /// Recounts the reservations and the turns.
+    #[cfg(debug_assertions)]
+    pub(super) fn check_invariants(&self) {
+        let mut found = Load::default();
+        for (_, load) in &self.reservations {
+            found.add(*load);
+        }
+        assert_eq!(found, self.reserved, "the reservations do not add up");
+        let waiting = self
+            .channels
+            .iter()
+            .filter(|(_, line)| !line.waiting.is_empty());
+        super::wait_list::check_turns(&self.turns, waiting.map(|(id, _)| id));
+    }
+
     /// Removes reports that were not repeated, and reservations that were not used.
     pub(super) fn expire(&mut self, now: Timestamp) {
         let reservations = self.reservations.iter();

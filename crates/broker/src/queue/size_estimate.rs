@@ -34,10 +34,11 @@ impl SizeEstimate {
         self.in_flight.add(load);
     }
 
-    /// Records that these messages are no longer in flight.
+    /// Records that these messages are no longer in flight. They may exceed what is counted: some were
+    /// admitted by another node or before the queue had a limit, or were given up as lost.
     pub(super) fn remove_in_flight(&mut self, load: Load) {
-        self.in_flight.subtract(load);
-        self.overlap.subtract(load);
+        self.in_flight.subtract(load.at_most(self.in_flight));
+        self.overlap.subtract(load.at_most(self.overlap));
     }
 
     /// Sets the size of a local queue, which never overlaps with the messages in flight.

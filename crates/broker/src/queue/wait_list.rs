@@ -182,6 +182,25 @@ impl<H, P> WaitList<H, P> {
     pub(super) fn into_channels(self) -> impl Iterator<Item = WaitListEntry<H, P>> {
         self.held.into_values()
     }
+
+    /// Asserts that exactly the channels with parked messages have a turn.
+    #[cfg(debug_assertions)]
+    pub(super) fn check_invariants(&self) {
+        let waiting = self.held.iter().filter(|(_, line)| !line.parked.is_empty());
+        check_turns(&self.turns, waiting.map(|(id, _)| id));
+    }
+}
+
+/// Asserts that each waiting channel has one turn, and that no other has any.
+#[cfg(debug_assertions)]
+pub(super) fn check_turns<'a>(
+    turns: &VecDeque<ChannelId>,
+    waiting: impl Iterator<Item = &'a ChannelId>,
+) {
+    let (mut turns, mut waiting) = (Vec::from_iter(turns), Vec::from_iter(waiting));
+    turns.sort_unstable();
+    waiting.sort_unstable();
+    assert_eq!(turns, waiting, "the turns differ from the waiting channels");
 }
 
 #[cfg(test)]

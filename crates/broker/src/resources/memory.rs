@@ -22,6 +22,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use broker_core::accounting::release;
 use broker_core::flow::{Meter, unacked_resident_bytes};
 use broker_core::queue::{EntryId, QueueCounts};
 use broker_core::{Timestamp, VhostName};
@@ -501,11 +502,10 @@ impl QueueMemory {
             return;
         };
         let bytes = u64::from(*len) + ENTRY_BYTES;
-        debug_assert!(self.resident_bytes >= bytes, "more leaves than is there");
-        self.resident_bytes = self.resident_bytes.saturating_sub(bytes);
-        self.resident_messages = self.resident_messages.saturating_sub(1);
+        release(&mut self.resident_bytes, bytes);
+        release(&mut self.resident_messages, 1);
         match batch.shared(*at, &mut self.next_shared) {
-            None => self.own_bytes = self.own_bytes.saturating_sub(bytes),
+            None => release(&mut self.own_bytes, bytes),
             Some(queues) if queues.fetch_sub(1, Ordering::AcqRel) == 1 => {
                 self.shared_bytes -= bytes as i64;
             }

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use broker_core::accounting::release;
 use broker_core::flow::{AdmissionRequest, can_admit};
 use broker_core::metadata::QueueId;
 use broker_core::queue::ChannelId;
@@ -31,7 +32,7 @@ pub(super) struct RoundRobinState {
     // On the leader.
     pub(super) remote: RemoteWaitList,
     is_remote_round: bool,
-    turns_left_in_round: usize,
+    turns_left_in_round: u64,
     // On any other node.
     last_ticket: u64,
     /// The highest granted ticket of each channel whose grant is not used up.
@@ -119,8 +120,7 @@ impl AdmissionState {
                 self.add_in_flight(now, load);
                 self.charge_disk(load, is_persistent);
             }
-            self.round_robin.turns_left_in_round =
-                self.round_robin.turns_left_in_round.saturating_sub(1);
+            release(&mut self.round_robin.turns_left_in_round, 1);
         }
     }
 
@@ -133,7 +133,7 @@ impl AdmissionState {
         let channels = |is_remote| if is_remote { remote } else { local };
         if turns.turns_left_in_round == 0 || channels(turns.is_remote_round) == 0 {
             turns.is_remote_round = remote > 0 && (local == 0 || !turns.is_remote_round);
-            turns.turns_left_in_round = channels(turns.is_remote_round);
+            turns.turns_left_in_round = channels(turns.is_remote_round) as u64;
         }
         turns.is_remote_round
     }
