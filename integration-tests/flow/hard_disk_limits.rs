@@ -84,7 +84,7 @@ fn a_worker_that_publishes_before_it_acks_drains_its_queue() {
         let (consumer, own) = (connection.channel(1), connection.channel(2));
         let publisher = if has_own_channel { &own } else { &consumer };
         for _ in 0..BACKLOG {
-            let (delivery, result) = (consumer.get_soon("in"), message("out", BODY_BYTES + 10));
+            let (delivery, result) = (consumer.get_soon("in"), message("out", 9_000));
             if commits {
                 publisher.call(&Method::new("tx.select", vec![]));
                 publisher.publish(&result);
