@@ -415,7 +415,7 @@ fn every_node_accepts_arguments_without_effect_over_http_and_in_imports() {
         .http(2)
         .send("POST", "/api/definitions", Some(&definitions));
     assert!(answer.status < 300, "{}", answer.status);
-    for node in NODES {
+    for node in 1..=NODES {
         for queue in ["put", "imported"] {
             cluster.channel(node).declare(&QueueSpec::durable(queue));
             let shown = cluster.http(node).get(&format!("/api/queues/%2F/{queue}"));
