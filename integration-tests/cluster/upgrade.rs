@@ -188,16 +188,13 @@ impl Cluster {
         self.check(&format!("node {number} is upgraded"), &ALL);
     }
 
-    /// Returns an upgraded node to the previous release, first with its data directory and then
-    /// with an empty one. No stored format has a new version; once one has, the first start must
-    /// instead be refused with "has format version".
+    /// Returns an upgraded node to the previous release, which must refuse its data directory.
     fn go_back(&mut self, number: u64, previous_binary: &Path) {
         let node = self.stop(number);
         symlink(previous_binary, node.link()).expect("A link can be made.");
-        node.process.restart();
-        node.sluicectl("health ready");
-        self.check(&format!("node {number} has gone back with its data"), &ALL);
-        let node = self.stop(number);
+        let refused = node.process.second_start();
+        let reason = String::from_utf8_lossy(&refused.stderr);
+        assert!(reason.contains("has format version"), "{reason}");
         node.process.empty_disk();
         node.process.restart();
         node.sluicectl("health ready");

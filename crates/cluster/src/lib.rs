@@ -30,9 +30,9 @@ pub use group::{
     ProposeError, ReplicaGroup, Role,
 };
 pub use links::{
-    CallIds, IdentityError, LinkError, LinkSecurity, LinkStream, Links, Network, NetworkFuture,
-    NodeIdentity, PeerStatus, Secret, Securing, Service, StoreIdentity, StoredIdentity, TcpNetwork,
-    TcpOptions, TcpTransport, Transport, UniqueId, Unreachable,
+    CallIds, Capability, IdentityError, LinkError, LinkSecurity, LinkStream, Links, Network,
+    NetworkFuture, NodeIdentity, PeerStatus, Secret, Securing, Service, StoreIdentity,
+    StoredIdentity, TcpNetwork, TcpOptions, TcpTransport, Transport, UniqueId, Unreachable,
 };
 pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMachine};
 #[cfg(any(test, fuzzing))]

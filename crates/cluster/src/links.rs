@@ -39,7 +39,7 @@ pub use self::call_ids::CallIds;
 pub(crate) use self::chunks::Chunks;
 pub use self::error::LinkError;
 pub(crate) use self::frame::{Frame, LinkFrameKind, OUTCOME_NOT_LEADER};
-pub use self::handshake::Secret;
+pub use self::handshake::{Capability, Secret};
 pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdentity, UniqueId};
 pub use self::network::{Network, NetworkFuture, TcpNetwork};
 pub use self::security::{LinkSecurity, LinkStream, Securing};
@@ -79,6 +79,12 @@ pub trait Transport: Send + Sync {
     /// Returns whether this process has completed a handshake with the node at its current address.
     fn has_linked(&self, to: NodeId) -> bool {
         self.is_up(to)
+    }
+    /// Returns whether the node's release had the capability at the last handshake; false before
+    /// the first one.
+    fn supports(&self, to: NodeId, capability: Capability) -> bool {
+        let _ = (to, capability);
+        true
     }
     /// Returns the other nodes.
     fn nodes(&self) -> Vec<NodeId> {
@@ -337,6 +343,12 @@ impl Links {
     pub fn has_linked(&self, node: NodeId) -> bool {
         let transport = self.transport.get();
         transport.is_some_and(|transport| transport.has_linked(node))
+    }
+
+    /// See [`Transport::supports`].
+    pub fn supports(&self, node: NodeId, capability: Capability) -> bool {
+        let transport = self.transport.get();
+        transport.is_some_and(|transport| transport.supports(node, capability))
     }
 
     /// Sends a request to join the cluster to every reachable node.

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::clock;
 
-/// The format that this release writes, and the newest that it reads. Format 2 has the layout of 1,
-/// and contains checkpoint files of version 4.
-pub(crate) const FORMAT: u32 = 2;
+/// The format that this release writes, and the newest that it reads. Formats 2 and 3 have the layout
+/// of 1, and contain checkpoint files of versions 4 and 5.
+pub(crate) const FORMAT: u32 = 3;
 pub(crate) const DESCRIPTION_NAME: &str = "backup.json";
 const BLOCK_BYTES: u64 = 512;
 /// The end marker of a tar archive.

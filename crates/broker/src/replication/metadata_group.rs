@@ -77,6 +77,7 @@ impl StateMachine for ReplicatedMetadata {
         // that passes over them.
         let (engine, context) = (&replication.engine, replication.context());
         let reconfigures = context.over_all_queues(|| engine.apply_metadata_entry(&entry, waiting));
+        replication.require_enabled_features();
         replication.end_deliveries_of_recovering_groups();
         let has_new_groups = replication.group_counts.adopt(&replication.engine);
         // After a start, a replicated log is replayed while the queues are running. Without a

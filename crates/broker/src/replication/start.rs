@@ -60,6 +60,7 @@ impl Replication {
             .map(ReplayedLog::last_index);
         self.identity().set_blank(last_index == Some(0));
         self.link_runners.set_started_blank(last_index == Some(0));
+        self.require_enabled_features();
         self.group_counts.adopt(&self.engine);
         runtime.block_on(async {
             let peers = self.nodes.all();

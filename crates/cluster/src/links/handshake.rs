@@ -24,7 +24,24 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 15, max: 15 };
+pub(super) const VERSIONS: Versions = Versions { min: 15, max: 16 };
+
+/// A feature that a peer may lack, because it is newer than the oldest supported protocol version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Capability {
+    /// The node knows the metadata feature of this name. Added in 0.4.0; delete when 0.3.0 can no
+    /// longer be a peer.
+    CompatibleDeclarations,
+}
+
+impl Capability {
+    /// Returns the protocol version that introduced the capability.
+    pub(super) fn since(self) -> u16 {
+        match self {
+            Self::CompatibleDeclarations => 16,
+        }
+    }
+}
 
 /// A range of protocol versions. Two nodes use the newest one that both support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

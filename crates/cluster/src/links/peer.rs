@@ -14,7 +14,7 @@ use tokio::time::{self, Instant};
 
 use super::chunks::Chunks;
 use super::error::LinkError;
-use super::handshake::{self, Secret, VERSIONS};
+use super::handshake::{self, Capability, Secret, VERSIONS};
 use super::identity::NodeIdentity;
 use super::identity_exchange::{self, HandshakeRole};
 use super::network::Network;
@@ -109,6 +109,10 @@ impl Peer {
 
     pub(super) fn has_linked(&self) -> bool {
         self.version.load(Ordering::Acquire) != 0
+    }
+
+    pub(super) fn supports(&self, capability: Capability) -> bool {
+        self.version.load(Ordering::Acquire) >= capability.since()
     }
 
     pub(super) fn push(&self, frame: QueuedFrame, is_urgent: bool) -> bool {
@@ -218,6 +222,7 @@ impl Peer {
     ) -> Result<(), LinkError> {
         let LinkConfig { me, secret, .. } = config;
         let version = handshake::dial(stream, *me, self.node, secret, VERSIONS).await?;
+        config.identity.admit_version(version)?;
         identity_exchange::exchange(stream, &config.identity, HandshakeRole::Dialer(*me)).await?;
         self.version.store(version, Ordering::Release);
         let node = self.node.0;

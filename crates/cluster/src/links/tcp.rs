@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use self::inbound::listen;
 use self::outbound::maintain_link;
-use super::handshake::Secret;
+use super::handshake::{Capability, Secret};
 use super::identity::NodeIdentity;
 use super::network::Network;
 use super::peer::{LinkConfig, Peer, Peers};
@@ -162,6 +162,12 @@ impl Transport for TcpTransport {
 
     fn has_linked(&self, to: NodeId) -> bool {
         self.peers.get(to).is_some_and(|peer| peer.has_linked())
+    }
+
+    fn supports(&self, to: NodeId, capability: Capability) -> bool {
+        self.peers
+            .get(to)
+            .is_some_and(|peer| peer.supports(capability))
     }
 
     fn nodes(&self) -> Vec<NodeId> {

@@ -14,9 +14,8 @@ use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{Options, Storage, StorageError, StoreId};
 
-const FIXTURE: &str = "v4";
-/// Before journal files became segments, and before there was a manifest.
-const OLDER: [&str; 3] = ["v1", "v2", "v3"];
+const FIXTURE: &str = "v5";
+const OLDER: [&str; 4] = ["v1", "v2", "v3", "v4"];
 const ROOT: &str = "/data";
 
 fn options() -> Options {

@@ -1,9 +1,10 @@
 //! Switches a cluster to the current metadata rules and features once all its nodes know them.
 //!
-//! Every node that can link with this one knows them. One that has not linked may run an older
-//! release, and still receive the log from a node of a release in between.
+//! Every node that can link with this one knows those of 0.3.0. One that has not linked may run an
+//! older release, and still receive the log from a node of a release in between.
 
 use broker_core::metadata::{Feature, MetadataChange};
+use cluster::Capability;
 
 use crate::replication::Replication;
 
@@ -16,7 +17,9 @@ impl Replication {
         if is_upgraded || self.identity().cluster_id().is_none() || !self.has_linked_with_all() {
             return;
         }
-        if let Err(refusal) = self.apply(&MetadataChange::UpgradeRules).await {
+        if self.enable_compatible_declarations().await
+            && let Err(refusal) = self.apply(&MetadataChange::UpgradeRules).await
+        {
             tracing::warn!(%refusal, "failed to switch the cluster to the rules of this release; retrying");
         }
     }
@@ -24,15 +27,44 @@ impl Replication {
     /// Proposes the features that are not enabled yet, once this node has linked with all others.
     /// Nodes that differ in `quorum.groups` do not finish their upgrade.
     pub(crate) async fn enable_features(&self) {
-        let feature = Feature::MessageAccounting;
-        if self.engine.metadata.read().has_feature(feature)
-            || !self.has_linked_with_all()
-            || !self.group_counts.conflicts(&self.engine).is_empty()
+        if self.has_linked_with_all()
+            && self.enable_compatible_declarations().await
+            && !self.has_feature(Feature::MessageAccounting)
+            && self.group_counts.conflicts(&self.engine).is_empty()
         {
-            return;
+            self.enable(Feature::MessageAccounting).await;
         }
-        if let Err(refusal) = self.apply(&MetadataChange::EnableFeature { feature }).await {
+    }
+
+    /// Proposes the feature that precedes the other upgrades, unless a node runs release 0.3.0.
+    /// Returns false if the proposal has failed.
+    async fn enable_compatible_declarations(&self) -> bool {
+        let supports = |node| {
+            self.links
+                .supports(node, Capability::CompatibleDeclarations)
+        };
+        self.has_feature(Feature::CompatibleDeclarations)
+            || !self.other_nodes().into_iter().all(supports)
+            || self.enable(Feature::CompatibleDeclarations).await
+    }
+
+    fn has_feature(&self, feature: Feature) -> bool {
+        self.engine.metadata.read().has_feature(feature)
+    }
+
+    async fn enable(&self, feature: Feature) -> bool {
+        let applied = self.apply(&MetadataChange::EnableFeature { feature }).await;
+        if let Err(refusal) = &applied {
             tracing::warn!(%refusal, "failed to enable the features of this release; retrying");
+        }
+        applied.is_ok()
+    }
+
+    /// Refuses new links with nodes that lack an enabled feature. They would skip the changes that
+    /// they cannot read, and so give later queues other ids.
+    pub(in crate::replication) fn require_enabled_features(&self) {
+        if self.has_feature(Feature::CompatibleDeclarations) {
+            self.identity().require(Capability::CompatibleDeclarations);
         }
     }
 }

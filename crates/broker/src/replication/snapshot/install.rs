@@ -53,6 +53,7 @@ pub(super) fn install_metadata(
     context.firehose.update(&engine.metadata.read());
     context.stats.audit.update(&engine.metadata.read());
     replication.refresh_nodes();
+    replication.require_enabled_features();
     replication.group_counts.adopt(&replication.engine);
     replication.end_deliveries_of_recovering_groups();
     let left = declare_missing(replication);

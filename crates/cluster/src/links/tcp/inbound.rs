@@ -81,8 +81,9 @@ async fn serve(
     let number = streams.next_number();
     let accepting = async {
         let mut stream = stream.await?;
-        let (from, _version) =
+        let (from, version) =
             handshake::accept(&mut stream, config.me, &config.secret, VERSIONS).await?;
+        config.identity.admit_version(version)?;
         let role = HandshakeRole::Acceptor(from);
         let claim = identity_exchange::exchange(&mut stream, &config.identity, role).await?;
         Ok((stream, from, claim))
