@@ -26,6 +26,7 @@ pub(crate) async fn check_periodically(broker: &Broker, plan: &Plan) {
 
 /// Records the violations that the node's counts show now.
 pub(crate) fn check(broker: &Broker, plan: &Plan) {
+    broker.check_storage_invariants();
     let me = broker.cluster_node().unwrap_or_default();
     let records = Vec::from_iter(broker.metadata().queues().cloned());
     let mut balances = Vec::new();

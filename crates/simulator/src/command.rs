@@ -35,7 +35,7 @@ struct Options {
     /// Run aimed faults instead of seeds: all, or those of OPERATION[/MESSAGE[/FAULT]]
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["first", "with", "coverage"])]
     aimed: Option<String>,
-    /// Aim at only the first message of each kind
+    /// Give each message one fault instead of all
     #[arg(long, conflicts_with = "first")]
     quick: bool,
     /// Fail on expected failures too, and print them

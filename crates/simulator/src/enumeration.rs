@@ -21,61 +21,72 @@ const PERIODIC: &[&str] = &[
     "StreamReports",
 ];
 
-/// The kinds of messages that no operation causes.
-const NOT_AIMED_AT: &[&str] = &[
-    // These only carry another kind.
-    "Message", "Call", "Reply",
-];
+/// These only carry another kind.
+const ENVELOPES: &[&str] = &["Message", "Call", "Reply"];
 
-/// Of the messages of one kind between two nodes, so many are aimed at. Later ones repeat them.
-const REPEATS_MAX: u32 = 3;
+/// An operation with more messages than this, such as a failover, is aimed at once for each kind.
+const MESSAGES_MAX: usize = 12;
 
 #[derive(Default)]
 pub(crate) struct Enumeration {
     /// The kinds of all messages so far.
     kinds: BTreeSet<String>,
+    /// The number of messages that a quick enumeration has aimed at.
+    sampled: usize,
 }
 
 impl Enumeration {
     /// Returns the names of the runs of an operation that has sent these messages. With `is_quick`,
-    /// only the first message of each kind is aimed at, and Raft's replication is left out.
+    /// the faults take turns, so that each message gets one.
     pub(crate) fn runs_of(
         &mut self,
         operation: &str,
         sent: &[String],
         is_quick: bool,
     ) -> Vec<String> {
+        let mut runs = Vec::new();
+        for message in [START].into_iter().chain(self.targets(sent, is_quick)) {
+            let mut faults = AimedFault::value_variants();
+            if is_quick {
+                self.sampled += 1;
+                faults = &faults[self.sampled % faults.len()..][..1];
+            }
+            runs.extend(
+                faults
+                    .iter()
+                    .map(|fault| format!("{operation}/{message}/{fault}")),
+            );
+        }
+        runs
+    }
+
+    fn targets<'a>(&mut self, sent: &'a [String], is_quick: bool) -> Vec<&'a str> {
+        let kind_of = |message: &'a str| message.split('.').next().unwrap_or_default();
+        let is_replication = |kind: &str| kind.starts_with("Append");
+        let kinds = sent.iter().map(|message| kind_of(message));
+        let is_long = kinds
+            .filter(|kind| !PERIODIC.contains(kind) && !is_replication(kind))
+            .count()
+            > MESSAGES_MAX;
         let mut own_kinds = BTreeSet::new();
-        let messages = sent.iter().map(String::as_str).filter(|message| {
-            let mut parts = message.split('.');
-            let kind = parts.next().unwrap_or_default();
-            let repeat = parts
-                .nth(1)
-                .and_then(|count| count.parse().ok())
-                .unwrap_or(1);
+        let targets = sent.iter().map(String::as_str).filter(|message| {
+            let kind = kind_of(message);
             let (is_new, is_first) = (self.kinds.insert(kind.to_owned()), own_kinds.insert(kind));
-            if PERIODIC.contains(&kind) || is_quick && kind.starts_with("Append") {
+            let is_frequent = is_long || is_replication(kind);
+            if PERIODIC.contains(&kind) || is_quick && is_frequent {
                 is_new
             } else {
-                is_first || !is_quick && repeat <= REPEATS_MAX
+                is_first || !(is_quick || is_frequent)
             }
         });
-        let with_each_fault = |message| {
-            let faults = AimedFault::value_variants().iter();
-            faults.map(move |fault| format!("{operation}/{message}/{fault}"))
-        };
-        [START]
-            .into_iter()
-            .chain(messages)
-            .flat_map(with_each_fault)
-            .collect()
+        targets.collect()
     }
 
     /// Returns the kinds of messages of the protocol that no operation has sent.
     pub(crate) fn missing_kinds(&self) -> Vec<String> {
         let all = InspectedFrame::kinds()
             .chain(broker::peer_message_kinds().into_iter().map(str::to_owned));
-        all.filter(|kind| !self.kinds.contains(kind) && !NOT_AIMED_AT.contains(&kind.as_str()))
+        all.filter(|kind| !self.kinds.contains(kind) && !ENVELOPES.contains(&kind.as_str()))
             .collect()
     }
 }

@@ -150,6 +150,8 @@ pub(crate) enum Step {
     /// A worker publishes it to the next stage, and waits until `Answered`.
     Forwarding,
     Answered,
+    /// The broker has returned a worker's publish.
+    Unroutable,
     /// A worker begins the commit that acks it and publishes it to the next stage.
     Committing,
     Committed,

@@ -300,6 +300,10 @@ impl Queue {
         if self == Self::Expiring {
             table.push("x-expires", Value::I64(UNUSED_TIME.as_millis() as i64));
         }
+        if self == Self::PlainClassic {
+            // It is never reached, but makes the home report the length to the other nodes.
+            table.push("x-capacity-messages", Value::I64(1_000_000));
+        }
         if self.is_classic() {
             table.push("x-queue-type", "classic");
             return table;

@@ -115,6 +115,16 @@ pub struct OldestStoredMessage {
 }
 
 impl Broker {
+    /// Recounts the accounting of the segments, for a simulation.
+    ///
+    /// # Panics
+    /// The counts disagree.
+    pub fn check_storage_invariants(&self) {
+        let storage = &self.node().context().storage;
+        storage.segments().check_invariants();
+        storage.paged().check_invariants();
+    }
+
     /// Returns the node's disk usage. Scans the live messages of all queues, in slices.
     pub fn disk_report(&self) -> DiskReport {
         let node = self.node();

@@ -27,10 +27,13 @@ fn variant_name(value: &impl Debug) -> String {
         .collect()
 }
 
-/// Serde lists the variants of an enum when it is given an unknown one.
-fn variant_names<T: DeserializeOwned>() -> &'static [&'static str] {
+/// Returns the variants that are not retired. Serde lists them when it is given an unknown one.
+pub(super) fn variant_names<T: DeserializeOwned>() -> Vec<&'static str> {
     let result = T::deserialize(StrDeserializer::<ExpectedVariants>::new(""));
-    result.err().map_or(&[], |expected| expected.0)
+    let all = result.err().into_iter().flat_map(|expected| expected.0);
+    all.copied()
+        .filter(|name| !name.starts_with("Retired"))
+        .collect()
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -214,13 +214,17 @@ impl Message<'_> {
     }
 
     /// Returns whether it passed the last exchange while the last stage was not bound. Its sender is
-    /// not told of that if the sibling takes it, or if it only copies an exchange.
+    /// not told of that if the sibling takes it, or if it only copies an exchange. A commit is told too
+    /// late to keep its ack back.
     fn had_no_route(&self) -> bool {
         let stages = &self.pipeline.stages;
         let is_in_sibling = self
             .copies()
             .any(|subject| subject.copy.queue.queue == Queue::Sibling);
-        (is_in_sibling || stages.len() == 2 && stages[0].kind == StageKind::Exchange)
+        let is_of_commit = |queue| self.find(Step::Committing, |own| own == queue).is_some();
+        (is_in_sibling
+            || self.find(Step::Unroutable, is_of_commit).is_some()
+            || stages.len() == 2 && stages[0].kind == StageKind::Exchange)
             && self
                 .timeline
                 .has_action(Action::Redeclare, self.last_hop_time())

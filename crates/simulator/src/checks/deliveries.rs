@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Violation;
 use super::timeline::{Entry, Timeline};
 use crate::history::{Check, Step};
+use crate::queues::{ACK_TIMEOUT, Queue};
 
 /// How long a healthy cluster may take to commit a settlement.
 const COMMITTED_AFTER: Duration = Duration::from_secs(1);
@@ -167,6 +168,8 @@ fn is_duplicate(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_
             is_disturbed
                 && timeline.is_impaired(settled, settled.queue, from..settled.at + COMMITTED_AFTER)
         }
+        // The timeout began when the delivery left its queue.
+        None if previous.entry.queue == Queue::TimeoutCancel && to - from > ACK_TIMEOUT / 2 => true,
         None => is_disturbed || timeline.connection(previous.entry).closing < to,
     };
     !is_explained && !timeline.may_predate(next.entry, from)

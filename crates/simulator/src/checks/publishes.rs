@@ -57,7 +57,9 @@ pub(super) fn check(
     });
     if let Some(returned) = find(Step::Returned) {
         let is_bound = |key| timeline.is_bound(key, published.at..returned.at) == Some(true);
-        if key.is_none_or(is_bound) && !published.queue.may_be_absent() {
+        let may_be_absent = matches!(published.queue, Queue::Exclusive | Queue::Replies)
+            || timeline.queues.has_deletion(published.queue, returned.at);
+        if key.is_none_or(is_bound) && !may_be_absent {
             report(
                 Check::Topology,
                 returned,

@@ -358,9 +358,15 @@ impl<'a> Subject<'a> {
             Some(stage.delivery_limit())
         });
         let limit = limit.ok_or("its queue has no delivery limit")?;
-        let deliveries = self.copy.dispatches().filter(|seen| seen.at < at).count();
+        // A dead letter keeps the count of its earlier queues.
+        let copies = self.timeline.queues.copies_of(self.copy.message);
+        let dispatches = copies.iter().flat_map(MessageCopy::dispatches);
+        let deliveries = dispatches.filter(|seen| seen.at < at).count();
+        // A redelivery is recorded before it is sent, and counts if a crash comes in between
+        // (`docs/reference/quorum-queues.md`).
+        let unsent = self.timeline.faults_during(copies[0].arrived..at);
         require(
-            deliveries > limit as usize,
+            deliveries + unsent > limit as usize,
             "it had not been delivered that often",
         )
     }

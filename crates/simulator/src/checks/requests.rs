@@ -11,13 +11,10 @@ use broker_core::queue::RemovalReason;
 use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
 use super::removals::{FinalRemoval, Subject};
-use super::timeline::{ClientRequest, MessageCopy, NEVER, Observation, Timeline};
+use super::timeline::{ClientRequest, LEASE_TIME, MessageCopy, NEVER, Observation, Timeline};
 use crate::history::{Answer, Check, CopyStep, Incarnation, Request, Step};
 use crate::pipeline::Pipeline;
 use crate::queues::{Queue, UNUSED_TIME};
-
-/// A change of the metadata holds everywhere "after one second" (`docs/internals/replication.md`).
-const LEASE_TIME: Duration = Duration::from_secs(1);
 
 /// Returns a line for each purge and deletion, which names its request.
 pub(super) fn check(

@@ -19,6 +19,9 @@ use crate::queues::Queue;
 /// The time of something that never happened.
 pub(super) const NEVER: Duration = Duration::MAX;
 
+/// A change of the metadata holds everywhere "after one second" (`docs/internals/replication.md`).
+pub(super) const LEASE_TIME: Duration = Duration::from_secs(1);
+
 /// How long a leader may take to learn that a connection on a healthy node has ended.
 const CLOSE_TIME: Duration = Duration::from_millis(500);
 

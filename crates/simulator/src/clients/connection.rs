@@ -95,6 +95,8 @@ impl Inbox {
         }
         if !self.is_worker {
             self.record(message, step);
+        } else if step == Step::Returned {
+            self.record(message, Step::Unroutable);
         }
     }
 }

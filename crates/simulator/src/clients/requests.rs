@@ -24,6 +24,12 @@ pub(super) async fn repeat(
     workload: &Workload,
     queue: Queue,
 ) -> Result<(), Refusal> {
+    // A quorum queue refuses conditions.
+    let requests = if queue.is_classic() {
+        &REQUESTS[..]
+    } else {
+        &REQUESTS[..3]
+    };
     while !workload.is_finishing() {
         topology::declare(connection, queue).await?;
         connection
@@ -32,7 +38,7 @@ pub(super) async fn repeat(
         send(
             connection,
             queue,
-            REQUESTS[rand::random_range(0..REQUESTS.len())],
+            requests[rand::random_range(0..requests.len())],
         )
         .await?;
     }

@@ -53,6 +53,7 @@ pub(crate) fn role_of(act: &Act, queue: Queue) -> Role {
         | Act::Settle(_)
         | Act::Annotate
         | Act::Throttle
+        | Act::Forward
         | Act::Cancel
         | Act::Close => Role::Consumer(queue),
         _ => Role::Purger(queue),
@@ -116,6 +117,10 @@ async fn perform(
             for _ in 0..count {
                 publisher::publish_one(connection, workload, queue).await?;
             }
+        }
+        Act::Forward => {
+            connection.confirm_select().await?;
+            publisher::publish_one(connection, workload, queue).await?;
         }
         Act::Get => drop(connection.get().await?),
         Act::Consume => {

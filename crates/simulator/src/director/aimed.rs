@@ -125,20 +125,14 @@ impl Director<'_> {
         let network = self.cluster.network.clone();
         network.replace_tap(Some(Tap::new(aim.map(|(message, _)| message.clone()))));
         let request = self.start(*machine, act);
-        let end = now()
-            + if matches!(act, Act::Cause(_)) {
-                2 * EVENT_TIME
-            } else {
-                TAP_TIME
-            };
-        while now()
-            < end
-                + if aim.is_some() {
-                    ACT_TIME
-                } else {
-                    Duration::ZERO
-                }
-        {
+        let tap_time = if self.faults.is_empty() {
+            TAP_TIME
+        } else {
+            2 * EVENT_TIME
+        };
+        // The last message must have time to arrive.
+        let end = now() + tap_time + aim.map_or(Duration::ZERO, |_| ACT_TIME);
+        while now() < end {
             self.run_for(BREAKPOINT_POLL_INTERVAL);
             if let (Some((from, to)), Some((message, fault))) = (network.take_breakpoint(), aim) {
                 history::note(format!("{message} is about to arrive"));

@@ -27,6 +27,8 @@ pub(crate) enum Act {
     Annotate,
     /// Pauses and resumes the consumer, and changes its prefetch.
     Throttle,
+    /// Publishes on the consumer's connection, as a worker does.
+    Forward,
     Cancel,
     /// Closes the consumer's connection.
     Close,
@@ -140,6 +142,15 @@ fn consumers() -> Vec<Operation> {
         Operation::new("consume-stream", Queue::Stream, Act::Consume).filled(),
         holding("ack", Queue::Work, Act::Settle(Step::Acked)),
         holding("requeue", Queue::Retries, Act::Settle(Step::Requeued)),
+        holding(
+            "requeue-in-failover",
+            Queue::Retries,
+            Act::Settle(Step::Requeued),
+        )
+        .after(LEADER, Act::Cause(Fault::Pause(LEADER))),
+        Operation::new("forward-blocked", Queue::Capacity, Act::Forward)
+            .consumed()
+            .blocking(),
         holding("reject", Queue::Retries, Act::Settle(Step::Rejected)),
         holding("annotate", Queue::Work, Act::Annotate),
         holding("throttle", Queue::Work, Act::Throttle),
@@ -168,12 +179,11 @@ fn removals() -> Vec<Operation> {
         send("delete-blocking", Queue::Capacity, Delete)
             .on(LEADER)
             .blocking(),
-        send("delete-if-empty", Purged, DeleteIfEmpty),
-        send("delete-if-empty-classic", PurgedClassic, DeleteIfEmpty),
-        send("delete-if-empty-refused", Purged, DeleteIfEmpty).filled(),
+        send("delete-if-empty", PurgedClassic, DeleteIfEmpty),
+        send("delete-if-empty-refused", PurgedClassic, DeleteIfEmpty).filled(),
         Operation {
             meanwhile: Some(Act::Consume),
-            ..send("delete-if-unused", Purged, DeleteIfUnused).filled()
+            ..send("delete-if-unused", PurgedClassic, DeleteIfUnused).filled()
         },
         Operation::new("discard", Queue::Scheduled, Act::Discard)
             .on(LEADER)

@@ -4,10 +4,11 @@
 use broker_core::flow::DiskLimit;
 use broker_core::queue::{Pause, RemovalReason};
 use broker_core::refusal::Tenant;
-use serde::de::{self, DeserializeOwned, Visitor};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::*;
+use crate::replication::inspect::variant_names;
 
 #[test]
 fn every_sample_keeps_its_bytes() {
@@ -33,38 +34,10 @@ fn every_sample_keeps_its_bytes() {
     assert!(mismatches.is_empty(), "\n{}", mismatches.join("\n"));
 }
 
-/// A deserializer that only records the names of an enum's variants.
-struct VariantNames(&'static [&'static str]);
-
-impl<'de> de::Deserializer<'de> for &mut VariantNames {
-    type Error = de::value::Error;
-
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
-        Err(de::Error::custom("there is no input"))
-    }
-
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        _: &'static str,
-        variants: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, Self::Error> {
-        self.0 = variants;
-        self.deserialize_any(visitor)
-    }
-
-    serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit
-        unit_struct newtype_struct seq tuple tuple_struct map struct identifier ignored_any
-    }
-}
-
 /// Returns the variants of `T` that no sample has at this JSON pointer.
 fn without_sample<T: DeserializeOwned>(pointer: &str) -> Vec<String> {
-    let mut variants = VariantNames(&[]);
-    assert!(T::deserialize(&mut variants).is_err() && !variants.0.is_empty());
-    let mut missing = variants.0.to_vec();
-    missing.retain(|name| !name.starts_with("Retired"));
+    let mut missing = variant_names::<T>();
+    assert!(!missing.is_empty());
     for (json, _) in samples::all() {
         let sample: Value = serde_json::from_str(json).unwrap();
         if let Some(value) = sample.pointer(pointer) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::NEVER;
+use super::{LEASE_TIME, NEVER};
 use crate::history::{
     Answer, ConnectionId, CopyStep, Event, Incarnation, MessageId, QueueStep, Request,
 };
@@ -132,12 +132,19 @@ impl QueueLog {
         queue: Queue,
         time: Range<Duration>,
     ) -> bool {
+        let time = time.start.saturating_sub(LEASE_TIME)..time.end;
         let mut lifetimes = self.lifetimes.iter();
         self.copies_of(message)
             .iter()
             .all(|copy| copy.queue.queue != queue)
             && lifetimes
                 .any(|(deleted, lifetime)| deleted.queue == queue && time.contains(&lifetime.end))
+    }
+
+    /// Returns whether a queue of this name was deleted before this time.
+    pub(in crate::checks) fn has_deletion(&self, queue: Queue, before: Duration) -> bool {
+        let mut lifetimes = self.lifetimes.iter();
+        lifetimes.any(|(deleted, lifetime)| deleted.queue == queue && lifetime.end < before)
     }
 
     pub(in crate::checks) fn deleted_at(&self, queue: Incarnation) -> Duration {
