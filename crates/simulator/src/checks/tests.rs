@@ -1,17 +1,24 @@
 //! Each rule notices a history that breaks it, and accepts the nearest one that does not.
 
 mod pipelines;
+mod removals;
 
 use std::time::Duration;
+
+use broker_core::queue::RemovalReason;
 
 use super::{Setup, Verdict};
 use crate::history::Step::{
     Acked, Buffered, Confirmed, Keyed, Published, Rejected, Requeued, Returned,
 };
-use crate::history::{Check, ConnectionId, Event, MessageId, Place, Record, Step};
+use crate::history::{
+    Answer, Check, ConnectionId, CopyStep, Event, Incarnation, MessageId, Place, QueueStep, Record,
+    Request, Step,
+};
 use crate::queues::{LENGTH_LIMIT, PREFETCH, Queue};
 
 const PUBLISHER: ConnectionId = 1;
+const ADMINISTRATOR: ConnectionId = 3;
 const FIRST: Step = Step::Delivered {
     redelivered: false,
     count: 0,
@@ -94,6 +101,77 @@ impl History {
 
     fn confirmed(self, message: MessageId) -> Self {
         self.steps(PUBLISHER, message, &[Published, Confirmed])
+    }
+
+    /// Returns the incarnation that was created last.
+    fn incarnation(&self) -> Incarnation {
+        let is_creation = |record: &&Record| {
+            matches!(
+                record.event,
+                Event::Queue {
+                    step: QueueStep::Created,
+                    ..
+                }
+            )
+        };
+        let id = self.records.iter().filter(is_creation).count() as u64;
+        Incarnation {
+            queue: self.queue,
+            id,
+        }
+    }
+
+    fn queue_step(self, step: QueueStep) -> Self {
+        let mut queue = self.incarnation();
+        queue.id += u64::from(step == QueueStep::Created);
+        self.then(Event::Queue {
+            node: 1,
+            queue,
+            step,
+        })
+    }
+
+    fn copy_step(self, message: MessageId, step: CopyStep) -> Self {
+        let (queue, entry) = (self.incarnation(), message);
+        self.then(Event::Copy {
+            node: 1,
+            queue,
+            entry,
+            message,
+            step,
+        })
+    }
+
+    /// Like `confirmed`, and the queue reports the arrival.
+    fn stored(self, message: MessageId) -> Self {
+        let published = self.steps(PUBLISHER, message, &[Published]);
+        published
+            .copy_step(message, CopyStep::Arrived)
+            .steps(PUBLISHER, message, &[Confirmed])
+    }
+
+    /// Connection 2 gets the message.
+    fn delivered(self, message: MessageId) -> Self {
+        self.copy_step(message, CopyStep::Dispatched)
+            .steps(2, message, &[FIRST])
+    }
+
+    fn removed(self, message: MessageId, reason: RemovalReason) -> Self {
+        self.copy_step(message, CopyStep::Removed(reason))
+    }
+
+    fn purged(self, message: MessageId) -> Self {
+        self.queue_step(QueueStep::Purging)
+            .removed(message, RemovalReason::Purged)
+    }
+
+    fn request(self, request: Request) -> Self {
+        let queue = self.incarnation();
+        self.then(Event::Requested(ADMINISTRATOR, queue, request))
+    }
+
+    fn answer(self, answer: Answer) -> Self {
+        self.then(Event::Answered(ADMINISTRATOR, answer))
     }
 
     /// Makes the node the leader of the queue's group.

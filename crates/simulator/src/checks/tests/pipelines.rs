@@ -7,11 +7,11 @@ use broker_core::queue::RemovalReason;
 use super::{FIRST, History, again};
 use crate::checks::{Setup, judge};
 use crate::history::Step::{Acked, Answered, Committed, Committing, Exhausted, Forwarding};
-use crate::history::{Check, Event, Place};
+use crate::history::{Answer, Check, Event, Place, Request};
 use crate::pipeline::{
     Action, Entrance, Hop, Pipeline, Publishing, Setting, Site, Stage, StageKind,
 };
-use crate::queues::Queue;
+use crate::queues::{LENGTH_LIMIT, Queue};
 
 const LAST: Queue = Queue::Stage(1);
 
@@ -69,24 +69,71 @@ fn an_accepted_message_must_reach_the_end_whatever_fails() {
 #[test]
 fn a_drop_needs_a_rule_and_is_counted_exactly_once() {
     let expiring = pipeline(Hop::Shovel, &[Setting::MessageTtl]);
-    let expired = |messages| accepted().then(removed(RemovalReason::Expired, messages));
+    let expired = |messages| {
+        let old = History::of(Queue::Stage(0)).stored(1).wait(400);
+        old.removed(1, RemovalReason::Expired)
+            .then(removed(RemovalReason::Expired, messages))
+    };
     assert_eq!(violated(&expiring, &expired(0)), [Check::Counts]);
     assert_eq!(violated(&expiring, &expired(1)), []);
     assert_eq!(violated(&expiring, &expired(2)), [Check::Counts]);
     let plain = pipeline(Hop::Shovel, &[]);
-    assert_eq!(violated(&plain, &expired(1)), [Check::Lost, Check::Counts]);
+    assert_eq!(
+        violated(&plain, &expired(1)),
+        [Check::Removal, Check::Counts]
+    );
 }
 
 #[test]
-fn a_purge_explains_only_earlier_messages() {
+fn a_ttl_explains_only_an_old_ready_message_that_it_has_removed() {
+    let expiring = pipeline(Hop::Shovel, &[Setting::MessageTtl]);
+    let expire = |history: History| {
+        let expired = history.removed(1, RemovalReason::Expired);
+        violated(&expiring, &expired.then(removed(RemovalReason::Expired, 1)))
+    };
+    let empty = || History::of(Queue::Stage(0));
+    assert_eq!(violated(&expiring, &accepted().wait(400)), [Check::Lost]);
+    assert_eq!(expire(empty().stored(1).wait(300)), [Check::Removal]);
+    assert_eq!(
+        expire(empty().stored(1).delivered(1).wait(400)),
+        [Check::Removal]
+    );
+    let jumped = || empty().then(Event::ClockJumped);
+    assert_eq!(expire(jumped().stored(1)), []);
+    assert_eq!(
+        expire(jumped().then(Event::ClockCorrected).stored(1)),
+        [Check::Removal]
+    );
+}
+
+#[test]
+fn drop_head_needs_more_ready_messages_than_the_limit() {
+    let limited = pipeline(Hop::Shovel, &[Setting::DropHead]);
+    let may_drop = |history: History| {
+        !violated(&limited, &history.removed(2, RemovalReason::MaxLength)).contains(&Check::Removal)
+    };
+    let full = (1..=LENGTH_LIMIT as u64).fold(History::of(Queue::Stage(0)), History::stored);
+    assert!(may_drop(full.clone().stored(99)));
+    assert!(!may_drop(full.clone().stored(99).delivered(1)));
+    assert!(!may_drop(full));
+}
+
+#[test]
+fn a_purge_explains_only_the_messages_that_it_has_removed() {
     let mut purged = pipeline(Hop::Shovel, &[]);
     purged.actions.push(Action::Purge);
-    let history = accepted()
-        .then(Event::ActionBegan(Action::Purge))
-        .then(Event::ActionEnded)
-        .then(removed(RemovalReason::Purged, 1));
-    assert_eq!(violated(&purged, &history), []);
-    assert_eq!(violated(&purged, &history.confirmed(2)), [Check::Lost]);
+    let purge = |history: History| {
+        let done = history
+            .stored(2)
+            .request(Request::Purge)
+            .purged(2)
+            .answer(Answer::Done(1));
+        done.then(removed(RemovalReason::Purged, 1))
+    };
+    let alone = purge(History::of(Queue::Stage(0)));
+    assert_eq!(violated(&purged, &alone), []);
+    assert_eq!(violated(&purged, &alone.confirmed(3)), [Check::Lost]);
+    assert_eq!(violated(&purged, &purge(accepted())), [Check::Lost]);
 }
 
 #[test]
