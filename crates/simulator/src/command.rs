@@ -1,7 +1,7 @@
 //! The command line. Each seed runs in a child process, because a simulation leaves the threads of
 //! killed nodes behind, and because libraries keep state for the whole process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::process::{Command, ExitCode};
 use std::sync::mpsc;
@@ -145,7 +145,11 @@ fn run_aimed(chosen: &str, options: &Options, totals: &mut Totals) {
     let runs = names
         .iter()
         .flat_map(|name| enumeration.runs_of(name, &sent[name], options.quick));
-    let runs = Vec::from_iter(runs.filter(|name| name.starts_with(chosen)));
+    let must_fail = expected_failures::runs().map(|(name, _)| name.to_owned());
+    let is_chosen = |name: &String| {
+        name.contains('/') && (chosen.is_empty() || name.starts_with(&format!("{chosen}/")))
+    };
+    let runs = BTreeSet::from_iter(runs.chain(must_fail).filter(is_chosen));
     if runs.is_empty() {
         totals.fail(&format!(
             "no aimed run is named {chosen}; `--aimed --verbose` lists them"
@@ -161,9 +165,6 @@ fn run_aimed(chosen: &str, options: &Options, totals: &mut Totals) {
     run_all(runs.into_iter(), options, |name, outcome| {
         totals.add(name, &outcome, options)
     });
-    if !options.strict {
-        totals.require_expected_failures(|operation| chosen.is_empty() || chosen == operation);
-    }
 }
 
 /// Runs each seed or aimed run in a child process, several at a time.
@@ -264,19 +265,6 @@ impl Totals {
         println!("FAILED: {text}");
     }
 
-    /// Fails for each expected failure that no run of its operation has shown.
-    fn require_expected_failures(&mut self, has_run: impl Fn(&str) -> bool) {
-        for entry in expected_failures::ALL {
-            for (operation, _) in entry.operations.iter().filter(|(name, _)| has_run(name)) {
-                let check = entry.check.to_string();
-                let mut runs = self.expected.get(&check).into_iter().flatten();
-                if !runs.any(|name| name.split('/').next() == Some(operation)) {
-                    self.fail(&format!("{operation} no longer violates {check}; remove it from expected_failures.rs"));
-                }
-            }
-        }
-    }
-
     /// Counts and prints the outcome of a run.
     fn add(&mut self, name: &str, outcome: &Outcome, options: &Options) {
         let (noun, flag) = if options.aimed.is_some() {
@@ -314,6 +302,13 @@ impl Totals {
         self.simulated_ms += summary.simulated_ms;
         self.faults += summary.faults;
         self.confirmed += summary.confirmed;
+        for (_, check) in expected_failures::runs().filter(|(run, _)| *run == name) {
+            if !options.strict && !summary.expected.contains(&check.to_string()) {
+                self.fail(&format!(
+                    "{name} no longer violates {check}; remove it from expected_failures.rs"
+                ));
+            }
+        }
         self.switches += summary.switches;
         self.stalls.extend(
             options

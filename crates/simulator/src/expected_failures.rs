@@ -1,50 +1,113 @@
 //! The known defects of the broker that the checks find. This is the only place that excuses one.
 //!
-//! An entry names a check, and the aimed runs and the queues of random seeds in which it fails. Any
-//! other violation fails its run. So does the list itself when one of its operations passes with
-//! every listed fault, so a fix must shorten it.
+//! An entry names an aimed run that must violate a check, so a fix must shorten the list. It also
+//! excuses that check in the same operation under the listed faults, and in the listed queues of a
+//! random seed. Any other violation fails its run.
 
 use crate::checks::Violation;
 use crate::history::Check;
 use crate::plan::Plan;
-use crate::plan::aimed::{AimedFault, AimedRun};
-use crate::queues::Queue;
+use crate::plan::aimed::AimedFault::{
+    self, IsolateReceiver, IsolateSender, LeaderLoss, Lost, PauseReceiver, PauseSender, Reset,
+    Transfer,
+};
+use crate::queues::Queue::{
+    self, AutoAcked, AutoDelete, Exclusive, Expiring, Fetched, Plain, PlainClassic, Purged,
+    PurgedClassic, Replies, Retries,
+};
 
-pub(crate) struct ExpectedFailure {
-    pub(crate) check: Check,
-    /// Operations, each with the faults under which it can fail. One without faults always fails.
-    pub(crate) operations: &'static [(&'static str, &'static [AimedFault])],
-    /// Whether a random seed can fail in this queue.
-    in_queue: fn(Queue) -> bool,
+const ISOLATION: &[AimedFault] = &[IsolateSender, IsolateReceiver];
+const SILENCE: &[AimedFault] = &[IsolateSender, IsolateReceiver, PauseSender, PauseReceiver];
+const BROKEN_LINK: &[AimedFault] = &[
+    IsolateSender,
+    IsolateReceiver,
+    PauseSender,
+    PauseReceiver,
+    Lost,
+    Reset,
+    LeaderLoss,
+];
+const ANY: &[AimedFault] = &[
+    IsolateSender,
+    IsolateReceiver,
+    PauseSender,
+    PauseReceiver,
+    Lost,
+    Reset,
+    LeaderLoss,
+    Transfer,
+];
+/// Stands for every stage of a pipeline.
+const STAGE: Queue = Queue::Stage(0);
+
+/// The check, the run that shows it, the faults and the queues.
+#[rustfmt::skip]
+const ALL: &[(Check, &str, &[AimedFault], &[Queue])] = &[
+    // A metadata change that has failed is sent later, and names its object only by name.
+    (Check::LateRequest, "delete/start/isolate-sender", ISOLATION, &[Purged, STAGE]),
+    (Check::LateRequest, "delete-classic/start/isolate-sender", ISOLATION, &[PurgedClassic]),
+    (Check::Topology, "unbind/start/isolate-sender", ISOLATION, &[]),
+    (Check::Topology, "bind/start/isolate-sender", ISOLATION, &[]),
+    // `if-empty` is decided before the deletion is logged.
+    (Check::DeletedNonempty, "delete-if-empty/PrepareDelete.2-1/pause-sender", SILENCE, &[PurgedClassic]),
+    // A new leader purges before it knows the unacknowledged messages, and applies the purge of a
+    // deposed leader as acks.
+    (Check::PurgedUnacked, "purge/start/isolate-receiver", ANY, &[Purged, STAGE]),
+    (Check::PurgedUnacked, "purge-on-leader/start/isolate-sender", ISOLATION, &[]),
+    (Check::PurgedUnacked, "purge-blocking/start/isolate-sender", ISOLATION, &[]),
+    // A call without a response is repeated, and a deposed leader answers a purge from its old state.
+    (Check::RequestOnce, "purge/Response.1-2/reset", BROKEN_LINK, &[Purged, STAGE]),
+    (Check::RequestOnce, "purge-classic/Response.1-2/lost", &[Lost, Reset], &[PurgedClassic]),
+    (Check::AutoAckLoss, "get-auto-ack/Response.1-2/lost", BROKEN_LINK, &[Fetched]),
+    // A home that is cut off confirms messages for a queue that the others have deleted.
+    (Check::DeletedConfirm, "delete-classic/start/isolate-receiver", ISOLATION, &[PurgedClassic, STAGE]),
+    (Check::DeletedConfirm, "delete-if-empty/ProposeInTerm.2-1/isolate-receiver", ISOLATION, &[]),
+    (Check::DeletedConfirm, "delete-if-unused/ProposeInTerm.2-1/isolate-receiver", ISOLATION, &[]),
+    (Check::DeletedConfirm, "deliver-exclusive/start/isolate-receiver", ISOLATION, &[Exclusive]),
+    // The end of a link between two nodes counts as the end of their clients.
+    (Check::DeletedInUse, "deliver-auto-delete/Deliver.1-2/reset", BROKEN_LINK, &[AutoDelete]),
+    (Check::DeletedInUse, "deliver-expiring/start/isolate-receiver", SILENCE, &[Expiring]),
+    (Check::DeletedInUse, "deliver-exclusive/start/pause-receiver", SILENCE, &[Exclusive]),
+    (Check::ExtraCount, "requeue/start/lost", &[Lost], &[Retries]),
+    (Check::ExtraCount, "reject/start/lost", &[Lost], &[]),
+    // What is on its way between two nodes is not sent again, and its client is not told.
+    (Check::PlainLoss, "publish-plain/ProposeInTerm.2-1/leader-loss", BROKEN_LINK, &[Plain]),
+    (Check::PlainLoss, "publish-plain-classic/Publish.2-1/reset", BROKEN_LINK, &[PlainClassic]),
+    (Check::AutoAckLoss, "deliver-auto-ack/Deliver.1-2/reset", BROKEN_LINK, &[AutoAcked]),
+    (Check::ReplyLoss, "direct-reply/DirectReplyTo.1-2/reset", BROKEN_LINK, &[Replies]),
+    // Deleting a queue confirms and drops the messages that wait for it. This needs no fault.
+    (Check::DeletedWaiting, "delete-blocking", ANY, &[Purged, PurgedClassic, AutoDelete, Expiring, Exclusive, STAGE]),
+];
+
+/// Returns the aimed runs that must fail, each with its check.
+pub(crate) fn runs() -> impl Iterator<Item = (&'static str, Check)> {
+    ALL.iter().map(|(check, run, ..)| (*run, *check))
 }
-
-pub(crate) const ALL: &[ExpectedFailure] = &[];
 
 /// Returns whether a known defect explains the violation.
 pub(crate) fn covers(plan: &Plan, violation: &Violation) -> bool {
-    let mut entries = ALL.iter().filter(|entry| entry.check == violation.check);
-    entries.any(|entry| match &plan.aimed {
-        Some(run) => entry.covers_aimed(run),
-        None => {
-            let needs_fault = entry
-                .operations
-                .iter()
-                .all(|(_, faults)| !faults.is_empty());
-            violation.queue.is_some_and(entry.in_queue)
-                && (!needs_fault || plan.machines > 1 && violation.is_near_fault)
+    let queue = violation.queue.map(|queue| {
+        if matches!(queue, Queue::Stage(_)) {
+            STAGE
+        } else {
+            queue
         }
-    })
-}
-
-impl ExpectedFailure {
-    fn covers_aimed(&self, run: &AimedRun) -> bool {
-        self.operations.iter().any(|(name, faults)| {
-            *name == run.operation.name
-                && (faults.is_empty()
-                    || run
+    });
+    let mut entries = ALL.iter().filter(|(check, ..)| *check == violation.check);
+    entries.any(|(_, run, faults, queues)| {
+        let needs_fault = run.contains('/');
+        match &plan.aimed {
+            Some(aimed) => {
+                run.split('/').next() == Some(aimed.operation.name)
+                    && aimed
                         .aim
                         .as_ref()
-                        .is_some_and(|(_, fault)| faults.contains(fault)))
-        })
-    }
+                        .map_or(!needs_fault, |(_, fault)| faults.contains(fault))
+            }
+            None => {
+                queue.is_some_and(|queue| queues.contains(&queue))
+                    && (!needs_fault || plan.machines > 1 && violation.is_near_fault)
+            }
+        }
+    })
 }

@@ -91,6 +91,8 @@ pub(crate) enum Check {
     StopCount,
     /// No message is delivered with a count above the delivery limit
     DeliveryLimit,
+    /// A message reaches the delivery limit only by being delivered
+    ExtraCount,
     /// Only the publishes of a commit are delivered
     Transaction,
     /// A message of a stream has the same offset for all consumers and on all members
@@ -177,7 +179,7 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// What a node does with a whole queue. Only the first node that creates or deletes it is recorded.
+/// What a node does with a whole queue. Only the first node that creates it is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum QueueStep {
     Created,

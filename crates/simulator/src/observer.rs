@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use broker::{QueueEvent, QueueObserver};
 use broker_core::metadata::QueueId;
-use broker_core::queue::RemovalReason;
+use broker_core::queue::{EntryId, RemovalReason};
 
 use crate::clients::message_of;
 use crate::environment::shared::Shared;
@@ -19,7 +19,8 @@ use crate::queues::{Queue, Site, VHOST};
 struct Recorded {
     /// By id, and by whether they are on the other broker.
     queues: BTreeMap<(QueueId, bool), Incarnation>,
-    deleted: BTreeSet<Incarnation>,
+    /// With the node.
+    deleted: BTreeSet<(Incarnation, u64)>,
     /// By queue and entry id.
     messages: BTreeMap<(Incarnation, u64), MessageId>,
 }
@@ -70,7 +71,7 @@ impl Observer {
                 );
             }
             QueueEvent::Deleted => {
-                return of_queue(QueueStep::Deleted, recorded.deleted.insert(queue));
+                return of_queue(QueueStep::Deleted, recorded.deleted.insert((queue, node)));
             }
             QueueEvent::Purging => return of_queue(QueueStep::Purging, true),
             QueueEvent::Arrived(entry, body) => {
@@ -79,6 +80,11 @@ impl Observer {
                 }
                 recorded.messages.insert((queue, entry.0), message_of(body));
                 (entry.0, CopyStep::Arrived)
+            }
+            // It gets no entry id, so this makes up one that no queue uses.
+            QueueEvent::ArrivedLate(body) => {
+                let entry = EntryId(!(recorded.messages.len() as u64));
+                return self.translate(recorded, id, QueueEvent::Arrived(entry, body));
             }
             QueueEvent::Dispatched(entry) => (entry.0, CopyStep::Dispatched),
             QueueEvent::Died(entry, why) => (entry.0, CopyStep::Died(RemovalReason::of_death(why))),

@@ -33,6 +33,8 @@ pub enum QueueEvent<'a> {
     Deleted,
     /// A message with this body is committed for the queue, which may have been deleted.
     Arrived(EntryId, &'a [u8]),
+    /// Another node has sent a message with this body to a classic queue that is deleted.
+    ArrivedLate(&'a [u8]),
     /// A message is sent to a client.
     Dispatched(EntryId),
     /// A purge begins. Its removals follow.

@@ -1,10 +1,13 @@
 //! The rules that relate different messages of a queue: order, length and the active consumer.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use broker_core::queue::RemovalReason;
 
 use super::Violation;
 use super::timeline::{Entry, Timeline};
-use crate::history::{Check, Step};
+use crate::history::{Check, CopyStep, MessageId, Step};
 use crate::queues::{LENGTH_LIMIT, PREFETCH, PUBLISH_WINDOW, Queue};
 
 pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
@@ -79,6 +82,15 @@ fn was_accepted_in_failover(timeline: &Timeline, confirmed: &Entry) -> bool {
     timeline.has_failover(confirmed.queue, published_at..confirmed.at)
 }
 
+fn is_purged(timeline: &Timeline, message: MessageId, before: Duration) -> bool {
+    let mut steps = timeline
+        .queues
+        .copies_of(message)
+        .iter()
+        .flat_map(|copy| &copy.steps);
+    steps.any(|seen| seen.step == CopyStep::Removed(RemovalReason::Purged) && seen.at < before)
+}
+
 /// Counts the messages that are confirmed and not acknowledged, which the queue certainly holds.
 fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violation>) {
     let (mut held, mut gone) = (BTreeSet::new(), BTreeSet::new());
@@ -98,6 +110,10 @@ fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violatio
             }
             _ => {}
         }
+        if timeline.queues.has_deletion(queue, entry.at) {
+            return;
+        }
+        held.retain(|message| !is_purged(timeline, *message, entry.at));
         let (check, margin) = match queue {
             // Each node admits publishes by the last size that it has heard of.
             Queue::Capacity => (Check::Capacity, 1 + queue.publishers() * PUBLISH_WINDOW),

@@ -53,11 +53,12 @@ pub(super) fn check(
             .map(|last| (last.reason, last.decided.at));
         for (reason, at) in deaths.chain(removal) {
             if let Err(why) = subject.judge(reason, at) {
-                report(
-                    Check::Removal,
-                    at,
-                    &format!("left as {}, but {why}", reason.name()),
-                );
+                let check = if reason == RemovalReason::DeliveryLimit {
+                    Check::ExtraCount
+                } else {
+                    Check::Removal
+                };
+                report(check, at, &format!("left as {}, but {why}", reason.name()));
             }
         }
         match removal {

@@ -11,10 +11,13 @@ use broker_core::queue::RemovalReason;
 use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
 use super::removals::{FinalRemoval, Subject};
-use super::timeline::{ClientRequest, LEASE_TIME, MessageCopy, NEVER, Observation, Timeline};
+use super::timeline::{ClientRequest, MessageCopy, NEVER, Observation, Timeline};
 use crate::history::{Answer, Check, CopyStep, Incarnation, Request, Step};
 use crate::pipeline::Pipeline;
 use crate::queues::{Queue, UNUSED_TIME};
+
+/// A change of the metadata holds everywhere "after one second" (`docs/internals/replication.md`).
+const LEASE_TIME: Duration = Duration::from_secs(1);
 
 /// Returns a line for each purge and deletion, which names its request.
 pub(super) fn check(
@@ -225,7 +228,12 @@ impl<'a> Judge<'a> {
                 && request.time.end < delivery.at
                 && !subject.is_by_deposed_leader(delivery);
             has_survived.then(|| {
-                Violation::of_copy(Check::Removal, delivery.at, copy, "has survived a purge")
+                Violation::of_copy(
+                    Check::RequestOnce,
+                    delivery.at,
+                    copy,
+                    "has survived a purge",
+                )
             })
         })
     }
@@ -297,6 +305,7 @@ impl<'a> Judge<'a> {
     }
 
     /// A cluster may give up on a consumer that it cannot reach, but must then close its connection.
+    /// As in RabbitMQ, a consumer of a classic queue also ends with the queue's node.
     fn require_unused(&self, queue: Incarnation, since: Duration) -> Result<(), Violation> {
         let at = self.timeline.queues.deleted_at(queue);
         let mut subscriptions = self.timeline.queues.subscriptions.iter();
@@ -305,6 +314,7 @@ impl<'a> Judge<'a> {
             *subscribed == queue
                 && *subscribed_at < at
                 && client.ended() > since
+                && !self.timeline.has_lost_home(queue.queue, *subscribed_at..at)
                 && client.failed.min(client.lost) > self.timeline.notice_deadline(at)
         });
         user.map_or(Ok(()), |(_, client, _)| {

@@ -19,9 +19,6 @@ use crate::queues::Queue;
 /// The time of something that never happened.
 pub(super) const NEVER: Duration = Duration::MAX;
 
-/// A change of the metadata holds everywhere "after one second" (`docs/internals/replication.md`).
-pub(super) const LEASE_TIME: Duration = Duration::from_secs(1);
-
 /// How long a leader may take to learn that a connection on a healthy node has ended.
 const CLOSE_TIME: Duration = Duration::from_millis(500);
 
@@ -94,6 +91,8 @@ pub(super) struct Timeline {
     /// The steps of the pipeline's messages.
     pub(super) in_pipeline: BTreeMap<MessageId, Vec<Entry>>,
     pub(super) queues: QueueLog,
+    /// When the process of a node ended.
+    exits: Vec<(Duration, u64)>,
     /// The sum of what all processes have counted.
     pub(super) removed: RemovalCounts,
     /// For each queue, its places, each with the time in which it may have been there.
@@ -170,6 +169,7 @@ impl Timeline {
             ),
             Event::Closed(id) => drop(self.connections.entry(id).and_modify(|own| own.closed = at)),
             Event::Ended(node) => {
+                self.exits.push((at, node));
                 for own in self.connections.values_mut().filter(|own| own.node == node) {
                     own.lost = own.lost.min(at);
                 }
@@ -203,12 +203,17 @@ impl Timeline {
             Event::Binding(key) | Event::Unbinding(key) => {
                 self.bindings.entry(key).or_default().push((at, None))
             }
-            Event::Bound(key) => self.bindings.entry(key).or_default().push((at, Some(true))),
-            Event::Unbound(key) => self
-                .bindings
-                .entry(key)
-                .or_default()
-                .push((at, Some(false))),
+            Event::Bound(key) | Event::Unbound(key) => {
+                let (states, is_bound) = (
+                    self.bindings.entry(key).or_default(),
+                    *event == Event::Bound(key),
+                );
+                // The opposite change may have overtaken this answer.
+                let is_overtaken = states
+                    .last()
+                    .is_some_and(|(_, state)| *state == Some(!is_bound));
+                states.push((at, (!is_overtaken).then_some(is_bound)));
+            }
             Event::EpisodeBegan { ref may_stall } => self.episodes.push(period(may_stall)),
             Event::FaultBegan { ref disturbed, .. } => self.disturbances.push(period(disturbed)),
             Event::Isolated { node, until } => self.isolations.push((node, at..until)),

@@ -8,6 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker::NODES_MAX;
+
 use super::health::health;
 use super::{Unmet, declare, drain_queues, not_live, wait_for};
 use crate::clients::Role;
@@ -61,7 +63,7 @@ pub(super) fn run(cluster: &mut Cluster, run: &AimedRun) -> Result<(), Unmet> {
     let (operation, status) = (&run.operation, set_up(cluster)?);
     // The publishers do not retry, so the time until their next confirm says nothing.
     history::record(Event::EpisodeBegan {
-        may_stall: cluster.numbers(),
+        may_stall: Vec::from_iter(1..=NODES_MAX),
     });
     let mut director = Director {
         cluster,

@@ -147,7 +147,10 @@ fn consumers() -> Vec<Operation> {
             Queue::Retries,
             Act::Settle(Step::Requeued),
         )
-        .after(LEADER, Act::Cause(Fault::Pause(LEADER))),
+        .after(OTHER, Act::Consume)
+        .after(LEADER, Act::Cause(Fault::Pause(LEADER)))
+        // Either of the two nodes can be the next leader.
+        .after(OTHER, Act::Settle(Step::Requeued)),
         Operation::new("forward-blocked", Queue::Capacity, Act::Forward)
             .consumed()
             .blocking(),

@@ -26,6 +26,7 @@ use crate::format::batch::{
 use crate::format::outcome::{LOST, QUEUE_DELETED};
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::Queue;
+use crate::queue::observer::QueueEvent;
 use crate::replication::Replication;
 use crate::replication::gossip::queue_depth::on_remote_batch_completed;
 use crate::replication::protocol::Wire;
@@ -275,6 +276,14 @@ impl Replication {
             receipt.add_limited_queues(&route);
             if route.queues().count() < targets.iter().len() {
                 receipt.rejected.lock().push(own | QUEUE_DELETED);
+                for id in targets
+                    .iter()
+                    .map(QueueId)
+                    .filter(|id| !self.context().has_queue(*id))
+                {
+                    self.context()
+                        .observe(id, || QueueEvent::ArrivedLate(blob.body));
+                }
                 let mut ids = targets.iter().map(QueueId);
                 if ids.any(|queue| self.engine.tombstones.contains(queue)) {
                     receipt.reject_as_lost(own);

@@ -7,7 +7,7 @@ use crate::history::Answer::{Done, Failed, Refused};
 use crate::history::QueueStep::{Created, Deleted};
 use crate::history::Request::{Delete, DeleteIfEmpty, DeleteIfUnused, Purge};
 use crate::history::Step::{Acked, Confirmed, Published, Requeued};
-use crate::history::{Check, Event};
+use crate::history::{Check, CopyStep, Event};
 use crate::queues::Queue;
 
 fn empty() -> History {
@@ -68,7 +68,7 @@ fn a_purge_runs_once_and_reports_what_it_has_removed() {
 #[test]
 fn a_successful_purge_leaves_no_ready_message() {
     let after = |answer| empty().stored(1).request(Purge).answer(answer).delivered(1);
-    after(Done(0)).violates(&[Check::Removal]);
+    after(Done(0)).violates(&[Check::RequestOnce]);
     after(Failed).violates(&[]);
 }
 
@@ -196,4 +196,15 @@ fn a_client_with_automatic_acks_gets_every_message_while_it_is_connected() {
         assert_eq!(in_the_end(&history.clone().steps(2, 1, &[FIRST])), []);
         assert_eq!(in_the_end(&history.then(Event::Ended(2))), []);
     }
+}
+
+#[test]
+fn the_delivery_limit_needs_that_many_deliveries() {
+    let after = |deliveries| {
+        let dispatch = |history: History, _| history.copy_step(1, CopyStep::Dispatched);
+        let delivered = (0..deliveries).fold(History::of(Queue::Retries).stored(1), dispatch);
+        delivered.copy_step(1, CopyStep::Died(RemovalReason::DeliveryLimit))
+    };
+    after(3).violates(&[Check::ExtraCount]);
+    after(4).violates(&[]);
 }

@@ -55,6 +55,16 @@ impl Timeline {
         leaders
     }
 
+    /// Returns whether the process of a classic queue's home has ended in this time.
+    pub(in crate::checks) fn has_lost_home(&self, queue: Queue, time: Range<Duration>) -> bool {
+        let homes = self.leaders_of(queue, &time);
+        queue.is_classic()
+            && self
+                .exits
+                .iter()
+                .any(|(at, node)| time.contains(at) && homes.contains(node))
+    }
+
     /// Returns whether another node had replaced this one as the queue's leader by this time.
     pub(in crate::checks) fn is_deposed(&self, node: u64, queue: Queue, at: Duration) -> bool {
         let leaders = self.leaders_of(queue, &(at..at));

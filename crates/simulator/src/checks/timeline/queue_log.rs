@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::{LEASE_TIME, NEVER};
+use super::NEVER;
 use crate::history::{
     Answer, ConnectionId, CopyStep, Event, Incarnation, MessageId, QueueStep, Request,
 };
@@ -58,6 +58,8 @@ pub(in crate::checks) struct QueueLog {
     copies: BTreeMap<MessageId, Vec<MessageCopy>>,
     /// From when the first node created each queue until the first one deleted it.
     pub(in crate::checks) lifetimes: BTreeMap<Incarnation, Range<Duration>>,
+    /// When a node deleted a queue.
+    deletions: Vec<(Duration, Queue)>,
     /// When a node began to purge a queue.
     pub(in crate::checks) purges: Vec<(Duration, u64, Incarnation)>,
     pub(in crate::checks) requests: Vec<ClientRequest>,
@@ -87,7 +89,10 @@ impl QueueLog {
                 let lifetime = self.lifetimes.entry(queue).or_insert(at..NEVER);
                 match step {
                     QueueStep::Created => {}
-                    QueueStep::Deleted => lifetime.end = at,
+                    QueueStep::Deleted => {
+                        lifetime.end = lifetime.end.min(at);
+                        self.deletions.push((at, queue.queue));
+                    }
                     QueueStep::Purging => self.purges.push((at, node, queue)),
                 }
             }
@@ -125,20 +130,16 @@ impl QueueLog {
         self.copies.get(&message).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns whether a message never arrived in a queue, which was deleted in this time.
+    /// Returns whether a message never arrived in a queue, which a node deleted in this time.
     pub(in crate::checks) fn was_deleted_instead(
         &self,
         message: MessageId,
         queue: Queue,
         time: Range<Duration>,
     ) -> bool {
-        let time = time.start.saturating_sub(LEASE_TIME)..time.end;
-        let mut lifetimes = self.lifetimes.iter();
-        self.copies_of(message)
-            .iter()
-            .all(|copy| copy.queue.queue != queue)
-            && lifetimes
-                .any(|(deleted, lifetime)| deleted.queue == queue && time.contains(&lifetime.end))
+        let (mut copies, mut deletions) = (self.copies_of(message).iter(), self.deletions.iter());
+        copies.all(|copy| copy.queue.queue != queue)
+            && deletions.any(|(at, deleted)| *deleted == queue && time.contains(at))
     }
 
     /// Returns whether a queue of this name was deleted before this time.
