@@ -232,7 +232,8 @@ impl MemberClient {
             number += 1;
         }
         let read = reading.await.map_err(|error| NetworkError::new(&error))?;
-        read.map_err(|why| NetworkError::new(&std::io::Error::other(why)))?;
+        // Only after this kind of error does openraft pause before the next attempt.
+        read.map_err(|why| NotReachable::new(&std::io::Error::other(why)))?;
         transfer.on_all_sent();
         let reply = loop {
             self.send_piece(call.0, &SnapshotPiece::End { chunks: number })

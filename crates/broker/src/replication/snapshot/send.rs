@@ -6,15 +6,17 @@
 //!
 //! A message whose removal is not committed counts as live. If this node fails, the other members
 //! keep it, and a receiver that lacked it would never log its removal for them.
+//!
+//! The receiver deletes what a snapshot does not list, so a message that no node can read fails it.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 
 use amqp::Properties;
-use broker_core::Timestamp;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryState, EntryView, QUORUM_PRIORITY_DEFAULT};
+use broker_core::{QueueName, Timestamp, VhostName};
 use bytes::Bytes;
 use cluster::{NodeId, Scratch, SnapshotMachine};
 use serde::{Deserialize, Serialize};
@@ -67,6 +69,24 @@ pub(crate) enum SnapshotError {
         "cannot send a snapshot yet: this node has messages for queues whose declarations it has not received"
     )]
     UndeclaredQueues,
+    #[error(
+        "no reachable node can supply message {entry} of '{name}' in vhost '{vhost}', which this \
+         node cannot read. Start the other members, or transfer the leadership to one with an \
+         intact copy. If there is none, accept the loss: consume the other messages and then purge \
+         the queue, shorten the stream's retention, or delete the delayed exchange"
+    )]
+    Unreadable {
+        vhost: VhostName,
+        name: QueueName,
+        entry: u64,
+    },
+}
+
+impl SnapshotError {
+    pub(super) fn unreadable(queue: &Queue, entry: u64) -> Self {
+        let (vhost, name) = (queue.vhost.clone(), queue.name.clone());
+        Self::Unreadable { vhost, name, entry }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -164,7 +184,7 @@ impl ReplicatedGroup {
         for queue in replication.engine.queues_of(self.stream()) {
             if let Some(own) = queue.as_stream() {
                 let add = |piece| out.add(piece, &mut *chunk);
-                if !super::stream::send(&replication, own, &mut receiver, add)? {
+                if !super::stream::send(&replication, &queue, own, &mut receiver, add)? {
                     return Ok(0);
                 }
                 continue;
@@ -180,11 +200,13 @@ impl ReplicatedGroup {
                 let Some(last) = slice.last() else { break };
                 from = last.id.0 + 1;
                 let mut ahead = None;
-                let messages = slice
-                    .into_iter()
-                    .filter_map(|one| load_message(&replication, &queue, one, &mut ahead));
-                for message in messages.chain(SnapshotMessage::of_work_records(&queue, records)) {
-                    if !out.add(message, chunk)? {
+                let messages = slice.into_iter().filter_map(|one| {
+                    load_message(&replication, &queue, one, &mut ahead).transpose()
+                });
+                for message in
+                    messages.chain(SnapshotMessage::of_work_records(&queue, records).map(Ok))
+                {
+                    if !out.add(message?, chunk)? {
                         return Ok(0);
                     }
                 }
@@ -380,14 +402,13 @@ fn next_messages(
         .unwrap_or_default()
 }
 
-/// Loads the bytes of a message. Returns `None` if its removal has been committed in the meantime,
-/// or if it cannot be read, which has already been logged.
+/// Loads the bytes of a message. Returns `None` if its removal has been committed in the meantime.
 fn load_message(
     replication: &Replication,
     queue: &Queue,
     listed: ListedMessage,
     ahead: &mut Option<SegmentBuffer>,
-) -> Option<SnapshotMessage> {
+) -> Result<Option<SnapshotMessage>, SnapshotError> {
     let id = listed.id;
     // A compaction may have moved the message. Retry under the queue's lock, which keeps it in
     // place.
@@ -398,7 +419,7 @@ fn load_message(
             let content = entry
                 .map(|entry| entry.content.into_owned())
                 .or(removed.map(|removed| removed.content))?;
-            replication.context().load_blob(queue.store(), &content)
+            Some(replication.context().load_blob(queue.store(), &content))
         })?
     };
     let read = match &listed.content {
@@ -409,7 +430,11 @@ fn load_message(
         }
         content => replication.context().load_blob(queue.store(), content),
     };
-    let loaded = read.or_else(again)?;
+    let Some(loaded) = read.map(Some).or_else(again) else {
+        return Ok(None);
+    };
+    let unreadable = || SnapshotError::unreadable(queue, id.0);
+    let loaded = loaded.ok_or_else(unreadable)?;
     let priority = listed.priority.or_else(|| {
         let properties = Properties::trusted(loaded.blob()?.properties);
         Some(
@@ -418,18 +443,18 @@ fn load_message(
                 .priority
                 .unwrap_or(QUORUM_PRIORITY_DEFAULT),
         )
-    })?;
+    });
     let mut delivery_state = Vec::new();
     listed.delivery_state.put(&mut delivery_state);
-    Some(SnapshotMessage {
+    Ok(Some(SnapshotMessage {
         queue: queue.id.0,
         entry: id.0,
-        priority,
+        priority: priority.ok_or_else(unreadable)?,
         persistent: listed.persistent,
         expires_at: listed.expires_at.map(|at| at.0),
         delivery_state,
         blob: loaded.bytes(),
-    })
+    }))
 }
 
 /// Returns the delivery state of a live message. Which consumer holds it is left out, because only

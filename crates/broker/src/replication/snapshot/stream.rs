@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use super::send::{SnapshotError, SnapshotMessage};
 use crate::format::stream_block::StreamBlock;
 use crate::format::stream_checkpoint::StreamState;
+use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::stream::{ReadOutcome, Stream};
 
@@ -66,6 +67,7 @@ fn read(replication: &Replication, stream: &Stream, offset: u64) -> ReadOutcome 
 /// cleared if that node does not respond, so that it is not asked about every other stream.
 pub(super) fn send(
     replication: &Replication,
+    queue: &Queue,
     stream: &Stream,
     receiver: &mut Option<NodeId>,
     mut add: impl FnMut(SnapshotMessage) -> Result<bool, SnapshotError>,
@@ -96,16 +98,7 @@ pub(super) fn send(
             // reachable node has them.
             ReadOutcome::Skip { to } => to,
             ReadOutcome::End => break,
-            ReadOutcome::Unreadable { end, why } => {
-                tracing::error!(
-                    queue = stream.id.0,
-                    offset,
-                    end,
-                    why,
-                    "left unreadable messages of a stream out of a snapshot"
-                );
-                end
-            }
+            ReadOutcome::Unreadable { .. } => return Err(SnapshotError::unreadable(queue, offset)),
         };
     }
     Ok(true)
