@@ -56,7 +56,7 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
             if entry >= end && given.messages > 0 {
                 return DispatchStep::Delivered(given);
             }
-            let Some(at) = self.next_slot(again, message.bytes, may_take) else {
+            let Some(at) = self.next_slot(again, entry, message, may_take) else {
                 break DispatchStep::NoCredit;
             };
             let place = first.plus(given.messages);
@@ -78,7 +78,8 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
     fn next_slot(
         &mut self,
         mut known: Option<u32>,
-        bytes: u32,
+        entry: EntryId,
+        message: &Message<C>,
         may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> Option<u32> {
         loop {
@@ -93,11 +94,16 @@ impl<C: ContentHandle> BatchDispatcher<'_, C> {
             let pause = may_take(Offer {
                 consumer,
                 channel: lease.channel,
-                bytes,
+                entry,
+                disk_address: message.content.disk_address(),
+                bytes: message.bytes,
                 no_ack: lease.no_ack,
             });
             if pause.is_none() {
                 return Some(at);
+            }
+            if pause == Pause::UNREADABLE {
+                return None;
             }
             lease.paused |= pause;
         }

@@ -25,6 +25,9 @@ impl Pause {
     /// The consumer's connection is on another node, and too much data is waiting for the link to
     /// that node.
     pub const LINK: Pause = Pause(16);
+    /// Only as the answer to an offer: no consumer can be sent this message now. It ends the
+    /// dispatch, and pauses nobody.
+    pub const UNREADABLE: Pause = Pause(1 << 9);
 
     /// A delivery timed out, or the channel is about to be detached. The consumer gets nothing
     /// more.

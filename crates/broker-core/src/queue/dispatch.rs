@@ -34,6 +34,10 @@ pub struct Offer {
     pub consumer: ConsumerId,
     /// Its channel.
     pub channel: ChannelId,
+    /// The message.
+    pub entry: EntryId,
+    /// See [`ContentHandle::disk_address`].
+    pub disk_address: Option<[u32; 3]>,
     /// The size of the message, as the length limits count it.
     pub bytes: u32,
     /// Whether the delivery needs no ack.
@@ -326,6 +330,18 @@ impl<C: ContentHandle> QueueMachine<C> {
         no_ack: bool,
         out: &mut Effects<C>,
     ) -> Result<Option<FetchedMessage<C>>, QueueError> {
+        self.get_if(now, channel, no_ack, out, |_, _| true)
+    }
+
+    /// Like [`Self::get`], but leaves the message in its place unless `may_take` accepts it.
+    pub fn get_if(
+        &mut self,
+        now: Timestamp,
+        channel: ChannelId,
+        no_ack: bool,
+        out: &mut Effects<C>,
+        may_take: impl FnOnce(EntryId, &C) -> bool,
+    ) -> Result<Option<FetchedMessage<C>>, QueueError> {
         if self.rules.single_active && self.rules.kind == QueueKind::Quorum {
             return Err(QueueError::SingleActiveConsumerGet);
         }
@@ -339,6 +355,10 @@ impl<C: ContentHandle> QueueMachine<C> {
             return Ok(None);
         };
         if self.is_next_id_held_back() || self.allowed_deliveries() == 0 {
+            return Ok(None);
+        }
+        let next = self.table.cell_mut(place);
+        if !next.is_some_and(|(id, message)| may_take(id, &message.content)) {
             return Ok(None);
         }
         let lease = if no_ack {

@@ -17,6 +17,12 @@ pub trait ContentHandle: Clone {
 
     /// Rebuilds a handle from its compact form.
     fn unpack(rest: Self::Packed) -> Self;
+
+    /// Returns the driver's address of the content if it is only on disk, where a read can fail.
+    #[inline]
+    fn disk_address(&self) -> Option<[u32; 3]> {
+        None
+    }
 }
 
 /// A number is its own compact form.

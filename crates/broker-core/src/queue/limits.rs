@@ -156,7 +156,11 @@ impl<C: ContentHandle> QueueMachine<C> {
     fn is_head_held_back(&mut self) -> bool {
         self.holds_back
             && self.has_waiting_consumer()
-            && (self.has_returned() || self.is_next_id_held_back())
+            && (self.has_returned()
+                || self.is_next_id_held_back()
+                || self
+                    .next_position()
+                    .is_some_and(|next| self.is_on_disk(next)))
     }
 
     /// Drops the first ready message that no consumer has credit for. Returns whether there is one.

@@ -176,12 +176,17 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.is_suspended = is_suspended;
     }
 
-    /// Keeps the length limits from delivering a quorum queue's returned messages and those with an
-    /// id of at least `from`, so that the caller alone decides when they are delivered. `get` does
-    /// not deliver the latter either.
+    /// Keeps the length limits from delivering a quorum queue's returned messages, those on disk
+    /// and those with an id of at least `from`, so that the caller alone decides when they are
+    /// delivered. `get` does not deliver the last kind either.
     pub fn hold_back(&mut self, from: EntryId) {
         self.holds_back = true;
         self.held_from = from;
+    }
+
+    pub(super) fn is_on_disk(&self, place: TablePosition) -> bool {
+        let message = self.table.get(place);
+        message.is_some_and(|message| message.content.disk_address().is_some())
     }
 
     /// Returns whether the id of the next message is held back. See [`Self::hold_back`].
