@@ -118,7 +118,8 @@ impl<'a> ItemMover<'a> {
 
     /// Moves the live items out of the emptiest segment of a store that has too much dead data.
     pub(crate) fn compact(&mut self, store: StoreId) -> Result<()> {
-        let Some(victim) = self.segments.select_for_compaction(store)? else {
+        let can_repair = self.owner.can_repair(store);
+        let Some(victim) = self.segments.select_for_compaction(store, can_repair)? else {
             return Ok(());
         };
         let mut unreadable = 0;
@@ -156,12 +157,10 @@ impl<'a> ItemMover<'a> {
             let held = run.as_ref().and_then(|run| run.get(location));
             let bytes = match held {
                 Some(bytes) => Some(bytes),
-                None => {
-                    let read = self
-                        .segments
-                        .read_ahead(store, location, READ_AHEAD_BYTES)?;
-                    run.insert(read).get(location)
-                }
+                None => match self.segments.read_ahead(store, location, READ_AHEAD_BYTES) {
+                    Err(_) if self.owner.can_repair(store) => None,
+                    read => run.insert(read?).get(location),
+                },
             };
             let Some(bytes) = bytes else {
                 tracing::error!(%store, segment = location.segment, offset = location.offset,

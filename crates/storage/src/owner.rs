@@ -106,6 +106,12 @@ pub trait Owner: Send + Sync {
     /// the others.
     fn retain_live(&self, tier: Tier, store: StoreId, items: &mut Vec<(u64, Location)>);
 
+    /// Returns whether the owner repairs the store's damaged segments. If so, a read error in a
+    /// compaction marks the segment instead of stopping the storage.
+    fn can_repair(&self, _store: StoreId) -> bool {
+        false
+    }
+
     /// Returns the id of the first item to page out, such that the items before it take about
     /// `keep_bytes` of memory.
     fn first_pageable_id(&self, store: StoreId, keep_bytes: u64) -> u64;

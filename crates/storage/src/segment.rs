@@ -13,6 +13,7 @@ mod accounting;
 mod adoption;
 pub(crate) mod check;
 mod compaction;
+mod damaged;
 mod footer_cache;
 mod format;
 mod load;
@@ -25,7 +26,7 @@ mod removal;
 mod salvage;
 mod writer;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -116,10 +117,12 @@ pub struct SegmentStore {
     file_bytes: Arc<AtomicU64>,
     /// Dead segments, for the background thread to remove.
     dead: Mutex<Vec<SegmentKey>>,
+    /// Segments in which a read has failed. Locked after a store's accounting.
+    damaged: Mutex<BTreeSet<SegmentKey>>,
     notifier: Arc<Notifier>,
     /// Whether the file system has refused a hard link.
     links_refused: AtomicBool,
-    /// Held for writing by a compaction, and for reading by `without_compaction`.
+    /// Held for writing by a compaction or a repair, and for reading by `without_compaction`.
     pub(crate) compaction_lock: RwLock<()>,
     /// Held from listing items in memory until the owner knows their copies, and by `without_copying`.
     pub(crate) copy_lock: Mutex<()>,
@@ -186,6 +189,7 @@ impl SegmentStore {
             stores: Mutex::new(stores),
             file_bytes,
             dead: Mutex::default(),
+            damaged: Mutex::default(),
             notifier,
             links_refused: AtomicBool::new(false),
             compaction_lock: RwLock::default(),
@@ -233,6 +237,7 @@ impl SegmentStore {
         if !writer.loaded {
             self.load_newest(store, held, writer)?;
         }
+        self.close_if_damaged(writer)?;
         let mut locations = Vec::with_capacity(items.len());
         for item in items {
             let location = writer.append(&self.files, store, item, self.segment_bytes)?;

@@ -166,11 +166,14 @@ impl StoreAccounting {
         }
     }
 
-    /// Excludes the segment from compaction. It stays until all its items are dead.
-    pub(super) fn mark_unreadable(&mut self, segment: u32) {
-        if let Some(counters) = self.segments.get_mut(&segment) {
-            counters.has_unreadable_item = true;
-        }
+    /// Excludes the segment from compaction. It stays until all its items are dead. Returns whether
+    /// it exists.
+    pub(super) fn mark_unreadable(&mut self, segment: u32) -> bool {
+        let Some(counters) = self.segments.get_mut(&segment) else {
+            return false;
+        };
+        counters.has_unreadable_item = true;
+        true
     }
 
     /// Returns whether the segments take more than twice the live bytes plus the allowance.

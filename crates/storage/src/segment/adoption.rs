@@ -61,6 +61,7 @@ impl SegmentStore {
             return Ok(None);
         }
         // Only the newest segment may be without a footer.
+        self.close_if_damaged(writer)?;
         writer.close(&self.files)?;
         if !self.link_as_segment(key, path)? {
             return Ok(None);

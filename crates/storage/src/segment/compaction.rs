@@ -53,6 +53,7 @@ impl SegmentStore {
     pub(crate) fn select_for_compaction(
         &self,
         store: StoreId,
+        can_repair: bool,
     ) -> Result<Option<CompactionCandidate>> {
         let Some(held) = self.store(store) else {
             return Ok(None);
@@ -70,7 +71,7 @@ impl SegmentStore {
         writer.stop_appending(&self.files, segment)?;
         drop(writer);
         match self.items_of(store, segment) {
-            Err(error @ StorageError::Corrupt { .. }) => {
+            Err(error) if can_repair || matches!(error, StorageError::Corrupt { .. }) => {
                 tracing::error!(%error, "skipped compaction of a damaged segment");
                 self.compacted(store, segment, 1);
                 Ok(None)
@@ -103,10 +104,11 @@ impl SegmentStore {
         let Some(held) = self.store(store) else {
             return;
         };
-        let mut account = held.accounting.lock();
         if unreadable > 0 {
-            account.mark_unreadable(segment);
-        } else {
+            self.mark_damaged(store, segment);
+        }
+        let mut account = held.accounting.lock();
+        if unreadable == 0 {
             account.release_segment(segment);
         }
         self.queue_compaction_if_needed(store, &mut account);

@@ -103,7 +103,7 @@ impl SegmentStore {
         writer.forget(key.1);
         self.files.forget(key);
         let path = self.files.path(key);
-        let recycler = journal.filter(|_| is_adopted);
+        let recycler = journal.filter(|_| is_adopted && !self.damaged.lock().contains(&key));
         if !recycler.map_or(Ok(false), |journal| journal.recycle_segment(&path))? {
             match self.files.disk().remove_gradually(&path, is_urgent) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -112,6 +112,7 @@ impl SegmentStore {
         }
         let mut account = held.accounting.lock();
         account.remove(key.1);
+        self.damaged.lock().remove(&key);
         if account.is_empty() {
             // A thread that waits for this writer sees the flag and looks the store up again.
             writer.retired = true;

@@ -210,6 +210,24 @@ impl SegmentWriter {
         Ok(())
     }
 
+    pub(super) fn open_key(&self) -> Option<SegmentKey> {
+        self.open.as_ref().map(|open| open.key)
+    }
+
+    /// Closes the open segment without reading its items. It gets a footer if the entries are
+    /// cached, so that it can be loaded if the node stops before it is removed.
+    pub(super) fn close_damaged(&mut self, files: &OpenFiles) -> Result<()> {
+        self.sync(files)?;
+        if let Some(open) = self.open.take()
+            && let Some(entries) = open.entries
+            && let Ok(file) = files.get(open.key)
+        {
+            let segment = SegmentFile::new(files, open.key, file);
+            write_footer(&segment, entries.entries(), open.written)?;
+        }
+        Ok(())
+    }
+
     /// Forgets a segment that is about to be removed.
     pub(super) fn forget(&mut self, segment: u32) {
         self.open.take_if(|open| open.key.1 == segment);
