@@ -46,6 +46,7 @@ mod pools;
 mod problems;
 mod queue_controls;
 mod readiness;
+mod repair;
 mod replicas;
 mod resize;
 mod retries;

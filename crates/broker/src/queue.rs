@@ -16,7 +16,7 @@
 //! | Transactions | `commit_turn`, `readers` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
 //! | Removing | `effects`, `removal`, `dead_letter`, `purge` |
-//! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `disk_usage` |
+//! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `repair`, `disk_usage` |
 //! | Replication | `leadership`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
 //! | Work queues | `work`, `late_deliveries` |
 
@@ -39,7 +39,7 @@ pub(crate) mod get;
 mod late_deliveries;
 mod lazy_load;
 mod leadership;
-mod log_throttle;
+pub(crate) mod log_throttle;
 mod lost_deliveries;
 mod map;
 mod memory_limit;
@@ -53,6 +53,7 @@ pub(crate) mod readers;
 pub(crate) mod redeliveries;
 pub(crate) mod remote_wait_list;
 mod removal;
+pub(crate) mod repair;
 mod requeue_streak;
 pub(crate) mod resident;
 mod scratch;
@@ -62,6 +63,7 @@ mod unreadable;
 mod wait_list;
 mod work;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -94,7 +96,7 @@ use crate::client::trace::TraceCopy;
 use crate::client::unacked_quota::Quotas;
 use crate::format::batch::MessageLengths;
 use crate::format::checkpoint::CheckpointState;
-use crate::format::message_ref::{MessageRef, ResidentBatch};
+use crate::format::message_ref::{LoadedBlob, MessageRef, ResidentBatch};
 use crate::resources::memory::{MemoryTree, QueueMemory};
 use crate::stats::incidents::IncidentKind;
 use crate::stats::traffic::QueueTraffic;
@@ -259,6 +261,8 @@ pub(crate) struct QueueState {
 pub(crate) struct ReadAhead {
     stored: Option<SegmentBuffer>,
     paged: Option<SegmentBuffer>,
+    /// The messages that a replicated queue has read for the current dispatch slice, in order.
+    offered: VecDeque<(EntryId, LoadedBlob)>,
 }
 
 impl ReadAhead {
@@ -290,6 +294,10 @@ pub(crate) struct Deferred {
     pub(crate) delete_reason: Option<QueueDeleteReason>,
     /// Whether `basic.get` returned nothing only because the next message waits for a commit.
     pub(crate) must_repeat_get: bool,
+    /// Whether the next message waits for a repair.
+    pub(crate) awaits_repair: bool,
+    /// The replicated message at which a dispatch has stopped, because it cannot be read.
+    pub(crate) damaged: Option<EntryId>,
 }
 
 /// A pending deletion completes within this time, or else the metadata change has failed.
@@ -586,13 +594,15 @@ impl Queue {
             }
             self.delay_unreadable(context, state, now, &unreadable);
             self.log_removals(context, state);
-            set_aside += unreadable.len();
+            let skipped =
+                unreadable.len() + usize::from(self.skip_damaged(context, state, now, deferred));
+            set_aside += skipped;
             if set_aside >= DISPATCH_SLICE {
                 // Yield the lock, so that an unreadable disk cannot keep it for the whole queue.
                 self.schedule_continuation(context, state, now);
                 break;
             }
-            if end != DispatchEnd::Budget && unreadable.is_empty() {
+            if end != DispatchEnd::Budget && skipped == 0 {
                 break;
             }
         }
@@ -692,7 +702,8 @@ impl QueueState {
     /// Releases the buffers at the end of a turn, because the queue may now be idle for days.
     fn release_buffers(&mut self) {
         self.scratch.release();
-        self.read_ahead.take_if(|_| {
+        self.read_ahead.take_if(|ahead| {
+            ahead.offered.clear();
             let counts = self.machine.counts();
             counts.messages() == 0 || counts.consumers == 0
         });

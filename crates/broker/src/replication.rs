@@ -10,6 +10,7 @@
 //! | `metadata_group`, `queue_group` | The state machines of the Raft groups |
 //! | `metadata_compaction` | Frees the metadata log after a burst of changes |
 //! | `early_batches`, `snapshot` | Batches that precede their queue; members that are far behind |
+//! | `repair` | Replaces damaged messages with the copies of other nodes |
 //! | `protocol`, `rpc`, `inbound` | The messages between nodes; sending and receiving them |
 //! | `proxy` | Client access to queues that another node leads |
 //! | `failover` | What happens when a group changes its leader |
@@ -41,6 +42,7 @@ mod protocol_validate;
 pub(crate) mod proxy;
 pub(crate) mod queue_group;
 mod remote_outcomes;
+mod repair;
 pub(crate) mod rpc;
 mod snapshot;
 mod start;
@@ -97,6 +99,7 @@ pub(crate) struct Replication {
     pub(crate) remote_usage: RemoteUsage,
     pub(crate) attachments: registry::Attachments,
     pending_calls: rpc::PendingCalls,
+    repairs: repair::Repairs,
     failover_cleanup: cleanup::FailoverCleanup,
     unsent_settlements: UnsentSettlements,
     remote_channels: RemoteChannels,
@@ -167,6 +170,7 @@ impl Replication {
             remote_usage: RemoteUsage::default(),
             attachments: registry::Attachments::default(),
             pending_calls: rpc::PendingCalls::default(),
+            repairs: repair::Repairs::default(),
             failover_cleanup: cleanup::FailoverCleanup::default(),
             unsent_settlements: UnsentSettlements::default(),
             remote_channels: RemoteChannels::default(),

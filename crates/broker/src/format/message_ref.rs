@@ -129,6 +129,15 @@ pub(crate) fn pack_stored(place: Location) -> Location {
     place
 }
 
+/// The inverse of [`ContentHandle::disk_address`].
+pub(crate) fn location_at([segment, offset, len]: [u32; 3]) -> Location {
+    Location {
+        segment,
+        offset,
+        len,
+    }
+}
+
 impl ContentHandle for MessageRef {
     type Packed = Location;
 
@@ -140,6 +149,14 @@ impl ContentHandle for MessageRef {
                 segment: place.segment | PAGED_BIT,
                 ..*place
             }),
+        }
+    }
+
+    #[inline]
+    fn disk_address(&self) -> Option<[u32; 3]> {
+        match self {
+            MessageRef::Stored(place) => Some([place.segment, place.offset, place.len]),
+            MessageRef::Resident { .. } | MessageRef::Paged(_) => None,
         }
     }
 

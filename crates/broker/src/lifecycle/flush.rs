@@ -342,6 +342,10 @@ impl Owner for StoreOwner {
         });
     }
 
+    fn can_repair(&self, store: StoreId) -> bool {
+        self.queue(store).is_some_and(|queue| queue.can_repair())
+    }
+
     fn first_pageable_id(&self, store: StoreId, keep_bytes: u64) -> u64 {
         let Some(queue) = self.queue(store) else {
             return 0;

@@ -126,7 +126,7 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         // Load the message before its storage is released.
-        let loaded = context.load_blob(self.store(), &letter.content);
+        let loaded = self.load_or_mark(context, &letter.content);
         if !letter.kept {
             context.observe(self.id, || QueueEvent::Died(letter.id, letter.reason));
             context.observe(self.id, || {

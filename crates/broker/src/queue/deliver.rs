@@ -56,7 +56,9 @@ pub(crate) fn deliver(
         // Read the message before its storage is released.
         if let Some((tier, location)) = delivery.content.segment_location() {
             let ahead = state.read_ahead.get_or_insert_default();
-            let loaded = context.read_ahead(queue.store(), tier, location, ahead.of(tier));
+            let loaded = ahead
+                .take_offered(delivery.entry)
+                .or_else(|| context.read_ahead(queue.store(), tier, location, ahead.of(tier)));
             is_readable = loaded.is_some();
             read.push(loaded);
         }

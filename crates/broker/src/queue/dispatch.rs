@@ -1,6 +1,6 @@
 //! Calls the state machine to enqueue and dispatch messages, subject to fencing, the delivery
 //! watermark, the in-flight budget and unacked quotas. While the budget is not scarce and no tenant
-//! has a quota, a small delivery costs one comparison.
+//! has a quota, a small delivery from memory costs two comparisons.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use broker_core::work_queue::WorkAttributes;
 use rustc_hash::FxHashMap;
 
 use super::context::QueueContext;
-use super::{Deferred, Queue, QueueState};
+use super::{Deferred, Queue, QueueState, ReadAhead};
 use crate::client::channel_state::ChannelState;
 use crate::client::delivery_memory::MemoryWait;
 use crate::client::unacked_quota;
@@ -45,7 +45,8 @@ impl Queue {
         if self.driver.is_replicated() {
             state.extend_reach(row.first_id);
         }
-        let mut ask = self.offer_check(context, &state.clients.channels, deferred);
+        let (channels, ahead) = (&state.clients.channels, &mut state.read_ahead);
+        let mut ask = self.offer_check(context, channels, ahead, deferred);
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
         machine.enqueue_run(now, row, messages, effects, &mut ask);
     }
@@ -62,7 +63,8 @@ impl Queue {
         if self.driver.is_replicated() {
             state.extend_reach(row.first_id);
         }
-        let mut ask = self.offer_check(context, &state.clients.channels, deferred);
+        let (channels, ahead) = (&state.clients.channels, &mut state.read_ahead);
+        let mut ask = self.offer_check(context, channels, ahead, deferred);
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
         machine.enqueue_with_attributes(now, (row, attributes), message, effects, &mut ask);
     }
@@ -97,7 +99,8 @@ impl Queue {
     ) -> DispatchEnd {
         let unmarked = self.driver.is_replicated().then(|| state.first_uncovered());
         loop {
-            let mut ask = self.offer_check(context, &state.clients.channels, deferred);
+            let (channels, ahead) = (&state.clients.channels, &mut state.read_ahead);
+            let mut ask = self.offer_check(context, channels, ahead, deferred);
             let (machine, effects) = (&mut state.machine, state.scratch.effects());
             let Some(unmarked) = unmarked else {
                 return machine.dispatch_with_quota(now, budget, effects, &mut ask);
@@ -122,7 +125,8 @@ impl Queue {
         deferred: &mut Deferred,
     ) -> DispatchEnd {
         let uncovered = state.first_uncovered();
-        let mut ask = self.offer_check(context, &state.clients.channels, deferred);
+        let (channels, ahead) = (&state.clients.channels, &mut state.read_ahead);
+        let mut ask = self.offer_check(context, channels, ahead, deferred);
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
         let end = machine.dispatch_behind_returned(uncovered, now, budget, effects, &mut ask);
         drop(ask);
@@ -137,6 +141,7 @@ impl Queue {
         &'a self,
         context: &'a QueueContext,
         channels: &'a FxHashMap<ChannelId, Arc<ChannelState>>,
+        ahead: &'a mut Option<Box<ReadAhead>>,
         deferred: &'a mut Deferred,
     ) -> impl FnMut(Offer) -> Pause + 'a {
         let checked_from_bytes = if context.unacked_quotas.any() {
@@ -146,9 +151,9 @@ impl Queue {
         };
         move |offer: Offer| {
             if u64::from(offer.bytes) < checked_from_bytes {
-                return Pause::NONE;
+                return self.read_offered(context, offer, ahead, deferred);
             }
-            self.reserve_for(context, channels, offer, deferred)
+            self.reserve_for(context, channels, offer, ahead, deferred)
         }
     }
 
@@ -159,10 +164,11 @@ impl Queue {
         context: &QueueContext,
         channels: &FxHashMap<ChannelId, Arc<ChannelState>>,
         offer: Offer,
+        ahead: &mut Option<Box<ReadAhead>>,
         deferred: &mut Deferred,
     ) -> Pause {
         let Some(channel) = channels.get(&offer.channel) else {
-            return Pause::NONE;
+            return self.read_offered(context, offer, ahead, deferred);
         };
         let (queue, consumer, bytes) = (self.id, offer.consumer, u64::from(offer.bytes));
         let connection = &channel.connection;
@@ -177,8 +183,10 @@ impl Queue {
             context.flow.wait_for_memory(connection, wait);
             return Pause::MEMORY;
         }
-        if offer.no_ack || !context.unacked_quotas.any() {
-            return Pause::NONE;
+        // The read needs the memory, and must precede the quota slot, which only a delivery frees.
+        let read = self.read_offered(context, offer, ahead, deferred);
+        if !read.is_none() || offer.no_ack || !context.unacked_quotas.any() {
+            return read;
         }
         let (who, quotas) = ((channel, consumer), &mut deferred.exhausted_quotas);
         if unacked_quota::reserve_or_wait(queue, who, quotas, |id| context.has_queue(id)) {

@@ -52,14 +52,21 @@ impl Queue {
                 state.exempt_if_recorded(next);
             }
             let (machine, effects) = state.machine_and_effects();
-            let Some(mut got) = machine.get(now, channel.id, no_ack, effects)? else {
+            let mut loaded = None;
+            let read = |id, content: &MessageRef| {
+                loaded = self.load_or_mark(context, content);
+                deferred.damaged = (loaded.is_none() && self.can_repair()).then_some(id);
+                deferred.damaged.is_none()
+            };
+            let Some(mut got) = machine.get_if(now, channel.id, no_ack, effects, read)? else {
+                if self.skip_damaged(context, &mut state, now, deferred) {
+                    continue;
+                }
                 break;
             };
             // rabbitmq: expired messages behind the fetched one are removed at once.
             machine.expire(now, effects);
             got.ready_left = machine.counts().ready;
-            // Load the message before its storage is released.
-            let loaded = context.load_blob(self.store(), &got.delivery.content);
             self.before_delivery(context, &mut state, &got.delivery, loaded.is_some());
             if let Some(loaded) = loaded {
                 fetched = Some(Fetched { got, loaded });
@@ -89,7 +96,7 @@ impl Queue {
         {
             self.cover_next(context, &mut state, next);
             deferred.must_repeat_get = true;
-        } else {
+        } else if !deferred.awaits_repair {
             state.clients.traffic.get_empty += 1;
         }
         self.run(context, now, &mut state, deferred);

@@ -13,6 +13,7 @@
 //! after all segments were loaded, and no entry can then be inserted before theirs. Code that
 //! writes a message to such a queue's segments must therefore also write all older live messages.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
@@ -372,7 +373,9 @@ impl Unloaded {
             self.items.clear();
             return read;
         }
-        self.items.sort_unstable_by_key(|item| item.id);
+        // Of two copies the newer one is kept, because a repair may have written it.
+        self.items
+            .sort_unstable_by_key(|item| (item.id, Reverse(item.location.segment)));
         let mut dead = Vec::new();
         let mut last = None;
         self.items.retain(|item| {

@@ -1,20 +1,26 @@
 //! Handles messages that cannot be read from disk.
 //!
-//! They are delayed, so that they use no consumer's prefetch, and retried later because the error
-//! may be temporary. At most one event a minute reports them.
+//! A queue without replicas delays them, so that they use no consumer's prefetch, and retries later
+//! because the error may be temporary. At most one event a minute reports them.
+//!
+//! A replicated queue reads a message before its state machine delivers it. If that fails, the
+//! message keeps its place and the queue waits for the `repair`. Only if that stalls is it delayed.
 
 use std::collections::VecDeque;
 
-use broker_core::queue::{ChannelId, Delivery, EntryId};
+use broker_core::queue::{ChannelId, Delivery, EntryId, EntryState, Offer, Pause};
 use broker_core::{Millis, Timestamp};
+use storage::Location;
 
 use super::context::QueueContext;
-use super::{Queue, QueueState};
-use crate::format::message_ref::MessageRef;
+use super::{Deferred, Queue, QueueState, ReadAhead};
+use crate::format::message_ref::{LoadedBlob, MessageRef, location_at};
 use crate::stats::incidents::IncidentKind;
 
 /// How long an unreadable message is delayed. It is long because reading a failing disk is slow.
 const RETRY_DELAY: Millis = Millis(300_000);
+/// The same for a replicated message whose repair has stalled.
+const STALLED_DELAY: Millis = Millis(30_000);
 
 /// A delivery whose message could not be read.
 pub(crate) struct UnreadableDelivery {
@@ -39,11 +45,11 @@ impl UnreadableDelivery {
 pub(crate) struct UnreadableRetries(VecDeque<(Timestamp, u64)>);
 
 impl UnreadableRetries {
-    fn add(&mut self, now: Timestamp, messages: u64) {
+    fn add(&mut self, now: Timestamp, delay: Millis, messages: u64) {
         while self.0.front().is_some_and(|(due, _)| *due <= now) {
             self.0.pop_front();
         }
-        let due = now + RETRY_DELAY;
+        let due = now + delay;
         match self.0.back_mut() {
             Some((last, count)) if *last >= due => *count += messages,
             _ => self.0.push_back((due, messages)),
@@ -58,7 +64,85 @@ impl UnreadableRetries {
     }
 }
 
+impl ReadAhead {
+    /// Takes a message that `read_offered` has read, and drops the earlier ones, which were declined.
+    pub(super) fn take_offered(&mut self, entry: EntryId) -> Option<LoadedBlob> {
+        let mut offered = std::iter::from_fn(|| self.offered.pop_front());
+        offered.find_map(|(id, loaded)| (id == entry).then_some(loaded))
+    }
+}
+
 impl Queue {
+    /// Reads the message of an offer if it is replicated and on disk, and declines it if that fails.
+    #[inline(always)]
+    pub(super) fn read_offered(
+        &self,
+        context: &QueueContext,
+        offer: Offer,
+        ahead: &mut Option<Box<ReadAhead>>,
+        deferred: &mut Deferred,
+    ) -> Pause {
+        match offer.disk_address {
+            Some(at) if self.can_repair() => {
+                self.read_stored(context, (offer.entry, location_at(at)), ahead, deferred)
+            }
+            _ => Pause::NONE,
+        }
+    }
+
+    #[inline(never)]
+    fn read_stored(
+        &self,
+        context: &QueueContext,
+        (entry, place): (EntryId, Location),
+        ahead: &mut Option<Box<ReadAhead>>,
+        deferred: &mut Deferred,
+    ) -> Pause {
+        let ahead = ahead.get_or_insert_default();
+        if ahead.offered.back().is_none_or(|(last, _)| *last != entry) {
+            let Some(loaded) = self.read_or_mark(context, &place, &mut ahead.stored) else {
+                deferred.damaged = Some(entry);
+                return Pause::UNREADABLE;
+            };
+            ahead.offered.push_back((entry, loaded));
+        }
+        Pause::NONE
+    }
+
+    /// Delays the message at which a dispatch has stopped, if its repair has stalled, and returns
+    /// whether it did. The delay is not logged, because the next leader may be able to read it.
+    #[inline]
+    pub(super) fn skip_damaged(
+        &self,
+        context: &QueueContext,
+        state: &mut QueueState,
+        now: Timestamp,
+        deferred: &mut Deferred,
+    ) -> bool {
+        let entry = deferred
+            .damaged
+            .take()
+            .and_then(|id| state.machine.entry(id));
+        let Some(entry) = entry.filter(|entry| entry.state == EntryState::Ready) else {
+            return false;
+        };
+        if let MessageRef::Stored(place) = *entry.content
+            && !(context.stalled_repairs.lock()).contains(&(self.store(), place.segment))
+        {
+            deferred.awaits_repair = true;
+            return false;
+        }
+        let (id, delivered, acquired) = (entry.id, entry.delivery_count, entry.acquired_count);
+        let throttles = state.throttles.get_or_insert_default();
+        throttles.retries.add(now, STALLED_DELAY, 1);
+        // The repair reports the incident.
+        throttles.unreadable.add(now, 1);
+        let until = Some(now + STALLED_DELAY);
+        state
+            .machine
+            .restore_returned(id, delivered, acquired, until)
+    }
+
     /// Takes back the deliveries that could not be sent, and delays their messages. The message of
     /// a no-ack delivery has already left the queue and is lost.
     pub(super) fn delay_unreadable(
@@ -78,7 +162,7 @@ impl Queue {
                 u64::from(machine.delay_unreadable(*channel, *entry, now + RETRY_DELAY, effects));
         }
         let throttles = state.throttles.get_or_insert_default();
-        throttles.retries.add(now, kept);
+        throttles.retries.add(now, RETRY_DELAY, kept);
         if let Some(messages) = throttles.unreadable.add(now, unreadable.len() as u64) {
             let why = context.why_unreadable(self.store(), &first.content);
             context.report_incident(self, IncidentKind::MessagesUnreadable { messages, why });
@@ -94,10 +178,10 @@ mod tests {
     fn a_message_counts_once_however_often_it_is_retried() {
         let mut set_aside = UnreadableRetries::default();
         let (first, retry) = (Timestamp(5), Timestamp(5) + RETRY_DELAY);
-        set_aside.add(first, 1);
-        set_aside.add(first, 2);
+        set_aside.add(first, RETRY_DELAY, 1);
+        set_aside.add(first, RETRY_DELAY, 2);
         assert_eq!((set_aside.waiting(first), set_aside.waiting(retry)), (3, 0));
-        set_aside.add(retry, 3);
+        set_aside.add(retry, RETRY_DELAY, 3);
         assert_eq!((set_aside.waiting(retry), set_aside.0.len()), (3, 1));
     }
 }

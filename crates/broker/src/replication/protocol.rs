@@ -135,6 +135,8 @@ pub(crate) enum CallResponse {
 
     /// The response to a call about a stream.
     Stream(StreamResponse),
+    /// The ids and blobs of the requested messages that the node can read.
+    Copies(Vec<(u64, Bytes)>),
 }
 
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
@@ -183,6 +185,8 @@ pub(crate) enum Call {
 
     /// A call about a stream.
     Stream(StreamCall),
+    /// Requests any node's copies of the messages with these ids. Needs `Capability::MessageRepair`.
+    ReadCopies(Vec<u64>),
 }
 
 /// A message between nodes.

@@ -12,6 +12,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, QueueError, ReturnCause, Settlement};
 use cluster::{CallIds, NodeId};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -140,6 +141,19 @@ pub(crate) fn no_leader_refusal(queue: &Queue) -> Refusal {
     let Queue { name, vhost, .. } = queue;
     let what = format!("queue '{name}' in vhost '{vhost}' has no reachable leader");
     Refusal::NoMajority { what: what.into() }
+}
+
+/// Blocks until a call to other nodes has ended. It runs as a task, which a runtime that stops can
+/// cancel.
+pub(super) fn wait_for<T: Send + 'static>(
+    call: impl Future<Output = Option<T>> + Send + 'static,
+) -> Option<T> {
+    let (sender, receiver) = oneshot::channel();
+    Handle::try_current().ok()?.spawn(async move {
+        // The receiver waits until this is sent or dropped.
+        let _ = sender.send(call.await);
+    });
+    receiver.blocking_recv().ok()?
 }
 
 impl Replication {

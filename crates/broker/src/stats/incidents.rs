@@ -124,6 +124,21 @@ pub enum IncidentKind {
         /// The error, with the file and the position in it.
         why: String,
     },
+    /// A repair has found replicated messages that this node cannot read. It has the name of
+    /// `MessagesUnreadable`, and is reported for each attempt.
+    ReplicaDamaged {
+        /// The number of unreadable messages in one segment.
+        messages: u64,
+        /// Those of them that could not be repaired yet.
+        missing: u64,
+        /// The error for the first of them, with the file and the offset.
+        why: String,
+    },
+    /// Unreadable messages were replaced with the copies of other nodes.
+    MessagesRepaired {
+        /// Their number.
+        messages: u64,
+    },
     /// Retention has removed messages of a stream before a consumer received them. Reported at most
     /// once a minute for each consumer.
     ConsumerOvertaken {
@@ -167,7 +182,7 @@ pub enum IncidentKind {
 
 impl IncidentKind {
     /// The names of all kinds, in the order of the counters.
-    pub const NAMES: [&'static str; 16] = [
+    pub const NAMES: [&'static str; 17] = [
         "poison-loop",
         "delivery-timed-out",
         "dead-letters-held",
@@ -184,6 +199,7 @@ impl IncidentKind {
         "consumer-overtaken",
         "invalid-header",
         "deduplication-overflow",
+        "messages-repaired",
     ];
 
     fn index(&self) -> usize {
@@ -196,10 +212,13 @@ impl IncidentKind {
             IncidentKind::QueueUnderfull { .. } => 5,
             IncidentKind::WaitedTooLong { .. } => 6,
             IncidentKind::PublishesRefused { .. } => 7,
-            IncidentKind::MessagesUnreadable { .. } | IncidentKind::StreamUnreadable { .. } => 8,
+            IncidentKind::MessagesUnreadable { .. }
+            | IncidentKind::StreamUnreadable { .. }
+            | IncidentKind::ReplicaDamaged { .. } => 8,
             IncidentKind::ConsumerOvertaken { .. } => 13,
             IncidentKind::InvalidHeader { .. } => 14,
             IncidentKind::DeduplicationOverflow { .. } => 15,
+            IncidentKind::MessagesRepaired { .. } => 16,
             IncidentKind::Client { pattern, .. } => match pattern {
                 ClientPattern::EmptyPolling { .. } => 9,
                 ClientPattern::ConnectionChurn { .. } => 10,
@@ -357,6 +376,24 @@ fn log_incident(incident: &Incident) {
             "failed to read messages of a stream from disk; a consumer that is cancelled there can \
              continue at the offset `end`. To find the damage, stop the node and run `sluicemq \
              check-data`"
+        ),
+        IncidentKind::ReplicaDamaged {
+            messages,
+            missing: 0,
+            why,
+        } => tracing::warn!(
+            %vhost, %queue, messages, why,
+            "failed to read replicated messages from disk; check the disk"
+        ),
+        IncidentKind::ReplicaDamaged { missing, why, .. } => tracing::error!(
+            %vhost, %queue, messages = missing, why,
+            "failed to repair unreadable messages; keeping them and retrying. The repair needs free \
+             disk space and a running member with an intact copy. If no member has one, consume \
+             the other messages and then purge the queue"
+        ),
+        IncidentKind::MessagesRepaired { messages } => tracing::info!(
+            %vhost, %queue, messages,
+            "repaired unreadable messages with the copies of other nodes"
         ),
         IncidentKind::MessagesUnreadable { messages, why } => tracing::error!(
             %vhost, %queue, messages, why,

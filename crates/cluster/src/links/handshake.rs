@@ -32,13 +32,16 @@ pub enum Capability {
     /// The node knows the metadata feature of this name. Added in 0.4.0; delete when 0.3.0 can no
     /// longer be a peer.
     CompatibleDeclarations,
+    /// The node supplies its copies of messages for a repair. Added in 0.4.0; delete when 0.3.0 can
+    /// no longer be a peer.
+    MessageRepair,
 }
 
 impl Capability {
     /// Returns the protocol version that introduced the capability.
     pub(super) fn since(self) -> u16 {
         match self {
-            Self::CompatibleDeclarations => 16,
+            Self::CompatibleDeclarations | Self::MessageRepair => 16,
         }
     }
 }

@@ -170,6 +170,24 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
             ),
             ..about
         },
+        IncidentKind::ReplicaDamaged {
+            messages,
+            missing,
+            why,
+        } => management_api::Incident {
+            text: format!(
+                "failed to read {} from disk ({why}); {missing} still to be repaired",
+                counted(messages, "message")
+            ),
+            ..about
+        },
+        IncidentKind::MessagesRepaired { messages } => management_api::Incident {
+            text: format!(
+                "repaired {} with the copies of other nodes",
+                counted(messages, "message")
+            ),
+            ..about
+        },
         IncidentKind::StreamUnreadable { offset, end, why } => management_api::Incident {
             text: format!(
                 "failed to read the messages from offset {offset} from disk ({why}); a consumer \

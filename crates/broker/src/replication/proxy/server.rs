@@ -40,6 +40,7 @@ impl Replication {
             Call::Query(question) => self.on_query(from, number, question),
             Call::Backup { id, step } => self.on_backup_step(from, number, id, step),
             Call::Stream(call) => self.on_stream_call(from, number, queue, call),
+            Call::ReadCopies(ids) => self.on_read_copies(from, number, queue, ids),
             Call::Purge if let Some(queue) = self.led_queue(queue) => {
                 self.serve_purge(from, number, queue)
             }
@@ -98,6 +99,7 @@ impl Replication {
             | Call::Query(_)
             | Call::Purge
             | Call::Stream(_)
+            | Call::ReadCopies(_)
             | Call::Backup { .. } => CallResponse::Error(WireError::Unavailable),
             // The caller retries shortly.
             Call::Get { .. }
@@ -154,7 +156,7 @@ impl Replication {
         let mut deferred = Deferred::default();
         queue.touch();
         let got = queue.get(self.context(), &remote_channel, no_ack, &mut deferred);
-        let must_repeat = deferred.must_repeat_get;
+        let must_repeat = deferred.must_repeat_get || deferred.awaits_repair;
         self.engine.run_deferred(queue, deferred);
         match got {
             Ok(None) if must_repeat => CallResponse::Error(WireError::Unavailable),

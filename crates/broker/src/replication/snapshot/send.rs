@@ -24,11 +24,13 @@ use storage::{SegmentBuffer, StorageError, Tier};
 use thiserror::Error;
 
 use super::install::{install_group, install_metadata};
+use crate::base::clock;
 use crate::base::error::OpenError;
 use crate::format::delivery_state::{DeliveryState, RequeueState};
-use crate::format::message_ref::MessageRef;
+use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::format::work_records;
 use crate::log::RemovedMessage;
+use crate::queue::repair::RepairItem;
 use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
 use crate::replication::metadata_group::ReplicatedMetadata;
@@ -235,7 +237,15 @@ impl SnapshotMachine for ReplicatedGroup {
         receiver: NodeId,
         chunk: &mut dyn FnMut(Bytes) -> bool,
     ) -> Result<u64, SnapshotError> {
-        self.write_snapshot(Some(receiver), chunk)
+        let sent = self.write_snapshot(Some(receiver), chunk);
+        if let Err(error @ SnapshotError::Unreadable { .. }) = &sent
+            && let Some(replication) = self.replication()
+            && let Some(attempts) =
+                (replication.repairs.failed_snapshots.lock()).add(clock::now(), 1)
+        {
+            tracing::error!(node = receiver.0, attempts, %error, "a member cannot catch up");
+        }
+        sent
     }
 
     fn scratch(&self) -> io::Result<Box<dyn Scratch>> {
@@ -419,7 +429,7 @@ fn load_message(
             let content = entry
                 .map(|entry| entry.content.into_owned())
                 .or(removed.map(|removed| removed.content))?;
-            Some(replication.context().load_blob(queue.store(), &content))
+            Some(queue.load_or_mark(replication.context(), &content))
         })?
     };
     let read = match &listed.content {
@@ -434,7 +444,14 @@ fn load_message(
         return Ok(None);
     };
     let unreadable = || SnapshotError::unreadable(queue, id.0);
-    let loaded = loaded.ok_or_else(unreadable)?;
+    // Do not wait for the repair. It skips a removed message, whose commit may need the receiver.
+    let fetch = || {
+        let (from, bytes) = (*listed.content.segment_location()?.1, None);
+        let mut items = [RepairItem { id, from, bytes }];
+        replication.fetch_copies(queue.id, &mut items, &mut replication.repair_peers());
+        items[0].bytes.take().map(LoadedBlob::read)
+    };
+    let loaded = loaded.or_else(fetch).ok_or_else(unreadable)?;
     let priority = listed.priority.or_else(|| {
         let properties = Properties::trusted(loaded.blob()?.properties);
         Some(

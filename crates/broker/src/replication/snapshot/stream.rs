@@ -7,14 +7,13 @@
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
 use cluster::NodeId;
-use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 
 use super::send::{SnapshotError, SnapshotMessage};
 use crate::format::stream_block::StreamBlock;
 use crate::format::stream_checkpoint::StreamState;
 use crate::queue::Queue;
 use crate::replication::Replication;
+use crate::replication::rpc::wait_for;
 use crate::stream::{ReadOutcome, Stream};
 
 fn piece(stream: &Stream, entry: u64, blob: Bytes) -> SnapshotMessage {
@@ -27,19 +26,6 @@ fn piece(stream: &Stream, entry: u64, blob: Bytes) -> SnapshotMessage {
         delivery_state: Vec::new(),
         blob,
     }
-}
-
-/// Blocks until a call to other nodes has ended. It runs as a task, which a runtime that stops can
-/// cancel.
-fn wait_for<T: Send + 'static>(
-    call: impl Future<Output = Option<T>> + Send + 'static,
-) -> Option<T> {
-    let (sender, receiver) = oneshot::channel();
-    Handle::try_current().ok()?.spawn(async move {
-        // The receiver waits until this is sent or dropped.
-        let _ = sender.send(call.await);
-    });
-    receiver.blocking_recv().ok()?
 }
 
 fn ask_replica_end(replication: &Replication, node: NodeId, stream: QueueId) -> Option<u64> {

@@ -1,5 +1,7 @@
 //! `basic.get`, for local and remote queues.
 
+use std::time::Duration;
+
 use broker_core::permission::Operation;
 use broker_core::refusal::StreamError;
 use broker_core::{QueueName, Refusal};
@@ -21,6 +23,9 @@ use crate::stats::traffic::QueueTraffic;
 
 /// How many further commits `basic.get` waits for while the head of its queue keeps changing.
 const COMMIT_WAITS_MAX: u32 = 16;
+/// How often, and how many times, `basic.get` checks whether the next message has been repaired.
+const REPAIR_POLL: Duration = Duration::from_millis(20);
+const REPAIR_POLLS_MAX: u32 = 750;
 
 /// A message returned by `basic.get`.
 #[derive(Debug)]
@@ -114,12 +119,18 @@ impl Channel {
         }
         queue.touch();
         self.state.connection.flow.set_consumes();
-        let mut waits = 0;
+        let (mut waits, mut polls) = (0, 0);
         let got = loop {
             let mut deferred = Deferred::default();
             let got = queue.get(self.node.context(), &self.state, no_ack, &mut deferred);
             let must_repeat = deferred.must_repeat_get;
+            let awaits_repair = deferred.awaits_repair && matches!(got, Ok(None));
             self.node.engine.run_deferred(&queue, deferred);
+            if awaits_repair && polls < REPAIR_POLLS_MAX {
+                polls += 1;
+                Box::pin(tokio::time::sleep(REPAIR_POLL)).await;
+                continue;
+            }
             if !must_repeat || waits == COMMIT_WAITS_MAX {
                 break got;
             }
