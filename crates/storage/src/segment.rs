@@ -15,7 +15,7 @@ pub(crate) mod check;
 mod compaction;
 mod damaged;
 mod footer_cache;
-mod format;
+pub(crate) mod format;
 mod load;
 mod open_files;
 mod read_buffer;

@@ -8,16 +8,16 @@ use crate::journal::sparse_index::SparseIndex;
 use crate::location::{FileId, StoreId};
 
 /// Newest format that this release reads.
-pub(super) const FORMAT: u16 = SegmentKind::Adopted as u16;
-pub(super) const FILE_HEADER_BYTES: u64 = 32;
-pub(super) const ITEM_HEADER_BYTES: u64 = 32;
-pub(super) const ENTRY_BYTES: u64 = 24;
-pub(super) const TRAILER_BYTES: u64 = 40;
+pub(crate) const FORMAT: u16 = SegmentKind::Adopted as u16;
+pub(crate) const FILE_HEADER_BYTES: u64 = 32;
+pub(crate) const ITEM_HEADER_BYTES: u64 = 32;
+pub(crate) const ENTRY_BYTES: u64 = 24;
+pub(crate) const TRAILER_BYTES: u64 = 40;
 const FILE_ID_BYTES: u64 = 8;
 const SPARSE_OFFSET_BYTES: u64 = 4;
 /// Items begin at multiples of this, so that the search for the next item after damage has fewer
 /// offsets to try.
-pub(super) const ALIGNMENT: u64 = 8;
+pub(crate) const ALIGNMENT: u64 = 8;
 
 const MAGIC: [u8; 8] = *b"SLQSEGM\0";
 const TRAILER_MAGIC: [u8; 8] = *b"SLQFOOT\0";
@@ -25,7 +25,7 @@ const ITEM_MARK: u32 = 0x4D45_5449;
 
 /// The two kinds of segments. The value is the format version in the header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SegmentKind {
+pub(crate) enum SegmentKind {
     /// Written as a segment: each item has its own header.
     Written = 1,
     /// A former journal file: items are inside its records, and the segment header follows them.
@@ -34,7 +34,7 @@ pub(super) enum SegmentKind {
 
 /// The result of decoding a segment header.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum SegmentHeader {
+pub(crate) enum SegmentHeader {
     Valid {
         kind: SegmentKind,
         store: StoreId,
@@ -50,13 +50,13 @@ pub(super) enum SegmentHeader {
 
 /// The header that precedes each item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ItemHeader {
-    pub(super) crc: u32,
-    pub(super) len: u32,
-    pub(super) id: u64,
-    pub(super) attributes: u64,
+pub(crate) struct ItemHeader {
+    pub(crate) crc: u32,
+    pub(crate) len: u32,
+    pub(crate) id: u64,
+    pub(crate) attributes: u64,
     /// Everything below this offset was durable before this item was written.
-    pub(super) synced: u32,
+    pub(crate) synced: u32,
 }
 
 /// One item in the footer of a closed segment.
@@ -77,26 +77,26 @@ impl FooterEntry {
 
 /// The data needed to find the record that holds an item in an adopted file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct RecordIndex {
+pub(crate) struct RecordIndex {
     /// The file's generation in the journal, which every record header contains.
-    pub(super) file: FileId,
-    pub(super) sparse_index: SparseIndex,
+    pub(crate) file: FileId,
+    pub(crate) sparse_index: SparseIndex,
 }
 
 /// The last bytes of a closed segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Trailer {
-    pub(super) items: u32,
+pub(crate) struct Trailer {
+    pub(crate) items: u32,
     /// Bytes of all items without their headers.
-    pub(super) item_bytes: u64,
-    pub(super) entries_offset: u64,
-    pub(super) entries_crc: u32,
+    pub(crate) item_bytes: u64,
+    pub(crate) entries_offset: u64,
+    pub(crate) entries_crc: u32,
     /// The number of sparse index offsets after the entries; 0 unless the segment is adopted.
-    pub(super) sparse_offsets: u32,
+    pub(crate) sparse_offsets: u32,
 }
 
 impl Trailer {
-    pub(super) fn kind(&self) -> SegmentKind {
+    pub(crate) fn kind(&self) -> SegmentKind {
         match self.sparse_offsets {
             0 => SegmentKind::Written,
             _ => SegmentKind::Adopted,
@@ -104,7 +104,7 @@ impl Trailer {
     }
 
     /// The offset at which the items, and whatever is between them, end.
-    pub(super) fn items_end(&self) -> u64 {
+    pub(crate) fn items_end(&self) -> u64 {
         match self.kind() {
             SegmentKind::Written => self.entries_offset,
             SegmentKind::Adopted => self.entries_offset.saturating_sub(FILE_HEADER_BYTES),
@@ -112,12 +112,12 @@ impl Trailer {
     }
 
     /// Bytes of the entries.
-    pub(super) fn entries_bytes(&self) -> u64 {
+    pub(crate) fn entries_bytes(&self) -> u64 {
         u64::from(self.items) * ENTRY_BYTES
     }
 
     /// Bytes between the first entry and the trailer.
-    pub(super) fn table_bytes(&self) -> u64 {
+    pub(crate) fn table_bytes(&self) -> u64 {
         let records_bytes = match self.kind() {
             SegmentKind::Written => 0,
             SegmentKind::Adopted => {
@@ -128,7 +128,7 @@ impl Trailer {
     }
 }
 
-pub(super) fn encode_file_header(store: StoreId, segment: u32) -> Vec<u8> {
+pub(crate) fn encode_file_header(store: StoreId, segment: u32) -> Vec<u8> {
     encode_header(SegmentKind::Written, (store, segment), 0)
 }
 
@@ -144,7 +144,7 @@ fn encode_header(kind: SegmentKind, (store, segment): (StoreId, u32), items: u32
     out
 }
 
-pub(super) fn decode_file_header(bytes: &[u8]) -> SegmentHeader {
+pub(crate) fn decode_file_header(bytes: &[u8]) -> SegmentHeader {
     parse_file_header(bytes).unwrap_or(SegmentHeader::Bad)
 }
 
@@ -174,7 +174,7 @@ fn parse_file_header(bytes: &[u8]) -> Option<SegmentHeader> {
 }
 
 /// Appends an item to `out`: header, parts and padding.
-pub(super) fn encode_item(
+pub(crate) fn encode_item(
     out: &mut Vec<u8>,
     id: u64,
     attributes: u64,
@@ -198,7 +198,7 @@ pub(super) fn encode_item(
 }
 
 /// Decodes an item header if the bytes have the item mark. Only `item_range` verifies the checksum.
-pub(super) fn decode_item_header(bytes: &[u8]) -> Option<ItemHeader> {
+pub(crate) fn decode_item_header(bytes: &[u8]) -> Option<ItemHeader> {
     let mut fields = bytes.get(..ITEM_HEADER_BYTES as usize)?;
     let mark = fields.get(28..)?.try_get_u32_le().ok()?;
     if mark != ITEM_MARK {
@@ -220,7 +220,7 @@ pub(super) fn decode_item_header(bytes: &[u8]) -> Option<ItemHeader> {
 
 /// Returns the range of the item's data within its frame, which begins with the header. Returns
 /// `None` if the frame is incomplete or damaged.
-pub(super) fn item_range(frame: &[u8]) -> Option<std::ops::Range<usize>> {
+pub(crate) fn item_range(frame: &[u8]) -> Option<std::ops::Range<usize>> {
     let header = decode_item_header(frame)?;
     let range = ITEM_HEADER_BYTES as usize..ITEM_HEADER_BYTES as usize + header.len as usize;
     let summed = frame.get(4..range.end)?;
@@ -228,7 +228,7 @@ pub(super) fn item_range(frame: &[u8]) -> Option<std::ops::Range<usize>> {
 }
 
 /// Returns whether `frame` is one whole item with its padding, apart from the length in its header.
-pub(super) fn has_only_wrong_length(frame: &[u8]) -> bool {
+pub(crate) fn has_only_wrong_length(frame: &[u8]) -> bool {
     let Some(padded) = frame.len().checked_sub(ITEM_HEADER_BYTES as usize) else {
         return false;
     };
@@ -240,12 +240,12 @@ pub(super) fn has_only_wrong_length(frame: &[u8]) -> bool {
 }
 
 /// Bytes that an item takes in its segment.
-pub(super) fn item_frame_bytes(item_bytes: u64) -> u64 {
+pub(crate) fn item_frame_bytes(item_bytes: u64) -> u64 {
     (ITEM_HEADER_BYTES + item_bytes).next_multiple_of(ALIGNMENT)
 }
 
 /// Encodes the footer of a written segment whose items end at `entries_offset`.
-pub(super) fn encode_footer(entries: &[FooterEntry], entries_offset: u64) -> Vec<u8> {
+pub(crate) fn encode_footer(entries: &[FooterEntry], entries_offset: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(entries.len() * ENTRY_BYTES as usize + TRAILER_BYTES as usize);
     encode_entries(&mut out, entries);
     encode_trailer(&mut out, 0, entries, entries_offset, 0);
@@ -253,7 +253,7 @@ pub(super) fn encode_footer(entries: &[FooterEntry], entries_offset: u64) -> Vec
 }
 
 /// Encodes the header and footer that are appended to a journal file to make it a segment.
-pub(super) fn encode_adoption(
+pub(crate) fn encode_adoption(
     key: (StoreId, u32),
     entries: &[FooterEntry],
     records: &RecordIndex,
@@ -272,7 +272,7 @@ pub(super) fn encode_adoption(
     out
 }
 
-pub(super) fn encode_entries(out: &mut Vec<u8>, entries: &[FooterEntry]) {
+pub(crate) fn encode_entries(out: &mut Vec<u8>, entries: &[FooterEntry]) {
     for entry in entries {
         out.extend_from_slice(&entry.id.to_le_bytes());
         out.extend_from_slice(&entry.offset.to_le_bytes());
@@ -307,7 +307,7 @@ fn count_u32(count: usize) -> u32 {
 }
 
 /// Decodes the trailer from the last bytes of a file of length `file_bytes`, if it has a valid one.
-pub(super) fn decode_trailer(bytes: &[u8], file_bytes: u64) -> Option<Trailer> {
+pub(crate) fn decode_trailer(bytes: &[u8], file_bytes: u64) -> Option<Trailer> {
     let (summed, mut crc) = bytes.get(..TRAILER_BYTES as usize)?.split_at_checked(36)?;
     if !summed.starts_with(&TRAILER_MAGIC) || crc.try_get_u32_le().ok()? != crc32c::crc32c(summed) {
         return None;
@@ -329,13 +329,13 @@ pub(super) fn decode_trailer(bytes: &[u8], file_bytes: u64) -> Option<Trailer> {
 }
 
 /// Decodes the file id and sparse index that follow the entries of an adopted file.
-pub(super) fn decode_record_index(fields: &mut &[u8]) -> Option<RecordIndex> {
+pub(crate) fn decode_record_index(fields: &mut &[u8]) -> Option<RecordIndex> {
     let file = FileId(fields.try_get_u64_le().ok()?);
     let sparse_index = std::iter::from_fn(|| fields.try_get_u32_le().ok()).collect();
     Some(RecordIndex { file, sparse_index })
 }
 
-pub(super) fn decode_entry(fields: &mut &[u8]) -> Option<FooterEntry> {
+pub(crate) fn decode_entry(fields: &mut &[u8]) -> Option<FooterEntry> {
     let id = fields.try_get_u64_le().ok()?;
     let offset = fields.try_get_u32_le().ok()?;
     let len = fields.try_get_u32_le().ok()?;
