@@ -11,21 +11,28 @@
 //! The journal continues as soon as the listing is copied. Removals continue once each listed file
 //! has a hard link in `backup/`. The storage only appends to a file that has a second name, so the
 //! captured part of each file stays unchanged for as long as the copy takes.
+//!
+//! A file is verified while it is read, by the rules of `check`. That keeps one journal file or
+//! segment in memory at a time.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::check::walk_segment;
 use crate::checkpoint::{self, Checkpoints};
+use crate::damage::{Damage, FileCheck};
 use crate::data_dir::{JOURNAL, SEGMENTS};
 use crate::disk::{Disk, DiskFile, read_full_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::journal::pool::{self, Pool};
-use crate::journal::record;
+use crate::journal::{self, record};
 use crate::location::FileId;
-use crate::manifest::{self, Listing, Manifest};
-use crate::segment;
+use crate::loss::{Loss, LostFile};
+use crate::manifest::{self, ListedSegment, Listing, Manifest};
+use crate::segment::{self, SegmentKey, format};
+use crate::verify::{journal_loss, segment_loss};
 
 const LINKS: &str = "backup";
 
@@ -41,13 +48,56 @@ pub struct BackupFile {
     name: String,
     bytes: u64,
     content: BackupContent,
+    /// Where the next read begins.
+    offset: u64,
+    /// What has been read of a linked file, until it is verified.
+    unverified: Vec<u8>,
 }
 
 #[derive(Debug)]
 enum BackupContent {
     Memory(Vec<u8>),
-    Open(Arc<dyn DiskFile>),
-    Linked(HardLink),
+    Checkpoints(Arc<dyn DiskFile>),
+    Linked(HardLink, ListedFile),
+}
+
+/// What the captured manifest says about a file.
+#[derive(Debug, Clone, Copy)]
+enum ListedFile {
+    Journal { id: FileId, last_record: u64 },
+    Segment(SegmentKey, ListedSegment),
+}
+
+impl ListedFile {
+    /// Everything that was captured is durable, so no invalid byte is a torn write.
+    fn verify(self, link: &HardLink, path: &Path, bytes: Vec<u8>) -> Result<()> {
+        let (len, mut damage) = (bytes.len() as u64, Vec::new());
+        let mut walk = FileCheck {
+            path,
+            bytes: &bytes.into(),
+            damage: &mut damage,
+        };
+        let (file, loss) = match self {
+            Self::Journal { id, last_record } => {
+                journal::check::walk(&mut walk, id, false, |_, _, _| {})?;
+                let loss = journal_loss(&*link.disk, &link.path, id, last_record)?;
+                (LostFile::Journal(id), loss)
+            }
+            Self::Segment(key, listed) => {
+                walk_segment(&mut walk, key, len, |_, _| {})?;
+                let loss = segment_loss(&*link.disk, &link.path, listed)?;
+                (LostFile::Segment(key.0, key.1), loss)
+            }
+        };
+        let path = path.to_path_buf();
+        match (damage.first(), loss) {
+            (Some(&Damage { offset, what, .. }), _) => {
+                Err(StorageError::Corrupt { path, offset, what })
+            }
+            (None, Some(kind)) => Err(StorageError::Lost(vec![Loss { path, file, kind }])),
+            (None, None) => Ok(()),
+        }
+    }
 }
 
 /// A second name of a file, removed when this is dropped.
@@ -81,10 +131,16 @@ impl BackupImage {
 impl BackupFile {
     /// A file that the owner keeps beside those of the storage.
     pub fn in_memory(name: &str, content: Vec<u8>) -> Self {
+        Self::new(name, content.len() as u64, BackupContent::Memory(content))
+    }
+
+    fn new(name: &str, bytes: u64, content: BackupContent) -> Self {
         Self {
             name: name.to_owned(),
-            bytes: content.len() as u64,
-            content: BackupContent::Memory(content),
+            bytes,
+            content,
+            offset: 0,
+            unverified: Vec::new(),
         }
     }
 
@@ -98,18 +154,40 @@ impl BackupFile {
         self.bytes
     }
 
-    /// Fills `into` from this offset. The range must be within [`Self::bytes`].
+    /// Fills `into` with the next part, which must end within [`Self::bytes`].
     ///
     /// # Errors
-    /// The file cannot be read, or is shorter than it was at the capture.
-    pub fn read(&self, into: &mut [u8], offset: u64) -> Result<()> {
+    /// The file cannot be read, or is shorter than it was at the capture. The read of the last part
+    /// also fails if any part is damaged.
+    pub fn read_next(&mut self, into: &mut [u8]) -> Result<()> {
+        self.read_at(into, self.offset)?;
+        if let BackupContent::Linked(..) = self.content {
+            self.unverified
+                .reserve_exact((self.bytes - self.offset) as usize);
+            self.unverified.extend_from_slice(into);
+        }
+        self.offset += into.len() as u64;
+        if self.offset < self.bytes {
+            return Ok(());
+        }
+        let path = Path::new(&self.name);
+        match &self.content {
+            BackupContent::Memory(_) => Ok(()),
+            BackupContent::Checkpoints(file) => checkpoint::verify(&**file, path, self.bytes),
+            BackupContent::Linked(link, listed) => {
+                listed.verify(link, path, std::mem::take(&mut self.unverified))
+            }
+        }
+    }
+
+    fn read_at(&self, into: &mut [u8], offset: u64) -> Result<()> {
         let read = match &self.content {
             BackupContent::Memory(content) => {
                 let mut rest = content.get(offset as usize..).unwrap_or_default();
                 io::Read::read(&mut rest, into)
             }
-            BackupContent::Open(file) => read_full_at(&**file, into, offset),
-            BackupContent::Linked(link) => {
+            BackupContent::Checkpoints(file) => read_full_at(&**file, into, offset),
+            BackupContent::Linked(link, _) => {
                 let file = link.disk.open(&link.path);
                 file.and_then(|file| read_full_at(&*file, into, offset))
             }
@@ -150,11 +228,8 @@ impl CaptureSource<'_> {
                 while_paused();
                 (listing, sealed)
             });
-            let checkpoints = BackupFile {
-                name: checkpoint::NAME.to_owned(),
-                bytes,
-                content: BackupContent::Open(file),
-            };
+            let checkpoints =
+                BackupFile::new(checkpoint::NAME, bytes, BackupContent::Checkpoints(file));
             let encoded = manifest::encode(&listing);
             let copies = manifest::NAMES.map(|name| BackupFile::in_memory(name, encoded.clone()));
             let mut files = VecDeque::from(copies);
@@ -170,7 +245,8 @@ impl CaptureSource<'_> {
 
     fn journal_file(&self, id: FileId, last_record: u64, end: Option<u64>) -> Result<BackupFile> {
         let name = pool::used_path(Path::new(JOURNAL), id);
-        self.linked(&name, |file, path| {
+        let listed = ListedFile::Journal { id, last_record };
+        self.linked(&name, listed, |file, path| {
             if let Some(end) = end {
                 return Ok(end);
             }
@@ -186,18 +262,19 @@ impl CaptureSource<'_> {
         })
     }
 
-    /// Only the newest segment of a store grows. The others are copied whole, with their footers.
+    /// Only the newest segment of a store grows. Closed ones are copied whole, because only the
+    /// footer shows which damage has been given up.
     fn add_segments(&self, listing: &Listing, files: &mut VecDeque<BackupFile>) -> Result<()> {
         let mut segments = listing.segments.iter().peekable();
         while let Some((key, listed)) = segments.next() {
             let is_newest = segments.peek().is_none_or(|(next, _)| next.0 != key.0);
             let name = Path::new(SEGMENTS).join(segment::file_name(*key));
-            files.push_back(self.linked(&name, |file, path| {
-                if is_newest {
-                    Ok(listed.bytes)
-                } else {
-                    file.len().during("stat", path)
-                }
+            let as_listed = ListedFile::Segment(*key, *listed);
+            files.push_back(self.linked(&name, as_listed, |file, path| {
+                let len = file.len().during("stat", path)?;
+                let is_closed =
+                    !is_newest || has_footer_at(file, len, listed.bytes).during("read", path)?;
+                Ok(if is_closed { len } else { listed.bytes })
             })?);
         }
         Ok(())
@@ -206,6 +283,7 @@ impl CaptureSource<'_> {
     fn linked(
         &self,
         name: &Path,
+        listed: ListedFile,
         length: impl FnOnce(&dyn DiskFile, &Path) -> Result<u64>,
     ) -> Result<BackupFile> {
         let original = self.dir.join(name);
@@ -216,12 +294,20 @@ impl CaptureSource<'_> {
         let disk = Arc::clone(self.disk);
         let link = HardLink { disk, path };
         let file = self.disk.open(&link.path).during("open", &link.path)?;
-        Ok(BackupFile {
-            name: name.to_string_lossy().into_owned(),
-            bytes: length(&*file, &link.path)?,
-            content: BackupContent::Linked(link),
-        })
+        let bytes = length(&*file, &link.path)?;
+        let content = BackupContent::Linked(link, listed);
+        Ok(BackupFile::new(&name.to_string_lossy(), bytes, content))
     }
+}
+
+/// Returns whether a segment of length `len` ends with a footer that begins at `offset`.
+fn has_footer_at(file: &dyn DiskFile, len: u64, offset: u64) -> io::Result<bool> {
+    if len < offset + format::TRAILER_BYTES {
+        return Ok(false);
+    }
+    let mut trailer = [0; format::TRAILER_BYTES as usize];
+    read_full_at(file, &mut trailer, len - format::TRAILER_BYTES)?;
+    Ok(format::decode_trailer(&trailer, len).is_some_and(|found| found.entries_offset == offset))
 }
 
 /// Removes the links that a killed process left. Recovery would take a journal file with a second

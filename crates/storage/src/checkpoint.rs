@@ -423,6 +423,18 @@ pub(crate) fn read_serial(file: &dyn DiskFile, path: &Path) -> Result<Option<u64
     Ok(Some(last))
 }
 
+/// Fails unless the first `end` bytes of a checkpoint file are complete sets.
+pub(crate) fn verify(file: &dyn DiskFile, path: &Path, end: u64) -> Result<()> {
+    match SetReader::open(file, path)?.up_to(end).read(|_| {})? {
+        offset if offset == end => Ok(()),
+        offset => Err(StorageError::Corrupt {
+            path: path.to_path_buf(),
+            offset,
+            what: "invalid checkpoint frame",
+        }),
+    }
+}
+
 /// Returns the last checkpoint of each store in a checkpoint file, ordered by store.
 pub(crate) fn read_checkpoints(
     file: &dyn DiskFile,

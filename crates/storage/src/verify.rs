@@ -68,7 +68,12 @@ fn checkpoint_loss(disk: &dyn Disk, dir: &Path, listing: Option<&Listing>) -> Re
 }
 
 /// The length of a journal file proves nothing, since it is preallocated or recycled.
-fn journal_loss(disk: &dyn Disk, path: &Path, id: FileId, offset: u64) -> Result<Option<LossKind>> {
+pub(crate) fn journal_loss(
+    disk: &dyn Disk,
+    path: &Path,
+    id: FileId,
+    offset: u64,
+) -> Result<Option<LossKind>> {
     let Some(file) = open_existing(disk, path)? else {
         return Ok(Some(LossKind::Missing));
     };
@@ -76,7 +81,11 @@ fn journal_loss(disk: &dyn Disk, path: &Path, id: FileId, offset: u64) -> Result
     Ok((!is_whole).then_some(LossKind::Outdated))
 }
 
-fn segment_loss(disk: &dyn Disk, path: &Path, listed: ListedSegment) -> Result<Option<LossKind>> {
+pub(crate) fn segment_loss(
+    disk: &dyn Disk,
+    path: &Path,
+    listed: ListedSegment,
+) -> Result<Option<LossKind>> {
     let Some(file) = open_existing(disk, path)? else {
         return Ok(Some(LossKind::Missing));
     };

@@ -33,6 +33,9 @@ const INDEXING_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval of the keep-alives to the nodes whose files are still to be read.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The time for sending the notice of a failure. The error that follows discards unsent bytes.
+const NOTICE_DELAY: Duration = Duration::from_secs(1);
+
 /// Why a backup could not start or did not complete.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -68,6 +71,8 @@ pub struct Backup {
     tail: Option<Bytes>,
     total_bytes: u64,
     kept_alive_at: Instant,
+    /// The failure whose notice was the last chunk.
+    failure: Option<BackupError>,
 }
 
 impl Broker {
@@ -113,6 +118,7 @@ impl Broker {
             head: Some(head.into()),
             tail: Some(Bytes::from_static(&backup_archive::END)),
             kept_alive_at: Instant::now(),
+            failure: None,
         };
         backup.check_all_answer().await?;
         backup.pause_all().await?;
@@ -163,8 +169,21 @@ impl Backup {
     /// Returns the next part of the archive, or `None` after the last one.
     ///
     /// # Errors
-    /// A node cannot read its files, or has become unreachable.
+    /// A node has a damaged or unreadable file, or has become unreachable. The part before the error
+    /// then gives the cause, for a client whose response has already begun.
     pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
+        if let Some(failure) = self.failure.take() {
+            tokio::time::sleep(NOTICE_DELAY).await;
+            return Err(failure);
+        }
+        self.read_chunk().await.or_else(|failure| {
+            let notice = backup_archive::failure_notice(&failure.to_string());
+            self.failure = Some(failure);
+            Ok(Some(notice.into()))
+        })
+    }
+
+    async fn read_chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
         if let Some(head) = self.head.take() {
             return Ok(Some(head));
         }

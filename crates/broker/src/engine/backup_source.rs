@@ -150,7 +150,7 @@ fn serve(
     };
     let mut entries = match image.and_then(|image| TarStream::new(engine, image)) {
         Ok(entries) => entries,
-        Err(error) => return Some((resumed, Err(error.to_string()))),
+        Err(error) => return Some((resumed, Err(with_next_step(&error)))),
     };
     let bytes = entries.total_bytes();
     tracing::info!(bytes, "captured this node's files for a backup");
@@ -162,7 +162,7 @@ fn serve(
             BackupStep::Read => match entries.next_chunk() {
                 Ok(chunk) if !chunk.is_empty() => BackupReply::Chunk(chunk.into()),
                 Ok(_) => return Some((reply_to, Ok(BackupReply::Done))),
-                Err(error) => return Some((reply_to, Err(error.to_string()))),
+                Err(error) => return Some((reply_to, Err(with_next_step(&error)))),
             },
             BackupStep::Pause | BackupStep::Resume | BackupStep::Cancel => {
                 return Some((reply_to, Ok(BackupReply::Done)));
@@ -170,6 +170,22 @@ fn serve(
         };
         let _ = reply_to.send(Ok(reply));
     }
+}
+
+fn with_next_step(error: &StorageError) -> String {
+    let is_damage = match error {
+        StorageError::Io { source, .. } => matches!(
+            source.kind(),
+            ErrorKind::NotFound | ErrorKind::UnexpectedEof
+        ),
+        _ => matches!(error, StorageError::Corrupt { .. } | StorageError::Lost(_)),
+    };
+    let step = if is_damage {
+        "stop the node, run `sluicemq accept-loss` on its data directory, start it"
+    } else {
+        "check the node's disk"
+    };
+    format!("{error}; {step}, and run the backup again")
 }
 
 /// Encodes a node's files as a stream of tar entries.
@@ -191,7 +207,7 @@ impl TarStream {
                 let path = engine.context.data_dir.join(name);
                 match engine.context.data_dir.read(name) {
                     Ok(content) => files.push_back(BackupFile::in_memory(name, content)),
-                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(error) if error.kind() == ErrorKind::NotFound && name == PEERS => {}
                     Err(source) => {
                         let doing = "read";
                         return Err(StorageError::Io {
@@ -221,7 +237,7 @@ impl TarStream {
     /// Returns the next chunk, which is empty after the last file.
     fn next_chunk(&mut self) -> Result<Vec<u8>, StorageError> {
         let mut chunk = Vec::new();
-        while let Some(file) = self.files.front().filter(|_| chunk.len() < CHUNK_BYTES) {
+        while let Some(file) = self.files.front_mut().filter(|_| chunk.len() < CHUNK_BYTES) {
             let header = backup_archive::header(
                 &format!("{}/{}", self.directory, file.name()),
                 file.bytes(),
@@ -236,7 +252,7 @@ impl TarStream {
             let capacity = CHUNK_BYTES.saturating_sub(start) as u64;
             let bytes = (file.bytes() - offset).min(capacity);
             chunk.resize(start + bytes as usize, 0);
-            file.read(chunk.split_at_mut(start).1, offset)?;
+            file.read_next(chunk.split_at_mut(start).1)?;
             self.offset = Some(offset + bytes).filter(|end| *end < file.bytes());
             if self.offset.is_none() {
                 chunk.resize(chunk.len() + padding as usize, 0);

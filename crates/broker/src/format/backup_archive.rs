@@ -41,6 +41,14 @@ impl BackupDescription {
     }
 }
 
+/// Returns the last bytes of a failed backup, from which `sluicectl` reads the cause. They are fewer
+/// than those of [`END`], so the transfer never reaches its announced length.
+pub(crate) fn failure_notice(why: &str) -> Vec<u8> {
+    let mut notice = format!("\0BACKUP FAILED\0{why}").into_bytes();
+    notice.truncate(END.len() - 1);
+    notice
+}
+
 /// Returns the name of a node's directory within the archive.
 pub(crate) fn directory_of(node: u64) -> String {
     match node {

@@ -19,6 +19,9 @@ use crate::progress;
 const TAR_HEADER_BYTES: usize = 512;
 /// How much of an archive's start is kept for reading `backup.json`.
 const HEAD_BYTES: usize = 64 << 10;
+/// Precedes the cause, within the last `TAIL_BYTES` that a node sends of a failed backup.
+const FAILURE_MARK: &str = "\0BACKUP FAILED\0";
+const TAIL_BYTES: usize = 1 << 10;
 
 /// An archive that was received completely.
 struct Downloaded {
@@ -83,17 +86,15 @@ impl Backup {
         let (total_bytes, mut archive) = context.streaming_client()?.download(&path)?;
         let bar = progress::bytes(total_bytes, "backup", context.quiet());
         let mut buffer = vec![0; 1 << 20];
-        let mut head = Vec::new();
+        let (mut head, mut tail) = (Vec::new(), Vec::new());
         while bar.position() < total_bytes {
             let read = match archive.read(&mut buffer) {
                 Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
                 read => read,
             };
-            let read = read.map_err(|error| {
-                Failure::new(EX_UNAVAILABLE, "the backup ended before it was complete")
-                    .why(error.to_string())
-                    .next_step("see the node's log, then run the backup again")
-            })?;
+            let read = read.map_err(|error| incomplete(&tail, &error))?;
+            tail.extend_from_slice(&buffer[read.saturating_sub(TAIL_BYTES)..read]);
+            tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
             let written = output.write_all(&buffer[..read]);
             written.map_err(|error| self.cannot_write(&error))?;
             head.extend_from_slice(&buffer[..read.min(HEAD_BYTES - head.len())]);
@@ -114,6 +115,17 @@ impl Backup {
         )
         .why(error.to_string())
         .next_step("choose a writable directory with enough free space")
+    }
+}
+
+/// Explains a transfer that ended early, with the cause in its last bytes if the node sent one.
+fn incomplete(tail: &[u8], error: &io::Error) -> Failure {
+    let failure = Failure::new(EX_UNAVAILABLE, "the backup ended before it was complete");
+    match String::from_utf8_lossy(tail).rsplit_once(FAILURE_MARK) {
+        Some((_, why)) => failure.why(why.replace(char::is_control, " ")),
+        None => failure
+            .why(error.to_string())
+            .next_step("see the node's log, then run the backup again"),
     }
 }
 

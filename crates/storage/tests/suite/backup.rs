@@ -24,9 +24,9 @@ fn options() -> Options {
 }
 
 fn files_of(mut image: BackupImage) -> Vec<(PathBuf, Vec<u8>)> {
-    let files = std::iter::from_fn(|| image.take_next()).map(|file| {
+    let files = std::iter::from_fn(|| image.take_next()).map(|mut file| {
         let mut bytes = vec![0; file.bytes() as usize];
-        file.read(&mut bytes, 0).unwrap();
+        file.read_next(&mut bytes).unwrap();
         (Path::new(DIR).join(file.name()), bytes)
     });
     files.collect()
