@@ -1,4 +1,4 @@
-//! `sluicemq accept-loss`: lets a node start again after data files were lost.
+//! `sluicemq accept-loss`: lets a node start again after data files were lost or damaged.
 
 use std::io::Write;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use broker::{AcceptLossError, AcceptedLoss, StorageError};
 
-use crate::failure::{EXIT_USAGE, damage_step};
+use crate::failure::{EXIT_USAGE, restore_step};
 
 pub(crate) fn run(dir: &Path) -> ExitCode {
     match broker::accept_loss(dir) {
@@ -30,17 +30,21 @@ fn next_step(error: &AcceptLossError, dir: &Path) -> String {
         AcceptLossError::Storage(StorageError::Io { .. }) => {
             "specify a broker's data directory that this user can write to".to_owned()
         }
-        AcceptLossError::Storage(_) | AcceptLossError::Metadata | AcceptLossError::Clustered => {
-            damage_step(dir, false)
-        }
+        AcceptLossError::Storage(_)
+        | AcceptLossError::Metadata
+        | AcceptLossError::Clustered
+        | AcceptLossError::Declaration(_) => restore_step(dir),
     }
 }
 
-fn summary(accepted: &AcceptedLoss) -> String {
-    if accepted.lost.is_empty() {
+pub(crate) fn summary(accepted: &AcceptedLoss) -> String {
+    if accepted.lost.is_empty() && accepted.corrected.is_empty() {
         return "no files are lost; nothing was changed\n".to_owned();
     }
     let mut lines = Vec::new();
+    for path in &accepted.corrected {
+        lines.push(format!("corrected a flipped bit: {}", path.display()));
+    }
     for lost in &accepted.lost {
         lines.push(format!("accepted: {lost}"));
     }

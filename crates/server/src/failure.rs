@@ -168,8 +168,8 @@ pub(crate) enum Failure {
     #[error(
         "the storage failed: {0}; the broker stopped to avoid confirming messages that it cannot \
          store. Repair the disk and restart the broker, which recovers all confirmed messages. If a \
-         file of a cluster member is damaged, run `sluicemq accept-loss` on its data directory first, \
-         so that it fetches its quorum queues from the other nodes"
+         file is damaged, run `sluicemq accept-loss` on the data directory first; a cluster member \
+         then fetches its quorum queues from the other nodes"
     )]
     Storage(String),
     /// The cluster's leader lacks entries that this node holds as committed.
@@ -267,7 +267,9 @@ fn next_step(why: &OpenError, data_dir: &Path, is_clustered: bool) -> String {
             "or start a standalone node in another directory with --data-dir DIR".to_owned()
         }
         OpenError::NotClustered => "to make it the first node of a new cluster, run `sluicemq convert-to-cluster` with the same options; to join an existing cluster, start with an empty directory".to_owned(),
-        OpenError::Group { .. } | OpenError::Failed(_) => "see the earlier errors in this node's log".to_owned(),
+        OpenError::Group { .. } | OpenError::Failed(_) => format!(
+            "see the earlier errors in this node's log; if a file is damaged, run `sluicemq accept-loss {directory}`"
+        ),
         OpenError::Metadata(_)
         | OpenError::Unreadable { .. }
         | OpenError::OldMetadata { .. }
@@ -291,7 +293,7 @@ fn loss_step(data_dir: &Path, is_clustered: bool) -> String {
 /// Returns the advice for stored data that cannot be read. A cluster member must not be restored
 /// from a copy: it would forget entries that it acknowledged, and its vote could then make the
 /// others drop confirmed messages.
-pub(crate) fn damage_step(data_dir: &Path, is_clustered: bool) -> String {
+fn damage_step(data_dir: &Path, is_clustered: bool) -> String {
     let directory = data_dir.display();
     if is_clustered {
         return format!(
@@ -301,6 +303,12 @@ pub(crate) fn damage_step(data_dir: &Path, is_clustered: bool) -> String {
              definitions and quorum queues from them before it votes"
         );
     }
+    restore_step(data_dir)
+}
+
+/// Returns the advice for a standalone directory that cannot be repaired.
+pub(crate) fn restore_step(data_dir: &Path) -> String {
+    let directory = data_dir.display();
     format!(
         "nothing was changed; move {directory} aside and run `sluicemq restore` with a backup, or save the \
          readable messages with `sluicemq check-data {directory} --salvage NEW-DIR` and start in another directory with \
@@ -321,6 +329,11 @@ fn storage_step(why: &StorageError, data_dir: &Path, is_clustered: bool) -> Stri
         StorageError::OptionOutOfBounds { .. } => {
             "correct the `storage` section of the configuration".to_owned()
         }
+        StorageError::Corrupt { .. } if !is_clustered => format!(
+            "nothing was changed; run `sluicemq accept-loss {}`, which keeps what is readable and \
+             names the rest, or restore a backup",
+            data_dir.display()
+        ),
         StorageError::Lost(_) => loss_step(data_dir, is_clustered),
         _ => damage_step(data_dir, is_clustered),
     }
@@ -411,9 +424,8 @@ mod tests {
             open(damaged),
             69,
             "`node.data_dir`: data/journal/1 is damaged at offset 512: invalid record; nothing was \
-             changed; move data aside and run `sluicemq restore` with a backup, or save the readable \
-             messages with `sluicemq check-data data --salvage NEW-DIR` and start in another \
-             directory with --data-dir DIR",
+             changed; run `sluicemq accept-loss data`, which keeps what is readable and names the \
+             rest, or restore a backup",
         );
     }
 

@@ -97,8 +97,8 @@ pub(crate) enum Task {
         /// Directory for the pages; created if it does not exist.
         dir: PathBuf,
     },
-    /// Allow a stopped node to start again after data files were lost. Messages that were only in
-    /// those files are lost; check-data shows which queues are affected.
+    /// Allow a stopped node to start again after data files were lost or damaged. Messages that
+    /// cannot be read are lost; check-data shows which queues are affected.
     AcceptLoss {
         /// The data directory.
         dir: PathBuf,

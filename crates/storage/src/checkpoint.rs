@@ -34,6 +34,7 @@ use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 
 use self::appendix::Appendices;
 pub use self::appendix::AppendixUpdate;
+pub(crate) use self::format::correct_file;
 use self::format::{BlobLocation, CheckpointEntry, FILE_HEADER_BYTES, SetReader, SetWriter};
 use crate::disk::{Disk, DiskFile, read_full_at, write_all_at};
 use crate::error::{IoContext, Result, StorageError};

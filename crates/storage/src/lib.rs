@@ -32,6 +32,7 @@ mod options;
 mod damage;
 mod data_dir;
 mod disk;
+mod flipped_bit;
 mod freed_memory;
 mod notifier;
 mod owner;
@@ -72,9 +73,12 @@ pub use journal::scan::ReplayedRecord;
 pub use journal::sync_times::{SYNC_BUCKETS_US, SyncTimes};
 pub use journal::{Journal, JournalStatus, Payload};
 pub use recovery::{Recovery, Replayed};
-pub use repair::{Repair, accept_loss, accept_loss_on};
+pub use repair::{
+    Repair, Replacement, accept_loss, accept_loss_on, correct_flipped_bits, rename_aside,
+};
 pub use segment::{
     Item, RecoveredItem, RecoveredItems, SegmentBuffer, SegmentSpan, SegmentStore, SegmentUsage,
     StoreUsage,
 };
 pub use storage::{DiskUsage, Storage};
+pub use verify::file_at;

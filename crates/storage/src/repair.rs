@@ -1,26 +1,32 @@
-//! Accepts the loss of files, so that a data directory opens with what is left.
+//! Accepts lost and damaged files, so that a data directory opens with what is left.
 //!
-//! No file is deleted: one that cannot be used is renamed. The manifest is saved last, so a repair
-//! that was interrupted can be run again.
+//! No file is deleted: one that cannot be used is renamed, and one that is rebuilt is copied first.
+//! The manifest is saved only after that, so a repair that was interrupted can be run again.
 
+mod correction;
+mod rebuild;
+mod replacement;
+
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use self::correction::correct_flipped_bits;
+pub use self::replacement::{Replacement, rename_aside};
+use crate::check::read_whole;
 use crate::checkpoint::Checkpoints;
-use crate::damage::set_aside_path;
+use crate::damage::FileCheck;
 use crate::data_dir::{JOURNAL, SEGMENTS, lock};
-use crate::disk::{Disk, RealDisk, read_full_at};
+use crate::disk::{Disk, RealDisk};
 use crate::error::{IoContext, Result};
-use crate::journal::record::{self, JournalFileHeader};
-use crate::journal::scan::{FileAge, Scanner};
-use crate::journal::{pool, write_end};
+use crate::journal::pool;
 use crate::location::{FileId, LogStreamId, StoreId};
 use crate::loss::{LossKind, LostFile};
 use crate::manifest::{self, Manifest};
 use crate::options::Options;
 use crate::segment;
 use crate::storage::require_checkpoint_file;
-use crate::verify::find_losses;
+use crate::verify::{file_at, find_losses};
 
 /// What the owner gives up or changes beyond the lost files, so that the rest is consistent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,13 +37,15 @@ pub struct Repair {
     pub stores: Vec<StoreId>,
     /// Indexes that must not be used again, although their records may be lost.
     pub last_indexes: Vec<(LogStreamId, u64)>,
+    /// Journal files and segments whose damaged parts are given up.
+    pub damaged: BTreeSet<PathBuf>,
 }
 
 /// Accepts every loss in a data directory that no process uses. Returns the new paths of the files
 /// that were set aside.
 ///
 /// # Errors
-/// The directory is in use, cannot be written, has no checkpoint file, or is damaged otherwise.
+/// The directory is in use, cannot be written, or has no intact checkpoint file.
 pub fn accept_loss(dir: &Path, repair: &Repair) -> Result<Vec<PathBuf>> {
     accept_loss_on(Arc::new(RealDisk), dir, repair)
 }
@@ -63,7 +71,7 @@ pub fn accept_loss_on(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Resul
     )?);
 
     let mut unusable: Vec<PathBuf> = Vec::new();
-    let mut incomplete: Vec<(FileId, PathBuf)> = Vec::new();
+    let mut incomplete = BTreeSet::new();
     for name in disk.list(&journal_dir).during("list", &journal_dir)? {
         if let Some((id, true)) = pool::parse_name(&name)
             && repair.last_journal_file.is_some_and(|last| id > last)
@@ -86,15 +94,15 @@ pub fn accept_loss_on(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Resul
             LostFile::Journal(id) => {
                 manifest.forget_journal(id);
                 if remains {
-                    incomplete.push((id, loss.path));
+                    incomplete.insert(loss.path);
                 }
             }
             LostFile::Segment(store, sequence) => {
                 manifest.forget_segment((store, sequence));
-                // A truncated segment is read up to its last whole item, unless it was a journal
-                // file: the index of that kind is at its end.
-                if remains && (loss.kind == LossKind::Outdated || is_adopted(&*disk, &loss.path)?) {
+                if remains && loss.kind == LossKind::Outdated {
                     unusable.push(loss.path);
+                } else if remains {
+                    incomplete.insert(loss.path);
                 }
             }
             LostFile::Checkpoints | LostFile::Manifest => {}
@@ -118,37 +126,38 @@ pub fn accept_loss_on(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Resul
     for path in &unusable {
         set_aside.push(rename_aside(&*disk, path)?);
     }
-    for (id, path) in &incomplete {
-        if !end_journal_file(&*disk, path, *id)? {
-            set_aside.push(rename_aside(&*disk, path)?);
+    let mut replacements = Vec::new();
+    for path in incomplete.union(&repair.damaged) {
+        if unusable.contains(path) {
+            continue;
+        }
+        let (bytes, damage) = (&read_whole(&*disk, path)?, &mut Vec::new());
+        let mut old = FileCheck {
+            path,
+            bytes,
+            damage,
+        };
+        let rebuilt = match file_at(path) {
+            Some(LostFile::Journal(id)) => {
+                manifest.forget_journal(id);
+                rebuild::journal_file(&mut old, id)?
+            }
+            Some(LostFile::Segment(store, sequence)) => {
+                manifest.forget_segment((store, sequence));
+                rebuild::segment(&mut old, (store, sequence), incomplete.contains(path))?
+            }
+            _ => continue,
+        };
+        match rebuilt {
+            Some(new) => replacements.push(Replacement::prepare(&*disk, path, bytes, &new)?),
+            None => set_aside.push(rename_aside(&*disk, path)?),
         }
     }
+    // With the old manifest, a rebuilt file would look like an older copy.
     manifest.save()?;
+    for replacement in replacements {
+        replacement.commit(&*disk)?;
+        set_aside.push(replacement.original);
+    }
     Ok(set_aside)
-}
-
-fn is_adopted(disk: &dyn Disk, path: &Path) -> Result<bool> {
-    let file = disk.open(path).during("open", path)?;
-    let mut header = [0_u8; record::FILE_HEADER_BYTES as usize];
-    read_full_at(&*file, &mut header, 0).during("read", path)?;
-    Ok(record::decode_file_header(&header) != JournalFileHeader::Bad)
-}
-
-/// Ends a journal file after its last whole record; returns false if it has none.
-fn end_journal_file(disk: &dyn Disk, path: &Path, id: FileId) -> Result<bool> {
-    let file = disk.open(path).during("open", path)?;
-    let scan = Scanner::open(&*file, path, id, FileAge::Newest)?.scan(|_| Ok(()))?;
-    let Some(scan) = scan.filter(|scan| scan.records > 0) else {
-        return Ok(false);
-    };
-    write_end(&*file, path, id, scan.capacity, scan.end)?;
-    Ok(true)
-}
-
-fn rename_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
-    let target = set_aside_path(disk, path)?;
-    disk.rename(path, &target).during("rename", path)?;
-    let dir = path.parent().unwrap_or(path);
-    disk.sync_dir(dir).during("sync", dir)?;
-    Ok(target)
 }

@@ -106,6 +106,16 @@ pub(crate) fn segment_loss(
     }))
 }
 
+/// Returns which journal file, segment or checkpoint file a path names.
+pub fn file_at(path: &Path) -> Option<LostFile> {
+    let name = path.file_name()?.to_str()?;
+    match (pool::parse_name(name), segment::parse_name(name)) {
+        (Some((id, true)), _) => Some(LostFile::Journal(id)),
+        (_, Some((store, sequence))) => Some(LostFile::Segment(store, sequence)),
+        _ => (name == checkpoint::NAME).then_some(LostFile::Checkpoints),
+    }
+}
+
 /// Opens a file; returns `None` if it does not exist.
 pub(crate) fn open_existing(disk: &dyn Disk, path: &Path) -> Result<Option<Arc<dyn DiskFile>>> {
     match disk.open(path) {

@@ -1,24 +1,26 @@
-//! Handles lost data files: reports which queues are affected, and lets an operator accept the
-//! loss.
+//! Handles lost and damaged data files: reports which queues are affected, and lets an operator
+//! accept the loss.
 //!
 //! [`open_storage`] detects a loss at startup, and [`accept_loss`] makes the directory usable
 //! again. A standalone node continues with its remaining files. A cluster member cannot, because it
 //! would vote without entries that it has acknowledged. It is repaired by `member_repair`.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use broker_core::metadata::{GroupId, Metadata, QueueId, QueueRecord};
 use broker_core::queue::EntryId;
 use storage::{
-    DirectoryReport, Loss, LostFile, Recovery, Repair, ScannedData, Storage, StorageError, StoreId,
+    Damage, DirectoryReport, Loss, LostFile, RealDisk, Recovery, Repair, ScannedData, Storage,
+    StorageError, StoreId,
 };
 
 use super::member_repair;
 use super::stored_state::StoredState;
-use crate::base::data_dir::RESTORING;
+use crate::base::data_dir::{DataDir, IDENTITY, RESTORING};
 use crate::base::error::OpenError;
 use crate::engine::delayed;
-use crate::format::ids::{index_of, stream_of};
+use crate::format::ids::{METADATA_STREAM, index_of, stream_of};
 use crate::options::BrokerOptions;
 use crate::replication::membership::identity;
 
@@ -39,59 +41,119 @@ pub enum AcceptLossError {
     /// Without the metadata, the remaining messages cannot be assigned to their queues.
     #[error("the file `checkpoints` is missing, damaged, or too old for the other files")]
     Metadata,
+    /// Queue ids follow from the order of the declarations, one of which may be in this file.
+    #[error("{} has a damaged change of definitions, without which later messages could reach the wrong queues", .0.display())]
+    Declaration(PathBuf),
 }
 
 /// The result of [`accept_loss`].
 #[derive(Debug, Default)]
 pub struct AcceptedLoss {
-    /// One sentence for each lost file. Empty if nothing was lost, in which case nothing was
-    /// changed.
+    /// One sentence for each lost file and each damaged range.
     pub lost: Vec<String>,
-    /// The new paths of the files that can no longer be used.
+    /// The files in which flipped bits were corrected without a loss.
+    pub corrected: Vec<PathBuf>,
+    /// Where the originals of unusable and repaired files are now.
     pub set_aside: Vec<PathBuf>,
 }
 
-/// Repairs the data directory of a stopped node so that it opens without the lost files.
+/// Repairs the data directory of a stopped node so that it opens without what is lost or damaged.
 ///
 /// # Errors
-/// See `AcceptLossError`.
+/// See `AcceptLossError`. A refusal leaves the directory as it was.
 pub fn accept_loss(dir: &Path) -> Result<AcceptedLoss, AcceptLossError> {
-    let (known, checked) = StoredState::read(dir, None)?;
-    if known.is_clustered {
-        return accept_on_member(dir, &known, &checked);
+    let read = || {
+        Ok::<_, StorageError>((
+            StoredState::read(dir, None)?.0,
+            storage::check(dir, |_| {})?,
+        ))
+    };
+    let (mut known, mut checked) = read()?;
+    let mut corrected = Vec::new();
+    // A copy from a peer is more certain than a correction.
+    if !known.is_clustered || known.is_only_member() {
+        corrected = storage::correct_flipped_bits(&RealDisk, dir, &checked, METADATA_STREAM)?;
     }
-    if !known.metadata_readable {
-        return Err(AcceptLossError::Metadata);
+    if !corrected.is_empty() {
+        (known, checked) = read()?;
     }
-    if checked.losses.is_empty() {
-        return Ok(AcceptedLoss::default());
+    let mut accepted = match give_up_unreadable(dir, &known, &checked) {
+        Ok(accepted) => accepted,
+        // Later steps may have changed the corrected files.
+        Err(error @ AcceptLossError::Storage(_)) => return Err(error),
+        Err(refusal) => {
+            corrected.iter().try_for_each(|file| file.undo(&RealDisk))?;
+            return Err(refusal);
+        }
+    };
+    for file in corrected {
+        accepted.corrected.push(file.path);
+        accepted.set_aside.push(file.original);
     }
-    let repair = plan_repair(dir, &known, &checked)?;
-    Ok(AcceptedLoss {
-        lost: describe_losses(&known, &checked.losses),
-        set_aside: storage::accept_loss(dir, &repair)?,
-    })
+    // The next start writes a new identity.
+    let data_dir = DataDir::local(dir);
+    if data_dir.read(IDENTITY).is_ok()
+        && let Err(error @ OpenError::Unreadable { .. }) = identity::load(&data_dir, 0)
+    {
+        accepted.lost.push(format!("{error} (affected: no queue)"));
+        let original = storage::rename_aside(&RealDisk, &dir.join(IDENTITY))?;
+        accepted.set_aside.push(original);
+    }
+    Ok(accepted)
 }
 
-fn accept_on_member(
+fn give_up_unreadable(
     dir: &Path,
     known: &StoredState,
     checked: &DirectoryReport,
 ) -> Result<AcceptedLoss, AcceptLossError> {
     let mut lost = describe_losses(known, &checked.losses);
-    let damage = storage::check(dir, |_| {})?.damage.into_iter();
-    lost.extend(damage.map(|damage| format!("{}: {}", damage.path.display(), damage.what)));
-    if !known.metadata_readable || !known.unreadable_checkpoints.is_empty() {
+    lost.extend(describe_damage(known, &checked.damage));
+    let has_states = known.metadata_readable && known.unreadable_checkpoints.is_empty();
+    if !has_states {
         lost.push("stored definitions or queue states cannot be read".to_owned());
     }
-    if lost.is_empty() {
-        return Ok(AcceptedLoss::default());
+    let damaged = checked.damage.iter().map(|damage| damage.path.clone());
+    let repair = Repair {
+        damaged: damaged.collect(),
+        ..Repair::default()
+    };
+    let set_aside = if lost.is_empty() {
+        Vec::new()
+    } else if known.is_only_member() {
+        let mut losses = checked.losses.iter();
+        let has_whole_log = damaged_journal_file(checked).is_none()
+            && losses.all(|loss| matches!(loss.file, LostFile::Segment(..)));
+        if !has_states || !has_whole_log {
+            return Err(AcceptLossError::Clustered);
+        }
+        storage::accept_loss(dir, &repair)?
+    } else if known.is_clustered {
+        Vec::from_iter(member_repair::repair(dir, known, checked)?)
+    } else if has_states {
+        storage::accept_loss(dir, &plan_repair(dir, known, checked, repair)?)?
+    } else {
+        return Err(AcceptLossError::Metadata);
+    };
+    for path in BTreeSet::from_iter(checked.damage.iter().map(|damage| &damage.path)) {
+        if set_aside
+            .iter()
+            .any(|aside| aside.with_extension("") == *path)
+            && !path.exists()
+        {
+            lost.push(format!("no part of {} can be used", path.display()));
+        }
     }
-    if known.is_only_member() {
-        return Err(AcceptLossError::Clustered);
-    }
-    let set_aside = Vec::from_iter(member_repair::repair(dir, known, checked)?);
-    Ok(AcceptedLoss { lost, set_aside })
+    Ok(AcceptedLoss {
+        lost,
+        corrected: Vec::new(),
+        set_aside,
+    })
+}
+
+fn damaged_journal_file(checked: &DirectoryReport) -> Option<&PathBuf> {
+    let mut paths = checked.damage.iter().map(|damage| &damage.path);
+    paths.find(|path| matches!(storage::file_at(path), Some(LostFile::Journal(_))))
 }
 
 /// Opens the storage. A cluster member that has lost only replicated data is repaired first.
@@ -130,13 +192,13 @@ pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery
 ///
 /// Queue ids are assigned in the order of declaration. After a lost declaration, later records
 /// would be applied to the wrong queues, so in that case the journal is cut off at the first lost
-/// file.
+/// file. If the declaration may be in a damaged record before that, the repair is refused.
 fn plan_repair(
     dir: &Path,
     known: &StoredState,
     checked: &DirectoryReport,
+    mut repair: Repair,
 ) -> Result<Repair, AcceptLossError> {
-    let mut repair = Repair::default();
     let lacks_declarations = known.lacks_declarations();
     let mut unknown_stores = known.unknown_stores(checked);
     if has_lost_checkpoints(checked) && (lacks_declarations || !unknown_stores.is_empty()) {
@@ -146,11 +208,15 @@ fn plan_repair(
         LostFile::Journal(file) => Some(file),
         _ => None,
     });
-    if lacks_declarations && first_lost.is_some() {
+    if lacks_declarations {
+        let (kept, kept_files) = StoredState::read(dir, first_lost)?;
+        if kept.lacks_declarations()
+            && let Some(path) = damaged_journal_file(&kept_files)
+        {
+            return Err(AcceptLossError::Declaration(path.clone()));
+        }
         repair.last_journal_file = first_lost;
-        unknown_stores = StoredState::read(dir, first_lost)?
-            .0
-            .unknown_stores(checked);
+        unknown_stores = kept.unknown_stores(checked);
     }
     repair.stores = unknown_stores;
 
@@ -211,6 +277,21 @@ pub(crate) fn describe_losses(known: &StoredState, losses: &[Loss]) -> Vec<Strin
             LostFile::Manifest => "the detection of other lost files".to_owned(),
         };
         format!("{loss} (affected: {affected})")
+    });
+    sentences.collect()
+}
+
+/// Returns one sentence for each damaged range, naming the queues that it affects.
+pub(crate) fn describe_damage(known: &StoredState, damage: &[Damage]) -> Vec<String> {
+    let metadata = known.metadata.read();
+    let sentences = damage.iter().map(|damage| {
+        let affected = match storage::file_at(&damage.path) {
+            Some(LostFile::Segment(store, _)) => describe_store(&metadata, store),
+            _ => describe_durable_queues(&metadata),
+        };
+        let (path, what) = (damage.path.display(), damage.what);
+        let (from, to) = (damage.offset, damage.until);
+        format!("{path}: {what}, bytes {from} to {to} (affected: {affected})")
     });
     sentences.collect()
 }

@@ -9,6 +9,7 @@ use bytes::{Buf, Bytes};
 
 use crate::disk::{DiskFile, read_full_at, write_all_at};
 use crate::error::{IoContext, Result, StorageError};
+use crate::flipped_bit::{correct_body, correct_header};
 use crate::location::{FileId, LogStreamId, StoreId};
 use crate::options::COUNTER_MAX;
 
@@ -81,20 +82,25 @@ pub(super) fn encode_file_header() -> Vec<u8> {
     out
 }
 
+fn has_file_header(bytes: &[u8]) -> bool {
+    bytes.split_at_checked(12).is_some_and(|(summed, crc)| {
+        summed.starts_with(&MAGIC) && crc.starts_with(&crc32c::crc32c(summed).to_le_bytes())
+    })
+}
+
 /// Validates the header and returns the format version.
 fn check_file_header(file: &dyn DiskFile, path: &Path) -> Result<u16> {
     let mut header = [0; FILE_HEADER_BYTES as usize];
     read_full_at(file, &mut header, 0).during("read", path)?;
-    let (summed, mut crc) = header.split_at(12);
     let damaged = StorageError::Corrupt {
         path: path.to_path_buf(),
         offset: 0,
         what: "invalid checkpoint file header",
     };
-    if !summed.starts_with(&MAGIC) || crc.get_u32_le() != crc32c::crc32c(summed) {
+    if !has_file_header(&header) {
         return Err(damaged);
     }
-    let found = summed
+    let found = header
         .get(8..10)
         .map_or(0, |mut format| format.get_u16_le());
     if found > FORMAT {
@@ -258,6 +264,29 @@ fn decode_frame_header(bytes: &[u8], at: u64) -> Option<FrameHeader> {
         last: flags == FLAG_LAST,
         set_start,
     })
+}
+
+/// Corrects one flipped bit in the header and in each frame, up to the first frame with wider damage.
+pub(crate) fn correct_file(bytes: &mut [u8]) {
+    let mut at = FILE_HEADER_BYTES as usize;
+    correct_header(bytes, 0..at, has_file_header);
+    loop {
+        let checksum = |bytes: &[u8]| {
+            let header = decode_frame_header(bytes.get(at..)?, at as u64)?;
+            let summed = at + 4..at + FRAME_HEADER_BYTES + header.len as usize;
+            (summed.end <= bytes.len()).then_some((summed, header.crc))
+        };
+        let is_valid = correct_header(bytes, at..at + FRAME_HEADER_BYTES, |bytes| {
+            checksum(bytes).is_some_and(|(summed, crc)| crc32c::crc32c(&bytes[summed]) == crc)
+        });
+        let Some((summed, crc)) = checksum(bytes) else {
+            return;
+        };
+        at = summed.end.next_multiple_of(ALIGNMENT as usize);
+        if !is_valid && !correct_body(&mut bytes[summed], crc, 2 * FRAME_BYTES) {
+            return;
+        }
+    }
 }
 
 /// Reads a checkpoint file: the entries of complete sets, in order.

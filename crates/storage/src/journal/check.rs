@@ -43,7 +43,12 @@ pub(crate) fn walk(
             visit(header.stream, header.index, payload);
             continue;
         }
-        let next = next_record(walk.bytes, at + record::ALIGNMENT, id);
+        // A payload can contain bytes that look like a record, so it is skipped if its end is known.
+        let header = record::decode_record_header(&walk.bytes[at as usize..], id);
+        let skipped = header.map_or(record::ALIGNMENT, |header| {
+            record::record_bytes(header.len.into())
+        });
+        let next = next_record(walk.bytes, at + skipped, id);
         if next.is_some() || !is_newest {
             walk.add_damage(at, next, "invalid record");
         }

@@ -231,6 +231,7 @@ fn repair_renames_discarded_files_instead_of_deleting_them() {
         last_journal_file: Some(FileId(1)),
         stores: vec![StoreId(1)],
         last_indexes: vec![(STREAM, 77)],
+        ..Repair::default()
     };
     let set_aside = accept(&disk, &repair);
     let kept: Vec<_> = set_aside
