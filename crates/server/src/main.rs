@@ -69,11 +69,13 @@ fn main() -> ExitCode {
             backup,
             new_cluster,
             resume_links,
+            accept_loss,
         }) => restore::run(
             &options.sources(),
             backup,
             new_cluster.as_deref(),
             *resume_links,
+            *accept_loss,
         ),
         Some(Task::ExecAs {
             uid,

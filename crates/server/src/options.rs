@@ -75,6 +75,9 @@ pub(crate) enum Task {
         /// paused, so that a copy takes no messages from the original.
         #[arg(long)]
         resume_links: bool,
+        /// Restore what is readable of a damaged archive, and list the rest, as accept-loss does.
+        #[arg(long)]
+        accept_loss: bool,
     },
     /// Run this program with the given arguments as another user.
     #[command(hide = true)]

@@ -10,13 +10,14 @@ use management_api::text::backup_version;
 use settings::Sources;
 
 use crate::failure::Failure;
-use crate::wiring;
+use crate::{accept_loss, wiring};
 
 pub(crate) fn run(
     sources: &Sources,
     backup: &Path,
     new_cluster: Option<&str>,
     resumes_links: bool,
+    accepts_loss: bool,
 ) -> Result<(), Failure> {
     let settings = settings::load(sources)?.settings;
     let node = settings.cluster.node;
@@ -46,7 +47,8 @@ pub(crate) fn run(
     };
     let data_dir = wiring::broker_options(&settings).data_dir;
     let input = BufReader::with_capacity(1 << 20, input);
-    let restored = match broker::restore(input, &data_dir, &role, resumes_links) {
+    let restored = match broker::restore_with(input, &data_dir, &role, resumes_links, accepts_loss)
+    {
         Ok(restored) => restored,
         Err(why) => return Err(Failure::Restore { data_dir, why }),
     };
@@ -54,10 +56,14 @@ pub(crate) fn run(
     let messages: u64 = queues.map(|queue| queue.messages).sum();
     let version = backup_version(&restored.release, restored.commit.as_deref());
     let paused = paused_links(&restored.parameters);
+    let accepted = restored
+        .accepted
+        .as_ref()
+        .map_or_else(String::new, accept_loss::summary);
     // The operation has succeeded, so a failure to print is ignored.
     let _ = writeln!(
         std::io::stdout(),
-        "restored and verified {} (messages: {messages}); {next}\n\
+        "{accepted}restored and verified {} (messages: {messages}); {next}\n\
          {paused}the backup was made by SluiceMQ {version}",
         data_dir.display()
     );

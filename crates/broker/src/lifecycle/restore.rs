@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use storage::DURABLE_ENTRIES;
 
 use super::check::{DataReport, check_data};
+use super::data_loss::{AcceptedLoss, accept_loss, describe_damage};
 use super::stored_state::StoredState;
 use crate::base::data_dir::{self, DataDir, IDENTITY, PAUSE_LINKS, PEERS, RESTORED, RESTORING};
 use crate::format::backup_archive::{self, BackupDescription};
@@ -46,6 +47,8 @@ pub struct RestoredBackup {
     pub report: DataReport,
     /// The runtime parameters, if the first start pauses the links to other brokers among them.
     pub parameters: Vec<Parameter>,
+    /// What was given up of a damaged archive.
+    pub accepted: Option<AcceptedLoss>,
 }
 
 /// Why a backup was not restored.
@@ -59,6 +62,11 @@ pub enum RestoreError {
     /// The input is not a backup, or is incomplete or damaged.
     #[error("the backup is not usable: {0}; use another backup")]
     Invalid(String),
+    /// Files of the node are damaged or missing, and the loss was not accepted.
+    #[error(
+        "the backup is not usable: {0}; use another backup, or restore the rest with --accept-loss"
+    )]
+    Damaged(String),
     /// The backup was made by a later release.
     #[error("the backup was made by release {0}; restore it with that release or a later one")]
     NewerFormat(String),
@@ -108,6 +116,20 @@ pub fn restore(
     role: &RestoreAs,
     resumes_links: bool,
 ) -> Result<RestoredBackup, RestoreError> {
+    restore_with(backup, dir, role, resumes_links, false)
+}
+
+/// As [`restore`]. With `accepts_loss`, damaged and missing files are handled by [`accept_loss`].
+///
+/// # Errors
+/// See [`RestoreError`].
+pub fn restore_with(
+    backup: impl Read,
+    dir: &Path,
+    role: &RestoreAs,
+    resumes_links: bool,
+    accepts_loss: bool,
+) -> Result<RestoredBackup, RestoreError> {
     let mut archive = tar::Archive::new(backup);
     let mut entries = archive.entries().map_err(invalid_backup)?;
     let description = read_description(entries.next().and_then(Result::ok))?;
@@ -129,10 +151,19 @@ pub fn restore(
         }
         let (target, expected_bytes) = (dir.join(name), entry.size());
         if unpack(&mut entry, &target).map_err(write_error(&target))? != expected_bytes {
-            return Err(invalid_backup("the archive is truncated"));
+            if accepts_loss {
+                break;
+            }
+            return Err(RestoreError::Damaged("the archive is truncated".to_owned()));
         }
     }
-    let report = verify(dir, node)?;
+    let (report, accepted) = match verify(dir, node) {
+        Err(RestoreError::Damaged(_)) if accepts_loss => {
+            let accepted = accept_loss(dir).map_err(invalid_backup)?;
+            (verify(dir, node)?, Some(accepted))
+        }
+        verified => (verified?, None),
+    };
     if let RestoreAs::NewCluster { label, .. } = role {
         let id = derive_cluster_id(&description, label);
         identity::replace_cluster_id(&DataDir::local(dir), node, id).map_err(invalid_backup)?;
@@ -152,6 +183,7 @@ pub fn restore(
         commit: description.commit,
         report,
         parameters,
+        accepted,
     })
 }
 
@@ -235,15 +267,23 @@ fn verify(dir: &Path, node: u64) -> Result<DataReport, RestoreError> {
         || [IDENTITY, RESTORED]
             .iter()
             .all(|name| dir.join(name).exists());
-    if report.is_intact() && report.checked.has_manifest && has_markers {
+    if !report.checked.has_manifest || !has_markers {
+        return Err(invalid_backup("files are missing"));
+    }
+    if report.is_intact() {
         return Ok(report);
     }
-    let damage = report.checked.damage.first();
-    let damage = damage.map(|damage| format!("{}: {}", damage.path.display(), damage.what));
-    let problem = report.problems.into_iter().next().or(damage);
-    Err(invalid_backup(
-        problem.as_deref().unwrap_or("files are missing"),
-    ))
+    let (known, _) = StoredState::read(dir, None).map_err(invalid_backup)?;
+    let mut problems = report.problems;
+    problems.extend(describe_damage(&known, &report.checked.damage));
+    Err(RestoreError::Damaged(match problems.as_slice() {
+        [] => "the definitions cannot be read".to_owned(),
+        [only] => only.clone(),
+        [first, others @ ..] => format!(
+            "{first}, and {} more that `sluicemq check-data` lists",
+            others.len()
+        ),
+    }))
 }
 
 fn derive_cluster_id(description: &BackupDescription, label: &str) -> UniqueId {
