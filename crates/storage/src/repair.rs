@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use self::correction::correct_flipped_bits;
+use self::replacement::copy_aside;
 pub use self::replacement::{Replacement, rename_aside};
 use crate::check::read_whole;
 use crate::checkpoint::Checkpoints;
@@ -88,6 +89,7 @@ pub fn accept_loss_on(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Resul
             unusable.push(segments_dir.join(&name));
         }
     }
+    let mut set_aside = Vec::new();
     for loss in losses {
         let remains = loss.kind != LossKind::Missing && !unusable.contains(&loss.path);
         match loss.file {
@@ -104,6 +106,11 @@ pub fn accept_loss_on(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Resul
                 } else if remains {
                     incomplete.insert(loss.path);
                 }
+            }
+            // Opening the file cuts off its incomplete set.
+            LostFile::Checkpoints if remains => {
+                let bytes = read_whole(&*disk, &loss.path)?;
+                set_aside.push(copy_aside(&*disk, &loss.path, &bytes)?);
             }
             LostFile::Checkpoints | LostFile::Manifest => {}
         }
@@ -122,7 +129,6 @@ pub fn accept_loss_on(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Resul
     // The number of a lost journal file is not used again either.
     let newest_file = newest_file.unwrap_or(FileId(0));
     checkpoints.put_before_release(&[], &Default::default(), &repair.last_indexes, newest_file)?;
-    let mut set_aside = Vec::new();
     for path in &unusable {
         set_aside.push(rename_aside(&*disk, path)?);
     }

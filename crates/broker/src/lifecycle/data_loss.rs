@@ -5,7 +5,6 @@
 //! again. A standalone node continues with its remaining files. A cluster member cannot, because it
 //! would vote without entries that it has acknowledged. It is repaired by `member_repair`.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use broker_core::metadata::{GroupId, Metadata, QueueId, QueueRecord};
@@ -124,7 +123,7 @@ fn give_up_unreadable(
         let mut losses = checked.losses.iter();
         let has_whole_log = damaged_journal_file(checked).is_none()
             && losses.all(|loss| matches!(loss.file, LostFile::Segment(..)));
-        if !has_states || !has_whole_log {
+        if !has_states || !has_whole_log || known.has_replicas() {
             return Err(AcceptLossError::Clustered);
         }
         storage::accept_loss(dir, &repair)?
@@ -135,15 +134,9 @@ fn give_up_unreadable(
     } else {
         return Err(AcceptLossError::Metadata);
     };
-    for path in BTreeSet::from_iter(checked.damage.iter().map(|damage| &damage.path)) {
-        if set_aside
-            .iter()
-            .any(|aside| aside.with_extension("") == *path)
-            && !path.exists()
-        {
-            lost.push(format!("no part of {} can be used", path.display()));
-        }
-    }
+    let originals = set_aside.iter().map(|aside| aside.with_extension(""));
+    let unused = originals.filter(|path| !path.exists());
+    lost.extend(unused.map(|path| format!("no part of {} can be used", path.display())));
     Ok(AcceptedLoss {
         lost,
         corrected: Vec::new(),

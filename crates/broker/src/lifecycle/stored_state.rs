@@ -86,6 +86,11 @@ impl StoredState {
         voters.is_some_and(|voters| voters.len() == 1)
     }
 
+    /// Returns whether some replica group has a second voter.
+    pub(crate) fn has_replicas(&self) -> bool {
+        self.voters.values().any(|voters| voters.len() > 1)
+    }
+
     /// Returns whether the journal may depend on queue declarations that are missing from it.
     pub(crate) fn lacks_declarations(&self) -> bool {
         let next = self.metadata.read().next_queue_id().0;

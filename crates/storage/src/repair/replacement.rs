@@ -17,24 +17,18 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Writes both versions beside the file. The original is not a hard link, which would make a
-    /// journal file look adopted.
+    /// Writes both versions beside the file.
     pub(super) fn prepare(disk: &dyn Disk, path: &Path, old: &[u8], new: &[u8]) -> Result<Self> {
         let this = Self {
             path: path.to_path_buf(),
-            original: set_aside_path(disk, path)?,
+            original: copy_aside(disk, path, old)?,
         };
         let prepared = this.prepared();
         match disk.remove(&prepared) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             removed => removed.during("remove", &prepared)?,
         }
-        for (path, bytes) in [(&prepared, new), (&this.original, old)] {
-            let file = disk.create(path).during("create", path)?;
-            write_all_at(&*file, &mut [IoSlice::new(bytes)], 0).during("write", path)?;
-            file.sync().during("sync", path)?;
-        }
-        sync_name(disk, path).map(|()| this)
+        write_new(disk, &prepared, new).map(|()| this)
     }
 
     pub(super) fn commit(&self, disk: &dyn Disk) -> Result<()> {
@@ -61,6 +55,19 @@ impl Replacement {
 pub fn rename_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
     let target = set_aside_path(disk, path)?;
     rename(disk, path, &target).map(|()| target)
+}
+
+/// Writes a file's bytes to `NAME.set-aside-N`. A hard link would make a journal file look adopted.
+pub(super) fn copy_aside(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<PathBuf> {
+    let copy = set_aside_path(disk, path)?;
+    write_new(disk, &copy, bytes).map(|()| copy)
+}
+
+fn write_new(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<()> {
+    let file = disk.create(path).during("create", path)?;
+    write_all_at(&*file, &mut [IoSlice::new(bytes)], 0).during("write", path)?;
+    file.sync().during("sync", path)?;
+    sync_name(disk, path)
 }
 
 fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()> {
