@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -262,4 +263,69 @@ fn a_node_that_is_down_is_left_out_only_on_request() {
     expect_failure(&refused, "no data of node 3");
     cluster.restart(&[1, 2, 3]);
     expect_one_instant(&cluster.channel(3), 10);
+}
+
+/// The first segment of `classic`. With 400 messages in the queue, it has at least the first 150.
+const SEGMENT: &str = "segments/0000000000000001-00000001.segment";
+
+/// Flips one bit of a message in place.
+fn damage_message(path: &Path, number: u32) {
+    let (bytes, body) = (std::fs::read(path).expect("It exists."), body(number));
+    let at = bytes
+        .windows(20)
+        .position(|at| at == &body.as_bytes()[..20]);
+    let file = std::fs::File::options().write(true).open(path);
+    let written = file.and_then(|file| file.write_all_at(b"y", at.expect("The body.") as u64 + 10));
+    written.expect("It can be written.");
+}
+
+#[test]
+fn skipped_damage_is_backed_up_and_a_restore_can_accept_a_loss() {
+    let mut broker = BrokerProcess::start_with(&SMALL);
+    declare(&broker.channel());
+    publish(&broker.channel(), &["classic"], 0..400);
+    damage_message(&broker.data_dir().join(SEGMENT), 100);
+    let archive = Archive::new();
+    expect_failure(&archive.try_save(&broker, &[]), SEGMENT);
+    broker.terminate();
+    broker.restart();
+    assert_eq!(broker.channel().ready("classic"), 399);
+    archive.save(&broker);
+    broker.kill9();
+    broker.empty_disk();
+    archive.restore(&broker, &[]);
+
+    broker.empty_disk();
+    damage_message(&archive.path(), 102);
+    expect_failure(&archive.try_restore(&broker, &[]), "queue 'classic'");
+    archive.restore(&broker, &["--accept-loss"]);
+    broker.restart();
+    let kept = (0..400).filter(|number| ![100, 102].contains(number));
+    assert!(broker.channel().take_all("classic") == Vec::from_iter(kept.map(body)));
+}
+
+#[test]
+fn damage_on_another_node_fails_the_backup_until_it_is_accepted() {
+    let mut cluster = TestCluster::of_nodes(3, &SMALL);
+    declare(&cluster.channel(3));
+    publish(&cluster.channel(3), &["classic"], 0..400);
+    let dir = cluster.node(3).data_dir().to_path_buf();
+    damage_message(&dir.join(SEGMENT), 100);
+    let archive = Archive::new();
+    let failed = archive.try_save(cluster.node(1), &[]);
+    for words in ["node 3", SEGMENT, "accept-loss"] {
+        expect_failure(&failed, words);
+    }
+    let left = std::fs::read_dir(archive.0.path());
+    assert_eq!(left.expect("It exists.").count(), 0);
+
+    cluster.terminate_nodes(&[3]);
+    std::fs::write(dir.join("identity.json"), "{").expect("It can be written.");
+    let task = ["accept-loss", dir.to_str().expect("UTF-8.")];
+    let accepted = cluster.node(3).try_task(&task);
+    assert!(accepted.status.success(), "{accepted:?}");
+    cluster.restart(&[3]);
+    cluster.expect_voters(["quorum".to_owned()].into_iter());
+    assert_eq!(cluster.channel(3).ready("classic"), 399);
+    archive.save(cluster.node(1));
 }

@@ -4,6 +4,7 @@
 //! `shop`, the user `alice`, the policy `limit`, and the queues `quorum` and `classic` with 100 and
 //! 70 messages, of which the first five were acknowledged. In the cluster, `classic` is on node 1.
 
+mod damage;
 mod release;
 mod release_0_2_0;
 mod release_0_3_0;
@@ -49,7 +50,7 @@ fn request(address: SocketAddr, method: &str, path: &str, body: &str) -> Value {
 }
 
 /// Asserts that the queue holds exactly these messages, and leaves them in it.
-fn assert_messages(address: SocketAddr, queue: &str, numbers: std::ops::Range<u32>) {
+fn assert_messages(address: SocketAddr, queue: &str, numbers: impl Iterator<Item = u32>) {
     let path = format!("/api/queues/shop/{queue}/get");
     let body = r#"{"count":200,"ackmode":"ack_requeue_true","encoding":"auto"}"#;
     let answer = request(address, "POST", &path, body);
