@@ -36,6 +36,7 @@ mod flipped_bit;
 mod freed_memory;
 mod notifier;
 mod owner;
+mod replacement;
 
 mod adoption;
 mod background;
@@ -73,9 +74,8 @@ pub use journal::scan::ReplayedRecord;
 pub use journal::sync_times::{SYNC_BUCKETS_US, SyncTimes};
 pub use journal::{Journal, JournalStatus, Payload};
 pub use recovery::{Recovery, Replayed};
-pub use repair::{
-    Repair, Replacement, accept_loss, accept_loss_on, correct_flipped_bits, rename_aside,
-};
+pub use repair::{Repair, accept_loss, accept_loss_on, correct_flipped_bits};
+pub use replacement::{Replacement, rename_aside};
 pub use segment::{
     Item, RecoveredItem, RecoveredItems, SegmentBuffer, SegmentSpan, SegmentStore, SegmentUsage,
     StoreUsage,

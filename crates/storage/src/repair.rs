@@ -5,15 +5,12 @@
 
 mod correction;
 mod rebuild;
-mod replacement;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use self::correction::correct_flipped_bits;
-use self::replacement::copy_aside;
-pub use self::replacement::{Replacement, rename_aside};
 use crate::check::read_whole;
 use crate::checkpoint::Checkpoints;
 use crate::damage::FileCheck;
@@ -25,6 +22,7 @@ use crate::location::{FileId, LogStreamId, StoreId};
 use crate::loss::{LossKind, LostFile};
 use crate::manifest::{self, Manifest};
 use crate::options::Options;
+use crate::replacement::{Replacement, copy_aside, rename_aside};
 use crate::segment;
 use crate::storage::require_checkpoint_file;
 use crate::verify::{file_at, find_losses};

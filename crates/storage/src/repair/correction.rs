@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::replacement::Replacement;
 use crate::check::{DirectoryReport, intact_footer, read_whole, trailer_of};
 use crate::checkpoint;
 use crate::data_dir::lock;
@@ -14,6 +13,7 @@ use crate::flipped_bit::{correct_body, correct_header};
 use crate::journal::record::{self, JournalFileHeader};
 use crate::location::{FileId, LogStreamId};
 use crate::loss::LostFile;
+use crate::replacement::Replacement;
 use crate::segment::format::{self, SegmentHeader, SegmentKind};
 use crate::verify::file_at;
 

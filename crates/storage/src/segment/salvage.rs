@@ -5,17 +5,17 @@
 //! intact items. The damaged bytes stay where they are, and each step can be repeated after a crash.
 
 use std::io::IoSlice;
-use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
 use super::format::{self, SegmentHeader};
 use super::reader::SegmentFile;
 use super::{SegmentKey, SegmentStore, check, writer};
-use crate::damage::{Damage, FileCheck, set_aside_path};
+use crate::damage::{Damage, FileCheck};
 use crate::disk::write_all_at;
 use crate::error::{IoContext, Result, StorageError};
 use crate::location::StoreId;
+use crate::replacement::copy_aside;
 
 impl SegmentStore {
     /// Loads the segments of a store, and leaves out the items that cannot be indexed. Logs and
@@ -67,7 +67,7 @@ impl SegmentStore {
         check::walk(&mut walk, key, segment.durable_bytes, |entry, _| {
             entries.push(entry)
         })?;
-        let copy = self.copy_aside(&path, &bytes)?;
+        let copy = copy_aside(self.files.disk(), &path, &bytes)?;
         for Damage {
             offset,
             until,
@@ -89,14 +89,5 @@ impl SegmentStore {
         segment.file.sync().during("sync", &path)?;
         damage.retain(|range| range.offset >= format::FILE_HEADER_BYTES);
         Ok(damage)
-    }
-
-    fn copy_aside(&self, path: &Path, bytes: &[u8]) -> Result<PathBuf> {
-        let copy = set_aside_path(self.files.disk(), path)?;
-        let file = self.files.disk().create(&copy).during("create", &copy)?;
-        write_all_at(&*file, &mut [IoSlice::new(bytes)], 0).during("write", &copy)?;
-        file.sync().during("sync", &copy)?;
-        self.files.sync_dir().during("sync", self.files.dir())?;
-        Ok(copy)
     }
 }

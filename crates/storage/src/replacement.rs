@@ -18,7 +18,7 @@ pub struct Replacement {
 
 impl Replacement {
     /// Writes both versions beside the file.
-    pub(super) fn prepare(disk: &dyn Disk, path: &Path, old: &[u8], new: &[u8]) -> Result<Self> {
+    pub(crate) fn prepare(disk: &dyn Disk, path: &Path, old: &[u8], new: &[u8]) -> Result<Self> {
         let this = Self {
             path: path.to_path_buf(),
             original: copy_aside(disk, path, old)?,
@@ -31,7 +31,7 @@ impl Replacement {
         write_new(disk, &prepared, new).map(|()| this)
     }
 
-    pub(super) fn commit(&self, disk: &dyn Disk) -> Result<()> {
+    pub(crate) fn commit(&self, disk: &dyn Disk) -> Result<()> {
         rename(disk, &self.prepared(), &self.path)
     }
 
@@ -58,7 +58,7 @@ pub fn rename_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
 }
 
 /// Writes a file's bytes to `NAME.set-aside-N`. A hard link would make a journal file look adopted.
-pub(super) fn copy_aside(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<PathBuf> {
+pub(crate) fn copy_aside(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<PathBuf> {
     let copy = set_aside_path(disk, path)?;
     write_new(disk, &copy, bytes).map(|()| copy)
 }
