@@ -77,7 +77,7 @@ fn is_explained(pipeline: &Pipeline, dropped: &DroppedMessages) -> bool {
     }
 }
 
-/// No plan explains these drops: every dead letter has a target, no stored message is damaged, and
+/// No plan explains these drops: every dead letter has a target, a damaged message has a replica, and
 /// no run fills the default dead-letter queue.
 fn judge(balances: &[(&str, MessageBalance)], drops: &[DroppedMessages]) -> Vec<(Check, String)> {
     let mut violations = Vec::new();

@@ -39,6 +39,7 @@ const BRANCHES: &[(&str, &str)] = &[
     ("reattached-consumer", "reattached a consumer"),
     ("metadata-compaction", "purged the metadata log"),
     ("node-failure", "no longer accepts work"),
+    ("repair", "failed to read replicated messages"),
     ("disk-full", "the disk is full"),
     ("clock-change", "the system clock changed"),
     ("consumer-timeout", "consumer timeout:"),

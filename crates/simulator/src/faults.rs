@@ -75,6 +75,7 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
         Fault::Pause(machine) => cluster.machine(machine).set_paused(true),
         Fault::SlowDisk(machine, delay) => cluster.machine(machine).disk.slow_down(delay, until),
         Fault::FullDisk(machine) => cluster.machine(machine).disk.set_full(true),
+        Fault::DamagedSegments(machine) => cluster.machine(machine).disk.damage_segments(),
         Fault::Alarm(machine, alarm) => cluster.machine(machine).set_alarm(alarm, true),
         Fault::ConsumersAway => cluster.workload.set_consumers_away(true),
         Fault::ClockJump(machine, ms) => {
@@ -266,6 +267,7 @@ fn describe(cluster: &Cluster, fault: &Fault) -> String {
         Fault::ClockJump(machine, ms) => {
             format!("the clock of {} is off by {ms} ms", node(machine))
         }
+        Fault::DamagedSegments(machine) => format!("the segments of {} are damaged", node(machine)),
         Fault::LoseDirectory(machine) => format!("{} loses its directory", node(machine)),
         Fault::RestoreBackup(machine) => format!("{} is restored from a backup", node(machine)),
         Fault::StaleDirectory(machine) => format!("{} gets a stale directory", node(machine)),

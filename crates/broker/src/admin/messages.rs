@@ -214,7 +214,17 @@ impl Broker {
                 let entry = state.machine.entry(EntryId(message.entry))?;
                 Some(entry.content.into_owned())
             });
-            self.node().context().load_blob(queue.store(), &content??)
+            let context = self.node().context();
+            context.load_blob(queue.store(), &content??).or_else(|| {
+                // Under the lock it cannot move, so a second failure starts its repair.
+                queue.with_state(|state| {
+                    let entry = state
+                        .machine
+                        .entry(EntryId(message.entry))
+                        .filter(|_| queue.can_repair())?;
+                    queue.load_or_mark(context, &entry.content)
+                })?
+            })
         });
         QueuedMessage { loaded, ..message }
     }

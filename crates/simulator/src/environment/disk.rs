@@ -115,6 +115,7 @@ struct State {
     /// The time that is added to each sync, and until when.
     slowness: (Duration, Duration),
     is_full: bool,
+    is_damaged: bool,
 }
 
 impl State {
@@ -163,6 +164,7 @@ impl SimulatedDisk {
             sync_time,
             slowness: (Duration::ZERO, Duration::ZERO),
             is_full: false,
+            is_damaged: false,
         })))
     }
 
@@ -174,6 +176,41 @@ impl SimulatedDisk {
                 .map(|(path, inode)| (path.clone(), state.files[*inode].current.clone()))
                 .collect()
         })
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.0.with(|state| state.is_damaged)
+    }
+
+    /// Flips a bit in each synced segment, or sometimes truncates it there.
+    pub(crate) fn damage_segments(&self) {
+        self.0.with(|state| {
+            for (path, inode) in &state.names.current {
+                let file = &mut state.files[*inode];
+                // A segment with a second name is still a journal file.
+                let is_segment = path.extension().is_some_and(|kind| kind == "segment")
+                    && state
+                        .names
+                        .current
+                        .values()
+                        .filter(|other| *other == inode)
+                        .count()
+                        == 1;
+                let synced = file.durable.len().min(file.current.len());
+                if !is_segment || synced == 0 {
+                    continue;
+                }
+                let at = rand::random_range(0..synced);
+                let damage = if rand::random_bool(0.3) {
+                    FileChange::SetLen(at)
+                } else {
+                    FileChange::Write(at, vec![file.current[at] ^ 1 << rand::random_range(0..8)])
+                };
+                state.is_damaged = true;
+                damage.apply(&mut file.current);
+                damage.apply(&mut file.durable);
+            }
+        });
     }
 
     /// Adds `delay` to every sync until the time `until`.

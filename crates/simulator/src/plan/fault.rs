@@ -23,6 +23,8 @@ pub(crate) enum Fault {
     /// Each sync takes this much longer.
     SlowDisk(Machine, Duration),
     FullDisk(Machine),
+    /// Each segment of the running node gets a flipped bit, or is truncated.
+    DamagedSegments(Machine),
     /// The wall clock is off by so many milliseconds.
     ClockJump(Machine, i64),
     /// The node is killed and restarts with an empty directory.

@@ -213,6 +213,10 @@ fn cluster() -> Vec<Operation> {
         event("alarm", Fault::Alarm(CLIENT, Alarm::Memory)),
         event("store-limit", Fault::Alarm(CLIENT, Alarm::StoreLimit))
             .after(LEADER, Act::Publish(LOG_FILL)),
+        Operation::new("repair", Queue::AutoAcked, Act::Consume)
+            .on(LEADER)
+            .after(LEADER, Act::Publish(LOG_FILL))
+            .after(LEADER, Act::Cause(Fault::DamagedSegments(LEADER))),
         event("drain", Fault::Drain(CLIENT)),
         Operation {
             queue: Queue::SingleActive,

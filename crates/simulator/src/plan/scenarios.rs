@@ -57,6 +57,8 @@ pub(crate) enum Scenario {
     ForeignStream,
     /// A paused leader receives a purge that its successor has already done.
     LatePurge,
+    /// The segments of a running member are damaged before it delivers a backlog or sends a snapshot.
+    DamagedSegments,
 }
 
 type Faults = Vec<(Range<Duration>, Fault)>;
@@ -91,6 +93,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
                 (1, DamagedBatch),
                 (1, UnreachableLeader),
                 (4, LatePurge),
+                (4, DamagedSegments),
             ];
             (0.1, [&own[..], &anywhere].concat())
         }
@@ -109,12 +112,21 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
             settings.journal_file_bytes = 8 << 20;
         }
     }
+    if scenario == DamagedSegments {
+        plan.body_bytes_max = 2_000;
+        for settings in &mut plan.node_settings {
+            settings.journal_file_bytes = 16 << 10;
+        }
+    }
     if scenario == StaleRoute {
         // The node is stale only from the return of its links until it has caught up.
         plan.publish_interval = choices.millis(30..80);
         plan.queues.retain(|queue| queue.consumers() == 0);
     }
-    if matches!(scenario, DamagedBatch | UnreachableLeader | LatePurge) {
+    if matches!(
+        scenario,
+        DamagedBatch | UnreachableLeader | LatePurge | DamagedSegments
+    ) {
         (plan.machines, plan.groups, plan.group_size) = (3, 1, 3);
         let own = (scenario == UnreachableLeader).then_some(Queue::SingleActive);
         plan.queues = Vec::from_iter(own.into_iter().chain([Queue::Backlog]));
@@ -127,7 +139,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         let episode = Episode {
             calm: choices.millis(300..1_500),
             target: match scenario {
-                DamagedBatch | LatePurge => Target::Leader(1),
+                DamagedBatch | LatePurge | DamagedSegments => Target::Leader(1),
                 _ => Target::QueueLeader,
             },
             faults,
@@ -194,6 +206,29 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
                 ..stage(Site::East, DefaultExchange, &[], None)
             };
             (vec![only], vec![Action::Redeclare])
+        }
+        Scenario::DamagedSegments => {
+            let hop = choices.pick(&[
+                Hop::Shovel,
+                Hop::Rejection,
+                Hop::Expiry,
+                Hop::Transaction,
+                Hop::Move,
+            ]);
+            let entrance = choices.pick(&[DefaultExchange, Entrance::DelayedExchange]);
+            let last = choices.pick(&[
+                &[][..],
+                &[Capacity],
+                &[Setting::Groups],
+                &[Setting::DropHead],
+            ]);
+            (
+                vec![
+                    stage(Site::East, entrance, &[], Some(hop)),
+                    stage(Site::East, DefaultExchange, last, None),
+                ],
+                vec![],
+            )
         }
         Scenario::LatePurge => (
             vec![stage(Site::East, DefaultExchange, &[], None)],
@@ -270,6 +305,20 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
             let end = choices.millis(3_300..3_800);
             faults.push((Duration::ZERO..end, Fault::Pause(0)));
             faults.push(blocked_until(end + Duration::from_millis(300)));
+        }
+        Scenario::DamagedSegments => {
+            let damaged_at = choices.millis(3_000..5_000);
+            let later = |choices: &mut Choices| damaged_at + choices.millis(1..1_500);
+            faults.push((
+                damaged_at..damaged_at,
+                Fault::DamagedSegments(choices.pick(&[0, 0, 2])),
+            ));
+            faults.push((choices.millis(0..3_000)..later(choices), Fault::Kill(1)));
+            faults.push(blocked_until(later(choices)));
+            if choices.chance(0.4) {
+                let at = later(choices);
+                faults.push((at..at, Fault::Transfer(1, 2)));
+            }
         }
         Scenario::LateRequest => {
             let hold = Fault::Network(Shape::Remote, LinkFault::HoldAt(EXCHANGE_DELETE));
