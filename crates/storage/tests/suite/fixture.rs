@@ -150,7 +150,7 @@ fn every_fixture_can_be_read() {
         assert_eq!(shelf.in_segments(), 8, "{fixture}");
         assert_eq!(replayed.records(), 2, "{fixture}");
         // Releases that know only an earlier version do not take the directory any more.
-        assert_eq!(disk.content("/data/checkpoints")[8], 4, "{fixture}");
+        assert_eq!(disk.content("/data/checkpoints")[8], 5, "{fixture}");
     }
 }
 
