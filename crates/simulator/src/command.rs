@@ -1,7 +1,9 @@
 //! The command line. Each seed runs in a child process, because a simulation leaves the threads of
 //! killed nodes behind, and because libraries keep state for the whole process.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod aimed;
+mod totals;
+
 use std::num::NonZeroUsize;
 use std::process::{Command, ExitCode};
 use std::sync::mpsc;
@@ -11,17 +13,11 @@ use clap::Parser;
 use parking_lot::Mutex;
 use tracing_subscriber::filter::Targets;
 
-use crate::enumeration::Enumeration;
+use self::totals::Totals;
 use crate::history::{self, Check};
+use crate::plan::Plan;
 use crate::plan::aimed::AimedRun;
-use crate::plan::{Plan, operations};
 use crate::run::{self, Summary};
-use crate::{coverage, expected_failures};
-
-/// The number of failed seeds whose history is printed. Later ones get one line for each check.
-const HISTORIES_SHOWN: u64 = 3;
-/// The number of runs that are listed for each violated check.
-const RUNS_SHOWN: usize = 8;
 
 /// Run clusters of brokers under faults, each determined by one seed.
 #[derive(Parser)]
@@ -85,7 +81,7 @@ pub fn main() -> ExitCode {
     }
     let (started, mut totals) = (Instant::now(), Totals::default());
     if let Some(chosen) = &options.aimed {
-        run_aimed(chosen, &options, &mut totals);
+        aimed::run(chosen, &options, &mut totals);
     } else if let Some(first) = options.first {
         let seeds = (0..options.count).map(|number| first.wrapping_add(number));
         let seeds = seeds.filter(|seed| is_chosen(*seed, &options));
@@ -107,7 +103,7 @@ pub fn main() -> ExitCode {
 fn run_here(name: &str, options: &Options) {
     let (plan, seed) = match (name.parse(), name.parse::<AimedRun>()) {
         (Ok(seed), _) => (Plan::of(seed), seed),
-        (_, Ok(aimed)) => (aimed.into_plan(), 0),
+        (_, Ok(aimed)) => (aimed.clone().into_plan(), aimed.seed),
         (_, Err(why)) => return println!("{why}"),
     };
     if options.history || options.log.is_some() {
@@ -120,51 +116,6 @@ fn run_here(name: &str, options: &Options) {
         options.strict,
         options.log.clone(),
     );
-}
-
-/// Runs the chosen operations without a fault, and then with each fault at each of their messages.
-fn run_aimed(chosen: &str, options: &Options, totals: &mut Totals) {
-    if chosen
-        .parse::<AimedRun>()
-        .is_ok_and(|run| run.aim.is_some())
-    {
-        return totals.add(chosen, &run_named(chosen, options), options);
-    }
-    let mut names = Vec::from_iter(
-        operations::all()
-            .iter()
-            .map(|operation| operation.name.to_owned()),
-    );
-    names.retain(|name| chosen.is_empty() || chosen.split('/').next() == Some(name));
-    let mut sent = BTreeMap::new();
-    run_all(names.iter().cloned(), options, |name, outcome| {
-        totals.add(name, &outcome, options);
-        sent.insert(name.to_owned(), outcome.summary.unwrap_or_default().sent);
-    });
-    let mut enumeration = Enumeration::default();
-    let runs = names
-        .iter()
-        .flat_map(|name| enumeration.runs_of(name, &sent[name], options.quick));
-    let must_fail = expected_failures::runs().map(|(name, _)| name.to_owned());
-    let is_chosen = |name: &String| {
-        name.contains('/') && (chosen.is_empty() || name.starts_with(&format!("{chosen}/")))
-    };
-    let runs = BTreeSet::from_iter(runs.chain(must_fail).filter(is_chosen));
-    if runs.is_empty() {
-        totals.fail(&format!(
-            "no aimed run is named {chosen}; `--aimed --verbose` lists them"
-        ));
-    }
-    if chosen.is_empty() {
-        for kind in enumeration.missing_kinds() {
-            totals.fail(&format!(
-                "no operation sends {kind}; add one to plan/operations.rs"
-            ));
-        }
-    }
-    run_all(runs.into_iter(), options, |name, outcome| {
-        totals.add(name, &outcome, options)
-    });
 }
 
 /// Runs each seed or aimed run in a child process, several at a time.
@@ -237,169 +188,4 @@ fn run_child(name: &str) -> Outcome {
         }
     }
     Outcome { text, summary }
-}
-
-#[derive(Default)]
-struct Totals {
-    runs: u64,
-    switches: u64,
-    failed: u64,
-    simulated_ms: u64,
-    faults: u64,
-    confirmed: u64,
-    /// The longest stall of each seed in milliseconds, with the seed.
-    stalls: Vec<(u64, String)>,
-    /// The runs that violate each check.
-    violations: BTreeMap<String, Vec<String>>,
-    /// The same for expected failures.
-    expected: BTreeMap<String, Vec<String>>,
-    /// The number of seeds that have reached each feature and branch.
-    reached: BTreeMap<String, u64>,
-}
-
-impl Totals {
-    /// Counts and prints a failure that belongs to no run.
-    fn fail(&mut self, text: &str) {
-        self.runs += 1;
-        self.failed += 1;
-        println!("FAILED: {text}");
-    }
-
-    /// Counts and prints the outcome of a run.
-    fn add(&mut self, name: &str, outcome: &Outcome, options: &Options) {
-        let (noun, flag) = if options.aimed.is_some() {
-            ("run", "--aimed ")
-        } else {
-            ("seed", "")
-        };
-        self.runs += 1;
-        let has_failed = outcome.summary.as_ref().is_none_or(|summary| {
-            summary
-                .violated
-                .iter()
-                .any(|check| !is_ignored(check, options))
-        });
-        if has_failed {
-            self.failed += 1;
-            println!(
-                "{noun} {name} FAILED; replay: cargo run -p sluicemq-simulator -- {flag}{name} --log info"
-            );
-        }
-        let is_short = self.failed > HISTORIES_SHOWN && !options.history && options.log.is_none();
-        for line in outcome
-            .text
-            .lines()
-            .filter(|line| !is_short || !line.starts_with(' '))
-        {
-            println!("  {line}");
-        }
-        let Some(summary) = &outcome.summary else {
-            return;
-        };
-        if options.verbose || options.count == 1 && options.aimed.is_none() {
-            println!("{noun} {name}: {summary}");
-        }
-        self.simulated_ms += summary.simulated_ms;
-        self.faults += summary.faults;
-        self.confirmed += summary.confirmed;
-        for (_, check) in expected_failures::runs().filter(|(run, _)| *run == name) {
-            if !options.strict && !summary.expected.contains(&check.to_string()) {
-                self.fail(&format!(
-                    "{name} no longer violates {check}; remove it from expected_failures.rs"
-                ));
-            }
-        }
-        self.switches += summary.switches;
-        self.stalls.extend(
-            options
-                .first
-                .map(|_| (summary.longest_stall_ms, name.to_owned())),
-        );
-        for check in &summary.expected {
-            self.expected
-                .entry(check.clone())
-                .or_default()
-                .push(name.to_owned());
-        }
-        for name in &summary.reached {
-            *self.reached.entry(name.clone()).or_default() += 1;
-        }
-        for check in &summary.violated {
-            self.violations
-                .entry(check.clone())
-                .or_default()
-                .push(name.to_owned());
-        }
-    }
-
-    /// Returns whether everything was reached.
-    fn print_coverage(&self) -> bool {
-        let (mut subjects, mut missing) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-        let all = coverage::all();
-        for name in &all {
-            let (subject, value) = name.split_once(':').unwrap_or_default();
-            let seeds = self.reached.get(name).copied().unwrap_or(0);
-            subjects
-                .entry(subject)
-                .or_default()
-                .push(format!("{value} {seeds}"));
-            missing.extend((seeds == 0).then_some(name.as_str()));
-        }
-        for (subject, counts) in subjects {
-            println!("{subject}: {}", counts.join(", "));
-        }
-        if !missing.is_empty() {
-            println!(
-                "NEVER REACHED: {}; run more seeds, or repair the workload",
-                missing.join(", ")
-            );
-        }
-        missing.is_empty()
-    }
-
-    fn print(&mut self, options: &Options, seconds: f64) {
-        println!(
-            "{} runs in {seconds:.1} s ({:.1} per second): {} s simulated, {} faults, {} confirms, \
-             {} thread switches",
-            self.runs,
-            self.runs as f64 / seconds,
-            self.simulated_ms / 1_000,
-            self.faults,
-            self.confirmed,
-            self.switches
-        );
-        self.stalls.sort_unstable();
-        if let Some((longest, seed)) = self.stalls.last() {
-            let (p99, _) = self.stalls[self.stalls.len() * 99 / 100];
-            println!(
-                "longest wait for a confirm under a fault of one node: {longest} ms (seed {seed}); \
-                 at most {p99} ms in 99 % of the seeds"
-            );
-        }
-        for (check, runs) in &mut self.expected {
-            print_runs(&format!("{check} (expected)"), runs);
-        }
-        for (check, runs) in &mut self.violations {
-            let ignored = if is_ignored(check, options) {
-                " (ignored)"
-            } else {
-                ""
-            };
-            print_runs(&format!("{check}{ignored}"), runs);
-        }
-        println!("{} passed, {} failed", self.runs - self.failed, self.failed);
-    }
-}
-
-fn print_runs(check: &str, runs: &mut [String]) {
-    runs.sort_by_cached_key(|name| (name.len(), name.clone()));
-    let first = runs[..runs.len().min(RUNS_SHOWN)].join(", ");
-    println!(
-        "{check} is violated by {} runs, such as {first}",
-        runs.len()
-    );
-}
-
-fn is_ignored(check: &str, options: &Options) -> bool {
-    options.ignore.iter().any(|own| own.to_string() == check)
 }

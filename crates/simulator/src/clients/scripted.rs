@@ -13,7 +13,8 @@ use tokio::sync::Notify;
 use super::connection::Connection;
 use super::{Role, Workload, backup, consumer, publisher, replies, requests, topology, worker};
 use crate::environment::shared::Shared;
-use crate::plan::operations::Act;
+use crate::history::{self, Event};
+use crate::plan::operations::{Act, GROUP, OTHER};
 use crate::queues::{PREFETCH, Queue, VHOST};
 
 /// How often an idle client checks whether the run is ending.
@@ -167,6 +168,11 @@ async fn perform(
                 .members_of(QueueId(connection.resolve(queue).id))
                 .await;
             broker.query_peers(Default::default()).await;
+        }
+        Act::Transfer => {
+            history::record(Event::TransferRequested(GROUP));
+            let result = broker.transfer_leader(GROUP, OTHER as u64 + 1).await;
+            history::note(format!("operator: transfer: {result:?}"));
         }
         Act::Rebalance => broker.rebalance(),
         Act::Backup => backup::take(&broker, workload).await,

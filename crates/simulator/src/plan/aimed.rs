@@ -1,7 +1,7 @@
 //! An aimed run: one operation, with one fault at one of the messages that it causes between nodes.
 //!
 //! Its name is `OPERATION/MESSAGE/FAULT`, such as `purge/Response.1-2/lost`. The run `OPERATION` has
-//! no fault, and finds out which messages there are.
+//! no fault, and finds out which messages there are. A suffix `@SEED` chooses another order of the threads.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::operations::{self, CLIENT, LEADER, Operation};
+use super::operations::{self, CLIENT, GROUP, LEADER, Operation};
 use super::{Fault, Finale, Load, Machine, NodeSettings, Plan, Shape};
 use crate::environment::network::LinkFault;
 use crate::environment::scheduler::Jitter;
@@ -50,7 +50,7 @@ impl AimedFault {
             Self::PauseReceiver => Fault::Pause(to),
             Self::IsolateSender => isolate(from),
             Self::IsolateReceiver => isolate(to),
-            Self::Transfer => Fault::Transfer(1, CLIENT),
+            Self::Transfer => Fault::Transfer(GROUP, CLIENT),
             Self::LeaderLoss => Fault::PowerLoss(LEADER),
         }
     }
@@ -76,12 +76,15 @@ pub(crate) struct AimedRun {
     pub(crate) operation: Operation,
     /// The name of the message, and its fault.
     pub(crate) aim: Option<(String, AimedFault)>,
+    pub(crate) seed: u64,
 }
 
 impl FromStr for AimedRun {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
+        let (name, seed) = name.split_once('@').unwrap_or((name, "0"));
+        let seed = seed.parse().map_err(|_| format!("{seed} is not a seed"))?;
         let (operation, aim) = match Vec::from_iter(name.split('/'))[..] {
             [operation, message, fault] => (
                 operation,
@@ -93,7 +96,11 @@ impl FromStr for AimedRun {
             .into_iter()
             .find(|known| known.name == operation);
         let operation = found.ok_or_else(|| format!("there is no operation {operation}"))?;
-        Ok(Self { operation, aim })
+        Ok(Self {
+            operation,
+            aim,
+            seed,
+        })
     }
 }
 

@@ -10,6 +10,9 @@ pub(crate) const LEADER: Machine = 0;
 pub(crate) const CLIENT: Machine = 1;
 pub(crate) const OTHER: Machine = 2;
 
+/// The replica group of all quorum queues.
+pub(crate) const GROUP: u32 = 1;
+
 /// Enough messages for the leader to purge its log, so that an empty member needs a snapshot.
 const LOG_FILL: usize = 400;
 
@@ -41,6 +44,8 @@ pub(crate) enum Act {
     SetLimit,
     /// Asks the other nodes for their state.
     Inspect,
+    /// Makes [`OTHER`] the leader of the queue's group.
+    Transfer,
     Rebalance,
     Backup,
     /// An event in the cluster, which lasts a few seconds.
@@ -220,12 +225,12 @@ fn cluster() -> Vec<Operation> {
         event("drain", Fault::Drain(CLIENT)),
         Operation {
             queue: Queue::SingleActive,
-            ..event("transfer", Fault::Transfer(1, OTHER)).consumed()
+            ..operation("transfer", Act::Transfer).consumed()
         },
         event("failover", Fault::Kill(LEADER))
             .after(CLIENT, Act::Get)
             .after(OTHER, Act::Get),
-        event("move-replica", Fault::MoveReplica(1)),
+        event("move-replica", Fault::MoveReplica(GROUP)),
         event("replace-node", Fault::Replace(OTHER))
             .after(LEADER, Act::Publish(LOG_FILL))
             .after(LEADER, Act::Send(Request::Purge)),

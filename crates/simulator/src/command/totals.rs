@@ -1,0 +1,169 @@
+//! Prints the outcome of each run, and their sum.
+
+use std::collections::BTreeMap;
+
+use super::{Options, Outcome};
+use crate::coverage;
+
+/// The number of failed seeds whose history is printed. Later ones get one line for each check.
+const HISTORIES_SHOWN: u64 = 3;
+/// The number of runs that are listed for each violated check.
+const RUNS_SHOWN: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Totals {
+    runs: u64,
+    switches: u64,
+    pub(super) failed: u64,
+    simulated_ms: u64,
+    faults: u64,
+    confirmed: u64,
+    /// The longest stall of each seed in milliseconds, with the seed.
+    stalls: Vec<(u64, String)>,
+    /// The runs that violate each check.
+    violations: BTreeMap<String, Vec<String>>,
+    /// The same for expected failures.
+    expected: BTreeMap<String, Vec<String>>,
+    /// The number of seeds that have reached each feature and branch.
+    reached: BTreeMap<String, u64>,
+}
+
+impl Totals {
+    /// Counts and prints a failure that belongs to no run.
+    pub(super) fn fail(&mut self, text: &str) {
+        self.runs += 1;
+        self.failed += 1;
+        println!("FAILED: {text}");
+    }
+
+    /// Counts and prints the outcome of a run.
+    pub(super) fn add(&mut self, name: &str, outcome: &Outcome, options: &Options) {
+        let (noun, flag) = if options.aimed.is_some() {
+            ("run", "--aimed ")
+        } else {
+            ("seed", "")
+        };
+        self.runs += 1;
+        let has_failed = outcome.summary.as_ref().is_none_or(|summary| {
+            summary
+                .violated
+                .iter()
+                .any(|check| !is_ignored(check, options))
+        });
+        if has_failed {
+            self.failed += 1;
+            println!(
+                "{noun} {name} FAILED; replay: cargo run -p sluicemq-simulator -- {flag}{name} --log info"
+            );
+        }
+        let is_short = self.failed > HISTORIES_SHOWN && !options.history && options.log.is_none();
+        for line in outcome
+            .text
+            .lines()
+            .filter(|line| !is_short || !line.starts_with(' '))
+        {
+            println!("  {line}");
+        }
+        let Some(summary) = &outcome.summary else {
+            return;
+        };
+        if options.verbose || options.count == 1 && options.aimed.is_none() {
+            println!("{noun} {name}: {summary}");
+        }
+        self.simulated_ms += summary.simulated_ms;
+        self.faults += summary.faults;
+        self.confirmed += summary.confirmed;
+        self.switches += summary.switches;
+        self.stalls.extend(
+            options
+                .first
+                .map(|_| (summary.longest_stall_ms, name.to_owned())),
+        );
+        for check in &summary.expected {
+            self.expected
+                .entry(check.clone())
+                .or_default()
+                .push(name.to_owned());
+        }
+        for name in &summary.reached {
+            *self.reached.entry(name.clone()).or_default() += 1;
+        }
+        for check in &summary.violated {
+            self.violations
+                .entry(check.clone())
+                .or_default()
+                .push(name.to_owned());
+        }
+    }
+
+    /// Returns whether everything was reached.
+    pub(super) fn print_coverage(&self) -> bool {
+        let (mut subjects, mut missing) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let all = coverage::all();
+        for name in &all {
+            let (subject, value) = name.split_once(':').unwrap_or_default();
+            let seeds = self.reached.get(name).copied().unwrap_or(0);
+            subjects
+                .entry(subject)
+                .or_default()
+                .push(format!("{value} {seeds}"));
+            missing.extend((seeds == 0).then_some(name.as_str()));
+        }
+        for (subject, counts) in subjects {
+            println!("{subject}: {}", counts.join(", "));
+        }
+        if !missing.is_empty() {
+            println!(
+                "NEVER REACHED: {}; run more seeds, or repair the workload",
+                missing.join(", ")
+            );
+        }
+        missing.is_empty()
+    }
+
+    pub(super) fn print(&mut self, options: &Options, seconds: f64) {
+        println!(
+            "{} runs in {seconds:.1} s ({:.1} per second): {} s simulated, {} faults, {} confirms, \
+             {} thread switches",
+            self.runs,
+            self.runs as f64 / seconds,
+            self.simulated_ms / 1_000,
+            self.faults,
+            self.confirmed,
+            self.switches
+        );
+        self.stalls.sort_unstable();
+        if let Some((longest, seed)) = self.stalls.last() {
+            let (p99, _) = self.stalls[self.stalls.len() * 99 / 100];
+            println!(
+                "longest wait for a confirm under a fault of one node: {longest} ms (seed {seed}); \
+                 at most {p99} ms in 99 % of the seeds"
+            );
+        }
+        for (check, runs) in &mut self.expected {
+            print_runs(&format!("{check} (expected)"), runs);
+        }
+        for (check, runs) in &mut self.violations {
+            let ignored = if is_ignored(check, options) {
+                " (ignored)"
+            } else {
+                ""
+            };
+            print_runs(&format!("{check}{ignored}"), runs);
+        }
+        println!("{} passed, {} failed", self.runs - self.failed, self.failed);
+    }
+}
+
+fn print_runs(check: &str, runs: &mut [String]) {
+    runs.sort_by_cached_key(|name| (name.len(), name.clone()));
+    let first = runs[..runs.len().min(RUNS_SHOWN)].join(", ");
+    println!(
+        "{check} is violated by {} runs, such as {first}",
+        runs.len()
+    );
+}
+
+fn is_ignored(check: &str, options: &Options) -> bool {
+    options.ignore.iter().any(|own| own.to_string() == check)
+}
