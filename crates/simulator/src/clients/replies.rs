@@ -38,10 +38,8 @@ pub(super) async fn announce_address(
         let address = request.and_then(|request| {
             request.with_view(|view| {
                 Some(
-                    String::from_utf8_lossy(
-                        Properties::trusted(view.properties).reply_to()?.as_ref(),
-                    )
-                    .into_owned(),
+                    String::from_utf8_lossy(Properties::trusted(view.properties).reply_to()?)
+                        .into_owned(),
                 )
             })?
         });
