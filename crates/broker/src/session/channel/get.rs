@@ -106,6 +106,7 @@ impl Channel {
         }
         // Released on return. By then the message is counted as unacked, or there is none.
         let _place = self.node.engine.reserve_quota(&self.state, no_ack)?;
+        self.state.connection.flow.set_consumes();
         if is_unprepared || cannot_serve(self) {
             let got = self.node.get_remote(&queue, &self.state, no_ack).await;
             if let Some(got) = got.map_err(|error| call_refusal(error, &queue))? {
@@ -118,7 +119,6 @@ impl Channel {
             }
         }
         queue.touch();
-        self.state.connection.flow.set_consumes();
         let (mut waits, mut polls) = (0, 0);
         let got = loop {
             let mut deferred = Deferred::default();
