@@ -23,7 +23,7 @@ enum Damage {
 /// What finds the damage.
 #[derive(Clone, Copy, Debug)]
 enum Reader {
-    /// Only its receiver has an intact copy.
+    /// Only its receiver has an intact copy of the first damaged message.
     Snapshot,
     AutomaticAcks,
     ManualAcks,
@@ -100,7 +100,8 @@ fn expect_repair(damage: Damage, reader: Reader) {
             channel.confirm_select();
             fill(&channel, QUEUE, 40);
             segment = inflict(&cluster, leader, damage);
-            inflict(&cluster, other, damage);
+            // A second truncation would destroy the last copy of messages that the receiver lacks.
+            inflict(&cluster, other, Damage::FlippedBit);
             cluster.restart(&[receiver]);
         }
         Reader::AutomaticAcks => {
