@@ -2,6 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use integration_tests::request::queue_declare;
 use integration_tests::{
     BrokerProcess, Channel, ConsumerSpec, ExchangeSpec, Method, Properties, Publication, QueueSpec,
     expect_soon,
@@ -333,23 +334,34 @@ fn a_retry_loop_and_a_transaction_keep_their_message_despite_its_key() {
 }
 
 #[test]
-fn bad_policies_are_refused_and_bad_arguments_and_headers_are_reported() {
+fn bad_settings_are_refused_by_name_and_bad_headers_are_reported() {
     let broker = BrokerProcess::start();
-    let bad: [(&str, integration_tests::wire::Value); 5] = [
+    let bad: [(&str, integration_tests::wire::Value); 3] = [
         ("x-delivery-rate", "fast".into()),
-        ("x-delivery-burst", 5.into()),
-        ("x-deduplication-window", 1_000.into()),
         ("x-group-property", "body".into()),
         ("x-max-unacked", 0.into()),
     ];
     for (name, value) in bad {
+        let spec = QueueSpec::quorum("q").argument(name, value);
+        let refused = broker.channel().refused(&queue_declare(&spec));
+        assert!(
+            refused.code == 406 && refused.text.contains(name),
+            "{refused:?}"
+        );
+    }
+    let without_effect = [
+        ("x-delivery-burst", 5),
+        ("x-deduplication-window", 1_000),
+        ("x-message-deduplication", 1),
+    ];
+    for (name, value) in without_effect {
         broker
             .channel()
             .declare(&QueueSpec::quorum(name).argument(name, value));
         let shown = broker.http().get(&format!("/api/queues/%2F/{name}"));
         assert_eq!(shown["unknown_arguments"], json!([name]));
     }
-    let redeclared = QueueSpec::quorum("x-max-unacked").argument("x-group-header", "g");
+    let redeclared = QueueSpec::quorum("x-delivery-burst").argument("x-group-header", "g");
     broker.channel().declare(&redeclared);
     assert!(broker.stderr_tail().contains("exists without this value"));
     for definition in [json!({"delivery-rate": 0}), json!({"delivery-burst": 1})] {

@@ -13,8 +13,8 @@ pub(crate) use equivalence::{compare_flag, compare_text, compare_value, is_same_
 
 use crate::names::{QueueName, VhostName};
 use crate::policy::{
-    QPID_GROUP_HEADER, check_work_arguments, first_work_argument, policy_key_shapes,
-    retry_multiplier,
+    QPID_GROUP_HEADER, first_work_argument, ineffective_work_arguments, invalid_own_argument,
+    policy_key_shapes, retry_multiplier,
 };
 use crate::policy_value::{ErlangBinary, PolicyValue};
 use crate::refusal::{ArgumentError, Refusal, Resource, Result, StreamError};
@@ -387,8 +387,8 @@ pub(crate) fn check_queue_arguments(
     }
 }
 
-/// Checks the work queue arguments of a new queue. Only release 0.3.0 did so, so call this only for
-/// a declaration that was logged under its rules.
+/// Checks the work queue arguments of a new queue. `is_strict` is for a declaration that was logged
+/// under the rules of release 0.3.0, which refused every argument without effect.
 ///
 /// # Errors
 /// `InvalidArgument`, and `UnsupportedArgument` for a stream.
@@ -397,15 +397,22 @@ pub(crate) fn check_work_queue_arguments(
     arguments: &Table,
     queue: &QueueName,
     vhost: &VhostName,
+    is_strict: bool,
 ) -> Result<()> {
-    match first_work_argument(arguments) {
-        None => Ok(()),
+    let invalid = match first_work_argument(arguments) {
+        None => None,
+        Some(_) if !is_strict => invalid_own_argument(arguments),
         Some(name) if kind == QueueKind::Stream => {
-            Err(unsupported_argument(&name, kind, queue, vhost))
+            return Err(unsupported_argument(&name, kind, queue, vhost));
         }
-        Some(_) => check_work_arguments(arguments)
-            .map_err(|(name, why)| invalid_argument(&name, why, queue, vhost)),
-    }
+        Some(_) => ineffective_work_arguments(arguments, None)
+            .into_iter()
+            .next(),
+    };
+    invalid.map_or(Ok(()), |(name, why)| {
+        let why = ArgumentError::Explained(why.into());
+        Err(invalid_argument(&name, why, queue, vhost))
+    })
 }
 
 /// Checks the ranges that have their own error texts.

@@ -15,7 +15,7 @@ mod vhost_defaults;
 mod work_keys;
 mod work_settings;
 
-pub(crate) use work_keys::{QPID_GROUP_HEADER, check_work_arguments, ineffective_work_arguments};
+pub(crate) use work_keys::{QPID_GROUP_HEADER, ineffective_work_arguments, invalid_own_argument};
 pub use work_keys::{WORK_KEYS, first_work_argument};
 
 use std::collections::BTreeMap;

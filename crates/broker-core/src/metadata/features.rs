@@ -17,7 +17,7 @@ pub enum Feature {
     /// classic queues that ignore the consumer timeout, work queues, and delivery watermarks in
     /// snapshots.
     MessageAccounting,
-    /// Since 0.4.0: work queue arguments never cause a declaration to be refused, and the shovels of
+    /// Since 0.4.0: work queue arguments without effect are accepted, and the shovels of
     /// 0.2.0 are marked. It precedes the other upgrades, which would hide the origin of the shovels.
     CompatibleDeclarations,
 }

@@ -93,10 +93,9 @@ impl Metadata {
             return Err(Refusal::ServerNamedQueue { kind });
         }
         check_queue_arguments(kind, &wanted.arguments, queue, &wanted.vhost)?;
-        if self.has_feature(Feature::MessageAccounting)
-            && !self.has_feature(Feature::CompatibleDeclarations)
-        {
-            check_work_queue_arguments(kind, &wanted.arguments, queue, &wanted.vhost)?;
+        if self.has_feature(Feature::MessageAccounting) {
+            let is_strict = !self.has_feature(Feature::CompatibleDeclarations);
+            check_work_queue_arguments(kind, &wanted.arguments, queue, &wanted.vhost, is_strict)?;
         }
         check_properties(kind, wanted)?;
         Ok(kind)

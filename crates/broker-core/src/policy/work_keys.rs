@@ -5,7 +5,7 @@ use amqp::Table;
 
 use super::keys::check_value;
 use crate::policy_value::PolicyValue;
-use crate::refusal::{ArgumentError, PolicyError};
+use crate::refusal::PolicyError;
 use crate::work_queue::WorkSettings;
 
 /// The policy keys of work queues. Each is also a queue argument, with the prefix `x-`.
@@ -131,18 +131,22 @@ pub fn first_work_argument(arguments: &Table) -> Option<String> {
     Some(String::from_utf8_lossy(name).into_owned())
 }
 
-/// Checks the work queue arguments of a declaration.
-///
-/// # Errors
-/// The name of an argument, and what is wrong with it.
-pub(crate) fn check_work_arguments(arguments: &Table) -> Result<(), (String, ArgumentError)> {
-    match ineffective_work_arguments(arguments, None)
-        .into_iter()
-        .next()
-    {
-        Some((name, why)) => Err((name, ArgumentError::Explained(why.into()))),
-        None => Ok(()),
-    }
+/// Returns the work queue arguments with an invalid value, each with the reason.
+fn invalid_values(arguments: &Table) -> impl Iterator<Item = (String, String)> {
+    WORK_KEYS.into_iter().filter_map(|key| {
+        let (name, value) = argument_of(arguments, key)?;
+        match check_value(key, &value) {
+            Err(PolicyError::Value { noun, .. }) => Some((name, format!("invalid {noun}"))),
+            _ => None,
+        }
+    })
+}
+
+/// Returns the first of SluiceMQ's own arguments that has an invalid value, with the reason.
+/// Programs for other brokers send the remaining two, with values of their own.
+pub(crate) fn invalid_own_argument(arguments: &Table) -> Option<(String, String)> {
+    invalid_values(arguments)
+        .find(|(name, _)| name != "x-message-deduplication" && name != QPID_GROUP_HEADER)
 }
 
 /// Returns the work queue arguments that have no effect, each with the reason. An argument may refine
@@ -151,14 +155,7 @@ pub(crate) fn ineffective_work_arguments(
     arguments: &Table,
     settings: Option<&WorkSettings>,
 ) -> Vec<(String, String)> {
-    let mut found = Vec::new();
-    for key in WORK_KEYS {
-        if let Some((name, value)) = argument_of(arguments, key)
-            && let Err(PolicyError::Value { noun, .. }) = check_value(key, &value)
-        {
-            found.push((name, format!("invalid {noun}")));
-        }
-    }
+    let mut found = Vec::from_iter(invalid_values(arguments));
     let refines_policy = |key: &str| {
         settings.is_some_and(|settings| match key {
             // A period belongs to the rate of the same origin.

@@ -1,4 +1,4 @@
-//! Work queue arguments never cause a refusal, except under the rules of release 0.3.0.
+//! Which work queue arguments cause a refusal, under the rules of release 0.3.0 and after them.
 
 use amqp::{Table, Value};
 
@@ -8,6 +8,7 @@ use crate::metadata::{Feature, Metadata, MetadataChange, QueueRecord};
 use crate::unknown_arguments::{UnknownArgument, of_queue, of_redeclaration};
 
 const DEDUPLICATION: &str = "x-message-deduplication";
+const QPID_GROUP: &str = "qpid.group_header_key";
 
 fn release_0_3_0() -> Metadata {
     let (mut metadata, feature) = (with_vhost(), Feature::MessageAccounting);
@@ -32,15 +33,26 @@ fn names(arguments: Vec<UnknownArgument>) -> Vec<String> {
 }
 
 #[test]
-fn an_invalid_value_enables_nothing_and_is_reported() {
+fn an_invalid_value_of_an_own_argument_is_refused_by_name() {
+    let mut metadata = release_0_3_0();
+    for upgrade in metadata.due_upgrades() {
+        metadata.apply(&upgrade).unwrap();
+    }
+    for name in work_argument_names().filter(|name| ![DEDUPLICATION, QPID_GROUP].contains(name)) {
+        let change = declaration("quorum", Table::from_iter([(name, Value::Void)]));
+        let refusal = metadata.apply(&change).unwrap_err().to_string();
+        assert!(refusal.contains(name), "{refusal}");
+    }
+}
+
+#[test]
+fn an_invalid_value_of_another_brokers_argument_enables_nothing_and_is_reported() {
     let odd = [
         (DEDUPLICATION, "true".into()),
         (DEDUPLICATION, Value::I32(1)),
+        (QPID_GROUP, Value::Void),
     ];
-    for entry in work_argument_names()
-        .map(|name| (name, Value::Void))
-        .chain(odd)
-    {
+    for entry in odd {
         for kind in ["classic", "quorum", "stream"] {
             let arguments = Table::from_iter([entry.clone()]);
             let queue = accepted_after_upgrade(release_0_3_0(), kind, &arguments);
