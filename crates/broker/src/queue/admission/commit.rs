@@ -62,11 +62,23 @@ impl AdmissionState {
         if !self.may_have_commit_parts || !self.accepts_commit_parts(context) {
             return Vec::new();
         }
+        self.take_out_of_turn(context, queue, now, |_, head| head.is_commit_part())
+    }
+
+    /// Admits one batch of the parked messages that are first in their channels, are eligible and
+    /// fit in memory.
+    pub(super) fn take_out_of_turn(
+        &mut self,
+        context: &QueueContext,
+        queue: &Queue,
+        now: Timestamp,
+        is_eligible: impl Fn(&Self, &ParkedPublish) -> bool,
+    ) -> Vec<ParkedPublish> {
         let mut wait_list = std::mem::take(&mut self.wait_list);
         let mut batch = Load::default();
-        let parts = wait_list.take_heads(|head| {
+        let taken = wait_list.take_heads(|head| {
             let load = head.load();
-            let is_taken = head.is_commit_part()
+            let is_taken = is_eligible(self, head)
                 && batch.messages < BATCH_MESSAGES_MAX as u64
                 && batch.bytes < BATCH_BYTES_MAX
                 && self.has_memory(context, queue, load);
@@ -78,7 +90,7 @@ impl AdmissionState {
             is_taken
         });
         self.wait_list = wait_list;
-        parts
+        taken
     }
 }
 

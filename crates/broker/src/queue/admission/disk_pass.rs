@@ -8,7 +8,7 @@ use broker_core::flow::DiskPass;
 use broker_core::metadata::QueueId;
 use broker_core::queue::ChannelId;
 
-use super::{AdmissionState, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Load};
+use super::AdmissionState;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
 use crate::queue::parked::ParkedPublish;
@@ -43,25 +43,11 @@ impl AdmissionState {
         {
             return Vec::new();
         }
-        let mut wait_list = std::mem::take(&mut self.wait_list);
-        let mut batch = Load::default();
-        let taken = wait_list.take_heads(|head| {
-            let load = head.load();
-            let is_taken = self.passes_disk_limit(head.disk_pass)
-                && batch.messages < BATCH_MESSAGES_MAX as u64
-                && batch.bytes < BATCH_BYTES_MAX
-                && self.has_capacity_for(load.bytes)
-                && !self.is_commit_without_capacity(head)
-                && self.has_memory(context, queue, load);
-            if is_taken {
-                batch.add(load);
-                self.add_in_flight(now, load);
-                self.charge_disk(load, head.is_persistent());
-            }
-            is_taken
-        });
-        self.wait_list = wait_list;
-        taken
+        self.take_out_of_turn(context, queue, now, |state, head| {
+            state.passes_disk_limit(head.disk_pass)
+                && state.has_capacity_for(head.load().bytes)
+                && !state.is_commit_without_capacity(head)
+        })
     }
 
     /// Releases the channels that pass the disk limit and have nothing parked,
