@@ -32,7 +32,7 @@ use crate::format::ids::{METADATA_STREAM, stream_of};
 use crate::lifecycle::flush::StoreOwner;
 use crate::lifecycle::preload::Preloader;
 use crate::lifecycle::startup::Startup;
-use crate::lifecycle::{data_loss, recovery};
+use crate::lifecycle::{data_loss, member_recovery, recovery};
 use crate::log::completion::Completion;
 use crate::metadata::ProposalWaiter;
 use crate::options::BrokerOptions;
@@ -95,7 +95,7 @@ impl Broker {
         options: BrokerOptions,
         startup: &Startup,
     ) -> Result<Self, OpenError> {
-        let broker = Self::open_without_timers(options).await?;
+        let broker = Self::open_or_recover(options, startup).await?;
         startup.mark_recovered(&broker.node);
         // Transient state is deleted by a logged change, so that a replay applies later changes to
         // the same state.
@@ -131,6 +131,27 @@ impl Broker {
         tokio::spawn(tick(node.downgrade()));
         node.engine.enforce_disk_limits_at_start().await;
         tokio::spawn(flow_monitor::run(node.engine.weak_engine.clone()));
+        Ok(broker)
+    }
+
+    /// Like `open_without_timers`, but a cluster member recovers damaged files from its peers.
+    async fn open_or_recover(options: BrokerOptions, startup: &Startup) -> Result<Self, OpenError> {
+        let cause = match Self::open_without_timers(options.clone()).await {
+            Err(cause) if cause.is_lost_data() => cause,
+            opened => return opened,
+        };
+        let waiting = Arc::new(());
+        let (own, startup, caller) = (options.clone(), startup.clone(), Arc::downgrade(&waiting));
+        let recovering = tokio::task::spawn_blocking(move || {
+            member_recovery::recover(&own, cause, &startup, &caller)
+        });
+        let recovered = recovering.await;
+        let incidents =
+            recovered.map_err(|error| OpenError::Thread(std::io::Error::other(error)))??;
+        let broker = Self::open_without_timers(options).await?;
+        for incident in incidents {
+            broker.node.context().stats.report(incident);
+        }
         Ok(broker)
     }
 
@@ -210,7 +231,9 @@ impl Broker {
         })?;
         let (storage, recovery) = data_loss::open_storage(&options)?;
         let node = Node::new(options.engine_options(), options.cluster, storage);
-        let replayed = recovery::recover(&node, recovery)?;
+        // The directory must be unlocked for a repair, whoever still refers to the node.
+        let replayed = recovery::recover(&node, recovery)
+            .inspect_err(|_| drop(node.context().storage.shutdown()))?;
         if let Some(parallel) = options
             .parallel_apply
             .filter(|_| node.replication.is_none())
@@ -465,6 +488,9 @@ impl Broker {
             broker.node.context().stats.death_log.flush();
             let stopped = broker.node.context().storage.shutdown();
             broker.commits.shutdown();
+            if let Some(replication) = &broker.node.replication {
+                replication.store_log_ends();
+            }
             stopped
         });
         match stopping.await {

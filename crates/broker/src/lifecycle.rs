@@ -5,16 +5,18 @@
 //! - While the node runs, `flush` supplies storage with the live messages and the checkpoints that
 //!   it needs to recycle journal files.
 //! - On a stopped node, `check` verifies a directory and salvages its messages, `restore` unpacks a
-//!   backup, and `data_loss` and `member_repair` make a directory usable after files were lost.
+//!   backup, and `data_loss` and `member_recovery` make a directory usable after files were lost.
 //!   `stored_state` reads the directory for these tools.
 
+mod affected;
 pub(crate) mod check;
 mod check_stream;
 pub(crate) mod data_loss;
 pub(crate) mod flush;
-mod member_repair;
+pub(crate) mod member_recovery;
 pub(crate) mod preload;
 pub(crate) mod recovery;
 pub(crate) mod restore;
 pub(crate) mod startup;
 mod stored_state;
+mod unfinished_refetch;

@@ -11,6 +11,7 @@
 //! | `metadata_compaction` | Frees the metadata log after a burst of changes |
 //! | `early_batches`, `snapshot` | Batches that precede their queue; members that are far behind |
 //! | `repair` | Replaces damaged messages with the copies of other nodes |
+//! | `salvage` | Supplies a member that starts with damaged files |
 //! | `protocol`, `rpc`, `inbound` | The messages between nodes; sending and receiving them |
 //! | `proxy` | Client access to queues that another node leads |
 //! | `failover` | What happens when a group changes its leader |
@@ -38,12 +39,14 @@ mod protocol;
 mod protocol_convert;
 mod protocol_delivery;
 mod protocol_key;
+pub(crate) mod protocol_salvage;
 mod protocol_validate;
 pub(crate) mod proxy;
 pub(crate) mod queue_group;
 mod remote_outcomes;
 mod repair;
 pub(crate) mod rpc;
+pub(crate) mod salvage;
 mod snapshot;
 mod start;
 mod tick;

@@ -19,6 +19,7 @@
 //! | `transfer_state`, `lease`, `announcement`, `pending`, `pacing`, `former_leaders`, `latest` | State that needs no other part of the group |
 //! | `validation` | Protection against invalid messages |
 //! | `force_new_cluster`, `conversion` | Making one node the only member |
+//! | `salvage` | Rebuilding a damaged log from the copies of other members |
 //! | `replay`, `log` | The log in memory and in the journal, and its recovery |
 //! | `workarounds` | The forged messages and early reports that openraft is given |
 //! | `control`, `encoding`, `types`, `spool` | openraft's types, and their bytes in frames and control records |
@@ -55,6 +56,7 @@ mod pending;
 mod replay;
 mod replica;
 mod restart;
+mod salvage;
 mod shared;
 mod snapshot_receive;
 mod spool;
@@ -75,4 +77,5 @@ pub use inspect::InspectedFrame;
 pub use log::{LogDisk, LogDone, LogObserver, control_stream};
 pub use options::{RaftTimeouts, StartMode};
 pub use replay::{LogError, ReplayedLog};
+pub use salvage::{EntryCopy, LogPosition, LogReport, LogReports, SalvagedLog};
 pub use survey::{Survey, SurveyResult};

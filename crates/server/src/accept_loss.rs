@@ -51,5 +51,10 @@ pub(crate) fn summary(accepted: &AcceptedLoss) -> String {
     for path in &accepted.set_aside {
         lines.push(format!("set aside: {}", path.display()));
     }
+    if accepted.is_deferred {
+        lines.push(
+            "at its next start, this node gives up only what no other node can supply".to_owned(),
+        );
+    }
     lines.join("\n") + "\n"
 }

@@ -184,7 +184,7 @@ fn check_parts(
     Ok(checked)
 }
 
-fn check_checkpoints(
+pub(crate) fn check_checkpoints(
     disk: &dyn Disk,
     dir: &Path,
     checked: &mut DirectoryReport,

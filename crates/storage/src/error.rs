@@ -102,10 +102,36 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// Returns whether stored data is missing or does not read back as it was written.
+    pub fn is_lost_data(&self) -> bool {
+        matches!(
+            self,
+            Self::Missing { .. } | Self::Lost(_) | Self::Corrupt { .. }
+        ) || self.unreadable_file().is_some()
+    }
+
+    /// Returns the file that the device or the file system has failed to read.
+    pub(crate) fn unreadable_file(&self) -> Option<&Path> {
+        match self {
+            Self::Io {
+                doing: "read",
+                path,
+                source,
+            } if is_media_error(source) => Some(path),
+            _ => None,
+        }
+    }
+
     /// Returns whether the error is an I/O error for a missing file or directory.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
+}
+
+/// Returns whether a read failed because of what the device holds.
+pub(crate) fn is_media_error(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG))
 }
 
 /// The reason why the storage accepts no more work. Nothing is retried after a failed write or

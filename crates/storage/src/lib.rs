@@ -18,7 +18,7 @@
 //!
 //! [`Storage`] opens, starts and stops a data directory. [`Recovery`] replays it, [`Journal`]
 //! appends records, and [`SegmentStore`] reads and releases items. [`check()`], [`accept_loss`] and
-//! [`extract()`] work on a directory that no broker is using. All file access goes through
+//! [`DamagedDirectory`] work on a directory that no broker is using. All file access goes through
 //! [`Disk`]. `on-disk.md` describes the file formats.
 //!
 //! Records, items and checkpoints are opaque bytes here. This crate must not depend on AMQP, queues
@@ -44,7 +44,6 @@ mod backup;
 mod check;
 mod checkpoint;
 mod disk_full;
-mod extract;
 mod journal;
 mod manifest;
 mod mover;
@@ -52,6 +51,7 @@ mod page_out;
 mod pending_deletes;
 mod recovery;
 mod repair;
+mod salvage;
 mod segment;
 mod storage;
 mod verify;
@@ -69,16 +69,16 @@ pub use backup::{BackupFile, BackupImage};
 pub use check::{DirectoryReport, ScannedData, check, check_on, check_without_items};
 pub use checkpoint::{AppendixUpdate, Checkpoint, Checkpoints};
 pub use damage::Damage;
-pub use extract::{DURABLE_ENTRIES, Selection, extract};
 pub use journal::scan::ReplayedRecord;
 pub use journal::sync_times::{SYNC_BUCKETS_US, SyncTimes};
 pub use journal::{Journal, JournalStatus, Payload};
 pub use recovery::{Recovery, Replayed};
 pub use repair::{Repair, accept_loss, accept_loss_on, correct_flipped_bits};
-pub use replacement::{Replacement, rename_aside};
+pub use replacement::{Replacement, rename_aside, with_readable_files};
+pub use salvage::{DamagedDirectory, JournalPart, SegmentFiles, SegmentIndex, StoredItem};
 pub use segment::{
     Item, RecoveredItem, RecoveredItems, SegmentBuffer, SegmentSpan, SegmentStore, SegmentUsage,
     StoreUsage,
 };
-pub use storage::{DiskUsage, Storage};
+pub use storage::{DURABLE_ENTRIES, DiskUsage, Storage};
 pub use verify::file_at;

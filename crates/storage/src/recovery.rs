@@ -27,7 +27,7 @@ use crate::checkpoint::{Checkpoint, Checkpoints};
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
 use crate::error::{IoContext, Result, StorageError};
 use crate::journal::pool::{self, FreeFile, SealedFile};
-use crate::journal::scan::{FileAge, ReplayedRecord, Scanner};
+use crate::journal::scan::{FileAge, ReplayedRecord, Scanner, check_end};
 use crate::journal::{record, write_end};
 use crate::location::{FileId, LogStreamId, StoreId};
 use crate::manifest::Manifest;
@@ -49,6 +49,7 @@ pub struct Recovery {
     segments: Arc<SegmentStore>,
     checkpoints: Arc<Checkpoints>,
     manifest: Arc<Manifest>,
+    is_strict: bool,
 }
 
 /// The result of replaying the journal, which `Storage::start` requires.
@@ -75,7 +76,15 @@ impl Recovery {
             segments,
             checkpoints,
             manifest,
+            is_strict: false,
         }
+    }
+
+    /// For an owner that must know of lost data before it acts. Reads the index of every segment
+    /// now, and makes the replay take a last record with a flipped bit for damage.
+    pub fn make_strict(&mut self) -> Result<()> {
+        self.is_strict = true;
+        self.segments.check_indexes()
     }
 
     /// Returns every store that has a checkpoint or a segment, in order. The owner should drop
@@ -171,19 +180,10 @@ impl Recovery {
     ) -> Result<()> {
         let path = pool::used_path(&self.dir, id);
         let file = self.disk.open(&path).during("open", &path)?;
-        let scan = Scanner::open(&*file, &path, id, age)?.scan(|record| ahead.push(record))?;
-        // Everything that the manifest lists was durable, so it cannot be a torn tail.
-        let (end, ended) = scan
-            .as_ref()
-            .map_or((0, false), |scan| (scan.end, scan.ended));
+        let scanner = || Scanner::open(&*file, &path, id, age);
+        let scan = scanner()?.scan(|record| ahead.push(record))?;
         let listed = self.manifest.journal_offset(id);
-        if listed.is_some_and(|listed| end < listed || (end == listed && !ended)) {
-            return Err(StorageError::Corrupt {
-                path,
-                offset: end,
-                what: "invalid record",
-            });
-        }
+        check_end(scanner()?, scan.as_ref(), listed, self.is_strict)?;
         let Some(scan) = scan.filter(|scan| scan.records > 0) else {
             replayed
                 .free

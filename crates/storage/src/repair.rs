@@ -3,8 +3,8 @@
 //! No file is deleted: one that cannot be used is renamed, and one that is rebuilt is copied first.
 //! The manifest is saved only after that, so a repair that was interrupted can be run again.
 
-mod correction;
-mod rebuild;
+pub(crate) mod correction;
+pub(crate) mod rebuild;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -38,6 +38,8 @@ pub struct Repair {
     pub last_indexes: Vec<(LogStreamId, u64)>,
     /// Journal files and segments whose damaged parts are given up.
     pub damaged: BTreeSet<PathBuf>,
+    /// Whether a missing checkpoint file is replaced by an empty one.
+    pub creates_checkpoints: bool,
 }
 
 /// Accepts every loss in a data directory that no process uses. Returns the new paths of the files
@@ -52,11 +54,18 @@ pub fn accept_loss(dir: &Path, repair: &Repair) -> Result<Vec<PathBuf>> {
 /// As [`accept_loss`], on the given disk.
 pub fn accept_loss_on(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Result<Vec<PathBuf>> {
     let _lock = lock(&*disk, dir)?;
+    apply(disk, dir, repair)
+}
+
+/// As [`accept_loss_on`], for a caller that has locked the directory.
+pub(crate) fn apply(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Result<Vec<PathBuf>> {
     let (journal_dir, segments_dir) = (dir.join(JOURNAL), dir.join(SEGMENTS));
     for created in [&journal_dir, &segments_dir] {
         disk.create_dir(created).during("create", created)?;
     }
-    require_checkpoint_file(&*disk, dir, &[&journal_dir, &segments_dir])?;
+    if !repair.creates_checkpoints {
+        require_checkpoint_file(&*disk, dir, &[&journal_dir, &segments_dir])?;
+    }
     let stored = manifest::read(&*disk, dir)?;
     let listing = stored.as_ref().map(|stored| &stored.listing);
     let losses = find_losses(&*disk, dir, listing)?;

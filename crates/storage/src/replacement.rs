@@ -4,8 +4,8 @@ use std::io::{ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 
 use crate::damage::set_aside_path;
-use crate::disk::{Disk, write_all_at};
-use crate::error::{IoContext, Result};
+use crate::disk::{BLOCK_BYTES, Disk, read_full_at, write_all_at};
+use crate::error::{IoContext, Result, is_media_error};
 
 /// A file with a repaired version.
 #[derive(Debug)]
@@ -23,16 +23,11 @@ impl Replacement {
             path: path.to_path_buf(),
             original: copy_aside(disk, path, old)?,
         };
-        let prepared = this.prepared();
-        match disk.remove(&prepared) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            removed => removed.during("remove", &prepared)?,
-        }
-        write_new(disk, &prepared, new).map(|()| this)
+        write_beside(disk, path, new).map(|_| this)
     }
 
     pub(crate) fn commit(&self, disk: &dyn Disk) -> Result<()> {
-        rename(disk, &self.prepared(), &self.path)
+        rename(disk, &prepared_path(&self.path), &self.path)
     }
 
     /// Puts the original back.
@@ -42,9 +37,63 @@ impl Replacement {
     pub fn undo(&self, disk: &dyn Disk) -> Result<()> {
         rename(disk, &self.original, &self.path)
     }
+}
 
-    fn prepared(&self) -> PathBuf {
-        self.path.with_added_extension("new")
+pub(crate) fn prepared_path(path: &Path) -> PathBuf {
+    path.with_added_extension("new")
+}
+
+/// Writes the future contents of a file under a name that the storage ignores, and returns that.
+pub(crate) fn write_beside(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<PathBuf> {
+    let prepared = prepared_path(path);
+    match disk.remove(&prepared) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        removed => removed.during("remove", &prepared)?,
+    }
+    write_new(disk, &prepared, bytes).map(|()| prepared)
+}
+
+/// Reads a whole file, with zeros for the blocks that the device cannot read.
+pub(crate) fn read_readable(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>> {
+    let file = disk.open(path).during("open", path)?;
+    let mut bytes = vec![0; file.len().during("stat", path)? as usize];
+    if read_full_at(&*file, &mut bytes, 0).is_ok() {
+        return Ok(bytes);
+    }
+    for (number, block) in (0..).zip(bytes.chunks_mut(BLOCK_BYTES as usize)) {
+        match read_full_at(&*file, block, number * BLOCK_BYTES) {
+            Err(error) if is_media_error(&error) => block.fill(0),
+            read => read.map(drop).during("read", path)?,
+        }
+    }
+    Ok(bytes)
+}
+
+/// Repeats `work` until it meets no read error. Each file with one is set aside, replaced by its
+/// readable blocks and added to `replaced`. Checksums then show what is missing.
+///
+/// # Errors
+/// Those of `work`, or a replacement cannot be written or read.
+pub fn with_readable_files<T>(
+    disk: &dyn Disk,
+    replaced: &mut Vec<Replacement>,
+    mut work: impl FnMut() -> Result<T>,
+) -> Result<T> {
+    loop {
+        let result = work();
+        let unreadable = result
+            .as_ref()
+            .err()
+            .and_then(|error| error.unreadable_file());
+        let is_new = |path: &&Path| replaced.iter().all(|file| file.path != *path);
+        let Some(path) = unreadable.filter(is_new) else {
+            return result;
+        };
+        write_beside(disk, path, &read_readable(disk, path)?)?;
+        let (path, original) = (path.to_path_buf(), rename_aside(disk, path)?);
+        let replacement = Replacement { path, original };
+        replacement.commit(disk)?;
+        replaced.push(replacement);
     }
 }
 
@@ -70,7 +119,7 @@ fn write_new(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<()> {
     sync_name(disk, path)
 }
 
-fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<()> {
     disk.rename(from, to).during("rename", from)?;
     sync_name(disk, to)
 }

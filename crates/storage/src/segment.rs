@@ -40,7 +40,7 @@ use self::open_files::OpenFiles;
 pub(crate) use self::open_files::{SegmentKey, name as file_name, parse_name};
 pub use self::read_buffer::SegmentBuffer;
 use self::reader::SegmentFile;
-pub(crate) use self::reader::has_damaged_checksum;
+pub(crate) use self::reader::{has_damaged_checksum, read_ids};
 pub use self::recovered::{RecoveredItem, RecoveredItems, SegmentSpan};
 use self::writer::SegmentWriter;
 use crate::disk::{Disk, read_full_at};

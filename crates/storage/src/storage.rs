@@ -28,8 +28,18 @@ use crate::options::Options;
 use crate::owner::{FlushSink, Owner};
 use crate::page_out::PageOutRequests;
 use crate::recovery::{Recovery, Replayed};
+use crate::salvage::SegmentFiles;
 use crate::segment::SegmentStore;
 use crate::verify::find_losses;
+
+/// The names in a data directory that hold the storage's durable data.
+pub const DURABLE_ENTRIES: [&str; 5] = [
+    JOURNAL,
+    SEGMENTS,
+    checkpoint::NAME,
+    manifest::NAMES[0],
+    manifest::NAMES[1],
+];
 
 /// How long a shutdown waits for sealed journal files to be flushed, so that the last records can
 /// be written.
@@ -283,6 +293,11 @@ impl Storage {
     pub fn page_out(&self, store: StoreId, keep_bytes: u64) {
         self.page_out.request(store, keep_bytes);
         self.notifier.notify();
+    }
+
+    /// Lists the segment files as they are on disk now.
+    pub fn segment_files(&self) -> Result<SegmentFiles> {
+        SegmentFiles::list(Arc::clone(&self.plain_disk), &self.dir)
     }
 
     /// The checkpoints of the stores.

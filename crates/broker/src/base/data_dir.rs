@@ -16,6 +16,10 @@ pub(crate) const PEERS: &str = "peers.json";
 /// Marks a member that may have lost log entries that it had acknowledged. The next start logs that
 /// in every replica group, and then removes the marker.
 pub(crate) const RESTORED: &str = "restored";
+/// Where the logs of a member ended at its last clean stop.
+pub(crate) const LOG_ENDS: &str = "log-ends.json";
+/// The damage for which an operator has accepted the loss of what no other node can supply.
+pub(crate) const LOSS_ACCEPTED: &str = "loss-accepted";
 /// Marks a restored node whose links to other brokers have yet to be paused.
 pub(crate) const PAUSE_LINKS: &str = "pause-links";
 /// Marks a restore that has not finished.

@@ -115,6 +115,14 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Returns whether data files are lost or damaged.
+    pub(crate) fn is_lost_data(&self) -> bool {
+        match self {
+            Self::Storage(error) => error.is_lost_data(),
+            other => matches!(other, Self::Lost { .. } | Self::OldMetadata { .. }),
+        }
+    }
+
     pub(crate) fn metadata(error: serde_json::Error) -> Self {
         Self::Metadata(Box::new(error))
     }

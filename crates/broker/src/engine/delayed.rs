@@ -53,7 +53,7 @@ pub(crate) fn settings(exchange: &ExchangeName) -> QueueSettings {
 
 /// Returns the queue record of an exchange's store. The store of a durable exchange is a quorum
 /// queue, so it persists messages regardless of their delivery mode.
-fn record(exchange: &ExchangeRecord) -> Option<QueueRecord> {
+pub(crate) fn record(exchange: &ExchangeRecord) -> Option<QueueRecord> {
     Some(QueueRecord {
         id: exchange.delay_store?,
         vhost: exchange.vhost.clone(),

@@ -3,28 +3,26 @@
 //!
 //! [`open_storage`] detects a loss at startup, and [`accept_loss`] makes the directory usable
 //! again. A standalone node continues with its remaining files. A cluster member cannot, because it
-//! would vote without entries that it has acknowledged. It is repaired by `member_repair`.
+//! would vote without entries that it has acknowledged. Its next start runs `member_recovery`.
 
 use std::path::{Path, PathBuf};
 
-use broker_core::metadata::{GroupId, Metadata, QueueId, QueueRecord};
+use broker_core::metadata::GroupId;
 use broker_core::queue::EntryId;
 use storage::{
     Damage, DirectoryReport, Loss, LostFile, RealDisk, Recovery, Repair, ScannedData, Storage,
-    StorageError, StoreId,
+    StorageError,
 };
 
-use super::member_repair;
+use super::affected::{LISTED_MAX, describe_durable_queues, describe_store};
+use super::member_recovery::{self, has_no_messages};
 use super::stored_state::StoredState;
+use super::unfinished_refetch;
 use crate::base::data_dir::{DataDir, IDENTITY, RESTORING};
 use crate::base::error::OpenError;
-use crate::engine::delayed;
-use crate::format::ids::{METADATA_STREAM, index_of, stream_of};
+use crate::format::ids::{index_of, stream_of};
 use crate::options::BrokerOptions;
 use crate::replication::membership::identity;
-
-/// The maximum number of queues listed for one file, and of files listed in one error.
-const LISTED_MAX: usize = 10;
 
 /// Why a loss cannot be accepted.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +52,8 @@ pub struct AcceptedLoss {
     pub corrected: Vec<PathBuf>,
     /// Where the originals of unusable and repaired files are now.
     pub set_aside: Vec<PathBuf>,
+    /// Whether the files are still damaged, because the next start first asks the other nodes.
+    pub is_deferred: bool,
 }
 
 /// Repairs the data directory of a stopped node so that it opens without what is lost or damaged.
@@ -67,12 +67,9 @@ pub fn accept_loss(dir: &Path) -> Result<AcceptedLoss, AcceptLossError> {
             storage::check(dir, |_| {})?,
         ))
     };
-    let (mut known, mut checked) = read()?;
-    let mut corrected = Vec::new();
-    // A copy from a peer is more certain than a correction.
-    if !known.is_clustered || known.is_only_member() {
-        corrected = storage::correct_flipped_bits(&RealDisk, dir, &checked, METADATA_STREAM)?;
-    }
+    let mut unreadable = Vec::new();
+    let (mut known, mut checked) = storage::with_readable_files(&RealDisk, &mut unreadable, read)?;
+    let corrected = storage::correct_flipped_bits(&RealDisk, dir, &checked, has_no_messages)?;
     if !corrected.is_empty() {
         (known, checked) = read()?;
     }
@@ -81,10 +78,19 @@ pub fn accept_loss(dir: &Path) -> Result<AcceptedLoss, AcceptLossError> {
         // Later steps may have changed the corrected files.
         Err(error @ AcceptLossError::Storage(_)) => return Err(error),
         Err(refusal) => {
-            corrected.iter().try_for_each(|file| file.undo(&RealDisk))?;
+            corrected
+                .iter()
+                .chain(&unreadable)
+                .try_for_each(|file| file.undo(&RealDisk))?;
             return Err(refusal);
         }
     };
+    for file in unreadable {
+        accepted
+            .lost
+            .push(format!("{} has unreadable blocks", file.path.display()));
+        accepted.set_aside.push(file.original);
+    }
     for file in corrected {
         accepted.corrected.push(file.path);
         accepted.set_aside.push(file.original);
@@ -128,7 +134,8 @@ fn give_up_unreadable(
         }
         storage::accept_loss(dir, &repair)?
     } else if known.is_clustered {
-        Vec::from_iter(member_repair::repair(dir, known, checked)?)
+        member_recovery::accept_loss(dir)?;
+        Vec::new()
     } else if has_states {
         storage::accept_loss(dir, &plan_repair(dir, known, checked, repair)?)?
     } else {
@@ -139,6 +146,7 @@ fn give_up_unreadable(
     lost.extend(unused.map(|path| format!("no part of {} can be used", path.display())));
     Ok(AcceptedLoss {
         lost,
+        is_deferred: known.is_clustered && !known.is_only_member(),
         corrected: Vec::new(),
         set_aside,
     })
@@ -149,36 +157,19 @@ fn damaged_journal_file(checked: &DirectoryReport) -> Option<&PathBuf> {
     paths.find(|path| matches!(storage::file_at(path), Some(LostFile::Journal(_))))
 }
 
-/// Opens the storage. A cluster member that has lost only replicated data is repaired first.
+/// Opens the storage. A cluster member must find any loss now, before it votes.
 pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery), OpenError> {
     let dir = &options.data_dir;
     if options.open_data_dir().contains(RESTORING) {
         return Err(OpenError::UnfinishedRestore);
     }
-    member_repair::finish(dir)?;
-    let open = || Storage::open_on(options.disk.clone(), dir, options.storage.clone());
-    let error = match open() {
-        Ok(opened) => return Ok(opened),
-        Err(error) => with_affected_queues(dir, error),
-    };
-    let member = options
-        .cluster
-        .as_ref()
-        .filter(|cluster| !cluster.force_new_cluster);
-    let (Some(member), OpenError::Lost { .. }) = (member, &error) else {
-        return Err(error);
-    };
-    // Fails if the directory belongs to another node.
-    identity::load(&options.open_data_dir(), member.node)?;
-    let Ok(Some(set_aside)) = member_repair::repair_if_lossless(dir, member.node)
-        .inspect_err(|error| tracing::warn!(%error, "failed to repair the data directory"))
-    else {
-        return Err(error);
-    };
-    tracing::error!(%error, set_aside = %set_aside.display(),
-        "data files are lost; this node fetches definitions and quorum queues from its peers. \
-         Delete the set-aside directory once it has caught up");
-    Ok(open()?)
+    unfinished_refetch::finish(dir)?;
+    let opened = Storage::open_on(options.disk.clone(), dir, options.storage.clone());
+    let (storage, mut recovery) = opened.map_err(|error| with_affected_queues(dir, error))?;
+    if options.cluster.is_some() {
+        recovery.make_strict()?;
+    }
+    Ok((storage, recovery))
 }
 
 /// Decides what else must be discarded to keep the remaining files consistent.
@@ -287,41 +278,4 @@ pub(crate) fn describe_damage(known: &StoredState, damage: &[Damage]) -> Vec<Str
         format!("{path}: {what}, bytes {from} to {to} (affected: {affected})")
     });
     sentences.collect()
-}
-
-fn describe_store(metadata: &Metadata, store: StoreId) -> String {
-    let id = QueueId(store.0);
-    if let Some(queue) = metadata.queue_by_id(id) {
-        return describe_queue(queue);
-    }
-    let exchanges = delayed::exchanges(metadata);
-    match exchanges.iter().find(|found| found.delay_store == Some(id)) {
-        Some(exchange) => format!(
-            "delayed exchange '{}' in vhost '{}'",
-            exchange.name.as_str(),
-            exchange.vhost.as_str()
-        ),
-        None => format!("queue number {}, which is deleted or unknown", id.0),
-    }
-}
-
-/// Lists the durable queues. Any of them may be affected by a lost journal or checkpoint file,
-/// because all queues share those files and nothing else records what they held.
-fn describe_durable_queues(metadata: &Metadata) -> String {
-    let durable = metadata.queues().filter(|queue| queue.durable);
-    let mut names: Vec<String> = durable.map(|queue| describe_queue(queue)).collect();
-    names.sort_unstable();
-    let others = names.len().saturating_sub(LISTED_MAX);
-    names.truncate(LISTED_MAX);
-    if others > 0 {
-        let noun = if others == 1 { "queue" } else { "queues" };
-        names.push(format!("{others} more {noun}"));
-    }
-    names.insert(0, "possibly definitions and any durable queue".to_owned());
-    names.join(", ")
-}
-
-fn describe_queue(queue: &QueueRecord) -> String {
-    let (name, vhost) = (queue.name.as_str(), queue.vhost.as_str());
-    format!("queue '{name}' in vhost '{vhost}'")
 }

@@ -160,7 +160,12 @@ pub fn restore_with(
     let (report, accepted) = match verify(dir, node) {
         Err(RestoreError::Damaged(_)) if accepts_loss => {
             let accepted = accept_loss(dir).map_err(invalid_backup)?;
-            (verify(dir, node)?, Some(accepted))
+            let report = if accepted.is_deferred {
+                check_data(dir, None).map_err(invalid_backup)?
+            } else {
+                verify(dir, node)?
+            };
+            (report, Some(accepted))
         }
         verified => (verified?, None),
     };

@@ -2,20 +2,33 @@
 
 use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
+
 use crate::session::node::{Node, WeakNode};
 
 /// A view of a node while `Broker::open_observed` is still running. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Startup(Arc<OnceLock<WeakNode>>);
+pub struct Startup {
+    node: Arc<OnceLock<WeakNode>>,
+    /// What keeps a member from recovering its damaged files.
+    obstacle: Arc<Mutex<Option<String>>>,
+}
 
 impl Startup {
     pub(crate) fn mark_recovered(&self, node: &Node) {
-        self.0.get_or_init(|| node.downgrade());
+        self.node.get_or_init(|| node.downgrade());
+    }
+
+    pub(super) fn set_obstacle(&self, obstacle: Option<String>) {
+        *self.obstacle.lock() = obstacle;
     }
 
     /// Returns one line that says what the node is waiting for.
     pub fn describe(&self) -> String {
-        let node = self.0.get().and_then(WeakNode::upgrade);
+        if let Some(obstacle) = &*self.obstacle.lock() {
+            return format!("the node is starting: {obstacle}");
+        }
+        let node = self.node.get().and_then(WeakNode::upgrade);
         let Some(replication) = node.as_ref().and_then(|node| node.replication.as_ref()) else {
             return "the node is starting: it is recovering its data".to_owned();
         };

@@ -75,11 +75,6 @@ impl StoredState {
         Ok((known, checked))
     }
 
-    /// Returns whether some replica group has no replica on another node.
-    pub(crate) fn is_only_voter_of_a_group(&self, node: u64) -> bool {
-        self.voters.values().any(|voters| *voters == [node])
-    }
-
     /// Returns whether the directory belongs to a cluster of one node.
     pub(crate) fn is_only_member(&self) -> bool {
         let voters = self.voters.get(&cluster::control_stream(METADATA_STREAM));

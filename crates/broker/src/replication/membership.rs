@@ -6,7 +6,7 @@ pub(super) mod group_count;
 pub(super) mod group_recovery;
 pub(crate) mod group_size;
 pub(crate) mod identity;
-mod json_file;
+pub(super) mod json_file;
 mod maintenance;
 pub(crate) mod nodes;
 pub(crate) mod rebalance;

@@ -27,6 +27,7 @@ use super::gossip::stream_activity::StreamReport;
 use super::gossip::tenant_usage::UsageByTenant;
 use super::membership::group_count::GroupReport;
 use super::protocol_key::WireKey;
+use super::protocol_salvage::{SalvageCall, SalvageReply};
 use super::protocol_validate;
 use super::proxy::stream::{StreamCall, StreamResponse};
 use crate::engine::backup_source::{BackupReply, BackupStep};
@@ -137,6 +138,8 @@ pub(crate) enum CallResponse {
     Stream(StreamResponse),
     /// The ids and blobs of the requested messages that the node can read.
     Copies(Vec<(u64, Bytes)>),
+    /// `None` if the node cannot answer now.
+    Salvage(Option<SalvageReply>),
 }
 
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
@@ -187,6 +190,8 @@ pub(crate) enum Call {
     Stream(StreamCall),
     /// Requests any node's copies of the messages with these ids. Needs `Capability::MessageRepair`.
     ReadCopies(Vec<u64>),
+    /// From a member that starts with damaged files.
+    Salvage(SalvageCall),
 }
 
 /// A message between nodes.

@@ -103,7 +103,11 @@ impl CallState {
 }
 
 impl PendingCalls {
-    fn add(&self, to: NodeId, get: Option<GetRequest>) -> (u64, oneshot::Receiver<CallResponse>) {
+    pub(super) fn add(
+        &self,
+        to: NodeId,
+        get: Option<GetRequest>,
+    ) -> (u64, oneshot::Receiver<CallResponse>) {
         let (number, (caller, response)) = (self.numbers.next_id(), oneshot::channel());
         let call = WaitingCall { to, caller, get };
         self.state.lock().waiting.insert(number, call);
@@ -145,7 +149,7 @@ pub(crate) fn no_leader_refusal(queue: &Queue) -> Refusal {
 
 /// Blocks until a call to other nodes has ended. It runs as a task, which a runtime that stops can
 /// cancel.
-pub(super) fn wait_for<T: Send + 'static>(
+pub(crate) fn wait_for<T: Send + 'static>(
     call: impl Future<Output = Option<T>> + Send + 'static,
 ) -> Option<T> {
     let (sender, receiver) = oneshot::channel();

@@ -15,7 +15,7 @@ use super::journal::JournalIndexer;
 use super::membership::nodes;
 use super::metadata_group::ReplicatedMetadata;
 use super::queue_group::ReplicatedGroup;
-use crate::base::data_dir::RESTORED;
+use crate::base::data_dir::{DataDir, LOG_ENDS, LOSS_ACCEPTED, RESTORED};
 use crate::base::error::OpenError;
 use crate::format::ids::{METADATA_STREAM, stream_of};
 use crate::log::leadership::Leadership;
@@ -27,6 +27,18 @@ const GROUP_INIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// See [`RaftTimeouts::commit_notice_delay_ms`]. No confirm waits for it.
 const COMMIT_NOTICE_DELAY_MS: u64 = 1;
+
+fn remove_if_present(dir: &DataDir, name: &str) -> Result<(), storage::StorageError> {
+    if !dir.contains(name) {
+        return Ok(());
+    }
+    dir.remove(name)
+        .map_err(|source| storage::StorageError::Io {
+            doing: "remove",
+            path: dir.join(name),
+            source,
+        })
+}
 
 impl Replication {
     /// Opens the links and the replica groups. The journal must be running.
@@ -47,6 +59,9 @@ impl Replication {
             );
             // The groups must log the restore before anything can flush a full journal.
             journal.exceed_cap_once();
+        }
+        for name in [LOG_ENDS, LOSS_ACCEPTED] {
+            remove_if_present(dir, name)?;
         }
         if options.force_new_cluster {
             // The journal has most likely filled up while there was no majority.
@@ -98,14 +113,7 @@ impl Replication {
             self.context().leaders.open(leaders.collect());
             let set = set && self.queue_groups.set(groups).is_ok();
             debug_assert!(set, "the groups are opened once");
-            if is_restored {
-                dir.remove(RESTORED)
-                    .map_err(|source| storage::StorageError::Io {
-                        doing: "remove",
-                        path: dir.join(RESTORED),
-                        source,
-                    })?;
-            }
+            remove_if_present(dir, RESTORED)?;
             tokio::spawn(nodes::run_membership_task(self.weak_self.clone()));
             if options.force_new_cluster {
                 tokio::spawn(nodes::forget_other_nodes(self.weak_self.clone()));

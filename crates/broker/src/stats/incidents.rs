@@ -134,6 +134,12 @@ pub enum IncidentKind {
         /// The error for the first of them, with the file and the offset.
         why: String,
     },
+    /// A cluster member has started without files that may have held messages of this classic queue.
+    /// It has the name of `MessagesUnreadable`.
+    FilesLost {
+        /// What happened to the first of the files.
+        why: String,
+    },
     /// Unreadable messages were replaced with the copies of other nodes.
     MessagesRepaired {
         /// Their number.
@@ -214,6 +220,7 @@ impl IncidentKind {
             IncidentKind::PublishesRefused { .. } => 7,
             IncidentKind::MessagesUnreadable { .. }
             | IncidentKind::StreamUnreadable { .. }
+            | IncidentKind::FilesLost { .. }
             | IncidentKind::ReplicaDamaged { .. } => 8,
             IncidentKind::ConsumerOvertaken { .. } => 13,
             IncidentKind::InvalidHeader { .. } => 14,
@@ -390,6 +397,11 @@ fn log_incident(incident: &Incident) {
             "failed to repair unreadable messages; keeping them and retrying. The repair needs free \
              disk space and a running member with an intact copy. If no member has one, consume \
              the other messages and then purge the queue"
+        ),
+        IncidentKind::FilesLost { why } => tracing::error!(
+            %vhost, %queue, why,
+            "a classic queue may have lost messages with a damaged file, and may deliver others again; \
+             it continues with what was readable. Check the disk"
         ),
         IncidentKind::MessagesRepaired { messages } => tracing::info!(
             %vhost, %queue, messages,

@@ -71,6 +71,16 @@ pub(crate) struct GroupCheckpoint {
     pub(crate) behind: bool,
 }
 
+impl GroupCheckpoint {
+    /// Returns the leader of a batch whose `ControlRecord::Leader` this checkpoint covers.
+    pub(crate) fn leader_at(&self, index: u64) -> Option<LeaderId> {
+        let saved = self.leaders.iter().rfind(|(from, _)| *from <= index);
+        saved
+            .map(|(_, leader)| *leader)
+            .or(self.covered.map(|covered| covered.leader_id))
+    }
+}
+
 /// Why a control record or checkpoint cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ControlError {

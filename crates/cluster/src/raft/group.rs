@@ -21,6 +21,7 @@ use super::pacing::ForwardPacing;
 use super::pending::HeldBatch;
 use super::replay::ReplayedLog;
 use super::replica::Replica;
+use super::salvage::{self, EntryCopy, LogPosition, LogReport};
 use super::shared::GroupState;
 use super::snapshot_receive::IncomingSnapshots;
 use super::survey::{self, Survey, SurveyResult};
@@ -188,6 +189,18 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         if survey.result() == (SurveyResult::MajorityLost { best }) {
             self.shared.restart_alone(survey.highest_term()).await;
         }
+    }
+
+    /// Returns what this node has of the log, for a member whose own is damaged.
+    pub fn log_report(&self) -> LogReport {
+        self.replica().log.inspect(salvage::report_of)
+    }
+
+    /// Returns entries for such a member, from `last` backwards and above machine index `after`.
+    pub fn log_copies(&self, last: LogPosition, after: u64) -> Vec<EntryCopy> {
+        self.replica()
+            .log
+            .inspect(|log| salvage::copies_of(log, last, after))
     }
 
     /// Returns the group's state machine.

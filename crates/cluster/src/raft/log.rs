@@ -205,6 +205,11 @@ impl RaftLog {
         }
     }
 
+    /// Reads the state under its lock.
+    pub(super) fn inspect<T>(&self, read: impl FnOnce(&RaftLogState) -> T) -> T {
+        read(&self.0.state.lock())
+    }
+
     /// Returns whether the log has neither a vote nor an entry.
     pub(crate) fn is_blank(&self) -> bool {
         let state = self.0.state.lock();

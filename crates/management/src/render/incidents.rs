@@ -181,6 +181,10 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
             ),
             ..about
         },
+        IncidentKind::FilesLost { why } => management_api::Incident {
+            text: format!("may have lost messages at the start of its node: {why}"),
+            ..about
+        },
         IncidentKind::MessagesRepaired { messages } => management_api::Incident {
             text: format!(
                 "repaired {} with the copies of other nodes",

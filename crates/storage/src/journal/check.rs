@@ -14,6 +14,18 @@ pub(crate) fn walk(
     is_newest: bool,
     mut visit: impl FnMut(LogStreamId, u64, Bytes),
 ) -> Result<()> {
+    walk_with_offsets(walk, id, is_newest, |_, header, payload| {
+        visit(header.stream, header.index, payload)
+    })
+}
+
+/// As `walk`, with the offset and the header of each record.
+pub(crate) fn walk_with_offsets(
+    walk: &mut FileCheck<'_>,
+    id: FileId,
+    is_newest: bool,
+    mut visit: impl FnMut(u64, RecordHeader, Bytes),
+) -> Result<()> {
     match record::decode_file_header(walk.bytes) {
         JournalFileHeader::Valid { file, .. } if file == id => {}
         JournalFileHeader::Newer { format } => {
@@ -39,8 +51,8 @@ pub(crate) fn walk(
             if header.end {
                 break;
             }
+            visit(at, header, payload);
             at += record::record_bytes(u64::from(header.len));
-            visit(header.stream, header.index, payload);
             continue;
         }
         // A payload can contain bytes that look like a record, so it is skipped if its end is known.

@@ -15,6 +15,7 @@ use super::record::{self, JournalFileHeader, RecordHeader};
 use super::sparse_index::SparseIndex;
 use crate::disk::{DiskFile, read_full_at};
 use crate::error::{IoContext, Result, StorageError};
+use crate::flipped_bit::{correct_body, correct_header};
 use crate::location::{FileId, LogStreamId, Position};
 
 /// Bytes read in one call, unless a record is larger.
@@ -45,6 +46,25 @@ pub(crate) struct Scan {
     pub(crate) records: u64,
     pub(crate) last_indexes: HashMap<LogStreamId, u64>,
     pub(crate) sparse_index: SparseIndex,
+}
+
+/// Fails if the records of a file end before the offset that the manifest lists, or, with
+/// `is_strict`, at a record with a flipped bit. Such an end is not a torn tail.
+pub(crate) fn check_end(
+    scanner: Scanner<'_>,
+    scan: Option<&Scan>,
+    listed: Option<u64>,
+    is_strict: bool,
+) -> Result<()> {
+    let (offset, ended) = scan.map_or((0, false), |scan| (scan.end, scan.ended));
+    let path = scanner.path.to_path_buf();
+    if listed.is_some_and(|listed| offset < listed || (offset == listed && !ended))
+        || is_strict && !ended && scanner.has_flipped_bit_at(offset)?
+    {
+        let what = "invalid record";
+        return Err(StorageError::Corrupt { path, offset, what });
+    }
+    Ok(())
 }
 
 /// Whether a file is the newest one. Only that one can have a torn tail, because a file is synced
@@ -131,6 +151,28 @@ impl<'a> Scanner<'a> {
             return Ok(false);
         };
         Ok(header.end || self.payload(offset, &header)?.is_some())
+    }
+
+    /// Returns whether the invalid record at `offset` differs from a valid one by a single bit,
+    /// which an interrupted write hardly ever does.
+    pub(crate) fn has_flipped_bit_at(mut self, offset: u64) -> Result<bool> {
+        let id = self.id;
+        let decode = |bytes: &[u8]| record::decode_record_header(bytes, id);
+        let read = self.read(offset, record::RECORD_HEADER_BYTES)?;
+        let mut bytes = read.unwrap_or_default().to_vec();
+        correct_header(
+            &mut bytes,
+            0..record::RECORD_HEADER_BYTES as usize,
+            |bytes| decode(bytes).is_some(),
+        );
+        let Some(header) = decode(&bytes).filter(|header| !header.end) else {
+            return Ok(false);
+        };
+        let payload = self.read(offset + record::RECORD_HEADER_BYTES, header.len.into())?;
+        Ok(payload.is_some_and(|payload| {
+            crc32c::crc32c(payload) == header.payload_crc
+                || correct_body(&mut payload.to_vec(), header.payload_crc, WINDOW_BYTES)
+        }))
     }
 
     fn record(&self, start: u64, header: &RecordHeader, payload: Bytes) -> ReplayedRecord {

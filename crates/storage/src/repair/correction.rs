@@ -1,8 +1,8 @@
 //! Corrects single flipped bits in the data that other data depends on, and that therefore cannot be
-//! left out: checkpoints, journal headers, the records of one stream, and the footers of segments.
+//! left out: checkpoints, journal headers, the records of some streams, and the footers of segments.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::check::{DirectoryReport, intact_footer, read_whole, trailer_of};
 use crate::checkpoint;
@@ -23,7 +23,7 @@ const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 const FOOTER_BYTES_MAX: usize = 64 << 20;
 
 /// Corrects the files that a check has reported, and returns those that changed. Only the payloads of
-/// `stream` are corrected.
+/// the streams that `corrects` selects are corrected.
 ///
 /// # Errors
 /// The directory is in use, or cannot be read or written.
@@ -31,11 +31,19 @@ pub fn correct_flipped_bits(
     disk: &dyn Disk,
     dir: &Path,
     checked: &DirectoryReport,
-    stream: LogStreamId,
+    corrects: fn(LogStreamId) -> bool,
 ) -> Result<Vec<Replacement>> {
     let _lock = lock(disk, dir)?;
     let mut paths = BTreeSet::from_iter(checked.damage.iter().map(|damage| &damage.path));
     paths.extend(checked.losses.iter().map(|loss| &loss.path));
+    correct_files(disk, paths, corrects)
+}
+
+pub(crate) fn correct_files(
+    disk: &dyn Disk,
+    paths: BTreeSet<&PathBuf>,
+    corrects: fn(LogStreamId) -> bool,
+) -> Result<Vec<Replacement>> {
     let mut corrected = Vec::new();
     for path in paths {
         let old = match read_whole(disk, path) {
@@ -45,7 +53,7 @@ pub fn correct_flipped_bits(
         let mut new = old.to_vec();
         match file_at(path) {
             Some(LostFile::Checkpoints) => checkpoint::correct_file(&mut new),
-            Some(LostFile::Journal(id)) => correct_journal(&mut new, id, stream),
+            Some(LostFile::Journal(id)) => correct_journal(&mut new, id, corrects),
             Some(LostFile::Segment(..)) => correct_segment(&mut new),
             Some(LostFile::Manifest) | None => {}
         }
@@ -64,7 +72,7 @@ fn correct_journal_header(bytes: &mut [u8]) {
     });
 }
 
-fn correct_journal(bytes: &mut [u8], id: FileId, stream: LogStreamId) {
+fn correct_journal(bytes: &mut [u8], id: FileId, corrects: fn(LogStreamId) -> bool) {
     correct_journal_header(bytes);
     let header_bytes = record::RECORD_HEADER_BYTES as usize;
     let decode = |bytes: &[u8]| record::decode_record_header(bytes, id);
@@ -74,7 +82,7 @@ fn correct_journal(bytes: &mut [u8], id: FileId, stream: LogStreamId) {
         && let Some(header) = decode(rest).filter(|header| !header.end)
         && let Some(payload) = rest.get_mut(header_bytes..header_bytes + header.len as usize)
     {
-        if header.stream == stream {
+        if corrects(header.stream) {
             correct_body(payload, header.payload_crc, PAYLOAD_BYTES_MAX);
         }
         at += record::record_bytes(header.len.into()) as usize;

@@ -33,6 +33,25 @@ impl SegmentStore {
         Ok(RecoveredItems::new(&self.files, sources))
     }
 
+    /// Reads the index of every segment that is not loaded yet, and changes nothing.
+    pub(crate) fn check_indexes(&self) -> Result<()> {
+        let mut table = Vec::new();
+        for store in self.stores() {
+            let unloaded = self
+                .store(store)
+                .map(|held| held.accounting.lock().unloaded());
+            for key in unloaded
+                .into_iter()
+                .flatten()
+                .map(|segment| (store, segment))
+            {
+                let file = self.files.get(key).during("open", &self.files.path(key))?;
+                SegmentFile::new(&self.files, key, file).load_entries(&mut table)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the id range of each segment of the store, oldest segment first. Loads all segments
     /// as `recover` does, but keeps no items in memory.
     pub fn spans(&self, store: StoreId) -> Result<Vec<SegmentSpan>> {

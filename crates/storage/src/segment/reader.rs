@@ -307,6 +307,24 @@ impl SegmentFile {
     }
 }
 
+/// Returns the ids in a segment file of which `durable_bytes` are known to be synced.
+pub(crate) fn read_ids(
+    key: SegmentKey,
+    path: &Path,
+    file: Arc<dyn DiskFile>,
+    durable_bytes: u64,
+) -> Result<Vec<u64>> {
+    let segment = SegmentFile {
+        durable_bytes,
+        ..SegmentFile::adopted(key, path.to_path_buf(), file)
+    };
+    let entries = segment
+        .contents()?
+        .into_iter()
+        .flat_map(|found| found.entries);
+    Ok(entries.map(|entry| entry.id).collect())
+}
+
 /// Returns the index entry of the item at the start of `frame`, if it is intact.
 pub(super) fn entry_of(frame: &[u8], offset: u64) -> Option<FooterEntry> {
     format::item_range(frame)?;

@@ -14,14 +14,14 @@ use super::json_file;
 use crate::base::data_dir::{DataDir, PEERS};
 use crate::replication::ClusterMember;
 
-pub(in crate::replication) struct AddressBook {
+pub(crate) struct AddressBook {
     dir: DataDir,
     /// The contents of the file. The lock is held while the file is written.
     stored: Mutex<BTreeMap<u64, String>>,
 }
 
 impl AddressBook {
-    pub(in crate::replication) fn load(data_dir: &DataDir) -> Self {
+    pub(crate) fn load(data_dir: &DataDir) -> Self {
         let path = data_dir.join(PEERS);
         let stored = json_file::read(data_dir, PEERS).unwrap_or_else(|error| {
             tracing::warn!(path = %path.display(), %error, "ignoring the stored addresses of other nodes");
@@ -34,6 +34,10 @@ impl AddressBook {
 
     pub(in crate::replication) fn address(&self, node: NodeId) -> Option<String> {
         self.stored.lock().get(&node.0).cloned()
+    }
+
+    pub(crate) fn into_addresses(self) -> BTreeMap<u64, String> {
+        self.stored.into_inner()
     }
 
     /// Stores the addresses if they changed. While the node starts, `members` may be older than the

@@ -14,12 +14,12 @@ use crate::format::batch::Blob;
 use crate::queue::deliver::delivery_properties;
 use crate::queue::get::Fetched;
 use crate::queue::{AttachKind, Deferred, Queue};
-use crate::replication::Replication;
 use crate::replication::membership::replicas::local_replica_status;
 use crate::replication::protocol::{
     AttachRequest, Call, CallResponse, Wire, WireError, WireMessage,
 };
 use crate::replication::rpc::{GetRequest, Leader};
+use crate::replication::{Replication, salvage};
 
 impl Replication {
     /// Returns the queue if this node leads it and is not shutting down.
@@ -41,6 +41,9 @@ impl Replication {
             Call::Backup { id, step } => self.on_backup_step(from, number, id, step),
             Call::Stream(call) => self.on_stream_call(from, number, queue, call),
             Call::ReadCopies(ids) => self.on_read_copies(from, number, queue, ids),
+            Call::Salvage(call) if let Some(this) = self.weak_self.upgrade() => {
+                salvage::serve(this, &self.links, (from, number), queue, call);
+            }
             Call::Purge if let Some(queue) = self.led_queue(queue) => {
                 self.serve_purge(from, number, queue)
             }
@@ -100,6 +103,7 @@ impl Replication {
             | Call::Purge
             | Call::Stream(_)
             | Call::ReadCopies(_)
+            | Call::Salvage(_)
             | Call::Backup { .. } => CallResponse::Error(WireError::Unavailable),
             // The caller retries shortly.
             Call::Get { .. }

@@ -68,7 +68,7 @@ impl RaftLogState {
         logged.unwrap_or(self.membership.membership())
     }
 
-    pub(super) fn get(&self, index: u64) -> Option<&LoggedEntry> {
+    pub(in crate::raft) fn get(&self, index: u64) -> Option<&LoggedEntry> {
         let at = index.checked_sub(self.first_index())?;
         self.entries.get(at as usize)
     }

@@ -1,0 +1,379 @@
+//! Recovers a cluster member whose data directory does not open, from the other nodes.
+//!
+//! This happens before any replica group is opened, so the member casts no vote meanwhile. It asks
+//! the others in rounds, and answers those that are damaged too. It changes its files only once it
+//! has, for every log and every quorum queue, either what it lacked, or proof that a leader will have
+//! it, or an operator's consent to the loss. The old files are set aside, never deleted.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `refill` | The segments of a quorum queue |
+//! | `round` | The Raft logs. `cluster::SalvagedLog` explains why that is safe |
+//! | `remains` | What is left on this node |
+//!
+//! Classic queues keep what is readable. The gaps of a stream are known by their offsets, so the
+//! running node fetches them.
+
+mod refill;
+mod remains;
+mod round;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use broker_core::metadata::{Metadata, QueueId};
+use broker_core::settings::QueueKind;
+use cluster::NodeId;
+use storage::{DamagedDirectory, LogStreamId, LostFile, RealDisk, Repair, StorageError, StoreId};
+
+use self::refill::Refill;
+pub(super) use self::remains::has_no_messages;
+use self::remains::{Remains, record_of, replicated_stream};
+use self::round::{Obstacle, Round};
+use super::affected::{describe_queues, describe_store};
+use super::startup::Startup;
+use crate::base::data_dir::{DataDir, IDENTITY, LOSS_ACCEPTED};
+use crate::base::error::OpenError;
+use crate::format::ids::{METADATA_STORE, METADATA_STREAM, control_store, stream_of};
+use crate::log::LOCAL_GROUP;
+use crate::options::BrokerOptions;
+use crate::replication::ClusterOptions;
+use crate::replication::membership::address_book::AddressBook;
+use crate::replication::membership::identity;
+use crate::replication::rpc::wait_for;
+use crate::replication::salvage::SalvageLinks;
+use crate::stats::incidents::{Incident, IncidentKind};
+
+const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// How long an unreachable node is dialed at one address before its other address is tried.
+const DIAL_SECONDS: u64 = 3;
+/// When the log first says what the member waits for, and how often it repeats that.
+const WARN_AFTER: Duration = Duration::from_secs(3);
+const WARN_EVERY: Duration = Duration::from_secs(60);
+/// How many indexes the log of the classic queues skips, so that it reuses none of a lost record.
+const LOST_INDEXES_MAX: u64 = 1 << 28;
+
+/// Makes the directory open again, and returns the incidents to report. Blocks until then, or until
+/// `caller` is dropped. Returns `cause` if there is no other node to recover from.
+pub(crate) fn recover(
+    options: &BrokerOptions,
+    cause: OpenError,
+    startup: &Startup,
+    caller: &Weak<()>,
+) -> Result<Vec<Incident>, OpenError> {
+    let Some(cluster) = &options.cluster else {
+        return Err(cause);
+    };
+    let data_dir = options.open_data_dir();
+    let identity = identity::load(&data_dir, cluster.node)?;
+    let mut dir = DamagedDirectory::read(options.disk.clone(), &options.data_dir, has_no_messages)?;
+    for file in &dir.replaced {
+        tracing::warn!(file = %file.path.display(), original = %file.original.display(),
+            "rewrote a file that had a flipped bit or a read error; check the disk");
+    }
+    if dir.findings.is_empty() {
+        return Ok(Vec::new());
+    }
+    let remains = Arc::new(Remains::take(&mut dir, options)?);
+    let accepted = data_dir.read(LOSS_ACCEPTED).unwrap_or_default();
+    let accepted = String::from_utf8_lossy(&accepted);
+    let is_loss_accepted =
+        findings(&dir, &options.data_dir).all(|own| accepted.lines().any(|line| line == own));
+    let mut recovery = MemberRecovery {
+        options,
+        cluster,
+        links: SalvageLinks::open(cluster, identity, remains.clone()),
+        remains,
+        dir,
+        is_loss_accepted,
+        refills: BTreeMap::new(),
+        refilled: BTreeSet::new(),
+        dropped: Vec::new(),
+    };
+    if !recovery.is_member(&data_dir)
+        || !is_loss_accepted
+            && recovery
+                .peers(&recovery.remains.metadata(options)?.read())
+                .is_empty()
+    {
+        return Err(cause);
+    }
+    tracing::error!(error = %cause, "data files are damaged; this node recovers from its peers. Check the disk");
+    let (started, mut warn_at) = (Instant::now(), WARN_AFTER);
+    while let Some(why) = recovery.run_round(started.elapsed().as_secs() / DIAL_SECONDS)? {
+        if started.elapsed() >= warn_at {
+            warn_at = started.elapsed() + WARN_EVERY;
+            tracing::error!("{why}");
+        }
+        startup.set_obstacle(Some(why));
+        let paused = wait_for(async {
+            tokio::time::sleep(ROUND_PAUSE).await;
+            Some(())
+        });
+        if paused.is_none() || caller.strong_count() == 0 {
+            return Err(cause);
+        }
+    }
+    startup.set_obstacle(None);
+    recovery.commit()
+}
+
+/// Returns one line for each damaged file, which does not depend on where the directory is mounted.
+fn findings(dir: &DamagedDirectory, data_dir: &Path) -> impl Iterator<Item = String> {
+    dir.findings.iter().map(move |(path, (_, text))| {
+        let name = path.strip_prefix(data_dir).unwrap_or(path);
+        text.replacen(&*path.to_string_lossy(), &name.to_string_lossy(), 1)
+    })
+}
+
+/// Lets the next start give up what the damaged files lack now, if no other node can supply it.
+pub(super) fn accept_loss(path: &Path) -> Result<(), StorageError> {
+    let dir = DamagedDirectory::read(Arc::new(RealDisk), path, has_no_messages)?;
+    let lines = String::from_iter(findings(&dir, path).map(|line| line + "\n"));
+    let written = DataDir::local(path).replace(LOSS_ACCEPTED, lines.as_bytes());
+    written.map_err(|source| StorageError::Io {
+        doing: "write",
+        path: path.join(LOSS_ACCEPTED),
+        source,
+    })
+}
+
+struct MemberRecovery<'a> {
+    options: &'a BrokerOptions,
+    cluster: &'a ClusterOptions,
+    links: Arc<SalvageLinks>,
+    remains: Arc<Remains>,
+    dir: DamagedDirectory,
+    is_loss_accepted: bool,
+    refills: BTreeMap<StoreId, Refill>,
+    refilled: BTreeSet<StoreId>,
+    /// The queues that a leader of release 0.3.0 has to send again, with their groups' streams.
+    dropped: Vec<(StoreId, LogStreamId)>,
+}
+
+impl MemberRecovery<'_> {
+    /// Returns false for the directory of a standalone node, whose records name no leader.
+    fn is_member(&self, data_dir: &DataDir) -> bool {
+        self.remains
+            .logs
+            .values()
+            .any(|log| log.lock().report().last.is_some())
+            || data_dir.contains(IDENTITY)
+                && !self.remains.checkpoints.contains_key(&METADATA_STORE)
+            || data_dir.contains(crate::base::data_dir::PEERS)
+    }
+
+    /// Returns the other nodes, with the addresses at which each may be.
+    fn peers(&self, metadata: &Metadata) -> BTreeMap<u64, Vec<String>> {
+        let configured = self
+            .cluster
+            .members
+            .iter()
+            .map(|own| (NodeId(own.node), &*own.address));
+        let logged = metadata.membership().nodes(configured.clone());
+        let stored = AddressBook::load(&self.options.open_data_dir()).into_addresses();
+        let stored = stored
+            .iter()
+            .map(|(node, address)| (NodeId(*node), &**address));
+        let mut peers: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+        for (node, address) in stored.chain(configured).chain(logged) {
+            let is_gone =
+                self.cluster.force_new_cluster || metadata.membership().is_forgotten(node);
+            if node.0 != self.cluster.node && !is_gone {
+                peers.entry(node.0).or_default().push(address.to_owned());
+            }
+        }
+        peers
+    }
+
+    fn damaged_stores(&self) -> BTreeMap<StoreId, String> {
+        let segments = self
+            .dir
+            .findings
+            .values()
+            .filter_map(|(file, text)| match file {
+                LostFile::Segment(store, _) => Some((*store, text.clone())),
+                _ => None,
+            });
+        segments.collect()
+    }
+
+    /// Returns what the member waits for, or `None` if it can start.
+    fn run_round(&mut self, dial_turn: u64) -> Result<Option<String>, OpenError> {
+        let (remains, links) = (Arc::clone(&self.remains), Arc::clone(&self.links));
+        let mut round = Round {
+            me: self.cluster.node,
+            remains: &remains,
+            links: &links,
+            replies: BTreeMap::new(),
+            is_loss_accepted: self.is_loss_accepted,
+        };
+        let metadata = remains.metadata(self.options)?;
+        for (node, addresses) in self.peers(&metadata.read()) {
+            links.dial(
+                NodeId(node),
+                &addresses[dial_turn as usize % addresses.len()],
+            );
+            round.ask_for_reports(node);
+        }
+        if let Err(obstacle) = round.recover_log(METADATA_STREAM, &metadata.read()) {
+            return Ok(Some(self.describe(&obstacle, "the definitions")));
+        }
+        let metadata = remains.metadata(self.options)?;
+        let (metadata, mut waits) = (metadata.read(), BTreeMap::new());
+        for &stream in remains
+            .logs
+            .keys()
+            .filter(|stream| **stream != METADATA_STREAM)
+        {
+            if let Err(obstacle) = round.recover_log(stream, &metadata) {
+                waits
+                    .entry(obstacle)
+                    .or_insert_with(BTreeSet::new)
+                    .insert(Some(stream));
+            }
+        }
+        if let Some((obstacle, streams)) = waits.pop_first() {
+            let queues = metadata
+                .queues()
+                .filter(|queue| streams.contains(&replicated_stream(queue)));
+            let what = describe_queues("the replicated logs", queues.map(|queue| &**queue));
+            return Ok(Some(self.describe(&obstacle, &what)));
+        }
+        for store in self.damaged_stores().into_keys() {
+            if let Some(obstacle) = self.refill(&round, &metadata, store)? {
+                return Ok(Some(
+                    self.describe(&obstacle, &describe_store(&metadata, store)),
+                ));
+            }
+        }
+        Ok(None)
+    }
+
+    fn refill(
+        &mut self,
+        round: &Round<'_>,
+        metadata: &Metadata,
+        store: StoreId,
+    ) -> Result<Option<Obstacle>, OpenError> {
+        if !self.refills.contains_key(&store)
+            && let Some(queue) =
+                record_of(metadata, store).filter(|queue| queue.kind == QueueKind::Quorum)
+            && let Some(stream) = replicated_stream(&queue)
+        {
+            if !self.remains.logs.contains_key(&stream) {
+                let (configured, needed) = (self.options.groups, queue.group + 1);
+                return Err(OpenError::FewerGroups { configured, needed });
+            }
+            let is_delay_store = metadata.queue_by_id(QueueId(store.0)).is_none();
+            self.refills.insert(
+                store,
+                Refill::new(&self.remains, queue, is_delay_store, stream)?,
+            );
+        }
+        let Some(refill) = self
+            .refills
+            .get_mut(&store)
+            .filter(|_| !self.refilled.contains(&store))
+        else {
+            return Ok(None);
+        };
+        match refill.run(round, &mut self.dir)? {
+            Some(_) if round.must_rely_on_leader(refill.stream) => {
+                self.dropped.push((store, refill.stream))
+            }
+            Some(obstacle) => return Ok(Some(obstacle)),
+            None => {}
+        }
+        self.refilled.insert(store);
+        Ok(None)
+    }
+
+    fn describe(&self, obstacle: &Obstacle, what: &str) -> String {
+        let dir = self.options.data_dir.display();
+        let step = match obstacle {
+            Obstacle::Silent(nodes) => format!(
+                "it has no answer from {}; start that, with an empty data directory if its own is lost",
+                Vec::from_iter(nodes.iter().map(|node| format!("node {node}"))).join(", ")
+            ),
+            Obstacle::NoCopy => format!(
+                "a part may be damaged on every member that had it. To continue without that part, stop \
+                 each node that says this, run `sluicemq accept-loss {dir}` there, and start it again"
+            ),
+            Obstacle::NoDefinitions => format!(
+                "no member has the definitions that its stored data needs. Save the messages with \
+                 `sluicemq check-data {dir} --salvage DIR`, and restore a backup"
+            ),
+        };
+        format!("this node has damaged files, keeps them all, and waits to recover {what}: {step}")
+    }
+
+    fn commit(self) -> Result<Vec<Incident>, OpenError> {
+        let (remains, classic) = (&self.remains, stream_of(LOCAL_GROUP));
+        let incidents = self.incidents(&remains.metadata(self.options)?.read());
+        let mut repair = Repair::default();
+        for (store, stream) in &self.dropped {
+            remains.logs[stream].lock().clear();
+            repair.stores.extend([*store, control_store(*stream)]);
+        }
+        if remains.may_lack_classic_records {
+            let used = remains.stores().map(|store| remains.last_index_of(store));
+            let last = used.chain(remains.classic_records.keys().copied()).max();
+            repair
+                .last_indexes
+                .push((classic, last.unwrap_or(0) + LOST_INDEXES_MAX));
+        }
+        let mut files = self.dir.findings.values();
+        let keeps_journal =
+            self.dropped.is_empty() && files.all(|(file, _)| matches!(file, LostFile::Segment(..)));
+        let kept = remains.classic_records.iter();
+        let mut records =
+            Vec::from_iter(kept.map(|(index, batch)| (classic, *index, batch.clone())));
+        for log in remains.logs.values() {
+            records.extend(log.lock().records()?);
+        }
+        // Nobody must read the files while they are replaced.
+        drop(self.links);
+        let set_aside = self
+            .dir
+            .commit((!keeps_journal).then_some(&records), repair)?;
+        tracing::warn!(
+            files = set_aside.len(),
+            "recovered from damaged files; delete those named `*.set-aside-N` once this node has caught up"
+        );
+        Ok(incidents)
+    }
+
+    /// Names the queues that were repaired, and the classic queues that may have lost messages.
+    fn incidents(&self, metadata: &Metadata) -> Vec<Incident> {
+        let mut affected = self.damaged_stores();
+        let mut shared = self
+            .dir
+            .findings
+            .values()
+            .filter(|(file, _)| !matches!(file, LostFile::Segment(..)));
+        if let Some((_, why)) = shared
+            .next()
+            .filter(|_| self.remains.may_lack_classic_records)
+        {
+            let classic = metadata
+                .queues()
+                .filter(|queue| queue.kind == QueueKind::Classic && queue.durable);
+            let own = classic.filter(|queue| queue.home.0 == self.cluster.node);
+            affected.extend(own.map(|queue| (StoreId(queue.id.0), why.clone())));
+        }
+        let incidents = affected.into_iter().filter_map(|(store, why)| {
+            let queue = record_of(metadata, store)?;
+            let kind = match queue.kind {
+                QueueKind::Classic => IncidentKind::FilesLost { why },
+                _ => IncidentKind::MessagesRepaired {
+                    messages: self.refills.get(&store)?.fetched.len() as u64,
+                },
+            };
+            Some(Incident::new(&queue.vhost, &queue.name, kind))
+        });
+        incidents.collect()
+    }
+}

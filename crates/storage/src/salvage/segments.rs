@@ -1,0 +1,140 @@
+//! Reads segments that may be damaged directly from their files, so that it works in the same way
+//! whether or not their directory is open. Nothing is changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::damage::FileCheck;
+use crate::data_dir::SEGMENTS;
+use crate::disk::Disk;
+use crate::error::{IoContext, Result, StorageError};
+use crate::location::StoreId;
+use crate::loss::{Loss, LossKind, LostFile};
+use crate::manifest::{self, ListedSegment};
+use crate::repair::rebuild::intact_items;
+use crate::replacement::read_readable;
+use crate::segment::{self, SegmentKey};
+use crate::verify::segment_loss;
+
+/// An item with its id and attributes.
+pub type StoredItem = (u64, u64, Bytes);
+
+/// The ids in a segment, in file order. `None` stands where any number of items are missing.
+pub type SegmentIndex = Vec<Option<u64>>;
+
+/// The segments that a data directory has or should have.
+#[derive(Debug)]
+pub struct SegmentFiles {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    pub(super) listed: BTreeMap<SegmentKey, ListedSegment>,
+}
+
+/// Returns the names in a directory, or none if it is missing.
+pub(super) fn names_in(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>> {
+    match disk.list(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.during("list", dir),
+    }
+}
+
+impl SegmentFiles {
+    /// Lists the segments of a data directory.
+    pub fn list(disk: Arc<dyn Disk>, data_dir: &Path) -> Result<Self> {
+        let mut listed = manifest::read(&*disk, data_dir)?
+            .unwrap_or_default()
+            .listing
+            .segments;
+        let dir = data_dir.join(SEGMENTS);
+        for key in names_in(&*disk, &dir)?
+            .iter()
+            .filter_map(|name| segment::parse_name(name))
+        {
+            listed.entry(key).or_default();
+        }
+        Ok(Self { disk, dir, listed })
+    }
+
+    /// Returns the sequence numbers of a store's segments, in order.
+    pub fn of(&self, store: StoreId) -> impl DoubleEndedIterator<Item = u32> {
+        self.listed
+            .range((store, 0)..=(store, u32::MAX))
+            .map(|(key, _)| key.1)
+    }
+
+    pub(super) fn path(&self, key: SegmentKey) -> PathBuf {
+        self.dir.join(segment::file_name(key))
+    }
+
+    /// Returns the ids of a segment, or the error that a strict recovery would meet.
+    pub(super) fn intact_ids(&self, key: SegmentKey) -> Result<Vec<u64>> {
+        let (path, listed) = (
+            self.path(key),
+            self.listed.get(&key).copied().unwrap_or_default(),
+        );
+        if let Some(kind) = segment_loss(&*self.disk, &path, listed)? {
+            let file = LostFile::Segment(key.0, key.1);
+            return Err(StorageError::Lost(vec![Loss { path, file, kind }]));
+        }
+        let file = self.disk.open(&path).during("open", &path)?;
+        segment::read_ids(key, &path, file, listed.bytes)
+    }
+
+    /// Returns the index of a segment. If its footer is intact, its items are not verified.
+    pub fn index(&self, store: StoreId, segment: u32) -> Result<SegmentIndex> {
+        match self.intact_ids((store, segment)) {
+            Err(error) if error.is_lost_data() => {
+                let items = self.read((store, segment))?.into_iter();
+                Ok(items.map(|item| Some(item?.0)).collect())
+            }
+            ids => Ok(ids?.into_iter().map(Some).collect()),
+        }
+    }
+
+    /// Returns those intact items of a segment that have one of these ids.
+    pub fn items(
+        &self,
+        store: StoreId,
+        segment: u32,
+        ids: &BTreeSet<u64>,
+    ) -> Result<Vec<StoredItem>> {
+        let items = self.read((store, segment))?.into_iter().flatten();
+        Ok(items.filter(|(id, ..)| ids.contains(id)).collect())
+    }
+
+    /// Returns what `accept_loss` would keep of a segment, with `None` for each missing range.
+    fn read(&self, key: SegmentKey) -> Result<Vec<Option<StoredItem>>> {
+        let (path, listed) = (
+            &self.path(key),
+            self.listed.get(&key).copied().unwrap_or_default(),
+        );
+        let is_truncated = match segment_loss(&*self.disk, path, listed) {
+            Ok(Some(LossKind::Missing | LossKind::Outdated)) => return Ok(vec![None]),
+            Err(error) if error.is_lost_data() => false,
+            loss => loss?.is_some(),
+        };
+        let (bytes, damage) = (&read_readable(&*self.disk, path)?.into(), &mut Vec::new());
+        let items = intact_items(
+            &mut FileCheck {
+                path,
+                bytes,
+                damage,
+            },
+            key,
+            is_truncated,
+        )?;
+        let mut by_offset = BTreeMap::from_iter(damage.iter().map(|range| (range.offset, None)));
+        by_offset.extend((is_truncated || items.is_empty()).then_some((u64::MAX, None)));
+        for (entry, item) in items {
+            by_offset.insert(
+                entry.offset.into(),
+                Some((entry.id, entry.attributes, item)),
+            );
+        }
+        Ok(by_offset.into_values().collect())
+    }
+}
