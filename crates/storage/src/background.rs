@@ -1,5 +1,5 @@
 //! The background thread. It flushes and recycles sealed journal files, pages stores out of memory,
-//! removes dead segments and compacts those that are mostly dead.
+//! removes dead segments and compacts those that are mostly dead. `replace` handles damaged files.
 //!
 //! # Flushing a journal file
 //!
@@ -21,7 +21,9 @@
 //! same id and bytes in both, and the index in a checkpoint tells the owner which records it
 //! already includes.
 
-use std::cell::RefCell;
+mod replace;
+
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -54,6 +56,8 @@ const CHECKPOINT_SET_BYTES: usize = 4 << 20;
 /// The state of the background thread.
 pub(crate) struct Background {
     pub(crate) disk: Arc<dyn Disk>,
+    /// Fails instead of waiting for a file descriptor.
+    pub(crate) plain_disk: Arc<dyn Disk>,
     pub(crate) dir: PathBuf,
     pub(crate) pool: Arc<Pool>,
     pub(crate) segments: Arc<SegmentStore>,
@@ -66,6 +70,10 @@ pub(crate) struct Background {
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) stop: Arc<AtomicBool>,
     pub(crate) pending_deletes: RefCell<PendingDeletes>,
+    /// When to look for deleted and damaged files.
+    pub(crate) next_check: Cell<Instant>,
+    /// The newest journal file that was found damaged. It and the older ones are flushed without delay.
+    pub(crate) flush_up_to: Cell<Option<FileId>>,
 }
 
 impl Background {
@@ -92,6 +100,7 @@ impl Background {
         self.manifest.save()?;
         let mut kept = None;
         while !self.stopping() {
+            self.replace_damaged_if_due()?;
             self.manifest.save_if_due()?;
             self.remove_dead()?;
             // Page out first, because something is waiting for that memory. Then compact, before
@@ -104,10 +113,13 @@ impl Background {
                 self.flush(&file)?;
             } else if !self.pending_deletes.borrow().is_empty() {
                 self.notifier.wait_timeout(PENDING_DELETES_POLL);
-            } else if let Some(time) = self.manifest.due_in() {
-                self.notifier.wait_timeout(time);
             } else {
-                self.notifier.wait();
+                let time = self
+                    .next_check
+                    .get()
+                    .saturating_duration_since(Instant::now());
+                self.notifier
+                    .wait_timeout(self.manifest.due_in().map_or(time, |save| save.min(time)));
             }
         }
         Ok(())
@@ -125,6 +137,9 @@ impl Background {
             return Some(file);
         }
         let oldest = self.pool.oldest()?;
+        if Some(oldest.id) <= self.flush_up_to.get() {
+            return Some(oldest);
+        }
         if kept.replace(oldest.id) == Some(oldest.id) {
             return None;
         }
@@ -148,6 +163,7 @@ impl Background {
                      nodes; publishers are blocked");
                 self.owner.set_cap_exceeded(true);
             }
+            self.replace_damaged_if_due()?;
             self.manifest.save_if_due()?;
             self.remove_dead()?;
             match self.page_out.take() {
@@ -171,6 +187,7 @@ impl Background {
         self.checkpoint(file.id, &touched)?;
         self.manifest.forget_journal(file.id);
         self.manifest.save()?;
+        self.remove_if_damaged(file.id)?;
         self.pool.release_oldest()?;
         tracing::debug!(file = %file.id, stores = touched.len(), adopted, copied, "journal file flushed");
         self.owner.released(file.id);
@@ -295,11 +312,11 @@ impl Background {
                 }
             }
             if bytes >= CHECKPOINT_SET_BYTES {
-                self.put_checkpoints(file, &mut states, &std::mem::take(&mut updates))?;
+                self.put_checkpoints(Some(file), &mut states, &std::mem::take(&mut updates))?;
                 bytes = 0;
             }
         }
-        self.put_checkpoints(file, &mut states, &updates)
+        self.put_checkpoints(Some(file), &mut states, &updates)
     }
 
     /// Asks the owner for a store's checkpoint. Drops the store if it is gone.
@@ -315,7 +332,7 @@ impl Background {
 
     fn put_checkpoints(
         &self,
-        file: FileId,
+        released: Option<FileId>,
         states: &mut Vec<(StoreId, u64, Vec<u8>)>,
         updates: &HashMap<StoreId, crate::AppendixUpdate>,
     ) -> Result<()> {
@@ -326,7 +343,7 @@ impl Background {
             .map(|(store, covered, blob)| (*store, *covered, blob.as_slice()))
             .collect();
         self.checkpoints
-            .put_before_release(&set, updates, &streams, file)?;
+            .put_all(&set, updates, &streams, released)?;
         states.clear();
         Ok(())
     }

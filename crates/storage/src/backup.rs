@@ -32,7 +32,7 @@ use crate::location::FileId;
 use crate::loss::{Loss, LostFile};
 use crate::manifest::{self, ListedSegment, Listing, Manifest};
 use crate::segment::{self, SegmentKey, format};
-use crate::verify::{journal_loss, segment_loss};
+use crate::verify::{journal_loss, name_of, segment_loss};
 
 const LINKS: &str = "backup";
 
@@ -220,14 +220,19 @@ impl CaptureSource<'_> {
         self.disk.create_dir(&links).during("create", &links)?;
         self.manifest.without_removals(|| {
             let (file, bytes, frozen) = self.checkpoints.freeze();
-            let (listing, sealed) = self.manifest.with_journal_paused(|listing| {
+            let (listing, sealed, damaged) = self.manifest.with_journal_paused(|listing| {
                 let sealed = self.pool.sealed_ends();
+                let damaged = self.manifest.damaged.list();
                 // The listing now matches the file's length, and later sets only append. Readers
                 // of the checkpoints must not wait: their thread may be needed to end the pause.
                 drop(frozen);
                 while_paused();
-                (listing, sealed)
+                (listing, sealed, damaged)
             });
+            // A segment that could not be read back after a sync is not listed in full.
+            if let Some(file @ LostFile::Segment(..)) = damaged.first() {
+                return Err(io::Error::other("it is damaged")).during("read", &name_of(*file));
+            }
             let checkpoints =
                 BackupFile::new(checkpoint::NAME, bytes, BackupContent::Checkpoints(file));
             let encoded = manifest::encode(&listing);

@@ -22,6 +22,7 @@
 
 mod appendix;
 mod format;
+mod scrub;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{self, IoSlice};
@@ -36,9 +37,10 @@ use self::appendix::Appendices;
 pub use self::appendix::AppendixUpdate;
 pub(crate) use self::format::correct_file;
 use self::format::{BlobLocation, CheckpointEntry, FILE_HEADER_BYTES, SetReader, SetWriter};
-use crate::disk::{Disk, DiskFile, read_full_at, write_all_at};
+use crate::disk::{Disk, DiskFile, read_full_at, remove_if_exists, write_all_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::location::{FileId, LogStreamId, StoreId};
+use crate::loss::LostFile;
 use crate::manifest::Manifest;
 
 pub(crate) const NAME: &str = "checkpoints";
@@ -167,7 +169,7 @@ impl Checkpoints {
         self.put_all(set, updates, streams, Some(file))
     }
 
-    fn put_all(
+    pub(crate) fn put_all(
         &self,
         set: &[(StoreId, u64, &[u8])],
         updates: &HashMap<StoreId, AppendixUpdate>,
@@ -239,8 +241,9 @@ impl Checkpoints {
         self.manifest.note_checkpoints(state.serial);
         if state.bytes
             > 2 * (state.live_bytes + state.appendices.file_bytes()) + self.rewrite_bytes_min
+            && !self.manifest.damaged.contains(LostFile::Checkpoints)
         {
-            self.rewrite(&mut state)?;
+            self.rewrite_if_readable(&mut state)?;
         }
         Ok(())
     }
@@ -392,10 +395,7 @@ fn create(
     fill: impl FnOnce(&dyn DiskFile, &Path) -> Result<u64>,
 ) -> Result<(Arc<dyn DiskFile>, u64)> {
     let path = dir.join(REWRITTEN_NAME);
-    match disk.remove(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        removed => removed.during("remove", &path)?,
-    }
+    remove_if_exists(disk, &path).during("remove", &path)?;
     let file = disk.create(&path).during("create", &path)?;
     let header = format::encode_file_header();
     write_all_at(&*file, &mut [IoSlice::new(&header)], 0).during("write", &path)?;

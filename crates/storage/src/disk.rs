@@ -102,6 +102,13 @@ pub(crate) fn read_full_at(file: &dyn DiskFile, into: &mut [u8], offset: u64) ->
     Ok(done)
 }
 
+pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    match disk.remove(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 /// Writes all parts, continuing after short writes.
 pub(crate) fn write_all_at(
     file: &dyn DiskFile,

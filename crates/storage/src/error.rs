@@ -122,6 +122,21 @@ impl StorageError {
         }
     }
 
+    /// Returns the file that is damaged, missing or unreadable, if that is the error.
+    pub fn damaged_path(&self) -> Option<&Path> {
+        match self {
+            Self::Corrupt { path, .. }
+            | Self::Io {
+                doing: "read",
+                path,
+                ..
+            } => Some(path),
+            Self::Io { path, .. } if self.is_not_found() => Some(path),
+            Self::Lost(losses) => Some(&losses.first()?.path),
+            _ => None,
+        }
+    }
+
     /// Returns whether the error is an I/O error for a missing file or directory.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)

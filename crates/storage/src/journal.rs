@@ -232,6 +232,8 @@ impl<T: Send + 'static> Journal<T> {
 pub(crate) trait JournalHandle: Send + Sync {
     /// Highest index of each stream.
     fn last_indexes(&self) -> Vec<(LogStreamId, u64)>;
+    /// See [`Journal::seal`].
+    fn seal(&self);
     /// Refuses further appends. Queued records are still written.
     fn close(&self);
     /// Stops the journal because another part of the storage has failed.
@@ -242,6 +244,10 @@ pub(crate) trait JournalHandle: Send + Sync {
 impl<T: Send + 'static> JournalHandle for AppendQueue<T> {
     fn last_indexes(&self) -> Vec<(LogStreamId, u64)> {
         Self::last_indexes(self)
+    }
+
+    fn seal(&self) {
+        self.request_seal();
     }
 
     fn close(&self) {

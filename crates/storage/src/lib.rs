@@ -30,6 +30,7 @@ mod loss;
 mod options;
 
 mod damage;
+mod damaged_files;
 mod data_dir;
 mod disk;
 mod flipped_bit;
@@ -37,6 +38,7 @@ mod freed_memory;
 mod notifier;
 mod owner;
 mod replacement;
+mod uncached;
 
 mod adoption;
 mod background;
@@ -52,6 +54,7 @@ mod pending_deletes;
 mod recovery;
 mod repair;
 mod salvage;
+mod scrub;
 mod segment;
 mod storage;
 mod verify;
@@ -76,6 +79,7 @@ pub use recovery::{Recovery, Replayed};
 pub use repair::{Repair, accept_loss, accept_loss_on, correct_flipped_bits};
 pub use replacement::{Replacement, rename_aside, with_readable_files};
 pub use salvage::{DamagedDirectory, JournalPart, SegmentFiles, SegmentIndex, StoredItem};
+pub use scrub::Scrubber;
 pub use segment::{
     Item, RecoveredItem, RecoveredItems, SegmentBuffer, SegmentSpan, SegmentStore, SegmentUsage,
     StoreUsage,

@@ -17,7 +17,7 @@ pub struct Loss {
 }
 
 /// The role of a lost file in the data directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LostFile {
     /// The segment of a store with this sequence number.
     Segment(StoreId, u32),

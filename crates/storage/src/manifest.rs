@@ -29,6 +29,7 @@
 //! overwritten in place, so unlisting needs no free space and a full disk can still be emptied.
 
 mod format;
+mod scrub;
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, IoSlice};
@@ -41,6 +42,7 @@ use parking_lot::Mutex;
 
 use self::format::Decoded;
 pub(crate) use self::format::{ListedSegment, Listing};
+use crate::damaged_files::DamagedFiles;
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile, read_full_at, write_all_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::location::{FileId, StoreId};
@@ -83,6 +85,8 @@ pub(crate) struct Manifest {
     delay_ms: AtomicU64,
     /// Held for the whole of a save.
     copies: Mutex<Copies>,
+    /// Kept only in memory.
+    pub(crate) damaged: Arc<DamagedFiles>,
 }
 
 #[derive(Debug)]
@@ -187,6 +191,7 @@ impl Manifest {
             due: Mutex::new(None),
             delay_ms: AtomicU64::new(SAVE_DELAY_MS),
             copies: Mutex::new(copies),
+            damaged: Arc::default(),
         })
     }
 

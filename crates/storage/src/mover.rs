@@ -118,8 +118,7 @@ impl<'a> ItemMover<'a> {
 
     /// Moves the live items out of the emptiest segment of a store that has too much dead data.
     pub(crate) fn compact(&mut self, store: StoreId) -> Result<()> {
-        let can_repair = self.owner.can_repair(store);
-        let Some(victim) = self.segments.select_for_compaction(store, can_repair)? else {
+        let Some(victim) = self.segments.select_for_compaction(store)? else {
             return Ok(());
         };
         let mut unreadable = 0;
@@ -155,13 +154,10 @@ impl<'a> ItemMover<'a> {
             }
             let location = &item.location;
             let held = run.as_ref().and_then(|run| run.get(location));
-            let bytes = match held {
-                Some(bytes) => Some(bytes),
-                None => match self.segments.read_ahead(store, location, READ_AHEAD_BYTES) {
-                    Err(_) if self.owner.can_repair(store) => None,
-                    read => run.insert(read?).get(location),
-                },
-            };
+            let bytes = held.or_else(|| {
+                let read = self.segments.read_ahead(store, location, READ_AHEAD_BYTES);
+                run.insert(read.ok()?).get(location)
+            });
             let Some(bytes) = bytes else {
                 tracing::error!(%store, segment = location.segment, offset = location.offset,
                     id = item.id, "skipped compaction of a segment that contains a damaged item");

@@ -17,16 +17,8 @@ impl Notifier {
         self.wake.notify_one();
     }
 
-    /// Blocks until the next notification. Returns at once if there was one since the last wait.
-    pub(crate) fn wait(&self) {
-        let mut notified = self.notified.lock();
-        while !*notified {
-            self.wake.wait(&mut notified);
-        }
-        *notified = false;
-    }
-
-    /// Like `wait`, but for no longer than the time given.
+    /// Blocks until the next notification, for no longer than `time`. Returns at once if there was one
+    /// since the last wait.
     pub(crate) fn wait_timeout(&self, time: Duration) {
         let mut notified = self.notified.lock();
         if !*notified {

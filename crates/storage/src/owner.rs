@@ -106,12 +106,6 @@ pub trait Owner: Send + Sync {
     /// the others.
     fn retain_live(&self, tier: Tier, store: StoreId, items: &mut Vec<(u64, Location)>);
 
-    /// Returns whether the owner repairs the store's damaged segments. If so, a read error in a
-    /// compaction marks the segment instead of stopping the storage.
-    fn can_repair(&self, _store: StoreId) -> bool {
-        false
-    }
-
     /// Returns the id of the first item to page out, such that the items before it take about
     /// `keep_bytes` of memory.
     fn first_pageable_id(&self, store: StoreId, keep_bytes: u64) -> u64;
@@ -139,6 +133,12 @@ pub trait Owner: Send + Sync {
     /// journal. The effects of records up to the index are already in the state, but those records
     /// are still the only copy of live items that are not in a segment.
     fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64>;
+
+    /// As [`Owner::checkpoint`], between two flushes, for a store whose checkpoint is unreadable. After
+    /// `None`, or an index below that of the unreadable one, the call is repeated later.
+    fn replacement_checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
+        self.checkpoint(store, out)
+    }
 
     /// Returns the change of the store's appendix, if there is one. A flush calls this after
     /// [`Owner::checkpoint`], and stores both together. `stored` is the result of

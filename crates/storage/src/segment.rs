@@ -24,9 +24,10 @@ mod records;
 mod recovered;
 mod removal;
 mod salvage;
+mod scrub;
 mod writer;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -117,8 +118,6 @@ pub struct SegmentStore {
     file_bytes: Arc<AtomicU64>,
     /// Dead segments, for the background thread to remove.
     dead: Mutex<Vec<SegmentKey>>,
-    /// Segments in which a read has failed. Locked after a store's accounting.
-    damaged: Mutex<BTreeSet<SegmentKey>>,
     notifier: Arc<Notifier>,
     /// Whether the file system has refused a hard link.
     links_refused: AtomicBool,
@@ -189,7 +188,6 @@ impl SegmentStore {
             stores: Mutex::new(stores),
             file_bytes,
             dead: Mutex::default(),
-            damaged: Mutex::default(),
             notifier,
             links_refused: AtomicBool::new(false),
             compaction_lock: RwLock::default(),
@@ -237,7 +235,7 @@ impl SegmentStore {
         if !writer.loaded {
             self.load_newest(store, held, writer)?;
         }
-        self.close_if_damaged(writer)?;
+        writer.close_if_damaged(&self.files)?;
         let mut locations = Vec::with_capacity(items.len());
         for item in items {
             let location = writer.append(&self.files, store, item, self.segment_bytes)?;

@@ -22,6 +22,7 @@ use crate::journal::pool::Pool;
 use crate::journal::sync_times::SyncTimes;
 use crate::journal::{self, Journal, JournalHandle};
 use crate::location::{StoreId, Tier};
+use crate::loss::LostFile;
 use crate::manifest::{self, Manifest};
 use crate::notifier::Notifier;
 use crate::options::Options;
@@ -29,8 +30,10 @@ use crate::owner::{FlushSink, Owner};
 use crate::page_out::PageOutRequests;
 use crate::recovery::{Recovery, Replayed};
 use crate::salvage::SegmentFiles;
+use crate::scrub::Scrubber;
 use crate::segment::SegmentStore;
-use crate::verify::find_losses;
+use crate::uncached::UncachedDisk;
+use crate::verify::{file_at, find_losses, name_of};
 
 /// The names in a data directory that hold the storage's durable data.
 pub const DURABLE_ENTRIES: [&str; 5] = [
@@ -261,6 +264,9 @@ impl Storage {
             notifier: Arc::clone(&self.notifier),
             stop: Arc::clone(&self.stop),
             pending_deletes: Default::default(),
+            plain_disk: Arc::clone(&self.plain_disk),
+            next_check: Instant::now().into(),
+            flush_up_to: None.into(),
         };
         let thread = background
             .start()
@@ -338,6 +344,47 @@ impl Storage {
             pool: &pool,
         };
         source.capture(while_paused)
+    }
+
+    /// Returns a scrubber that reads no more than this many bytes a second.
+    pub fn scrubber(&self, bytes_per_second: u64) -> Scrubber {
+        Scrubber {
+            disk: Arc::new(UncachedDisk {
+                disk: Arc::clone(&self.disk),
+                bytes_per_second,
+                stop: Arc::clone(&self.stop),
+            }),
+            dir: self.dir.clone(),
+            manifest: Arc::clone(&self.manifest),
+            checkpoints: Arc::clone(&self.checkpoints),
+            segments: Arc::clone(&self.segments),
+        }
+    }
+
+    /// Starts the repair of the file that an error shows to be damaged, if there is one.
+    pub fn report_damage(&self, error: &StorageError) {
+        match error.damaged_path().and_then(file_at) {
+            Some(LostFile::Segment(store, segment)) => {
+                self.segments.mark_damaged(store, segment, error)
+            }
+            Some(file) => self.manifest.damaged.insert(file, error),
+            None => {}
+        }
+    }
+
+    /// Returns the damaged files that are still in use, relative to the data directory.
+    pub fn damaged_files(&self) -> Vec<PathBuf> {
+        self.manifest
+            .damaged
+            .list()
+            .into_iter()
+            .map(name_of)
+            .collect()
+    }
+
+    /// Returns the number of damaged files that were replaced or emptied since the start.
+    pub fn repaired_files(&self) -> u64 {
+        self.manifest.damaged.replaced()
     }
 
     /// Bytes on disk. This waits for no I/O, and takes constant time.

@@ -3,7 +3,7 @@
 //! It reads the checkpoint file, one record of each journal file and four bytes of each segment.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::checkpoint;
@@ -113,6 +113,18 @@ pub fn file_at(path: &Path) -> Option<LostFile> {
         (Some((id, true)), _) => Some(LostFile::Journal(id)),
         (_, Some((store, sequence))) => Some(LostFile::Segment(store, sequence)),
         _ => (name == checkpoint::NAME).then_some(LostFile::Checkpoints),
+    }
+}
+
+/// Returns the path of a file, relative to the data directory.
+pub(crate) fn name_of(file: LostFile) -> PathBuf {
+    match file {
+        LostFile::Segment(store, segment) => {
+            Path::new(SEGMENTS).join(segment::file_name((store, segment)))
+        }
+        LostFile::Journal(id) => pool::used_path(Path::new(JOURNAL), id),
+        LostFile::Checkpoints => checkpoint::NAME.into(),
+        LostFile::Manifest => manifest::NAMES[0].into(),
     }
 }
 

@@ -21,7 +21,7 @@ use super::blocks::BlockBuffer;
 use super::record::{self, JournalFileHeader};
 use super::sparse_index::SparseIndex;
 use super::sync_times::SyncHistogram;
-use crate::disk::{Disk, DiskFile, read_full_at};
+use crate::disk::{Disk, DiskFile, read_full_at, remove_if_exists};
 use crate::error::{IoContext, Result};
 use crate::location::{FileId, LogStreamId};
 use crate::notifier::Notifier;
@@ -220,16 +220,17 @@ impl Pool {
 
     fn prepare(&self, id: FileId, capacity: u64, recycled: Option<FreeFile>) -> Result<FreshFile> {
         let path = used_path(&self.dir, id);
-        let zeroed = match recycled {
-            Some(free) => {
-                let from = free_path(&self.dir, free.id);
-                self.disk.rename(&from, &path).during("rename", &from)?;
-                free.bytes
-            }
-            None => {
-                self.disk.create(&path).during("create", &path)?;
-                0
-            }
+        let renamed = recycled.map(|free| {
+            let from = free_path(&self.dir, free.id);
+            self.disk
+                .rename(&from, &path)
+                .during("rename", &from)
+                .map(|()| free.bytes)
+        });
+        let zeroed = match renamed {
+            Some(Ok(bytes)) => bytes,
+            Some(Err(error)) if !error.is_not_found() => return Err(error),
+            _ => self.disk.create(&path).during("create", &path).map(|_| 0)?,
         };
         // Sync the name before the first write. If a crash undid the rename, a recycled file must
         // still hold its old records. Also, no record may be reported as durable while the name of
@@ -308,7 +309,10 @@ impl Pool {
                 self.disk
                     .remove_gradually(&path, &|| self.is_short_of_space())
             };
-            MutexGuard::unlocked(&mut files, remove).during("remove", &path)?;
+            match MutexGuard::unlocked(&mut files, remove) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed.during("remove", &path)?,
+            }
         }
         Ok(files.taken_bytes() <= self.bytes_max)
     }
@@ -395,7 +399,9 @@ impl Pool {
             opened => opened.during("open", segment)?,
         };
         let mut header = [0; record::FILE_HEADER_BYTES as usize];
-        read_full_at(&*file, &mut header, 0).during("read", segment)?;
+        if read_full_at(&*file, &mut header, 0).is_err() {
+            return Ok(false);
+        }
         let JournalFileHeader::Valid { file: id, .. } = record::decode_file_header(&header) else {
             return Ok(false);
         };
@@ -432,7 +438,7 @@ impl Pool {
 
     fn remove(&self, file: FreeFile) -> Result<()> {
         let path = free_path(&self.dir, file.id);
-        self.disk.remove(&path).during("remove", &path)
+        remove_if_exists(&*self.disk, &path).during("remove", &path)
     }
 
     /// Sets whether disk space is low. While it is, no free files are kept and sealed files are
@@ -492,7 +498,10 @@ impl PoolState {
 /// journal name is removed.
 pub(crate) fn release_file(disk: &dyn Disk, dir: &Path, id: FileId) -> Result<Option<FreeFile>> {
     let path = used_path(dir, id);
-    let file = disk.open(&path).during("open", &path)?;
+    let file = match disk.open(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened.during("open", &path)?,
+    };
     if file.link_count().during("stat", &path)? > 1 {
         disk.remove(&path).during("remove", &path)?;
         // The segment is truncated when it dies, so a crash must not bring this name back.

@@ -14,6 +14,7 @@ use super::sparse_index::SparseIndex;
 use crate::disk::{DiskFile, write_all_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::location::{FileId, LogStreamId, Position};
+use crate::loss::LostFile;
 use crate::manifest::Manifest;
 use crate::owner::{FlushSink, Flushed};
 
@@ -85,6 +86,7 @@ impl<T: Send + 'static> JournalWriter<T> {
                 }
                 WakeReason::Poisoned => return Ok(()),
             }
+            self.seal_if_damaged()?;
         }
     }
 
@@ -137,6 +139,18 @@ impl<T: Send + 'static> JournalWriter<T> {
         let (count, bytes) =
             records.fold((0, 0), |(n, bytes), at| (n + 1, bytes + u64::from(at.len)));
         self.append_queue.synced(count, bytes);
+        Ok(())
+    }
+
+    /// A request to seal waits for an empty queue, which a busy journal may never have.
+    fn seal_if_damaged(&mut self) -> Result<()> {
+        let file = self
+            .active
+            .as_ref()
+            .map(|active| LostFile::Journal(active.fresh.id));
+        if file.is_some_and(|file| self.manifest.damaged.contains(file)) {
+            self.seal()?;
+        }
         Ok(())
     }
 

@@ -217,6 +217,12 @@ impl StoreAccounting {
         counters.is_some_and(|counters| counters.is_adopted)
     }
 
+    pub(super) fn has_live_items(&self, segment: u32) -> bool {
+        self.segments
+            .get(&segment)
+            .is_some_and(|counters| counters.live_items > 0)
+    }
+
     pub(super) fn is_dead(&self, segment: u32) -> bool {
         self.segments
             .get(&segment)

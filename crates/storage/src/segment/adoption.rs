@@ -15,9 +15,13 @@ use super::records::RecordRanges;
 use super::writer::SegmentWriter;
 use super::{SegmentStore, Store};
 use crate::disk::write_all_at;
-use crate::error::{IoContext, Result};
+use crate::error::{IoContext, Result, StorageError};
 use crate::journal::pool::SealedFile;
+use crate::journal::record::{self, JournalFileHeader};
+use crate::journal::scan::{FileAge, Scanner};
+use crate::journal::sparse_index::SparseIndex;
 use crate::location::{Location, StoreId};
+use crate::loss::LostFile;
 
 impl SegmentStore {
     /// Returns whether a file of this size can be adopted. Small files never are, or there would be
@@ -61,7 +65,7 @@ impl SegmentStore {
             return Ok(None);
         }
         // Only the newest segment may be without a footer.
-        self.close_if_damaged(writer)?;
+        writer.close_if_damaged(&self.files)?;
         writer.close(&self.files)?;
         if !self.link_as_segment(key, path)? {
             return Ok(None);
@@ -69,7 +73,7 @@ impl SegmentStore {
         writer.start_after(key.1);
         let file = self.files.get(key).during("open", path)?;
         let bytes = file.len().during("stat", path)?;
-        self.files.note_durable(key, &*file, bytes)?;
+        self.files.note_written(key, &*file, bytes);
         let found = SegmentSummary {
             items: entries.len() as u64,
             item_bytes: entries.iter().map(|entry| u64::from(entry.len)).sum(),
@@ -82,7 +86,7 @@ impl SegmentStore {
 
     /// Writes the segment header and footer after the journal's end mark, where the journal never
     /// reads. Returns false if the file already has two links: it was adopted before a restart, and
-    /// its other live items are copied.
+    /// its other live items are copied. A damaged file is not adopted either.
     fn write_adoption(
         &self,
         key: SegmentKey,
@@ -90,11 +94,22 @@ impl SegmentStore {
         path: &Path,
         entries: &[FooterEntry],
     ) -> Result<bool> {
-        let file = self.files.disk().open(path).during("open", path)?;
-        if file.link_count().during("stat", path)? > 1 {
+        let (end, journal) = (sealed.end_with_mark(), LostFile::Journal(sealed.id));
+        let file = match self.files.disk().open(path).during("open", path) {
+            Ok(file) => file,
+            Err(error) => {
+                self.files.damaged.insert(journal, &error);
+                return Ok(false);
+            }
+        };
+        if file.len().during("stat", path)? < end {
+            self.files
+                .damaged
+                .insert(journal, &format_args!("{} is truncated", path.display()));
+        }
+        if self.files.damaged.contains(journal) || file.link_count().during("stat", path)? > 1 {
             return Ok(false);
         }
-        let end = sealed.end_with_mark();
         let records = RecordIndex {
             file: sealed.id,
             sparse_index: sealed.sparse_index.clone(),
@@ -114,6 +129,8 @@ impl SegmentStore {
                 self.links_refused.store(true, Ordering::Relaxed);
                 return Ok(false);
             }
+            // The journal file has just been deleted.
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
             linked => linked.during("link", path)?,
         }
         // A store that was empty in between restarts its numbering, so a cached handle may be
@@ -160,9 +177,33 @@ impl SegmentStore {
             return Ok(records);
         }
         let missing = || segment.damage(0, "invalid segment (a former journal file)");
-        let records = Arc::new(segment.read_record_index()?.ok_or_else(missing)?);
+        let records = Arc::new(match segment.read_record_index() {
+            Err(error @ StorageError::Corrupt { .. }) => {
+                self.mark_damaged(segment.key.0, segment.key.1, &error);
+                scan_record_index(segment)?.ok_or(error)?
+            }
+            read => read?.ok_or_else(missing)?,
+        });
         self.files.cache_record_index(segment.key, &records);
         Ok(records)
+    }
+}
+
+/// Indexes the records up to the first damaged one, so that a damaged footer costs no item.
+fn scan_record_index(segment: &SegmentFile) -> Result<Option<RecordIndex>> {
+    let header = record::decode_file_header(&segment.read(0, record::FILE_HEADER_BYTES)?);
+    let JournalFileHeader::Valid { file, .. } = header else {
+        return Ok(None);
+    };
+    let mut sparse_index = SparseIndex::default();
+    let scanned =
+        Scanner::open(&*segment.file, &segment.path, file, FileAge::Older)?.scan(|found| {
+            sparse_index.add_record(u64::from(found.at.offset) - record::RECORD_HEADER_BYTES);
+            Ok(())
+        });
+    match scanned {
+        Ok(_) | Err(StorageError::Corrupt { .. }) => Ok(Some(RecordIndex { file, sparse_index })),
+        Err(error) => Err(error),
     }
 }
 

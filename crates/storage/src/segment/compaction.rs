@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use super::accounting::StoreAccounting;
 use super::reader::SegmentFile;
 use super::{RecoveredItem, SegmentStore};
-use crate::error::{IoContext, Result, StorageError};
+use crate::error::{IoContext, Result};
 use crate::location::{Location, StoreId};
 
 /// The minimum allowance of a store, however many there are. Less is not worth a compaction.
@@ -53,7 +53,6 @@ impl SegmentStore {
     pub(crate) fn select_for_compaction(
         &self,
         store: StoreId,
-        can_repair: bool,
     ) -> Result<Option<CompactionCandidate>> {
         let Some(held) = self.store(store) else {
             return Ok(None);
@@ -71,12 +70,16 @@ impl SegmentStore {
         writer.stop_appending(&self.files, segment)?;
         drop(writer);
         match self.items_of(store, segment) {
-            Err(error) if can_repair || matches!(error, StorageError::Corrupt { .. }) => {
-                tracing::error!(%error, "skipped compaction of a damaged segment");
+            Ok(items) if !self.files.is_damaged((store, segment)) => {
+                Ok(Some(CompactionCandidate { segment, items }))
+            }
+            read => {
+                if let Err(error) = read {
+                    self.mark_damaged(store, segment, &error);
+                }
                 self.compacted(store, segment, 1);
                 Ok(None)
             }
-            items => items.map(|items| Some(CompactionCandidate { segment, items })),
         }
     }
 
@@ -105,7 +108,12 @@ impl SegmentStore {
             return;
         };
         if unreadable > 0 {
-            self.mark_damaged(store, segment);
+            let path = self.files.path((store, segment));
+            self.mark_damaged(
+                store,
+                segment,
+                &format_args!("{} has unreadable items", path.display()),
+            );
         }
         let mut account = held.accounting.lock();
         if unreadable == 0 {

@@ -2,6 +2,7 @@
 //! descriptors.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,9 +12,11 @@ use parking_lot::Mutex;
 
 use super::footer_cache::{self, FooterCache};
 use super::format::RecordIndex;
+use crate::damaged_files::DamagedFiles;
 use crate::disk::{Disk, DiskFile};
 use crate::error::Result;
 use crate::location::StoreId;
+use crate::loss::LostFile;
 use crate::manifest::{self, ListedSegment, Manifest};
 
 /// Identifies a segment by its store and sequence number.
@@ -27,6 +30,7 @@ pub(super) struct OpenFiles {
     is_durable: bool,
     /// Where durable segments are listed.
     manifest: Option<Arc<Manifest>>,
+    pub(super) damaged: Arc<DamagedFiles>,
     files: Mutex<HandleCache>,
     /// The remaining budget of the footer caches, in entries.
     footer_budget: Arc<AtomicU64>,
@@ -77,6 +81,9 @@ impl OpenFiles {
             dir: dir.to_path_buf(),
             files_max,
             is_durable,
+            damaged: manifest
+                .as_ref()
+                .map_or_else(Arc::default, |listed| Arc::clone(&listed.damaged)),
             manifest,
             files: Mutex::default(),
             footer_budget: Arc::new(AtomicU64::new(footer_cache::ENTRIES_MAX)),
@@ -110,6 +117,22 @@ impl OpenFiles {
             listed.note_segment(key, ListedSegment { bytes, fingerprint });
         }
         Ok(())
+    }
+
+    /// As `note_durable`, after a write. A read error marks the segment instead.
+    pub(super) fn note_written(&self, key: SegmentKey, file: &dyn DiskFile, bytes: u64) {
+        if let Err(error) = self.note_durable(key, file, bytes) {
+            self.mark_damaged(key, &error);
+        }
+    }
+
+    /// The caller holds one of the store's locks, so the segment is not being removed.
+    pub(super) fn mark_damaged(&self, key: SegmentKey, why: &dyn Display) {
+        self.damaged.insert(LostFile::Segment(key.0, key.1), why);
+    }
+
+    pub(super) fn is_damaged(&self, key: SegmentKey) -> bool {
+        self.damaged.contains(LostFile::Segment(key.0, key.1))
     }
 
     /// Returns the length up to which a segment is known to have been synced.

@@ -7,6 +7,7 @@ use super::{SegmentKey, SegmentStore};
 use crate::error::{IoContext, Result};
 use crate::journal::pool::Pool;
 use crate::location::{Location, StoreId};
+use crate::loss::LostFile;
 
 impl SegmentStore {
     /// Marks the items as dead. It only updates counters, so it may be called under the owner's
@@ -103,7 +104,7 @@ impl SegmentStore {
         writer.forget(key.1);
         self.files.forget(key);
         let path = self.files.path(key);
-        let recycler = journal.filter(|_| is_adopted && !self.damaged.lock().contains(&key));
+        let recycler = journal.filter(|_| is_adopted && !self.files.is_damaged(key));
         if !recycler.map_or(Ok(false), |journal| journal.recycle_segment(&path))? {
             match self.files.disk().remove_gradually(&path, is_urgent) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -112,7 +113,7 @@ impl SegmentStore {
         }
         let mut account = held.accounting.lock();
         account.remove(key.1);
-        self.damaged.lock().remove(&key);
+        self.files.damaged.remove(LostFile::Segment(key.0, key.1));
         if account.is_empty() {
             // A thread that waits for this writer sees the flag and looks the store up again.
             writer.retired = true;

@@ -153,7 +153,7 @@ impl SegmentWriter {
             {
                 file.sync().during("sync", &files.path(open.key))?;
                 open.synced = open.written;
-                files.note_durable(open.key, &*file, open.written)?;
+                files.note_written(open.key, &*file, open.written);
             }
             open.buffer = Vec::new();
         }
@@ -183,21 +183,20 @@ impl SegmentWriter {
         let segment = SegmentFile::new(files, open.key, file);
         if let Some(entries) = open.entries {
             write_footer(&segment, entries.entries(), open.written)?;
-            return files.note_durable(open.key, &*segment.file, open.written);
+        } else {
+            match segment.contents() {
+                Ok(Some(read)) if read.end == open.written => {
+                    write_footer(&segment, &read.entries, read.end)?
+                }
+                read => {
+                    let short = segment.damage(open.synced, "invalid segment item");
+                    files.mark_damaged(open.key, &read.err().unwrap_or(short));
+                    segment.file.sync().during("sync", &path)?;
+                }
+            }
         }
-        let contents = segment
-            .contents()?
-            .filter(|contents| contents.end == open.written);
-        let Some(contents) = contents else {
-            let (path, offset) = (segment.path, open.synced);
-            return Err(StorageError::Corrupt {
-                path,
-                offset,
-                what: "a newly written segment failed verification",
-            });
-        };
-        write_footer(&segment, &contents.entries, contents.end)?;
-        files.note_durable(open.key, &*segment.file, contents.end)
+        files.note_written(open.key, &*segment.file, open.written);
+        Ok(())
     }
 
     /// Stops appending to `segment` if it is the open one, without writing a footer. It is about to
@@ -210,13 +209,20 @@ impl SegmentWriter {
         Ok(())
     }
 
-    pub(super) fn open_key(&self) -> Option<SegmentKey> {
-        self.open.as_ref().map(|open| open.key)
-    }
-
-    /// Closes the open segment without reading its items. It gets a footer if the entries are
-    /// cached, so that it can be loaded if the node stops before it is removed.
-    pub(super) fn close_damaged(&mut self, files: &OpenFiles) -> Result<()> {
+    /// Closes the open segment if it is damaged, without reading its items. It gets a footer if the
+    /// entries are cached, so that it can be loaded if the node stops before it is removed.
+    pub(super) fn close_if_damaged(&mut self, files: &OpenFiles) -> Result<()> {
+        let Some(open) = &mut self.open else {
+            return Ok(());
+        };
+        if open.file.is_none()
+            && let Err(error) = open.reopen(files)
+        {
+            files.mark_damaged(open.key, &error);
+        }
+        if !files.is_damaged(open.key) {
+            return Ok(());
+        }
         self.sync(files)?;
         if let Some(open) = self.open.take()
             && let Some(entries) = open.entries
@@ -245,6 +251,19 @@ impl SegmentWriter {
 impl OpenSegment {
     fn end(&self) -> u64 {
         self.written + self.buffer.len() as u64
+    }
+
+    /// Opens the file for the writes up to the next sync, unless it was deleted or truncated.
+    fn reopen(&mut self, files: &OpenFiles) -> Result<()> {
+        let path = files.path(self.key);
+        let file = files.get(self.key).during("open", &path)?;
+        let offset = file.len().during("stat", &path)?;
+        if offset < self.written || file.link_count().during("stat", &path)? == 0 {
+            let what = "the file was truncated or deleted";
+            return Err(StorageError::Corrupt { path, offset, what });
+        }
+        self.file = Some(file);
+        Ok(())
     }
 
     fn write(&mut self, files: &OpenFiles) -> Result<()> {

@@ -13,6 +13,7 @@ mod flush;
 mod full_disk;
 mod fuzz;
 mod journal;
+mod scrub;
 mod segments;
 #[path = "../support/mod.rs"]
 mod support;
