@@ -401,6 +401,11 @@ storage:
   # The same for transient messages that were moved out of memory, and for messages of blocked
   # publishers that wait on disk. At this limit, transient messages stay in memory. Scope: local.
   temp_limit: off
+  # Time between the starts of two scrubs, which read all stored data to find and repair damage:
+  # at least 1s, or off. Scope: local.
+  scrub_interval: 1d
+  # The most that a scrub reads in a second, at least 100kB. Scope: local.
+  scrub_rate: 2MB
 
 memory:
   # Publishers are blocked while the broker uses more memory than this: a fraction from 0 to 1 of

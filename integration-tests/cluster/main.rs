@@ -51,6 +51,7 @@ mod replicas;
 mod resize;
 mod retries;
 mod scenario;
+mod scrub;
 mod shared_settings;
 mod shovels;
 mod slow_node;

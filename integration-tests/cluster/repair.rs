@@ -29,6 +29,7 @@ enum Reader {
     ManualAcks,
     Get,
     DeadLetter,
+    UnkeptDeadLetter,
 }
 
 fn names() -> impl Iterator<Item = String> {
@@ -39,7 +40,7 @@ fn texts() -> Vec<String> {
     Vec::from_iter((0..MESSAGES).map(|number| format!("message {number:04}")))
 }
 
-fn fill(channel: &Channel, queue: &str, megabytes: usize) {
+pub(crate) fn fill(channel: &Channel, queue: &str, megabytes: usize) {
     let message = Publication::to_queue(queue, "m".repeat(100_000));
     for _ in 0..megabytes * 10 {
         expect_soon("a confirm", &true, || channel.publish_confirmed(&message));
@@ -47,8 +48,8 @@ fn fill(channel: &Channel, queue: &str, megabytes: usize) {
 }
 
 /// Returns a cluster whose members have the messages in a segment, and the queue's leader.
-fn start() -> (TestCluster, u64) {
-    let cluster = TestCluster::of_nodes(NODES, &SMALL);
+fn start(settings: &[&str]) -> (TestCluster, u64) {
+    let cluster = TestCluster::of_nodes(NODES, &[&SMALL[..], settings].concat());
     let channel = cluster.channel(1);
     let queue = QueueSpec::quorum(QUEUE).argument("x-dead-letter-exchange", "");
     channel.declare(&queue.argument("x-dead-letter-routing-key", DEAD));
@@ -89,7 +90,8 @@ fn has_repaired(cluster: &TestCluster, node: u64) -> bool {
 }
 
 fn expect_repair(damage: Damage, reader: Reader) {
-    let (mut cluster, leader) = start();
+    let is_kept = !matches!(reader, Reader::UnkeptDeadLetter);
+    let (mut cluster, leader) = start(&[&format!("quorum.default_dead_letter_queue={is_kept}")]);
     let [receiver, other] = others(leader);
     let (channel, consumer) = (cluster.channel(leader), ConsumerSpec::of(QUEUE));
     let mut left = texts();
@@ -120,12 +122,14 @@ fn expect_repair(damage: Damage, reader: Reader) {
                 assert_eq!(channel.take(QUEUE).map(|got| got.text()), Some(text));
             }
         }
-        Reader::DeadLetter => {
+        Reader::DeadLetter | Reader::UnkeptDeadLetter => {
             channel.consume(&consumer);
             let deliveries = channel.expect_deliveries(MESSAGES);
             segment = inflict(&cluster, leader, damage);
             channel.discard(&deliveries[DAMAGED]);
             assert_eq!(channel.get_soon(DEAD).text(), left.remove(DAMAGED));
+            channel.discard(&deliveries[0]);
+            assert_eq!(channel.get_soon(DEAD).text(), left.remove(0));
         }
     }
     channel.close();
@@ -162,8 +166,13 @@ fn a_damaged_segment_of_the_leader_loses_no_message() {
 }
 
 #[test]
+fn an_unreadable_dead_letter_is_repaired_although_its_queue_keeps_none() {
+    expect_repair(Damage::FlippedBit, Reader::UnkeptDeadLetter);
+}
+
+#[test]
 fn a_message_without_an_intact_copy_stays_and_the_others_are_delivered() {
-    let (cluster, leader) = start();
+    let (cluster, leader) = start(&[]);
     for node in 1..=NODES {
         inflict(&cluster, node, Damage::FlippedBit);
     }

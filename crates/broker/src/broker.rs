@@ -31,6 +31,8 @@ use crate::engine::{deadlines, flow_monitor};
 use crate::format::ids::{METADATA_STREAM, stream_of};
 use crate::lifecycle::flush::StoreOwner;
 use crate::lifecycle::preload::Preloader;
+use crate::lifecycle::repair::Repairer;
+use crate::lifecycle::scrub::Scrub;
 use crate::lifecycle::startup::Startup;
 use crate::lifecycle::{data_loss, member_recovery, recovery};
 use crate::log::completion::Completion;
@@ -73,6 +75,7 @@ pub struct Broker {
     node: Node,
     commits: Arc<CommitShards>,
     preloader: Arc<Preloader>,
+    pub(crate) scrub: Arc<Scrub>,
     /// Each running import of definitions holds a receiver.
     pub(crate) imports: tokio::sync::watch::Sender<()>,
 }
@@ -129,6 +132,7 @@ impl Broker {
             node.engine.weak_engine.clone(),
         ));
         tokio::spawn(tick(node.downgrade()));
+        tokio::spawn(broker.scrub.clone().run(node.downgrade()));
         node.engine.enforce_disk_limits_at_start().await;
         tokio::spawn(flow_monitor::run(node.engine.weak_engine.clone()));
         Ok(broker)
@@ -230,7 +234,7 @@ impl Broker {
             source,
         })?;
         let (storage, recovery) = data_loss::open_storage(&options)?;
-        let node = Node::new(options.engine_options(), options.cluster, storage);
+        let node = Node::new(options.engine_options(), options.cluster.take(), storage);
         // The directory must be unlocked for a repair, whoever still refers to the node.
         let replayed = recovery::recover(&node, recovery)
             .inspect_err(|_| drop(node.context().storage.shutdown()))?;
@@ -300,6 +304,7 @@ impl Broker {
         let owner = StoreOwner::new(node.downgrade(), commits.clone());
         node.context().storage.attach(Arc::new(owner))?;
         Ok(Self {
+            scrub: Scrub::new(node.context(), &options),
             node,
             commits,
             preloader: Arc::default(),
@@ -448,6 +453,7 @@ impl Broker {
     /// # Errors
     /// The last write or sync failed.
     pub async fn shutdown(&self) -> Result<(), OpenError> {
+        self.node.context().repairs.stop();
         self.node.engine.discard_parked_at_stop();
         self.node.engine.publish_events(usize::MAX);
         // An at-most-once dead letter that is still in its source queue would be published again.
@@ -543,6 +549,7 @@ async fn tick(node: WeakNode) {
     let mut turn: u32 = 0;
     let mut still: u32 = 0;
     let mut default_queues = DefaultQueueCreator::default();
+    let mut repairer = Repairer::default();
     loop {
         // A node with nothing to write wakes only as often as its links need.
         let sleeps_long = still >= IDLE_TICKS && turn.is_multiple_of(LINKS_TICKS);
@@ -574,6 +581,9 @@ async fn tick(node: WeakNode) {
             node.enforce_default_queue_limits();
         }
         default_queues.tick(&node, now);
+        if turn.is_multiple_of(LINKS_TICKS) {
+            repairer.tick(&node);
+        }
         node.engine.unpinner.sweep(&node.engine, now);
         if turn.is_multiple_of(LINKS_TICKS)
             && let Some(replication) = &node.replication

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker_core::flow::FlowPolicy;
 use broker_core::metadata::{ClusterDefaults, Metadata};
@@ -25,6 +26,10 @@ pub struct BrokerOptions {
     pub disk: Arc<dyn Disk>,
     /// The sizes of the journal and the segments.
     pub storage: storage::Options,
+    /// The time between the starts of two scrubs. With `None`, only an operator starts one.
+    pub scrub_interval: Option<Duration>,
+    /// The most that a scrub reads in a second.
+    pub scrub_bytes_per_second: u64,
     /// The number of replica groups that this node runs, 1 to 256. It may be increased between
     /// starts. A cluster spreads its quorum queues over the groups that all its nodes run.
     pub groups: u32,
@@ -52,6 +57,8 @@ impl BrokerOptions {
             data_dir: data_dir.into(),
             disk: Arc::new(RealDisk),
             storage: storage::Options::default(),
+            scrub_interval: Some(Duration::from_secs(24 * 60 * 60)),
+            scrub_bytes_per_second: 2_000_000,
             groups: 8,
             commit_threads: 1,
             parallel_apply: None,

@@ -16,7 +16,7 @@
 //! | Transactions | `commit_turn`, `readers` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
 //! | Removing | `effects`, `removal`, `dead_letter`, `purge` |
-//! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `repair`, `disk_usage` |
+//! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `repair`, `repair_schedule`, `disk_usage` |
 //! | Replication | `leadership`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
 //! | Work queues | `work`, `late_deliveries` |
 
@@ -54,6 +54,7 @@ pub(crate) mod redeliveries;
 pub(crate) mod remote_wait_list;
 mod removal;
 pub(crate) mod repair;
+pub(crate) mod repair_schedule;
 mod requeue_streak;
 pub(crate) mod resident;
 mod scratch;
@@ -296,7 +297,7 @@ pub(crate) struct Deferred {
     pub(crate) must_repeat_get: bool,
     /// Whether the next message waits for a repair.
     pub(crate) awaits_repair: bool,
-    /// The replicated message at which a dispatch has stopped, because it cannot be read.
+    /// The message at which a dispatch has stopped, because it cannot be read.
     pub(crate) damaged: Option<EntryId>,
 }
 

@@ -10,8 +10,8 @@
 //! | `metadata_group`, `queue_group` | The state machines of the Raft groups |
 //! | `metadata_compaction` | Frees the metadata log after a burst of changes |
 //! | `early_batches`, `snapshot` | Batches that precede their queue; members that are far behind |
-//! | `repair` | Replaces damaged messages with the copies of other nodes |
 //! | `salvage` | Supplies a member that starts with damaged files |
+//! | `repair` | Fetches and serves the copies of damaged messages |
 //! | `protocol`, `rpc`, `inbound` | The messages between nodes; sending and receiving them |
 //! | `proxy` | Client access to queues that another node leads |
 //! | `failover` | What happens when a group changes its leader |

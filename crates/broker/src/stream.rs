@@ -12,7 +12,7 @@
 //! | Subject | Modules |
 //! |---|---|
 //! | Consumers | `readers`, `reader`, `slots`, `pending_offsets` |
-//! | Messages | `log`, `block_index`, `segments`, `persist`, `shared_blocks` |
+//! | Messages | `log`, `block_index`, `segments`, `persist`, `repair`, `shared_blocks` |
 //! | Statistics | `activity` |
 
 pub(crate) mod activity;
@@ -22,6 +22,7 @@ mod pending_offsets;
 mod persist;
 pub(crate) mod reader;
 mod readers;
+pub(crate) mod repair;
 mod segments;
 mod shared_blocks;
 mod slots;
@@ -222,6 +223,9 @@ impl Stream {
             // A read also fails if retention or a compaction has just removed the file. Then the
             // index has changed too.
             if let Some((_, why)) = failed.take_if(|(at, _)| *at == stored.location) {
+                storage
+                    .segments()
+                    .mark_damaged(self.store(), stored.location.segment, &why);
                 let end = stored.end();
                 return ReadOutcome::Unreadable { end, why };
             }

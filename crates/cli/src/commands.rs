@@ -26,6 +26,7 @@ pub(crate) mod purge;
 pub(crate) mod queue;
 pub(crate) mod redrive;
 pub(crate) mod route;
+pub(crate) mod scrub;
 pub(crate) mod shovel;
 pub(crate) mod show;
 pub(crate) mod status;

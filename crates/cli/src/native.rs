@@ -12,7 +12,7 @@ use crate::command_context::CommandContext;
 use crate::commands::{
     audit, auth, backup, bind, close, cluster, context, declare, definitions, delete, dev, discard,
     disk, doctor, events, federation, health, list, messages, migrate, policy, publisher, purge,
-    queue, redrive, route, shovel, show, status, top, wait,
+    queue, redrive, route, scrub, shovel, show, status, top, wait,
 };
 use crate::failure::Result;
 use crate::output::Format;
@@ -102,6 +102,9 @@ pub(crate) enum Command {
     Migrate(Box<migrate::Migrate>),
     /// Save a consistent copy of the running node or cluster, with its messages.
     Backup(backup::Backup),
+    /// Verify the stored data of all nodes, and repair what is damaged.
+    #[command(subcommand)]
+    Scrub(scrub::Scrub),
     /// List, add and remove cluster nodes.
     #[command(subcommand)]
     Cluster(cluster::Cluster),
@@ -178,6 +181,7 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
         Command::Definitions(definitions) => definitions.run(context),
         Command::Migrate(migrate) => migrate.run(context),
         Command::Backup(backup) => backup.run(context),
+        Command::Scrub(scrub) => scrub.run(context),
         Command::Cluster(cluster) => cluster.run(context),
         Command::Top(top) => top.run(context),
         Command::Disk(disk) => disk.run(context),

@@ -41,6 +41,7 @@ pub(crate) mod queue_reports;
 mod queues;
 mod quorum;
 mod reload;
+pub(crate) mod scrub;
 mod setting_hints;
 mod shovels;
 mod single_sign_on;
@@ -93,6 +94,7 @@ fn all() -> RouteTable {
         .merge(backup::paths())
         .merge(features::paths())
         .merge(reload::paths())
+        .merge(scrub::paths())
         .merge(logins::paths().with_secrets())
         .merge(login_test::paths().with_secrets())
         .merge(auth_cache::paths())

@@ -110,6 +110,8 @@ pub(crate) fn broker_options(settings: &Settings) -> BrokerOptions {
     options.storage.segment_bytes = storage.segment_size.as_bytes();
     let largest = settings.limits.max_message_size.as_bytes() + RECORD_OVERHEAD_BYTES;
     options.storage.record_bytes_max = options.storage.record_bytes_max.max(largest);
+    options.scrub_interval = storage.scrub_interval.as_ms().map(Duration::from_millis);
+    options.scrub_bytes_per_second = storage.scrub_rate.as_bytes();
     options.groups = settings.quorum.groups;
     options.defaults = defaults(settings);
     options.flow = flow_options(settings, broker::memory_limit_bytes());

@@ -222,6 +222,8 @@ const LOCAL: &[&str] = &[
     "storage.segment_size",
     "storage.store_limit",
     "storage.temp_limit",
+    "storage.scrub_interval",
+    "storage.scrub_rate",
     "memory.high_watermark",
     "memory.producer_percent",
     "disk.free_limit",

@@ -319,6 +319,10 @@ pub struct Storage {
     pub store_limit: SizeLimit,
     /// Size of the node's paged and parked messages on disk at which publishers are blocked.
     pub temp_limit: SizeLimit,
+    /// Time between the starts of two scrubs.
+    pub scrub_interval: Timeout,
+    /// The most that a scrub reads in a second.
+    pub scrub_rate: ByteSize,
 }
 
 /// `memory`: the memory limit that blocks publishers.
@@ -572,6 +576,8 @@ impl Default for Storage {
             segment_size: ByteSize::mib(16),
             store_limit: SizeLimit::Off,
             temp_limit: SizeLimit::Off,
+            scrub_interval: Timeout::After(TimeSpan::seconds(24 * 60 * 60)),
+            scrub_rate: ByteSize::bytes(2_000_000),
         }
     }
 }

@@ -312,6 +312,16 @@ fn storage(settings: &Settings, violations: &mut Violations) {
     );
     let segment_range = (SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
     violations.require_size_within(storage.segment_size, segment_range, "storage.segment_size");
+    violations.require(
+        storage.scrub_interval.as_ms().is_none_or(|ms| ms >= 1_000),
+        "storage.scrub_interval",
+        "set it to at least 1s, or to off",
+    );
+    violations.require(
+        storage.scrub_rate.as_bytes() >= 100_000,
+        "storage.scrub_rate",
+        "set it to at least 100kB",
+    );
     let least = storage
         .journal_file_size
         .as_bytes()

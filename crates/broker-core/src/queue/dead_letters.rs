@@ -26,6 +26,10 @@ impl PendingDeadLetters {
         self.waiting.push_back(place);
     }
 
+    pub(super) fn push_in_flight(&mut self, place: TablePosition) {
+        self.in_flight.push_back(place);
+    }
+
     /// Marks the next waiting dead letter as in flight and returns it, unless the in-flight limit
     /// is reached.
     pub(super) fn send_next(&mut self, in_flight_max: usize) -> Option<TablePosition> {

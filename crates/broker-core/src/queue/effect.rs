@@ -107,6 +107,9 @@ pub enum Effect<C> {
         /// All returns.
         acquired_count: u32,
     },
+    /// A replicated message on disk has died, and the rules would not keep it. Read it, and call
+    /// `decide_dead_letter`.
+    ReadDeadLetter(EntryId),
     /// One consumer has returned the same message too often within a minute.
     PoisonLoop {
         /// The message's id.

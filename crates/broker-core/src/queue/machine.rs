@@ -393,31 +393,75 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
     ) {
         if self.rules.keeps_dead_letter(reason) && !self.too_many_dead(reason) {
-            self.unlink(place);
-            self.mark_dead(place, reason);
-            if let Some((id, message)) = self.table.cell_mut(place) {
-                out.push(Effect::DeadLetterPending {
-                    id,
-                    reason,
-                    delivery_count: message.delivery_count,
-                    acquired_count: message.acquired_count,
-                });
-            }
-            self.send_dead_letters(out);
+            self.keep_dead_letter(place, reason, out);
         } else if self.rules.dead_letter_mode == DeadLetterMode::Drop {
             self.remove_at(place, RemovalReason::of_death(reason), out);
-        } else {
-            self.unlink_for_removal(place);
-            let history = take_history(&mut self.histories, place);
-            if let Some((id, message)) = self.table.remove(place) {
-                out.push(dead_letter_effect(
-                    &self.rules,
-                    id,
-                    message,
-                    reason,
-                    history,
-                ));
+        } else if self.holds_back && self.is_on_disk(place) {
+            self.unlink(place);
+            if let Some((id, message)) = self.table.cell_mut(place) {
+                message.state = State::Dead(reason);
+                self.amounts.dead.add(message.bytes);
+                self.dead_letters
+                    .get_or_insert_default()
+                    .push_in_flight(place);
+                out.push(Effect::ReadDeadLetter(id));
             }
+        } else {
+            self.dead_letter_once(place, reason, out);
+        }
+    }
+
+    /// Answers [`Effect::ReadDeadLetter`]. An unreadable message is kept as a pending dead letter,
+    /// because its removal would also delete the intact copies of the other members.
+    pub fn decide_dead_letter(&mut self, id: EntryId, is_readable: bool, out: &mut Effects<C>) {
+        let Some(place) = self.table.find(id) else {
+            return;
+        };
+        match self.table.get(place).map(|message| message.state) {
+            Some(State::Dead(reason)) if is_readable => {
+                self.dead_letter_once(place, reason, out);
+                self.send_dead_letters(out);
+            }
+            Some(State::Dead(reason)) => self.keep_dead_letter(place, reason, out),
+            _ => {}
+        }
+    }
+
+    fn keep_dead_letter(
+        &mut self,
+        place: TablePosition,
+        reason: DeathReason,
+        out: &mut Effects<C>,
+    ) {
+        self.unlink(place);
+        self.mark_dead(place, reason);
+        if let Some((id, message)) = self.table.cell_mut(place) {
+            out.push(Effect::DeadLetterPending {
+                id,
+                reason,
+                delivery_count: message.delivery_count,
+                acquired_count: message.acquired_count,
+            });
+        }
+        self.send_dead_letters(out);
+    }
+
+    fn dead_letter_once(
+        &mut self,
+        place: TablePosition,
+        reason: DeathReason,
+        out: &mut Effects<C>,
+    ) {
+        self.unlink_for_removal(place);
+        let history = take_history(&mut self.histories, place);
+        if let Some((id, message)) = self.table.remove(place) {
+            out.push(dead_letter_effect(
+                &self.rules,
+                id,
+                message,
+                reason,
+                history,
+            ));
         }
     }
 

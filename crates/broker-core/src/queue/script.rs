@@ -586,6 +586,7 @@ impl ScriptRunner {
             Effect::DeadLetterPending { id, reason, .. } => {
                 format!("{}={}", self.entry_name(*id), reason.name())
             }
+            Effect::ReadDeadLetter(_) => unreachable!("no message is on disk"),
             Effect::PoisonLoop {
                 id,
                 channel,

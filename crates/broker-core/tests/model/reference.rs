@@ -293,6 +293,7 @@ impl Naive {
                 assert_eq!((*delivery_count, *acquired_count), counts);
                 item.place = Where::Dead;
             }
+            Effect::ReadDeadLetter(_) => unreachable!("no message is on disk"),
             Effect::PoisonLoop {
                 id,
                 channel: holder,

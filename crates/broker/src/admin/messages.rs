@@ -218,10 +218,7 @@ impl Broker {
             context.load_blob(queue.store(), &content??).or_else(|| {
                 // Under the lock it cannot move, so a second failure starts its repair.
                 queue.with_state(|state| {
-                    let entry = state
-                        .machine
-                        .entry(EntryId(message.entry))
-                        .filter(|_| queue.can_repair())?;
+                    let entry = state.machine.entry(EntryId(message.entry))?;
                     queue.load_or_mark(context, &entry.content)
                 })?
             })

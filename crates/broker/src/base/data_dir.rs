@@ -1,11 +1,13 @@
 //! The files that the broker keeps in the data directory, in addition to those of `storage`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use storage::{Disk, RealDisk};
+use parking_lot::Mutex;
+use storage::{Disk, RealDisk, Scrubber};
 
 use super::open_file::OpenFile;
 
@@ -13,6 +15,8 @@ use super::open_file::OpenFile;
 pub(crate) const IDENTITY: &str = "identity.json";
 /// The last known addresses of the other nodes.
 pub(crate) const PEERS: &str = "peers.json";
+/// The progress of the scrub.
+pub(crate) const SCRUB: &str = "scrub.json";
 /// Marks a member that may have lost log entries that it had acknowledged. The next start logs that
 /// in every replica group, and then removes the marker.
 pub(crate) const RESTORED: &str = "restored";
@@ -31,12 +35,18 @@ pub(crate) const RESTORING: &str = "restoring";
 pub(crate) struct DataDir {
     disk: Arc<dyn Disk>,
     path: PathBuf,
+    /// What each file must contain. Locked while one is written.
+    contents: Arc<Mutex<BTreeMap<String, Vec<u8>>>>,
 }
 
 impl DataDir {
     pub(crate) fn new(disk: Arc<dyn Disk>, path: &Path) -> Self {
         let path = path.to_owned();
-        Self { disk, path }
+        Self {
+            disk,
+            path,
+            contents: Arc::default(),
+        }
     }
 
     /// Returns a directory of the local file system.
@@ -60,8 +70,50 @@ impl DataDir {
         Ok(bytes)
     }
 
-    /// Replaces a file atomically and durably. Callers must not write the same file concurrently.
+    /// Records the contents of a file that was read and is valid.
+    pub(crate) fn remember(&self, name: &str, bytes: Vec<u8>) {
+        self.contents.lock().entry(name.to_owned()).or_insert(bytes);
+    }
+
+    /// Like `read`, but prefers the contents in memory, which the disk cannot have damaged.
+    pub(crate) fn read_remembered(&self, name: &str) -> io::Result<Vec<u8>> {
+        let remembered = self.contents.lock().get(name).cloned();
+        remembered.map_or_else(|| self.read(name), Ok)
+    }
+
+    /// Rewrites the files that differ from their contents in memory. Returns the name of each, and
+    /// whether that succeeded.
+    pub(crate) fn scrub(&self, scrubber: &Scrubber) -> Vec<(String, bool)> {
+        let (expected, mut damaged) = (self.contents.lock().clone(), Vec::new());
+        for (name, bytes) in expected {
+            let Err(why) = scrubber.compare(&self.join(&name), &bytes) else {
+                continue;
+            };
+            let contents = self.contents.lock();
+            if contents.get(&name) == Some(&bytes) && !scrubber.is_stopped() {
+                let written = self.write(&name, &bytes);
+                match &written {
+                    Ok(()) => tracing::error!(%why, "replaced a damaged file; check the disk"),
+                    Err(error) => {
+                        tracing::error!(%why, %error, "failed to replace a damaged file; check the disk, and run `sluicectl scrub start`")
+                    }
+                }
+                damaged.push((name, written.is_ok()));
+            }
+        }
+        damaged
+    }
+
+    /// Replaces a file atomically and durably.
     pub(crate) fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let mut contents = self.contents.lock();
+        self.write(name, bytes)?;
+        contents.insert(name.to_owned(), bytes.to_vec());
+        Ok(())
+    }
+
+    /// Like `replace`, for a file that is not scrubbed. Callers must not write it concurrently.
+    pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let path = self.join(name);
         let temporary = path.with_extension("tmp");
         ignore_not_found(self.disk.remove(&temporary))?;
@@ -74,6 +126,7 @@ impl DataDir {
 
     /// Removes a file durably, if it exists.
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
+        self.contents.lock().remove(name);
         ignore_not_found(self.disk.remove(&self.join(name)))?;
         self.disk.sync_dir(&self.path)
     }

@@ -150,7 +150,7 @@ fn serve(
     };
     let mut entries = match image.and_then(|image| TarStream::new(engine, image)) {
         Ok(entries) => entries,
-        Err(error) => return Some((resumed, Err(with_next_step(&error)))),
+        Err(error) => return Some((resumed, Err(report(engine, &error)))),
     };
     let bytes = entries.total_bytes();
     tracing::info!(bytes, "captured this node's files for a backup");
@@ -162,7 +162,7 @@ fn serve(
             BackupStep::Read => match entries.next_chunk() {
                 Ok(chunk) if !chunk.is_empty() => BackupReply::Chunk(chunk.into()),
                 Ok(_) => return Some((reply_to, Ok(BackupReply::Done))),
-                Err(error) => return Some((reply_to, Err(with_next_step(&error)))),
+                Err(error) => return Some((reply_to, Err(report(engine, &error)))),
             },
             BackupStep::Pause | BackupStep::Resume | BackupStep::Cancel => {
                 return Some((reply_to, Ok(BackupReply::Done)));
@@ -172,20 +172,16 @@ fn serve(
     }
 }
 
-fn with_next_step(error: &StorageError) -> String {
-    let is_damage = match error {
-        StorageError::Io { source, .. } => matches!(
-            source.kind(),
-            ErrorKind::NotFound | ErrorKind::UnexpectedEof
-        ),
-        _ => matches!(error, StorageError::Corrupt { .. } | StorageError::Lost(_)),
-    };
-    let step = if is_damage {
-        "stop the node, run `sluicemq accept-loss` on its data directory, start it"
+/// Starts the repair of a damaged file, and returns the error with the next step.
+fn report(engine: &Engine, error: &StorageError) -> String {
+    engine.context.storage.report_damage(error);
+    let step = if error.damaged_path().is_some() {
+        "the node has started a repair. If `sluicectl scrub status` keeps listing the file, stop the \
+         node, run `sluicemq accept-loss` on its data directory and start it"
     } else {
         "check the node's disk"
     };
-    format!("{error}; {step}, and run the backup again")
+    format!("{error}; {step}. Then run the backup again")
 }
 
 /// Encodes a node's files as a stream of tar entries.
@@ -205,7 +201,7 @@ impl TarStream {
             files.push_back(BackupFile::in_memory(RESTORED, Vec::new()));
             for name in [IDENTITY, PEERS] {
                 let path = engine.context.data_dir.join(name);
-                match engine.context.data_dir.read(name) {
+                match engine.context.data_dir.read_remembered(name) {
                     Ok(content) => files.push_back(BackupFile::in_memory(name, content)),
                     Err(error) if error.kind() == ErrorKind::NotFound && name == PEERS => {}
                     Err(source) => {

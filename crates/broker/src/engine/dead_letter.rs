@@ -97,7 +97,10 @@ pub(super) fn attempt_of(job: &DeadLetterJob) -> DeadLetterAttempt {
 }
 
 fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
-    if job.loaded.is_none() && queue.can_repair() && job.retention != DeadLetterRetention::None {
+    if job.loaded.is_none()
+        && queue.has_other_copies()
+        && job.retention != DeadLetterRetention::None
+    {
         return engine.hold_dead_letter(queue, attempt_of(job), DeadLetterFailure::Unreadable);
     }
     let sent = match &queue.role {

@@ -304,6 +304,19 @@ impl Engine {
         outcome
     }
 
+    /// Like `read_replica`. If the replica has lost the message, waits for one attempt to repair it.
+    pub(crate) async fn read_repaired(&self, stream: &Arc<Stream>, offset: u64) -> ReadOutcome {
+        let outcome = self.read_replica(stream, offset).await;
+        if !self.context.is_clustered() || !stream.has_lost(offset, &outcome) {
+            return outcome;
+        }
+        self.context
+            .repairs
+            .wait_for_pass(stream.segment_at(offset))
+            .await;
+        self.read_replica(stream, offset).await
+    }
+
     /// Reads on a blocking thread, so that readers of old messages delay no other work.
     async fn read_from_disk(&self, stream: &Arc<Stream>, offset: u64) -> ReadOutcome {
         let permit = self.streams.disk_reads.clone().acquire_owned().await;

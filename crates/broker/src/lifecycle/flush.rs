@@ -85,6 +85,51 @@ impl StoreOwner {
         Self { node, commits }
     }
 
+    /// A queue's checkpoint covers at least `covered_min`.
+    fn write_checkpoint(&self, store: StoreId, covered_min: u64, out: &mut Vec<u8>) -> Option<u64> {
+        let node = self.node.upgrade()?;
+        if store == METADATA_STORE {
+            return node.engine.metadata.checkpoint(out);
+        }
+        if let Some(replication) = &node.replication
+            && stream_of_control(store).is_some()
+        {
+            return replication.checkpoint(store, out);
+        }
+        let queue = self.queue(store)?;
+        if let Some(stream) = queue.as_stream() {
+            return Some(stream.checkpoint(out));
+        }
+        let group = queue.driver.group()?;
+        // The checkpoint covers the log up to the end of the file being flushed. Recovery replays
+        // later records from their own files.
+        let covered = node.engine.journal_index.flushed_index(stream_of(group));
+        let covered = covered.max(covered_min);
+        queue.with_state(|state| {
+            if state.is_deleted() {
+                return None;
+            }
+            let first_live = state
+                .machine
+                .live_from(EntryId(0))
+                .next()
+                .map(|entry| entry.id.0);
+            let floor = first_live.unwrap_or_else(|| first_id_after(covered));
+            state.merge_removed_ranges();
+            let (mut open, mut open_states) = (Vec::new(), Vec::new());
+            node.context()
+                .groups
+                .for_each_pending_removal(group, queue.id, |ended| {
+                    open.extend(&ended.ranges);
+                    open_states.extend(&ended.delivery_states);
+                });
+            state
+                .checkpoint
+                .write_with_pending(floor, open, &open_states, out);
+            Some(covered)
+        })?
+    }
+
     fn queue(&self, store: StoreId) -> Option<Arc<Queue>> {
         self.node.upgrade()?.context().queue(QueueId(store.0))
     }
@@ -342,10 +387,6 @@ impl Owner for StoreOwner {
         });
     }
 
-    fn can_repair(&self, store: StoreId) -> bool {
-        self.queue(store).is_some_and(|queue| queue.can_repair())
-    }
-
     fn first_pageable_id(&self, store: StoreId, keep_bytes: u64) -> u64 {
         let Some(queue) = self.queue(store) else {
             return 0;
@@ -409,46 +450,19 @@ impl Owner for StoreOwner {
     }
 
     fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
+        self.write_checkpoint(store, 0, out)
+    }
+
+    fn replacement_checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
         let node = self.node.upgrade()?;
-        if store == METADATA_STORE {
-            return node.engine.metadata.checkpoint(out);
+        let context = node.context();
+        if !context.preload.is_finished() {
+            return None;
         }
-        if let Some(replication) = &node.replication
-            && stream_of_control(store).is_some()
-        {
-            return replication.checkpoint(store, out);
-        }
-        let queue = self.queue(store)?;
-        if let Some(stream) = queue.as_stream() {
-            return Some(stream.checkpoint(out));
-        }
-        let group = queue.driver.group()?;
-        // The checkpoint covers the log up to the end of the file being flushed. Recovery replays
-        // later records from their own files.
-        let covered = node.engine.journal_index.flushed_index(stream_of(group));
-        queue.with_state(|state| {
-            if state.is_deleted() {
-                return None;
-            }
-            let first_live = state
-                .machine
-                .live_from(EntryId(0))
-                .next()
-                .map(|entry| entry.id.0);
-            let floor = first_live.unwrap_or_else(|| first_id_after(covered));
-            state.merge_removed_ranges();
-            let (mut open, mut open_states) = (Vec::new(), Vec::new());
-            node.context()
-                .groups
-                .for_each_pending_removal(group, queue.id, |ended| {
-                    open.extend(&ended.ranges);
-                    open_states.extend(&ended.delivery_states);
-                });
-            state
-                .checkpoint
-                .write_with_pending(floor, open, &open_states, out);
-            Some(covered)
-        })?
+        // An earlier run or a snapshot may have covered more than this run has flushed.
+        let covered =
+            self.write_checkpoint(store, context.storage.checkpoints().covered(store)?, out);
+        covered.filter(|_| !context.failure.has_failed())
     }
 
     fn appendix(&self, store: StoreId, stored: Option<Option<u64>>) -> Option<AppendixUpdate> {

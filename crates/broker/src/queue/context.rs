@@ -23,6 +23,7 @@ use super::observer::QueueObserver;
 use super::peer_events::PeerEvents;
 use super::preload_progress::PreloadProgress;
 use super::redeliveries::Redeliveries;
+use super::repair_schedule::RepairSchedule;
 use super::timers::Timers;
 use super::{Queue, QueueDriver};
 use crate::base::data_dir::DataDir;
@@ -65,8 +66,7 @@ pub(crate) struct QueueContext {
     pub(crate) holding_dead_letters: Mutex<FxHashSet<QueueId>>,
     /// Queues that are due for `Queue::check_records`.
     pub(crate) queues_to_check: Mutex<BTreeSet<QueueId>>,
-    /// The damaged segments whose repair keeps failing, so that deliveries no longer wait for it.
-    pub(crate) stalled_repairs: Mutex<BTreeSet<(StoreId, u32)>>,
+    pub(crate) repairs: RepairSchedule,
     pub(crate) preload: PreloadProgress,
     pub(crate) data_dir: DataDir,
     /// Lets threads outside Tokio spawn tasks.
@@ -108,7 +108,7 @@ impl QueueContext {
             observer,
             holding_dead_letters: Mutex::default(),
             queues_to_check: Mutex::default(),
-            stalled_repairs: Mutex::default(),
+            repairs: RepairSchedule::default(),
             preload: PreloadProgress::default(),
             data_dir,
             runtime: Handle::try_current().ok(),

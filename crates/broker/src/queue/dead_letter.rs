@@ -126,7 +126,11 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         // Load the message before its storage is released.
-        let loaded = self.load_or_mark(context, &letter.content);
+        let read = state
+            .read_ahead
+            .as_mut()
+            .and_then(|ahead| ahead.take_offered(letter.id));
+        let loaded = read.or_else(|| self.load_or_mark(context, &letter.content));
         if !letter.kept {
             context.observe(self.id, || QueueEvent::Died(letter.id, letter.reason));
             context.observe(self.id, || {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use broker_core::queue::{EntryId, EntryState, FetchedMessage, QueueError};
 
 use super::context::QueueContext;
-use super::{Deferred, Queue, UnreadableDelivery};
+use super::{Deferred, Queue};
 use crate::base::clock;
 use crate::base::limits::DISPATCH_SLICE;
 use crate::client::channel_state::ChannelState;
@@ -55,7 +55,7 @@ impl Queue {
             let mut loaded = None;
             let read = |id, content: &MessageRef| {
                 loaded = self.load_or_mark(context, content);
-                deferred.damaged = (loaded.is_none() && self.can_repair()).then_some(id);
+                deferred.damaged = loaded.is_none().then_some(id);
                 deferred.damaged.is_none()
             };
             let Some(mut got) = machine.get_if(now, channel.id, no_ack, effects, read)? else {
@@ -68,16 +68,8 @@ impl Queue {
             machine.expire(now, effects);
             got.ready_left = machine.counts().ready;
             self.before_delivery(context, &mut state, &got.delivery, loaded.is_some());
-            if let Some(loaded) = loaded {
-                fetched = Some(Fetched { got, loaded });
-                break;
-            }
-            self.delay_unreadable(
-                context,
-                &mut state,
-                now,
-                &[UnreadableDelivery::of(&got.delivery)],
-            );
+            fetched = loaded.map(|loaded| Fetched { got, loaded });
+            break;
         }
         if let Some(Fetched { got, .. }) = &fetched {
             if self.driver.is_replicated() && !no_ack && !channel.connection.is_remote() {

@@ -1,5 +1,5 @@
-//! A replicated queue's part in the repair of a damaged segment: it marks the segment, lists its
-//! live messages and writes them again. `replication::repair` drives this.
+//! A queue's part in the repair of a damaged segment: it marks the segment, lists its
+//! live messages and writes them again. `lifecycle::repair` drives this.
 
 use broker_core::queue::EntryId;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use crate::format::message_ref::{LoadedBlob, MessageRef};
 /// The most messages in one step of a repair.
 const BATCH_MESSAGES_MAX: usize = 4_096;
 /// A step ends with the message that reaches this size.
-const BATCH_BYTES: u64 = 1 << 20;
+pub(crate) const BATCH_BYTES: u64 = 1 << 20;
 
 /// A live message in a damaged segment.
 pub(crate) struct RepairItem {
@@ -26,8 +26,8 @@ pub(crate) struct RepairItem {
 impl Queue {
     /// Returns whether damaged messages are repaired from other nodes.
     #[inline]
-    pub(crate) fn can_repair(&self) -> bool {
-        self.driver.is_replicated() && !self.is_stream()
+    pub(crate) fn has_other_copies(&self) -> bool {
+        self.driver.is_replicated()
     }
 
     /// Loads a message, and has it repaired if that fails. The queue must be locked.
@@ -36,13 +36,13 @@ impl Queue {
         context: &QueueContext,
         content: &MessageRef,
     ) -> Option<LoadedBlob> {
-        let (MessageRef::Stored(place), true) = (content, self.can_repair()) else {
+        let MessageRef::Stored(place) = content else {
             return context.load_blob(self.store(), content);
         };
         let segments = context.storage.segments();
         let read = segments.read(self.store(), place);
-        if read.is_err() {
-            segments.mark_damaged(self.store(), place.segment);
+        if let Err(error) = &read {
+            segments.mark_damaged(self.store(), place.segment, error);
         }
         read.ok().map(LoadedBlob::read)
     }

@@ -1,10 +1,12 @@
 //! Handles messages that cannot be read from disk.
 //!
-//! A queue without replicas delays them, so that they use no consumer's prefetch, and retries later
-//! because the error may be temporary. At most one event a minute reports them.
+//! A queue reads a stored message before its state machine delivers it. If that fails, a replicated
+//! message keeps its place and the queue waits for the `repair`. If there is no other copy, or the
+//! repair has stalled, the message is *set aside*: it is delayed, so that the others pass it, and
+//! retried because the error may be temporary.
 //!
-//! A replicated queue reads a message before its state machine delivers it. If that fails, the
-//! message keeps its place and the queue waits for the `repair`. Only if that stalls is it delayed.
+//! A paged-out message, and one that a length limit delivers, is read only after it is assigned. Its
+//! delivery is taken back first.
 
 use std::collections::VecDeque;
 
@@ -73,7 +75,7 @@ impl ReadAhead {
 }
 
 impl Queue {
-    /// Reads the message of an offer if it is replicated and on disk, and declines it if that fails.
+    /// Reads the message of an offer if it is stored, and declines it if that fails.
     #[inline(always)]
     pub(super) fn read_offered(
         &self,
@@ -83,10 +85,8 @@ impl Queue {
         deferred: &mut Deferred,
     ) -> Pause {
         match offer.disk_address {
-            Some(at) if self.can_repair() => {
-                self.read_stored(context, (offer.entry, location_at(at)), ahead, deferred)
-            }
-            _ => Pause::NONE,
+            Some(at) => self.read_stored(context, (offer.entry, location_at(at)), ahead, deferred),
+            None => Pause::NONE,
         }
     }
 
@@ -109,8 +109,8 @@ impl Queue {
         Pause::NONE
     }
 
-    /// Delays the message at which a dispatch has stopped, if its repair has stalled, and returns
-    /// whether it did. The delay is not logged, because the next leader may be able to read it.
+    /// Sets aside the message at which a dispatch has stopped, unless it waits for its repair, and
+    /// returns whether it did. The delay is not logged, because the next leader may be able to read it.
     #[inline]
     pub(super) fn skip_damaged(
         &self,
@@ -127,17 +127,16 @@ impl Queue {
             return false;
         };
         if let MessageRef::Stored(place) = *entry.content
-            && !(context.stalled_repairs.lock()).contains(&(self.store(), place.segment))
+            && self.has_other_copies()
+            && !context.repairs.is_stalled((self.store(), place.segment))
         {
             deferred.awaits_repair = true;
             return false;
         }
         let (id, delivered, acquired) = (entry.id, entry.delivery_count, entry.acquired_count);
-        let throttles = state.throttles.get_or_insert_default();
-        throttles.retries.add(now, STALLED_DELAY, 1);
-        // The repair reports the incident.
-        throttles.unreadable.add(now, 1);
-        let until = Some(now + STALLED_DELAY);
+        let content = entry.content.into_owned();
+        let until = Some(now + self.retry_delay());
+        self.on_set_aside(context, state, now, &content, true);
         state
             .machine
             .restore_returned(id, delivered, acquired, until)
@@ -152,19 +151,46 @@ impl Queue {
         now: Timestamp,
         unreadable: &[UnreadableDelivery],
     ) {
-        let Some(first) = unreadable.first() else {
-            return;
-        };
-        let (machine, effects) = state.machine_and_effects();
-        let mut kept = 0;
-        for UnreadableDelivery { channel, entry, .. } in unreadable {
-            kept +=
-                u64::from(machine.delay_unreadable(*channel, *entry, now + RETRY_DELAY, effects));
+        for UnreadableDelivery {
+            channel,
+            entry,
+            content,
+        } in unreadable
+        {
+            let (machine, effects) = state.machine_and_effects();
+            let is_kept =
+                machine.delay_unreadable(*channel, *entry, now + self.retry_delay(), effects);
+            self.on_set_aside(context, state, now, content, is_kept);
         }
+    }
+
+    fn retry_delay(&self) -> Millis {
+        if self.has_other_copies() {
+            STALLED_DELAY
+        } else {
+            RETRY_DELAY
+        }
+    }
+
+    /// Counts an unreadable message. At most one incident a minute reports them.
+    #[cold]
+    fn on_set_aside(
+        &self,
+        context: &QueueContext,
+        state: &mut QueueState,
+        now: Timestamp,
+        content: &MessageRef,
+        is_kept: bool,
+    ) {
         let throttles = state.throttles.get_or_insert_default();
-        throttles.retries.add(now, RETRY_DELAY, kept);
-        if let Some(messages) = throttles.unreadable.add(now, unreadable.len() as u64) {
-            let why = context.why_unreadable(self.store(), &first.content);
+        throttles
+            .retries
+            .add(now, self.retry_delay(), is_kept.into());
+        // The repair reports those of a replicated queue.
+        if let Some(messages) = throttles.unreadable.add(now, 1)
+            && !self.has_other_copies()
+        {
+            let why = context.why_unreadable(self.store(), content);
             context.report_incident(self, IncidentKind::MessagesUnreadable { messages, why });
         }
     }

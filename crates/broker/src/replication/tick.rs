@@ -14,7 +14,6 @@ impl Replication {
         self.tick_resyncs();
         self.resume_unfenced_groups();
         self.tick_settlements();
-        self.tick_repairs();
         self.tick_depths();
         self.tick_queue_stats();
         self.tick_alarms();

@@ -100,22 +100,13 @@ impl Node {
         Ok(())
     }
 
-    /// Reads this node's replica, or that of another node where this one has lost the message.
-    pub(crate) async fn read_retained(&self, stream: &Arc<Stream>, offset: u64) -> ReadOutcome {
-        let local = self.engine.read_replica(stream, offset).await;
-        match &self.replication {
-            Some(own) => own.recover_stream_read(stream, offset, local).await,
-            None => local,
-        }
-    }
-
     /// Reads at an offset, from the leader if this node does not have it.
     pub(crate) async fn read_stream(
         &self,
         queue: &Queue,
         offset: u64,
     ) -> Result<ReadOutcome, Refusal> {
-        let local = self.read_retained(stream_of(queue)?, offset).await;
+        let local = self.engine.read_repaired(stream_of(queue)?, offset).await;
         match &self.replication {
             Some(replication) if matches!(local, ReadOutcome::End) => {
                 let remote = replication.read_stream_at_leader(queue, offset).await?;

@@ -162,7 +162,7 @@ impl StreamConsumer {
         };
         // Created before the read, so that no later message is missed.
         let changed = self.stream.changed.notified();
-        let local = node.read_retained(&self.stream, offset).await;
+        let local = node.engine.read_repaired(&self.stream, offset).await;
         if !matches!(local, ReadOutcome::End) {
             return local;
         }

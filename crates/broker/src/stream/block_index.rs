@@ -84,6 +84,14 @@ impl BlockIndex {
         self.0.extend(blocks);
     }
 
+    /// Inserts a block, and adds those that it overlaps to `dead`.
+    pub(super) fn replace(&mut self, block: StoredBlock, dead: &mut Vec<Location>) {
+        let start = self.0.partition_point(|own| own.end() <= block.first);
+        let end = self.0.partition_point(|own| own.first < block.end());
+        dead.extend(self.0.drain(start..end).map(|own| own.location));
+        self.0.insert(start, block);
+    }
+
     /// Returns the block that contains the offset, or else the next one.
     pub(super) fn at_or_after(&self, offset: u64) -> Option<&StoredBlock> {
         self.0

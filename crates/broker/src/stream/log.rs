@@ -196,16 +196,25 @@ impl StreamLog {
 
     /// Adopts a state whose messages are all in `self.stored`. The tail must be empty.
     pub(super) fn replace_state(&mut self, state: StreamState) {
-        self.stored.trim(state.first_offset, &mut self.dead);
+        self.checkpoint = (state.applied_index, state.encode());
+        self.state = state;
+        self.stored.trim(self.state.first_offset, &mut self.dead);
+        self.recount_segments();
+    }
+
+    pub(super) fn recount_segments(&mut self) {
         self.segments = Segments::default();
         for block in self.stored.iter() {
             let (offsets, bytes) = (block.first..block.end(), block.location.len.into());
             self.segments
                 .add(&self.retention, offsets, bytes, block.newest);
         }
-        self.trim_segments(state.first_offset);
-        self.checkpoint = (state.applied_index, state.encode());
-        self.state = state;
+        for message in self.tail.iter().flat_map(|block| block.messages_from(0)) {
+            let (offsets, bytes) = (message.offset..message.offset + 1, message.stored_bytes());
+            self.segments
+                .add(&self.retention, offsets, bytes as u64, message.arrived);
+        }
+        self.trim_segments(self.state.first_offset);
     }
 
     pub(super) fn find(&self, offset: u64) -> Lookup {

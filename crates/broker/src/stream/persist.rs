@@ -40,7 +40,7 @@ impl Stream {
             None => StreamState::default(),
         };
         let mut blocks = Vec::new();
-        // A missing block is a gap in the offsets, which readers report or fill from another member.
+        // A missing block is a gap in the offsets, which the repair fills from another member.
         storage.segments().load_intact(store)?;
         for item in storage.segments().recover(store)? {
             blocks.push(StoredBlock::of(&item?));
@@ -87,7 +87,7 @@ impl Stream {
         Ok(())
     }
 
-    fn append_blocks<'a>(
+    pub(super) fn append_blocks<'a>(
         &self,
         storage: &Storage,
         messages: impl Iterator<Item = BlockMessage<'a>>,

@@ -232,9 +232,9 @@ async fn an_unreadable_message_is_set_aside_and_uses_no_prefetch() {
     let expected: Vec<String> = (1_800..2_000).filter(|n| *n != 1_900).map(body).collect();
     assert_eq!(client.drain("q").await, expected);
     let counts = broker.queue_counts(queue).unwrap();
-    assert_eq!((counts.ready, counts.unacked, counts.delayed), (0, 0, 2));
+    assert_eq!((counts.ready, counts.unacked, counts.delayed), (0, 0, 3));
     assert_eq!(broker.unreadable_messages(queue).unwrap().0, 3);
-    assert_eq!(broker.messages_set_aside(queue), 2);
+    assert_eq!(broker.messages_set_aside(queue), 3);
     let incidents = broker.recent_incidents();
     let shown: Vec<_> = incidents.iter().map(|incident| &incident.kind).collect();
     let [IncidentKind::MessagesUnreadable { messages: 1, why }] = &shown[..] else {

@@ -95,6 +95,10 @@ pub(crate) enum PeerQuery {
     Disk(usize),
     /// The state of the node's logs in its replica groups.
     Groups,
+    /// The state of the node's scrub, after starting one if `start` is set.
+    Scrub {
+        start: bool,
+    },
     /// The node's channels that match a name, limited to one user's unless that is `None`.
     Publishers {
         name: String,

@@ -20,6 +20,7 @@ pub(crate) enum Kind {
     ClusterTooSmall,
     MemoryAlarm,
     DiskAlarm,
+    FilesDamaged,
     StoreLimit,
     TempLimit,
     VhostDiskLimit,
@@ -44,12 +45,13 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 26] = [
+    pub(crate) const ALL: [Self; 27] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::ClusterTooSmall,
         Self::MemoryAlarm,
         Self::DiskAlarm,
+        Self::FilesDamaged,
         Self::StoreLimit,
         Self::TempLimit,
         Self::VhostDiskLimit,
@@ -81,6 +83,7 @@ impl Kind {
             Self::ClusterTooSmall => "cluster-too-small",
             Self::MemoryAlarm => "memory-alarm",
             Self::DiskAlarm => "disk-alarm",
+            Self::FilesDamaged => "files-damaged",
             Self::StoreLimit => "store-limit",
             Self::TempLimit => "temp-limit",
             Self::VhostDiskLimit => "vhost-disk-limit",
@@ -155,6 +158,8 @@ pub(crate) enum NodeCondition {
     MemoryAlarm(Option<(u64, u64)>),
     /// Has the free bytes and the limit.
     DiskAlarm((u64, u64)),
+    /// Has the first file that is not repaired yet, and their number.
+    FilesDamaged(String, usize),
     StoreLimit(Usage),
     TempLimit(Usage),
     AuthBackendFailing(Vec<BackendFailure>),
@@ -270,6 +275,7 @@ impl Condition {
                 NodeCondition::ClusterTooSmall(..) => Kind::ClusterTooSmall,
                 NodeCondition::MemoryAlarm(_) => Kind::MemoryAlarm,
                 NodeCondition::DiskAlarm(_) => Kind::DiskAlarm,
+                NodeCondition::FilesDamaged(..) => Kind::FilesDamaged,
                 NodeCondition::StoreLimit(_) => Kind::StoreLimit,
                 NodeCondition::TempLimit(_) => Kind::TempLimit,
                 NodeCondition::AuthBackendFailing(_) => Kind::AuthBackendFailing,
@@ -307,6 +313,7 @@ impl Condition {
                 | NodeCondition::DiskAlarm(_)
                 | NodeCondition::AuthBackendFailing(_)
                 | NodeCondition::InFlightMemory(_)
+                | NodeCondition::FilesDamaged(..)
                 | NodeCondition::StoreLimit(_)
                 | NodeCondition::TempLimit(_) => true,
                 NodeCondition::ClusterTooSmall(nodes, _) => *nodes == 1,

@@ -1,6 +1,6 @@
 //! Metrics of storage: the journal and its syncs, segments, and the Raft logs of quorum queues.
 
-use broker::admin::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView};
+use broker::admin::{JournalView, LogView, SYNC_BUCKETS_US, ScrubView, SegmentsView};
 use broker_core::settings::QueueKind;
 
 use super::exposition::MetricType::Gauge;
@@ -24,6 +24,16 @@ const DISK: &[Metric<(JournalView, SegmentsView)>] = &[
         "Bytes of live messages in segments."),
     gauge("sluicemq_disk_dead_bytes", |(_, stored)| stored.dead_bytes,
         "Bytes of removed messages that still take up space in segments."),
+];
+
+#[rustfmt::skip]
+const SCRUB: &[Metric<ScrubView>] = &[
+    gauge("sluicemq_disk_damaged_files", |scrub| scrub.damaged_files.len() as u64,
+        "Damaged or deleted files that are not repaired yet."),
+    counter("sluicemq_disk_repaired_files_total", |scrub| scrub.repaired_files,
+        "Damaged or deleted files that were replaced or emptied."),
+    gauge("sluicemq_scrub_finished_timestamp_seconds", |scrub| scrub.finished_ms.unwrap_or(0) / 1_000,
+        "Unix time at which the last complete scrub ended; 0 if none has."),
 ];
 
 #[rustfmt::skip]
@@ -57,6 +67,7 @@ pub(super) fn write(api: &Api, out: &mut Exposition) {
         SampleValue::Float(times.us as f64 / US_PER_S),
     );
     out.add_table("", DISK, &[], &(journal, api.broker().segment_usage()));
+    out.add_table("", SCRUB, &[], &api.broker().scrub_status());
 }
 
 /// Writes the log metrics of quorum queues, under the names used by Ra, RabbitMQ's Raft library.

@@ -225,6 +225,8 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/rebalance/queues", "POST", Administrator, NoVhost),
     ("/reload", "GET", Monitoring, NoVhost),
     ("/reload", "POST", Administrator, NoVhost),
+    ("/scrub", "GET", Monitoring, NoVhost),
+    ("/scrub", "POST", Administrator, NoVhost),
     ("/reset", "DELETE", Administrator, NoVhost),
     ("/reset/{node}", "DELETE", Administrator, NoVhost),
     ("/setting-hints", "GET", Management, NoVhost),

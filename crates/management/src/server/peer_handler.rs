@@ -110,6 +110,7 @@ async fn handle_request(api: Api, request: PeerRequest) -> Vec<Value> {
                     user.as_deref(),
                 ))]
             }
+            PeerQuery::Scrub { start } => vec![routes::scrub::run_local(&api, start)],
             PeerQuery::Groups => routes::groups::local_logs_json(&api),
             PeerQuery::Close { .. } | PeerQuery::Why { .. } | PeerQuery::Errand(_) => Vec::new(),
         }

@@ -45,6 +45,8 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("storage.segment_size", "8MiB"),
     ("storage.store_limit", "1GiB"),
     ("storage.temp_limit", "1GiB"),
+    ("storage.scrub_interval", "off"),
+    ("storage.scrub_rate", "1MB"),
     ("memory.high_watermark", "0.5"),
     ("memory.producer_percent", "50"),
     ("disk.free_limit", "1GB"),

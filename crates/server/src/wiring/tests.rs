@@ -22,6 +22,8 @@ fn the_defaults_of_the_settings_are_those_of_the_crates() {
     let default = BrokerOptions::new("data");
     assert_eq!(wired.data_dir, default.data_dir);
     assert_eq!(wired.groups, default.groups);
+    assert_eq!(wired.scrub_interval, default.scrub_interval);
+    assert_eq!(wired.scrub_bytes_per_second, default.scrub_bytes_per_second);
     assert_eq!(wired.defaults, default.defaults);
     assert_eq!(
         wired.storage.journal_file_bytes,

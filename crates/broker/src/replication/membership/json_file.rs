@@ -26,7 +26,10 @@ pub(in crate::replication) fn read<T: DeserializeOwned>(
     };
     let Versioned { format, contents } = serde_json::from_slice(&bytes)?;
     match format {
-        FORMAT => Ok(Some(contents)),
+        FORMAT => {
+            dir.remember(name, bytes);
+            Ok(Some(contents))
+        }
         _ => Err(io::Error::other(format!(
             "the file has format {format}, but this release supports only format {FORMAT}"
         ))),

@@ -14,6 +14,7 @@ use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use crate::engine::hooks::ClusterHooks;
 use crate::format::stream_block::StreamBlock;
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -166,31 +167,13 @@ impl Replication {
         read_outcome(response.await?, offset)
     }
 
-    /// Returns `local`, the outcome of a read of this node's replica, unless the replica has lost
-    /// the message and another node has it.
-    pub(crate) async fn recover_stream_read(
-        &self,
-        stream: &Stream,
-        offset: u64,
-        local: ReadOutcome,
-    ) -> ReadOutcome {
-        if !stream.has_lost(offset, &local) {
-            return local;
-        }
-        let block = self.read_other_replicas(stream.id, offset).await;
-        block.map_or(local, ReadOutcome::Block)
-    }
-
     /// Asks one node after another for the block with this offset. Former members are asked too.
     pub(in crate::replication) async fn read_other_replicas(
         &self,
         queue: QueueId,
         offset: u64,
     ) -> Option<Arc<StreamBlock>> {
-        for node in self.other_nodes() {
-            if self.is_unreachable(node) {
-                continue;
-            }
+        for node in ClusterHooks::responsive_peers(self) {
             let call = Call::Stream(StreamCall::ReadReplica { offset });
             let response = self
                 .call_with_timeout(node, queue, call, POLL_TIMEOUT)
@@ -274,8 +257,7 @@ impl Replication {
             // The read below shows whether anything has arrived.
             let _ = timeout(POLL_WAIT, changed).await;
         }
-        let local = self.engine.read_replica(stream, offset).await;
-        let outcome = self.recover_stream_read(stream, offset, local).await;
+        let outcome = self.engine.read_repaired(stream, offset).await;
         read_response(stream, offset, outcome)
     }
 }

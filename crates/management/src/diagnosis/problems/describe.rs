@@ -111,6 +111,13 @@ impl Audience<'_> {
                  the disk",
                 Some("sluicectl disk"),
             ),
+            NodeCondition::FilesDamaged(first, files) => (
+                "has damaged files that are not repaired yet",
+                format!("{}, such as {first}", counted(*files, "file")),
+                "check its disk. The repair needs free space and a running member with an intact \
+                 copy; if there is no copy, stop the node and run `sluicemq accept-loss`",
+                Some("sluicectl scrub status"),
+            ),
             NodeCondition::StoreLimit(usage) => (
                 "is blocking publishers at storage.store_limit",
                 self.node_limit_cause("persistent messages", usage),

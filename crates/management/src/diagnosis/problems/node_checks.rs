@@ -12,6 +12,7 @@ pub(super) fn run(check: &mut Check<'_>) {
     check_alarms(check);
     check_in_flight_memory(check);
     check_disk_limits(check);
+    check_files(check);
     check_peers(check);
     check_drained(check);
     check_auth_backends(check);
@@ -75,6 +76,18 @@ fn check_disk_limits(check: &mut Check<'_>) {
             let since_ms = check.onsets.observe(tracked, check.now_ms);
             check.add(Condition::VhostDiskLimit(vhost, used.disk), since_ms);
         }
+    }
+}
+
+fn check_files(check: &mut Check<'_>) {
+    let api = check.api;
+    let files = api.broker().scrub_status().damaged_files;
+    if let Some(first) = files.first() {
+        add(
+            check,
+            api.node(),
+            NodeCondition::FilesDamaged(first.clone(), files.len()),
+        );
     }
 }
 
