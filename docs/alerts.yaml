@@ -83,6 +83,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot read stored messages; check its disk"
+      - alert: SluiceMQFilesDamaged
+        expr: sluicemq_disk_damaged_files > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot repair damaged files; run sluicectl scrub status"
+      - alert: SluiceMQFilesRepaired
+        expr: increase(sluicemq_disk_repaired_files_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged files; check its disk"
       - alert: SluiceMQReloadFailed
         expr: sluicemq_configuration_in_force == 0 or sluicemq_policy_files_in_force == 0
         for: 5m
@@ -92,7 +103,7 @@ groups:
       # The excluded kinds have their own rules above. The alert keeps the problem's severity label.
       - alert: SluiceMQProblem
         expr: >-
-          sluicemq_problems{kind!~"node-unreachable|.*-alarm|store-limit|temp-limit|publishers-blocked|dead-letters-.*|messages-dropped|poison-loop|reload-failed"}
+          sluicemq_problems{kind!~"node-unreachable|.*-alarm|store-limit|temp-limit|publishers-blocked|dead-letters-.*|messages-dropped|poison-loop|reload-failed|files-damaged"}
           > 0
         for: 10m
         annotations:

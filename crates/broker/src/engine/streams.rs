@@ -314,6 +314,10 @@ impl Engine {
             .repairs
             .wait_for_pass(stream.segment_at(offset))
             .await;
+        if self.context.repairs.is_stopped() {
+            // The reader must not skip what no other node was asked for.
+            return ReadOutcome::End;
+        }
         self.read_replica(stream, offset).await
     }
 

@@ -14,7 +14,6 @@ use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::engine::hooks::ClusterHooks;
 use crate::format::stream_block::StreamBlock;
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -173,7 +172,10 @@ impl Replication {
         queue: QueueId,
         offset: u64,
     ) -> Option<Arc<StreamBlock>> {
-        for node in ClusterHooks::responsive_peers(self) {
+        for node in self.other_nodes() {
+            if self.is_unreachable(node) {
+                continue;
+            }
             let call = Call::Stream(StreamCall::ReadReplica { offset });
             let response = self
                 .call_with_timeout(node, queue, call, POLL_TIMEOUT)
