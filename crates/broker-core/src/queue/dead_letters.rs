@@ -15,6 +15,8 @@ pub(super) struct PendingDeadLetters {
     waiting: VecDeque<TablePosition>,
     in_flight: VecDeque<TablePosition>,
     retrying: DelayQueue,
+    /// Whether the rules under which they were kept have been replaced.
+    pub(super) has_outlived_rules: bool,
 }
 
 impl PendingDeadLetters {

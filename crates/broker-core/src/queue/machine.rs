@@ -155,6 +155,9 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// when applying decisions that were made on another node or before a restart.
     pub fn set_rules(&mut self, now: Timestamp, settings: &QueueSettings) {
         let (single_active, was_paused) = (self.rules.single_active, self.rules.is_paused);
+        if let Some(dead) = &mut self.dead_letters {
+            dead.has_outlived_rules |= self.rules.may_keep_dead_letters();
+        }
         self.rules = QueueRules::new(self.rules.kind, settings);
         // rabbitmq: any policy change restarts the idle time of a queue
         self.last_used = self.last_used.max(now);
@@ -200,7 +203,13 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// The second half of `reconfigure`: removes the messages that the current rules do not allow.
     pub fn enforce_rules(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        if !self.rules.may_keep_dead_letters() {
+        // Those that `decide_dead_letter` has kept wait for their repair.
+        let is_repairing = |dead: &PendingDeadLetters| {
+            self.holds_back && self.has_dead_letter_exchange() && !dead.has_outlived_rules
+        };
+        if !self.rules.may_keep_dead_letters()
+            && !self.dead_letters.as_deref().is_some_and(is_repairing)
+        {
             self.drop_dead_letters(out);
         }
         self.enforce_limits(now, out, &mut no_quota);
