@@ -29,20 +29,25 @@ async fn start(State(api): State<Api>) -> Response {
 
 /// Returns one row for each node. That of a node which does not respond has the state `unknown`.
 async fn on_all_nodes(api: &Api, start: bool) -> Response {
-    let mut rows =
-        peers::query_all(api, PeerQuery::Scrub { start }, None, &ListQuery::default()).await;
-    rows.push(run_local(api, start));
-    let mut ordered = Vec::new();
+    let mut rows = Vec::new();
     for node in api.broker().cluster_nodes() {
-        ordered.push(
-            match rows.iter().position(|row| row["number"] == node.node) {
-                Some(at) => rows.swap_remove(at),
-                None => json!({"node": node.name, "number": node.node, "state": "unknown"}),
-            },
-        );
+        let row = if api.broker().cluster_node() == Some(node.node) {
+            Some(run_local(api, start))
+        } else if node.is_up && api.broker().peer_can_scrub(node.node) {
+            let (question, query) = (PeerQuery::Scrub { start }, ListQuery::default());
+            peers::query_node(api, node.node, question, &query)
+                .await
+                .pop()
+        } else {
+            None
+        };
+        let unknown = json!({"node": node.name, "number": node.node, "state": "unknown"});
+        rows.push(row.unwrap_or(unknown));
     }
-    ordered.append(&mut rows);
-    Json(Value::Array(ordered)).into_response()
+    if rows.is_empty() {
+        rows.push(run_local(api, start));
+    }
+    Json(Value::Array(rows)).into_response()
 }
 
 /// Returns this node's response to [`PeerQuery::Scrub`].
