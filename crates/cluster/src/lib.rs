@@ -29,6 +29,7 @@ pub use group::{
     AppliedObserver, Batch, GroupStatus, IN_FLIGHT_EAGER, MemberChange, MemberError, NodeId,
     ProposeError, ReplicaGroup, Role,
 };
+pub use links::checksum::{PREFIX_BYTES, frame_prefix};
 pub use links::{
     CallIds, Capability, IdentityError, LinkError, LinkSecurity, LinkStream, Links, Network,
     NetworkFuture, NodeIdentity, PeerStatus, Secret, Securing, Service, StoreIdentity,

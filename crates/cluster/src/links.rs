@@ -8,6 +8,7 @@
 //! frames, over the connections that a [`Network`] provides.
 
 mod call_ids;
+pub(crate) mod checksum;
 mod chunks;
 mod error;
 mod frame;

@@ -72,6 +72,11 @@ pub enum LinkError {
         /// The newest version that the other node supports.
         max: u16,
     },
+    /// A frame does not match its checksum.
+    #[error(
+        "a frame was damaged in transit and was discarded; check the network between the nodes"
+    )]
+    Damaged,
     /// The handshake took too long.
     #[error("the handshake with the other node timed out")]
     TimedOut,

@@ -35,13 +35,15 @@ pub enum Capability {
     /// The node supplies its copies of messages for a repair. Added in 0.4.0; delete when 0.3.0 can
     /// no longer be a peer.
     MessageRepair,
+    /// Frames have checksums. Added in 0.4.0; delete when 0.3.0 can no longer be a peer.
+    Checksums,
 }
 
 impl Capability {
     /// Returns the protocol version that introduced the capability.
     pub(super) fn since(self) -> u16 {
         match self {
-            Self::CompatibleDeclarations | Self::MessageRepair => 16,
+            Self::CompatibleDeclarations | Self::MessageRepair | Self::Checksums => 16,
         }
     }
 }

@@ -12,6 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
+use super::checksum::{frame_prefix, prefix_bytes};
 use super::chunks::Chunks;
 use super::error::LinkError;
 use super::handshake::{self, Capability, Secret, VERSIONS};
@@ -140,15 +141,28 @@ impl Peer {
         self.up.store(up, Ordering::Release);
     }
 
+    fn prefix_bytes(&self) -> usize {
+        prefix_bytes(self.supports(Capability::Checksums))
+    }
+
+    /// Returns a frame with its prefix, to be written without the queue.
+    pub(super) fn with_prefix(&self, frame: &[u8]) -> Vec<u8> {
+        [
+            &frame_prefix(frame.len() as u32, [frame])[..self.prefix_bytes()],
+            frame,
+        ]
+        .concat()
+    }
+
     /// Moves the next write into `out`. The result is that of [`SendQueue::take`].
     pub(super) fn take(&self, out: &mut Chunks) -> usize {
         let mut parts = Vec::new();
         let round_bytes = self.waiting.lock().take(&mut parts);
-        for (prefix, bytes) in parts {
-            if let Some(prefix) = prefix {
-                out.copy(&prefix.to_le_bytes());
-            }
-            out.share(&bytes);
+        let prefix_bytes = self.prefix_bytes();
+        for piece in parts.chunk_by(|_, (length, _)| length.is_none()) {
+            let bytes = piece.iter().map(|(_, bytes)| &bytes[..]);
+            out.copy(&frame_prefix(piece[0].0.unwrap_or(0), bytes)[..prefix_bytes]);
+            piece.iter().for_each(|(_, bytes)| out.share(bytes));
         }
         round_bytes
     }

@@ -140,9 +140,7 @@ async fn request_relay(
 ) -> Result<Box<dyn LinkStream>, LinkError> {
     let mut stream = relay.dial(config).await?;
     let frame = Frame::write(LinkFrameKind::Relay, LogStreamId(0), peer.node.0, &[]);
-    let mut request = Vec::from((frame.len() as u32).to_le_bytes());
-    request.extend_from_slice(&frame);
-    stream.write_all(&request).await?;
+    stream.write_all(&relay.with_prefix(&frame)).await?;
     stream.flush().await?;
     peer.handshake(&mut stream, config).await?;
     Ok(stream)

@@ -42,7 +42,8 @@ pub(crate) enum LinkFault {
     Delay(Duration),
     /// The first connection that carries these bytes loses its packets from there on.
     HoldAt(&'static [u8]),
-    /// The four bytes after these are overwritten once, as by faulty memory.
+    /// The four bytes after these are overwritten once, in transit or by faulty memory, which precedes
+    /// the checksum.
     DamageAfter(&'static [u8]),
 }
 
@@ -152,6 +153,9 @@ impl State {
                 && let Some(next) = bytes[at + mark.len()..].first_chunk_mut()
             {
                 *next = [u8::MAX; 4];
+                if rand::random() {
+                    super::tap::renew_checksums(bytes);
+                }
                 return false;
             }
             true

@@ -25,12 +25,12 @@ impl Tap {
         }
     }
 
-    /// Reads the whole frames in one write, each of which follows its length. Returns where the
+    /// Reads the whole frames in one write, each of which follows its prefix. Returns where the
     /// target begins, if it is among them.
     pub(super) fn read(&mut self, from: u64, to: u64, written: &[u8]) -> Option<usize> {
         let mut unread = written;
         loop {
-            let (length, rest) = unread.split_first_chunk()?;
+            let (length, rest) = (unread.first_chunk()?, unread.get(cluster::PREFIX_BYTES..)?);
             let (frame, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
             if let Some(name) = self.name(from, to, frame) {
                 if self.target.as_ref() == Some(&name) {
@@ -59,5 +59,15 @@ impl Tap {
         } else {
             format!("{name}.{count}")
         })
+    }
+}
+
+/// Gives the whole frames in one write the checksums of their current bytes.
+pub(super) fn renew_checksums(mut written: &mut [u8]) {
+    while let Some(length) = written.first_chunk().copied().map(u32::from_le_bytes)
+        && let Some(whole) = written.split_off_mut(..cluster::PREFIX_BYTES + length as usize)
+    {
+        let (prefix, frame) = whole.split_at_mut(cluster::PREFIX_BYTES);
+        prefix.copy_from_slice(&cluster::frame_prefix(length, [&*frame]));
     }
 }

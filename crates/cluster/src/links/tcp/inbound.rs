@@ -21,7 +21,7 @@ use crate::links::peer::{HANDSHAKE_TIME_MAX, LinkConfig, Peers};
 use crate::links::relay;
 use crate::links::security::Securing;
 use crate::links::send_queue::{LAST_PIECE, MORE_PIECES};
-use crate::links::{Links, PeerStatus};
+use crate::links::{Capability, Links, PeerStatus, checksum};
 
 /// The largest frame: the largest batch plus a margin.
 const FRAME_BYTES_MAX: usize = 576 << 20;
@@ -86,13 +86,14 @@ async fn serve(
         config.identity.admit_version(version)?;
         let role = HandshakeRole::Acceptor(from);
         let claim = identity_exchange::exchange(&mut stream, &config.identity, role).await?;
-        Ok((stream, from, claim))
+        Ok((stream, from, claim, version))
     };
-    let (mut stream, from, claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
+    let (mut stream, from, claim, version) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
         .await
         .unwrap_or(Err(LinkError::TimedOut))?;
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     let mut pieces = Pieces::default();
+    let prefix_bytes = checksum::prefix_bytes(version >= Capability::Checksums.since());
     let mut frames = Vec::new();
     let mut incoming = None;
     let mut echoed = Instant::now();
@@ -111,7 +112,7 @@ async fn serve(
             claim.renew();
         }
         let known = links.peer_status(from);
-        while let Some(frame) = next_frame(&mut buffer, &mut pieces)? {
+        while let Some(frame) = next_frame(&mut buffer, &mut pieces, prefix_bytes)? {
             if incoming.is_none()
                 && frames.is_empty()
                 && let Some(to) = relay::relay_target(&frame)
@@ -178,19 +179,24 @@ impl Pieces {
 }
 
 /// Takes the next complete frame from `buffer`.
-fn next_frame(buffer: &mut BytesMut, pieces: &mut Pieces) -> Result<Option<Bytes>, LinkError> {
-    while let Some(prefix) = buffer.first_chunk::<4>() {
-        let prefix = u32::from_le_bytes(*prefix);
+fn next_frame(
+    buffer: &mut BytesMut,
+    pieces: &mut Pieces,
+    prefix_bytes: usize,
+) -> Result<Option<Bytes>, LinkError> {
+    while let Some(prefix) = buffer.get(..prefix_bytes) {
+        let prefix = checksum::read_length(prefix)?;
         let flags = prefix & (MORE_PIECES | LAST_PIECE);
         let len = (prefix ^ flags) as usize;
         let earlier_bytes = if flags == 0 { 0 } else { pieces.bytes.len() };
         if earlier_bytes + len > FRAME_BYTES_MAX {
             return Err(LinkError::NotANode);
         }
-        if buffer.len() < 4 + len {
+        if buffer.len() < prefix_bytes + len {
             break;
         }
-        buffer.advance(4);
+        checksum::verify(&buffer[..prefix_bytes], &buffer[prefix_bytes..][..len])?;
+        buffer.advance(prefix_bytes);
         if flags == 0 {
             return Ok(Some(buffer.split_to(len).freeze()));
         }
@@ -210,6 +216,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn any_flipped_bit_is_an_error_without_waiting_for_more_bytes() {
+        let prefix = checksum::frame_prefix(10, [&b"amount"[..], b"=100"]);
+        let sent = BytesMut::from_iter(prefix.iter().chain(b"amount=100"));
+        let read = |mut bytes| next_frame(&mut bytes, &mut Pieces::default(), prefix.len());
+        assert_eq!(read(sent.clone()).unwrap().unwrap(), "amount=100");
+        for bit in 0..8 * sent.len() {
+            let mut received = sent.clone();
+            received[bit / 8] ^= 1 << (bit % 8);
+            assert!(matches!(read(received), Err(LinkError::Damaged)), "{bit}");
+        }
+    }
+
+    #[test]
     fn frame_is_reassembled_around_urgent_frames_and_has_a_size_limit() {
         let (mut buffer, mut pieces) = (BytesMut::new(), Pieces::default());
         for (flags, text) in [
@@ -221,9 +240,9 @@ mod tests {
             buffer.put_u32_le(flags | text.len() as u32);
             buffer.put_slice(text.as_bytes());
         }
-        let frames = std::iter::from_fn(|| next_frame(&mut buffer, &mut pieces).unwrap());
+        let frames = std::iter::from_fn(|| next_frame(&mut buffer, &mut pieces, 4).unwrap());
         assert_eq!(Vec::from_iter(frames), ["urgent", "large"]);
         buffer.put_u32_le(MORE_PIECES | FRAME_BYTES_MAX as u32);
-        assert!(next_frame(&mut buffer, &mut pieces).is_err());
+        assert!(next_frame(&mut buffer, &mut pieces, 4).is_err());
     }
 }

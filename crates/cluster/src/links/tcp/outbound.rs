@@ -124,7 +124,7 @@ async fn write_link(
                     continue;
                 }
                 // An empty frame is a heartbeat.
-                out.copy(&0u32.to_le_bytes());
+                out.copy(&peer.with_prefix(&[]));
             }
             let written = out.write_to(&mut write).await;
             if written.is_err() || links.strong_count() == 0 || peer.is_closed() {

@@ -116,7 +116,7 @@ impl Service for RecordingService {
 
 async fn send_message(stream: &mut Box<dyn LinkStream>, text: &str) -> io::Result<()> {
     let frame = Frame::write(LinkFrameKind::Message, LogStreamId(0), 0, text.as_bytes());
-    let length = (frame.len() as u32).to_le_bytes();
+    let length = crate::links::checksum::frame_prefix(frame.len() as u32, [&frame[..]]);
     stream.write_all(&[&length, &frame[..]].concat()).await
 }
 
