@@ -75,7 +75,19 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
         Fault::Pause(machine) => cluster.machine(machine).set_paused(true),
         Fault::SlowDisk(machine, delay) => cluster.machine(machine).disk.slow_down(delay, until),
         Fault::FullDisk(machine) => cluster.machine(machine).disk.set_full(true),
-        Fault::DamagedSegments(machine) => cluster.machine(machine).disk.damage_segments(),
+        Fault::DamagedSegments(machine) => {
+            note_damage(cluster.machine(machine).disk.damage_segments())
+        }
+        Fault::DamagedFiles(machine) => note_damage(cluster.machine(machine).disk.damage_files()),
+        Fault::DamagedEverywhere => {
+            for (share, node) in (0..).zip(&cluster.nodes) {
+                let is_own = |index| index % cluster.nodes.len() as u64 == share;
+                note_damage(
+                    node.disk
+                        .damage_entries(crate::node::DATA_DIR.as_ref(), is_own),
+                );
+            }
+        }
         Fault::Alarm(machine, alarm) => cluster.machine(machine).set_alarm(alarm, true),
         Fault::ConsumersAway => cluster.workload.set_consumers_away(true),
         Fault::ClockJump(machine, ms) => {
@@ -121,6 +133,10 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
             }
         }
     }
+}
+
+fn note_damage(damage: Vec<String>) {
+    history::note(format!("damage: {}", damage.join(", ")));
 }
 
 pub(crate) fn end(cluster: &mut Cluster, fault: &Fault) {
@@ -268,6 +284,8 @@ fn describe(cluster: &Cluster, fault: &Fault) -> String {
             format!("the clock of {} is off by {ms} ms", node(machine))
         }
         Fault::DamagedSegments(machine) => format!("the segments of {} are damaged", node(machine)),
+        Fault::DamagedFiles(machine) => format!("files of {} are damaged", node(machine)),
+        Fault::DamagedEverywhere => "other entries are damaged on each node".to_owned(),
         Fault::LoseDirectory(machine) => format!("{} loses its directory", node(machine)),
         Fault::RestoreBackup(machine) => format!("{} is restored from a backup", node(machine)),
         Fault::StaleDirectory(machine) => format!("{} gets a stale directory", node(machine)),

@@ -22,7 +22,7 @@ use crate::pipeline::REMOTE_NODE;
 use crate::plan::{Alarm, Plan};
 
 /// Only repair looks for this on the real file system, where it must find nothing.
-const DATA_DIR: &str = "/nonexistent/sluicemq-simulator";
+pub(crate) const DATA_DIR: &str = "/nonexistent/sluicemq-simulator";
 /// The memory that every node reports to use.
 const RESIDENT_BYTES: u64 = 32 << 20;
 
@@ -153,6 +153,9 @@ impl Node {
         options.storage.journal_bytes_max = 8 * file_bytes;
         options.storage.journal_bytes_kept = file_bytes;
         options.storage.segment_bytes = file_bytes;
+        if self.plan.is_scrubbed() {
+            options.scrub_interval = Some(std::time::Duration::from_secs(2));
+        }
         options.flow.resident_bytes = || Some(RESIDENT_BYTES);
         // Small enough for parked messages to spill.
         options.flow.bounds.memory_bytes = 4 << 10;

@@ -120,6 +120,11 @@ impl fmt::Display for Plan {
 }
 
 impl Plan {
+    /// Returns whether its random faults damage disks, so that the nodes scrub them often.
+    pub(crate) fn is_scrubbed(&self) -> bool {
+        self.fault_kinds.iter().any(|kind| kind.damages_disks())
+    }
+
     pub(crate) fn of(seed: u64) -> Self {
         let choices = &mut Choices::new(seed);
         let machines = choices.weighted(&[(4, 1), (11, 3), (4, 5)]);
@@ -171,7 +176,9 @@ impl Plan {
         };
         let fault_kinds = planner.chosen;
         let has_same_nodes = !fault_kinds.contains(&FaultKind::Replace);
-        let may_forget = may_lose_data && (machines, group_size) == (5, 3);
+        // The last copy must not be a damaged one.
+        let is_damaged = fault_kinds.iter().any(|kind| kind.damages_disks());
+        let may_forget = may_lose_data && !is_damaged && (machines, group_size) == (5, 3);
         let micros = Duration::from_micros;
         let mut plan = Self {
             machines,

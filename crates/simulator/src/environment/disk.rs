@@ -1,6 +1,8 @@
 //! A disk in memory. Syncs take simulated time, and a power loss drops or tears what was not
 //! synced.
 
+mod damage;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
@@ -115,7 +117,8 @@ struct State {
     /// The time that is added to each sync, and until when.
     slowness: (Duration, Duration),
     is_full: bool,
-    is_damaged: bool,
+    /// The blocks that cannot be read until they are written again, by inode and number.
+    bad_blocks: Vec<(usize, u64)>,
 }
 
 impl State {
@@ -164,7 +167,7 @@ impl SimulatedDisk {
             sync_time,
             slowness: (Duration::ZERO, Duration::ZERO),
             is_full: false,
-            is_damaged: false,
+            bad_blocks: Vec::new(),
         })))
     }
 
@@ -176,41 +179,6 @@ impl SimulatedDisk {
                 .map(|(path, inode)| (path.clone(), state.files[*inode].current.clone()))
                 .collect()
         })
-    }
-
-    pub(crate) fn is_damaged(&self) -> bool {
-        self.0.with(|state| state.is_damaged)
-    }
-
-    /// Flips a bit in each synced segment, or sometimes truncates it there.
-    pub(crate) fn damage_segments(&self) {
-        self.0.with(|state| {
-            for (path, inode) in &state.names.current {
-                let file = &mut state.files[*inode];
-                // A segment with a second name is still a journal file.
-                let is_segment = path.extension().is_some_and(|kind| kind == "segment")
-                    && state
-                        .names
-                        .current
-                        .values()
-                        .filter(|other| *other == inode)
-                        .count()
-                        == 1;
-                let synced = file.durable.len().min(file.current.len());
-                if !is_segment || synced == 0 {
-                    continue;
-                }
-                let at = rand::random_range(0..synced);
-                let damage = if rand::random_bool(0.3) {
-                    FileChange::SetLen(at)
-                } else {
-                    FileChange::Write(at, vec![file.current[at] ^ 1 << rand::random_range(0..8)])
-                };
-                state.is_damaged = true;
-                damage.apply(&mut file.current);
-                damage.apply(&mut file.durable);
-            }
-        });
     }
 
     /// Adds `delay` to every sync until the time `until`.
@@ -382,11 +350,13 @@ impl DiskFile for SimulatedFile {
         if offset + written as u64 > self.len()? {
             self.disk.0.with(|state| state.check_space())?;
         }
+        self.remap_blocks(offset..offset + written as u64);
         self.with(|file| file.change(FileChange::Write(offset as usize, bytes)));
         Ok(written)
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.check_blocks(offset..self.len()?.min(offset + into.len() as u64))?;
         self.with(|file| {
             let mut rest = file.current.get(offset as usize..).unwrap_or_default();
             io::Read::read(&mut rest, into)

@@ -37,7 +37,7 @@ pub(super) enum Phase {
     Serving(Broker, Handle),
     Stopping,
     Exited,
-    /// It has exited because its log or a segment is damaged.
+    /// It has exited because it has logged a batch that faulty memory had damaged.
     Damaged,
 }
 
@@ -66,7 +66,7 @@ impl Process {
     /// Never returns, so that the broker is never dropped.
     pub(super) async fn main(&self, options: BrokerOptions) {
         tokio::time::sleep(rand::random_range(Duration::ZERO..START_TIME_MAX)).await;
-        let (was_full, was_damaged) = (self.disk.is_full(), self.disk.is_damaged());
+        let was_full = self.disk.is_full();
         let opened = Broker::open(options).await;
         let mut is_stopping = false;
         let ended = match &opened {
@@ -87,10 +87,7 @@ impl Process {
             let text = format!("node {} failed: {why}", self.number);
             // A start needs free space, and a stop does not wait for it.
             let lacks_space = why.contains(&std::io::ErrorKind::StorageFull.to_string());
-            // A member that starts with a damaged open segment stops (`docs/reference/recovery.md`).
-            if self.plan.scenario == Some(Scenario::DamagedBatch) && why.contains(UNAPPLIED_ENTRY)
-                || was_damaged && why.contains(".segment")
-            {
+            if self.plan.scenario == Some(Scenario::DamagedBatch) && why.contains(UNAPPLIED_ENTRY) {
                 history::note(text);
                 self.set_phase(Phase::Damaged);
                 return std::future::pending().await;

@@ -25,6 +25,10 @@ pub(crate) enum FaultKind {
     Pause,
     SlowDisk,
     FullDisk,
+    /// Files of one node are damaged, while it runs or while it is down.
+    DamagedDisk,
+    /// All nodes fail at once, and each comes back with other damage.
+    DamagedDisks,
     ClockJump,
     LoseDirectory,
     RestoreBackup,
@@ -93,6 +97,8 @@ impl FaultKind {
                 (3, true)
             }
             Self::LoseDirectory | Self::RestoreBackup => (8, conditions.may_lose_data),
+            Self::DamagedDisk => (30, conditions.may_lose_data),
+            Self::DamagedDisks => (12, conditions.may_lose_data),
             Self::StaleDirectory | Self::Replace => (6, conditions.may_lose_data),
             Self::Network => (16, is_cluster),
             Self::Transfer | Self::ConsumerCutOff | Self::Outage => (5, is_cluster),
@@ -107,7 +113,10 @@ impl FaultKind {
 
     /// Returns whether it may overlap with other faults.
     fn mixes(self) -> bool {
-        !matches!(self, Self::StaleDirectory | Self::Replace | Self::Outage)
+        !matches!(
+            self,
+            Self::StaleDirectory | Self::Replace | Self::Outage | Self::DamagedDisks
+        )
     }
 
     /// Two of these at once could leave a group without a copy of a message.
@@ -116,7 +125,11 @@ impl FaultKind {
         matches!(
             self,
             LoseDirectory | RestoreBackup | MoveReplica | FewerGroups
-        )
+        ) || self.damages_disks()
+    }
+
+    pub(super) fn damages_disks(self) -> bool {
+        matches!(self, Self::DamagedDisk | Self::DamagedDisks)
     }
 }
 
@@ -225,6 +238,34 @@ impl<'a> EpisodePlanner<'a> {
             FaultKind::Pause => Fault::Pause(machine),
             FaultKind::SlowDisk => Fault::SlowDisk(machine, self.choices.millis(50..1_500)),
             FaultKind::FullDisk => Fault::FullDisk(machine),
+            FaultKind::DamagedDisk => {
+                let at = self.choices.millis(0..2_000);
+                let down_at =
+                    self.choices
+                        .pick(&[Duration::ZERO, Duration::ZERO, at + duration / 2]);
+                let down = self
+                    .choices
+                    .pick(&[Fault::Kill, Fault::PowerLoss, Fault::Stop])(
+                    machine
+                );
+                let down = self
+                    .choices
+                    .chance(0.75)
+                    .then_some((down_at..at + duration, down));
+                return down
+                    .into_iter()
+                    .chain([(at..at, Fault::DamagedFiles(machine))])
+                    .collect();
+            }
+            FaultKind::DamagedDisks => {
+                let (mut faults, at) = (
+                    self.faults(FaultKind::Outage, duration),
+                    self.choices.millis(1..1_500),
+                );
+                faults.iter_mut().for_each(|(time, _)| time.end += at);
+                faults.push((at..at, Fault::DamagedEverywhere));
+                return faults;
+            }
             FaultKind::ClockJump => {
                 let sizes = [3_000, 60_000, 7_200_000];
                 let ms = self

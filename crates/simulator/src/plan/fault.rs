@@ -25,6 +25,10 @@ pub(crate) enum Fault {
     FullDisk(Machine),
     /// Each segment of the running node gets a flipped bit, or is truncated.
     DamagedSegments(Machine),
+    /// Files of any kind are changed, truncated, deleted or made unreadable.
+    DamagedFiles(Machine),
+    /// Every node gets flipped bits, each in other log entries and their messages.
+    DamagedEverywhere,
     /// The wall clock is off by so many milliseconds.
     ClockJump(Machine, i64),
     /// The node is killed and restarts with an empty directory.

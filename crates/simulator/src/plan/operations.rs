@@ -222,6 +222,9 @@ fn cluster() -> Vec<Operation> {
             .on(LEADER)
             .after(LEADER, Act::Publish(LOG_FILL))
             .after(LEADER, Act::Cause(Fault::DamagedSegments(LEADER))),
+        event("recover", Fault::Kill(OTHER))
+            .after(LEADER, Act::Publish(LOG_FILL))
+            .after(OTHER, Act::Cause(Fault::DamagedSegments(OTHER))),
         event("drain", Fault::Drain(CLIENT)),
         Operation {
             queue: Queue::SingleActive,
