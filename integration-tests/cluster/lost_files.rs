@@ -1,87 +1,262 @@
-//! A member that has lost data files fetches the replicated ones from its peers.
+//! Members with lost or damaged files of every kind recover from their peers.
 
+use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use serde_json::json;
+use integration_tests::{Publication, QueueSpec, expect_soon};
 
-use crate::backup::{declare, publish, take_numbered};
+use self::Damage::*;
+use self::File::*;
 use crate::local_cluster::{SMALL, TestCluster};
 
-const MESSAGES: u32 = 150;
+const QUEUE: &str = "q";
+const CLASSIC: &str = "classic";
+/// Earlier messages are in a segment, and later ones in the journal.
+const STORED: usize = 50;
+const MESSAGES: usize = 100;
+const ALL: [u64; 3] = [1, 2, 3];
 
-/// Both queues have segments on node 3, which is stopped. The classic queue lives on `home`.
-fn with_node_3_stopped(home: u64) -> TestCluster {
-    let mut cluster = TestCluster::of_nodes(3, &SMALL);
-    declare(&cluster.channel(home));
-    publish(&cluster.channel(1), &["quorum", "classic"], 0..MESSAGES);
-    cluster.expect_equal_members(["quorum".to_owned()].into_iter());
-    cluster.terminate_nodes(&[3]);
+#[derive(Clone, Copy, Debug)]
+enum File {
+    /// The segment or journal file that has this message of the quorum queue.
+    Message(usize),
+    Named(&'static str),
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Damage {
+    FlippedBit,
+    Garbage,
+    Truncation,
+    Deletion,
+}
+
+fn text(queue: &str, number: usize) -> String {
+    format!("message {number:04} of {queue}")
+}
+
+fn texts(queue: &str) -> Vec<String> {
+    (0..MESSAGES).map(|number| text(queue, number)).collect()
+}
+
+fn expect_caught_up(cluster: &TestCluster) {
+    cluster.expect_voters([QUEUE.to_owned()].into_iter());
+    cluster.expect_equal_members([QUEUE.to_owned()].into_iter());
+}
+
+/// Both queues have all messages. The classic queue lives on node 3.
+fn start() -> TestCluster {
+    let cluster = TestCluster::of_nodes(3, &[SMALL[0], SMALL[1], "quorum.groups=2"]);
+    let channel = cluster.channel(3);
+    channel.declare(&QueueSpec::quorum(QUEUE));
+    channel.declare(&QueueSpec::quorum(CLASSIC).argument("x-queue-type", "classic"));
+    channel.declare(&QueueSpec::quorum("filler"));
+    cluster.expect_led([QUEUE, "filler"].map(str::to_owned).into_iter());
+    channel.confirm_select();
+    for number in 0..MESSAGES {
+        for _ in 0..if number == STORED { 15 } else { 0 } {
+            assert!(
+                channel.publish_confirmed(&Publication::to_queue("filler", "m".repeat(100_000)))
+            );
+        }
+        for queue in [QUEUE, CLASSIC] {
+            assert!(channel.publish_confirmed(
+                &Publication::to_queue(queue, text(queue, number)).persistent()
+            ));
+        }
+    }
+    expect_caught_up(&cluster);
+    for node in ALL {
+        expect_soon("the first file is flushed", &None, || {
+            find(&cluster, node, "journal", 0)
+        });
+    }
     cluster
 }
 
-/// Deletes the newest file of node 3 in this directory whose name begins with `prefix`.
-fn delete_newest(cluster: &TestCluster, directory: &str, prefix: &str, extension: &str) {
-    let entries = std::fs::read_dir(cluster.node(3).data_dir().join(directory));
-    let names = entries
-        .expect("It exists.")
-        .map(|entry| entry.expect("An entry.").path());
-    let matches = |path: &PathBuf| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        name.starts_with(prefix) && name.ends_with(extension)
-    };
-    std::fs::remove_file(names.filter(matches).max().expect("A file."))
-        .expect("It can be removed.");
+/// Returns the file in this directory that has a message, and the offset.
+fn find(cluster: &TestCluster, node: u64, dir: &str, number: usize) -> Option<(PathBuf, u64)> {
+    let wanted = text(QUEUE, number).into_bytes();
+    let files = fs::read_dir(cluster.node(node).data_dir().join(dir)).expect("It exists.");
+    let mut paths = Vec::from_iter(files.map(|file| file.expect("An entry.").path()));
+    paths.retain(|path| {
+        path.extension()
+            .is_some_and(|kind| kind == "journal" || kind == "segment")
+    });
+    paths.sort();
+    paths.into_iter().find_map(|path| {
+        let at = fs::read(&path)
+            .ok()?
+            .windows(wanted.len())
+            .position(|part| part == wanted)?;
+        Some((path, at as u64))
+    })
 }
 
-/// Restarts node 3, and reads the quorum queue from its copy.
-#[track_caller]
-fn expect_whole_copy(cluster: &mut TestCluster) {
-    cluster.restart(&[3]);
-    cluster.expect_voters(["quorum".to_owned()].into_iter());
-    cluster.expect_equal_members(["quorum".to_owned()].into_iter());
-    let target = json!({"node": "rabbit-3@127.0.0.1"});
-    let path = "/api/queues/quorum/%2F/quorum/leader";
-    integration_tests::expect_soon("the leader", &3, || {
-        cluster.http(1).send("POST", path, Some(&target));
-        cluster.leader("quorum", 3)
-    });
-    assert_eq!(take_numbered(&cluster.channel(3), "quorum"), MESSAGES);
+fn inflict(cluster: &TestCluster, (node, file, damage): (u64, File, Damage)) {
+    let (path, at) = match file {
+        Message(number) => {
+            let dir = if number < STORED {
+                "segments"
+            } else {
+                "journal"
+            };
+            find(cluster, node, dir, number).expect("A file has the message.")
+        }
+        Named(name) => {
+            let path = cluster.node(node).data_dir().join(name);
+            let middle = fs::metadata(&path).expect("It exists.").len() / 2;
+            (path, middle)
+        }
+    };
+    let byte = fs::read(&path).expect("It can be read.")[at as usize];
+    let done = fs::File::options()
+        .write(true)
+        .open(&path)
+        .and_then(|file| match damage {
+            FlippedBit => file.write_all_at(&[byte ^ 1], at),
+            Garbage => file.write_all_at(&[0xA5; 512], at),
+            Truncation => file.set_len(at),
+            Deletion => fs::remove_file(&path),
+        });
+    done.expect("It can be changed.");
+}
+
+/// Stops the affected nodes, damages their files and starts them again.
+fn restart_with(damage: &[(u64, File, Damage)], is_killed: bool) -> TestCluster {
+    eprintln!("{damage:?}");
+    let mut cluster = start();
+    let mut nodes = Vec::from_iter(damage.iter().map(|(node, ..)| *node));
+    nodes.dedup();
+    if is_killed {
+        nodes.iter().for_each(|node| cluster.kill(*node));
+    } else {
+        cluster.terminate_nodes(&nodes);
+    }
+    damage.iter().for_each(|own| inflict(&cluster, *own));
+    cluster.restart(&nodes);
+    cluster
+}
+
+/// Returns the messages of node 3's replica, once all members have the same number.
+fn take_replica(cluster: &TestCluster) -> Vec<String> {
+    expect_caught_up(cluster);
+    cluster.move_leader(QUEUE, 3, 3);
+    expect_soon("the leader", &3, || cluster.leader(QUEUE, 3));
+    cluster.channel(3).take_all(QUEUE)
+}
+
+/// Damages each kind of file on node 3, in two clusters.
+fn expect_recovery_from(damage: Damage) {
+    let files = [
+        Message(10),
+        Named("checkpoints"),
+        Named("identity.json"),
+        Named("manifest.1"),
+    ];
+    let cluster = restart_with(&files.map(|file| (3, file, damage)), false);
+    assert_eq!(take_replica(&cluster), texts(QUEUE));
+    assert_eq!(cluster.channel(3).take_all(CLASSIC), texts(CLASSIC));
+    drop(cluster);
+
+    let files = [
+        Message(70),
+        Named("manifest.1"),
+        Named("manifest.2"),
+        Named("peers.json"),
+    ];
+    let mut cluster = restart_with(&files.map(|file| (3, file, damage)), false);
+    assert_eq!(take_replica(&cluster), texts(QUEUE));
     assert!(
         cluster
             .node(3)
-            .data_dir()
-            .join("set-aside-1/checkpoints")
-            .exists()
+            .log()
+            .contains("a classic queue may have lost messages")
     );
-}
-
-#[test]
-fn a_lost_segment_of_a_quorum_queue_is_refetched_and_classic_queues_stay() {
-    let mut cluster = with_node_3_stopped(3);
-    delete_newest(&cluster, "segments", "0000000000000000-", ".segment");
-    expect_whole_copy(&mut cluster);
-    publish(&cluster.channel(3), &["classic"], MESSAGES..MESSAGES + 5);
+    let channel = cluster.channel(3);
+    channel.confirm_select();
+    assert!(channel.publish_confirmed(&Publication::to_queue(CLASSIC, "new").persistent()));
+    channel.close();
     cluster.stop_and_start(3);
-    assert_eq!(take_numbered(&cluster.channel(3), "classic"), MESSAGES + 5);
+    let intact = match damage {
+        FlippedBit => MESSAGES,
+        Garbage | Truncation => 70,
+        Deletion => STORED,
+    };
+    let kept = cluster.channel(3).take_all(CLASSIC);
+    assert_eq!(kept[..intact], texts(CLASSIC)[..intact]);
+    assert_eq!(kept.last().map(String::as_str), Some("new"));
 }
 
 #[test]
-fn a_lost_journal_file_is_refetched_by_a_member_without_classic_queues() {
-    let mut cluster = with_node_3_stopped(1);
-    delete_newest(&cluster, "journal", "", ".journal");
-    expect_whole_copy(&mut cluster);
+fn a_member_recovers_from_a_flipped_bit_in_each_kind_of_file() {
+    expect_recovery_from(FlippedBit);
 }
 
 #[test]
-fn the_loss_of_classic_messages_must_be_accepted_first() {
-    let mut cluster = with_node_3_stopped(3);
-    delete_newest(&cluster, "journal", "", ".journal");
-    cluster
-        .node(3)
-        .expect_unready_start(None, &[], "sluicemq accept-loss");
-    let dir = cluster.node(3).data_dir().to_str().expect("UTF-8.");
-    let accepted = cluster.node(3).try_task(&["accept-loss", dir]);
-    assert!(accepted.status.success(), "{accepted:?}");
-    expect_whole_copy(&mut cluster);
-    assert!(take_numbered(&cluster.channel(3), "classic") > MESSAGES / 2);
+fn a_member_recovers_from_garbage_in_each_kind_of_file() {
+    expect_recovery_from(Garbage);
+}
+
+#[test]
+fn a_member_recovers_from_the_truncation_of_each_kind_of_file() {
+    expect_recovery_from(Truncation);
+}
+
+#[test]
+fn a_member_recovers_from_the_deletion_of_each_kind_of_file() {
+    expect_recovery_from(Deletion);
+}
+
+#[test]
+fn other_damage_on_every_member_loses_nothing() {
+    for (damage, is_killed) in [
+        ([(10, FlippedBit), (11, FlippedBit), (12, FlippedBit)], true),
+        ([(70, FlippedBit), (71, FlippedBit), (72, FlippedBit)], true),
+        ([(10, Garbage), (30, Truncation), (10, Deletion)], false),
+        ([(70, Truncation), (10, Deletion), (70, Deletion)], false),
+    ] {
+        let damage = ALL
+            .into_iter()
+            .zip(damage)
+            .map(|(node, (number, own))| (node, Message(number), own));
+        assert_eq!(
+            take_replica(&restart_with(&Vec::from_iter(damage), is_killed)),
+            texts(QUEUE)
+        );
+    }
+}
+
+#[test]
+fn members_wait_until_the_loss_of_the_last_copy_is_accepted() {
+    for lost in [10, 70] {
+        let mut cluster = start();
+        cluster.terminate();
+        for node in ALL {
+            inflict(&cluster, (node, Message(lost), FlippedBit));
+        }
+        let said = std::sync::Barrier::new(ALL.len());
+        std::thread::scope(|scope| {
+            for node in ALL.map(|node| cluster.node(node)) {
+                let said = &said;
+                scope.spawn(move || {
+                    let _waiting = node.expect_unready_start(None, &[], "sluicemq accept-loss");
+                    said.wait();
+                });
+            }
+        });
+        for node in ALL.map(|node| cluster.node(node)) {
+            let accepted =
+                node.try_task(&["accept-loss", node.data_dir().to_str().expect("UTF-8.")]);
+            assert!(
+                String::from_utf8_lossy(&accepted.stdout).contains("queue 'q'"),
+                "{accepted:?}"
+            );
+        }
+        cluster.restart(&ALL);
+        let mut expected = texts(QUEUE);
+        expected.remove(lost);
+        assert_eq!(take_replica(&cluster), expected);
+    }
 }

@@ -144,7 +144,7 @@ impl StorageError {
 }
 
 /// Returns whether a read failed because of what the device holds.
-pub(crate) fn is_media_error(error: &io::Error) -> bool {
+pub fn is_media_error(error: &io::Error) -> bool {
     use rustix::io::Errno;
     matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG))
 }

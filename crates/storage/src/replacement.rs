@@ -1,10 +1,10 @@
 //! Replaces a file atomically, and keeps a copy of the original.
 
-use std::io::{ErrorKind, IoSlice};
+use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 
 use crate::damage::set_aside_path;
-use crate::disk::{BLOCK_BYTES, Disk, read_full_at, write_all_at};
+use crate::disk::{BLOCK_BYTES, Disk, read_full_at, remove_if_exists, write_all_at};
 use crate::error::{IoContext, Result, is_media_error};
 
 /// A file with a repaired version.
@@ -46,10 +46,7 @@ pub(crate) fn prepared_path(path: &Path) -> PathBuf {
 /// Writes the future contents of a file under a name that the storage ignores, and returns that.
 pub(crate) fn write_beside(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<PathBuf> {
     let prepared = prepared_path(path);
-    match disk.remove(&prepared) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        removed => removed.during("remove", &prepared)?,
-    }
+    remove_if_exists(disk, &prepared).during("remove", &prepared)?;
     write_new(disk, &prepared, bytes).map(|()| prepared)
 }
 

@@ -164,6 +164,12 @@ pub(crate) fn open_storage(options: &BrokerOptions) -> Result<(Storage, Recovery
         return Err(OpenError::UnfinishedRestore);
     }
     unfinished_refetch::finish(dir)?;
+    if options.cluster.is_some()
+        && let Some(error) = identity::damage(&options.open_data_dir())
+    {
+        let original = storage::rename_aside(&*options.disk, &dir.join(IDENTITY))?;
+        tracing::error!(%error, original = %original.display(), "replacing a damaged file; check the disk");
+    }
     let opened = Storage::open_on(options.disk.clone(), dir, options.storage.clone());
     let (storage, mut recovery) = opened.map_err(|error| with_affected_queues(dir, error))?;
     if options.cluster.is_some() {

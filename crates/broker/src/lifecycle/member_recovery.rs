@@ -34,7 +34,7 @@ use self::remains::{Remains, record_of, replicated_stream};
 use self::round::{Obstacle, Round};
 use super::affected::{describe_queues, describe_store};
 use super::startup::Startup;
-use crate::base::data_dir::{DataDir, IDENTITY, LOSS_ACCEPTED};
+use crate::base::data_dir::{DataDir, IDENTITY, LOSS_ACCEPTED, PEERS};
 use crate::base::error::OpenError;
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM, control_store, stream_of};
 use crate::log::LOCAL_GROUP;
@@ -77,6 +77,12 @@ pub(crate) fn recover(
         return Ok(Vec::new());
     }
     let remains = Arc::new(Remains::take(&mut dir, options)?);
+    let metadata = remains.metadata(options)?;
+    let cluster_id = metadata.read().membership().cluster_id().map(str::to_owned);
+    match cluster_id.and_then(|id| cluster::UniqueId::try_from(id).ok()) {
+        Some(id) => identity.adopt(id)?,
+        None => identity.set_blank(identity.cluster_id().is_none()),
+    }
     let accepted = data_dir.read(LOSS_ACCEPTED).unwrap_or_default();
     let accepted = String::from_utf8_lossy(&accepted);
     let is_loss_accepted =
@@ -93,10 +99,7 @@ pub(crate) fn recover(
         dropped: Vec::new(),
     };
     if !recovery.is_member(&data_dir)
-        || !is_loss_accepted
-            && recovery
-                .peers(&recovery.remains.metadata(options)?.read())
-                .is_empty()
+        || !is_loss_accepted && recovery.peers(&metadata.read()).is_empty()
     {
         return Err(cause);
     }
@@ -162,7 +165,7 @@ impl MemberRecovery<'_> {
             .any(|log| log.lock().report().last.is_some())
             || data_dir.contains(IDENTITY)
                 && !self.remains.checkpoints.contains_key(&METADATA_STORE)
-            || data_dir.contains(crate::base::data_dir::PEERS)
+            || data_dir.contains(PEERS)
     }
 
     /// Returns the other nodes, with the addresses at which each may be.

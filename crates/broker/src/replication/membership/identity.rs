@@ -43,6 +43,14 @@ pub(crate) fn load(data_dir: &DataDir, node: u64) -> Result<Arc<NodeIdentity>, O
     Ok(NodeIdentity::new(stored, Box::new(store)))
 }
 
+/// Returns the error of an identity that is damaged. Without the file, a node takes the cluster id
+/// from its metadata.
+pub(crate) fn damage(data_dir: &DataDir) -> Option<std::io::Error> {
+    let error = json_file::read::<IdentityFile>(data_dir, IDENTITY).err()?;
+    (error.kind() == std::io::ErrorKind::InvalidData || storage::is_media_error(&error))
+        .then_some(error)
+}
+
 /// Moves a restored data directory to another cluster.
 pub(crate) fn replace_cluster_id(
     data_dir: &DataDir,

@@ -4,18 +4,25 @@ use std::io;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::base::data_dir::DataDir;
 
 const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
-struct Versioned<T> {
+struct Versioned {
     format: u32,
-    contents: T,
+    contents: Value,
+    /// Earlier releases neither write nor read it.
+    checksum: Option<u32>,
 }
 
-/// Reads a file; returns `None` if it does not exist.
+fn checksum_of(format: u32, contents: &Value) -> u32 {
+    crc32c::crc32c_append(format, contents.to_string().as_bytes())
+}
+
+/// Reads a file; returns `None` if it does not exist, and `InvalidData` if it is damaged.
 pub(in crate::replication) fn read<T: DeserializeOwned>(
     dir: &DataDir,
     name: &str,
@@ -24,9 +31,21 @@ pub(in crate::replication) fn read<T: DeserializeOwned>(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read?,
     };
-    let Versioned { format, contents } = serde_json::from_slice(&bytes)?;
+    let parsed = serde_json::from_slice(&bytes);
+    let Versioned {
+        format,
+        contents,
+        checksum,
+    } = parsed.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    if checksum.is_some_and(|stored| stored != checksum_of(format, &contents)) {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "checksum mismatch",
+        ));
+    }
     match format {
         FORMAT => {
+            let contents = serde_json::from_value(contents)?;
             dir.remember(name, bytes);
             Ok(Some(contents))
         }
@@ -42,7 +61,9 @@ pub(in crate::replication) fn write<T: Serialize>(
     name: &str,
     contents: &T,
 ) -> io::Result<()> {
+    let contents = serde_json::to_value(contents)?;
     let versioned = Versioned {
+        checksum: Some(checksum_of(FORMAT, &contents)),
         format: FORMAT,
         contents,
     };
