@@ -15,6 +15,7 @@ use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 
 use crate::disk::{Disk, DiskFile, DiskLock};
+use crate::pace::{DiskPace, PacedFile};
 
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
@@ -128,6 +129,8 @@ fn lacks_descriptor(error: &io::Error) -> bool {
 pub(crate) struct RetryOnFull {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) retry: Arc<ShortageRetry>,
+    /// `None` for files that are never synced.
+    pub(crate) pace: Option<Arc<DiskPace>>,
 }
 
 #[derive(Debug)]
@@ -139,7 +142,11 @@ struct RetryOnFullFile {
 impl RetryOnFull {
     fn file(&self, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
         let retry = Arc::clone(&self.retry);
-        Arc::new(RetryOnFullFile { file, retry })
+        let file = Arc::new(RetryOnFullFile { file, retry });
+        match &self.pace {
+            Some(pace) => Arc::new(PacedFile::new(file, Arc::clone(pace))),
+            None => file,
+        }
     }
 }
 

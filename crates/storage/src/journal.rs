@@ -1,9 +1,10 @@
 //! The journal: one write-ahead log shared by all streams of a node.
 //!
 //! [`Journal::append`] queues a record with a *tag*, a value of the caller's choice. The journal
-//! thread (`writer`) writes everything that is queued, syncs once, and passes the tags to the
-//! `FlushSink` in append order. Records that arrive during one sync form the next write, so group
-//! commit needs no timer. A *marker* takes a position in this order without being written.
+//! thread (`writer`) writes what is queued, up to a limit (`pace`), syncs once, and passes the
+//! tags to the `FlushSink` in append order. Records that arrive during one sync form the next
+//! write, so group commit needs no timer. A *marker* takes a position in this order without being
+//! written. An *urgent* record overtakes the others.
 //!
 //! The journal drops a payload once it is durable. The owner keeps the payloads that it still
 //! needs.
@@ -22,10 +23,11 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::append_queue::{AppendQueue, PendingAppend, PendingRecord};
+use self::append_queue::{AppendQueue, PendingAppend, PendingRecord, Priority};
 use self::pool::Pool;
 use self::writer::JournalWriter;
 pub(crate) use self::writer::write_end;
@@ -34,6 +36,7 @@ use crate::location::LogStreamId;
 use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::owner::FlushSink;
+use crate::pace::DiskPace;
 
 /// The bytes of one record, in one part or in several that are written consecutively.
 #[derive(Debug, Clone)]
@@ -102,6 +105,7 @@ pub struct JournalStatus {
 pub struct Journal<T> {
     queue: Arc<AppendQueue<T>>,
     pool: Arc<Pool>,
+    pace: Arc<DiskPace>,
     record_bytes_max: u64,
     waiting_bytes_high: u64,
 }
@@ -111,6 +115,7 @@ impl<T> Clone for Journal<T> {
         Self {
             queue: Arc::clone(&self.queue),
             pool: Arc::clone(&self.pool),
+            pace: Arc::clone(&self.pace),
             ..*self
         }
     }
@@ -135,7 +140,38 @@ impl<T: Send + 'static> Journal<T> {
         payload: impl Into<Payload>,
         tag: T,
     ) -> Result<(), AppendError> {
-        let payload = payload.into();
+        self.append_record(Priority::Normal, stream, index, payload.into(), tag)
+    }
+
+    /// As `append`, for a small record that goes into the next write. It is written, reported and
+    /// replayed before the queued records and markers, even those of its own stream. Urgent records
+    /// keep their order among themselves. At the journal's cap they too wait for a file.
+    ///
+    /// Its report says nothing about earlier records, and a crash may keep it and lose them. So its
+    /// replay must not depend on its position, and `Owner::applied` must not conclude from its
+    /// index that lower ones were reported.
+    ///
+    /// Of a Raft log's records, that suits only a vote, because the highest one wins. The entries
+    /// that it overtakes must not be acknowledged before their own reports, and a member that may
+    /// have lost them must not resume its leadership after a restart.
+    pub fn append_urgent(
+        &self,
+        stream: LogStreamId,
+        index: u64,
+        payload: impl Into<Payload>,
+        tag: T,
+    ) -> Result<(), AppendError> {
+        self.append_record(Priority::Urgent, stream, index, payload.into(), tag)
+    }
+
+    fn append_record(
+        &self,
+        priority: Priority,
+        stream: LogStreamId,
+        index: u64,
+        payload: Payload,
+        tag: T,
+    ) -> Result<(), AppendError> {
         let bytes = payload.bytes();
         if bytes > self.record_bytes_max {
             return Err(AppendError::TooLarge {
@@ -151,6 +187,7 @@ impl<T: Send + 'static> Journal<T> {
             payload,
         });
         self.queue.append(PendingAppend {
+            priority,
             tag,
             stream,
             index,
@@ -167,6 +204,7 @@ impl<T: Send + 'static> Journal<T> {
         tag: T,
     ) -> Result<(), AppendError> {
         self.queue.append(PendingAppend {
+            priority: Priority::Normal,
             tag,
             stream,
             index,
@@ -183,6 +221,13 @@ impl<T: Send + 'static> Journal<T> {
     /// Payload bytes appended and not yet durable.
     pub fn waiting_bytes(&self) -> u64 {
         self.queue.bytes()
+    }
+
+    /// Returns how long the journal has had work while the disk completed no sync; zero if it is
+    /// idle. A sync of any file counts, so waiting for a flush that advances is not a stall. A
+    /// saturated disk completes several syncs a second. This call never waits for I/O.
+    pub fn stalled_for(&self) -> Duration {
+        self.pace.stalled_for()
     }
 
     /// The largest payload that `append` accepts.
@@ -279,12 +324,19 @@ pub(crate) struct StartedJournal<T> {
 pub(crate) fn start<T: Send + 'static>(
     options: &Options,
     pool: &Arc<Pool>,
+    pace: &Arc<DiskPace>,
     manifest: Arc<Manifest>,
     last: HashMap<LogStreamId, u64>,
     sink: Arc<dyn FlushSink<T>>,
 ) -> std::io::Result<StartedJournal<T>> {
     let waiting = Arc::new(AppendQueue::new(Arc::clone(&sink), last));
-    let writer = JournalWriter::new(Arc::clone(&waiting), Arc::clone(pool), manifest, sink);
+    let writer = JournalWriter::new(
+        Arc::clone(&waiting),
+        Arc::clone(pool),
+        Arc::clone(pace),
+        manifest,
+        sink,
+    );
     let handle: Arc<dyn JournalHandle> = Arc::clone(&waiting) as Arc<dyn JournalHandle>;
     let thread_handle = Arc::clone(&handle);
     let thread = std::thread::Builder::new()
@@ -297,6 +349,7 @@ pub(crate) fn start<T: Send + 'static>(
     let journal = Journal {
         queue: waiting,
         pool: Arc::clone(pool),
+        pace: Arc::clone(pace),
         record_bytes_max: options.record_bytes_max,
         waiting_bytes_high: options.waiting_bytes_high,
     };

@@ -37,6 +37,7 @@ mod flipped_bit;
 mod freed_memory;
 mod notifier;
 mod owner;
+mod pace;
 mod replacement;
 mod uncached;
 

@@ -21,7 +21,7 @@ pub struct Flushed<T> {
     pub at: Option<Position>,
 }
 
-/// Receives records once they are durable, in append order.
+/// Receives records once they are durable, in append order except for `Journal::append_urgent`.
 pub trait FlushSink<T>: Send + Sync {
     /// Called on the journal thread after the sync that covers all of `done`. The sink must drain
     /// it and return quickly, because the next sync waits for this call.

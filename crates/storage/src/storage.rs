@@ -27,6 +27,7 @@ use crate::manifest::{self, Manifest};
 use crate::notifier::Notifier;
 use crate::options::Options;
 use crate::owner::{FlushSink, Owner};
+use crate::pace::DiskPace;
 use crate::page_out::PageOutRequests;
 use crate::recovery::{Recovery, Replayed};
 use crate::salvage::SegmentFiles;
@@ -67,6 +68,7 @@ pub struct Storage {
     manifest: Arc<Manifest>,
     notifier: Arc<Notifier>,
     retry: Arc<ShortageRetry>,
+    pace: Arc<DiskPace>,
     stop: Arc<AtomicBool>,
     running: Mutex<Option<Running>>,
     /// Released when all writing has ended.
@@ -118,11 +120,12 @@ impl Storage {
     pub fn open_on(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovery)> {
         let options = options.validated()?;
         let retry = Arc::new(ShortageRetry::default());
-        let plain_disk = Arc::clone(&disk);
-        let disk: Arc<dyn Disk> = Arc::new(RetryOnFull {
-            disk,
-            retry: Arc::clone(&retry),
-        });
+        let (plain_disk, pace) = (disk, Arc::<DiskPace>::default());
+        let retrying = |pace| -> Arc<dyn Disk> {
+            let (disk, retry) = (Arc::clone(&plain_disk), Arc::clone(&retry));
+            Arc::new(RetryOnFull { disk, retry, pace })
+        };
+        let disk = retrying(Some(Arc::clone(&pace)));
         disk.create_dir(dir).during("create", dir)?;
         // The parent of a relative path with one component is the working directory.
         let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -164,8 +167,8 @@ impl Storage {
         let open_segments = |dir: &Path, tier: Tier| {
             let notifier = Arc::clone(&notifier);
             let manifest = (tier == Tier::Durable).then(|| Arc::clone(&manifest));
-            SegmentStore::open(Arc::clone(&disk), dir, tier, &options, notifier, manifest)
-                .map(Arc::new)
+            let disk = retrying((tier == Tier::Durable).then(|| Arc::clone(&pace)));
+            SegmentStore::open(disk, dir, tier, &options, notifier, manifest).map(Arc::new)
         };
         let segments = open_segments(&segments_dir, Tier::Durable)?;
         let paged = open_segments(&paged_dir, Tier::Paged)?;
@@ -189,6 +192,7 @@ impl Storage {
             manifest,
             notifier,
             retry,
+            pace,
             stop: Arc::default(),
             running: Mutex::new(None),
             lock: Mutex::new(Some(lock)),
@@ -225,7 +229,7 @@ impl Storage {
         )?;
         let pool = Arc::new(pool);
         let manifest = Arc::clone(&self.manifest);
-        let started = journal::start(&self.options, &pool, manifest, last, sink)
+        let started = journal::start(&self.options, &pool, &self.pace, manifest, last, sink)
             .during("start the journal thread of", &self.dir)?;
         self.retry.enable();
         let journal = Some(started.thread);

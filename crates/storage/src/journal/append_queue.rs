@@ -13,8 +13,15 @@ use crate::error::{AppendError, Poisoned};
 use crate::location::LogStreamId;
 use crate::owner::FlushSink;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Priority {
+    Urgent,
+    Normal,
+}
+
 /// A record or marker that has been appended but not yet reported to the sink.
 pub(super) struct PendingAppend<T> {
+    pub(super) priority: Priority,
     pub(super) tag: T,
     pub(super) stream: LogStreamId,
     pub(super) index: u64,
@@ -61,6 +68,7 @@ pub(super) struct AppendQueue<T> {
 
 struct AppendQueueState<T> {
     records: VecDeque<PendingAppend<T>>,
+    urgent: Vec<PendingAppend<T>>,
     phase: Phase,
     asleep: bool,
     seal_requested: bool,
@@ -79,6 +87,7 @@ impl<T> AppendQueue<T> {
     pub(super) fn new(sink: Arc<dyn FlushSink<T>>, last: HashMap<LogStreamId, u64>) -> Self {
         let state = AppendQueueState {
             records: VecDeque::new(),
+            urgent: Vec::new(),
             phase: Phase::Open,
             asleep: false,
             seal_requested: false,
@@ -105,7 +114,10 @@ impl<T> AppendQueue<T> {
         }
         let last = state.last_indexes.entry(pending.stream).or_default();
         *last = pending.index.max(*last);
-        state.records.push_back(pending);
+        match pending.priority {
+            Priority::Urgent => state.urgent.push(pending),
+            Priority::Normal => state.records.push_back(pending),
+        }
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         // If the thread is awake, it checks the queue again before it sleeps and needs no wake-up.
         let asleep = mem::take(&mut state.asleep);
@@ -123,7 +135,8 @@ impl<T> AppendQueue<T> {
             .map_or(AppendError::Closed, AppendError::Poisoned)
     }
 
-    /// Moves all queued records to the end of `queue`. Blocks while there is nothing to do.
+    /// Moves all queued records to `queue`, which has the urgent ones first.
+    /// Blocks while there is nothing to do.
     pub(super) fn take(&self, queue: &mut VecDeque<PendingAppend<T>>) -> WakeReason {
         let mut state = self.state.lock();
         loop {
@@ -134,6 +147,10 @@ impl<T> AppendQueue<T> {
                 mem::swap(queue, &mut state.records);
             } else {
                 queue.append(&mut state.records);
+            }
+            for urgent in state.urgent.drain(..) {
+                let at = queue.partition_point(|queued| queued.priority == Priority::Urgent);
+                queue.insert(at, urgent);
             }
             if !queue.is_empty() {
                 return WakeReason::Records;
@@ -180,7 +197,7 @@ impl<T> AppendQueue<T> {
         }
         let mut state = self.state.lock();
         state.phase = Phase::Poisoned;
-        let lost = mem::take(&mut state.records);
+        let lost = (mem::take(&mut state.records), mem::take(&mut state.urgent));
         drop(state);
         // Dropping a tag can run arbitrary code, so the lock must not be held.
         drop(lost);

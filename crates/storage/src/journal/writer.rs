@@ -1,4 +1,4 @@
-//! The journal thread. In a loop it takes all queued records, writes them together, syncs once and
+//! The journal thread. In a loop it takes the queued records, writes them together, syncs once and
 //! reports them to the sink. No other thread appends to journal files.
 
 use std::collections::{HashMap, VecDeque};
@@ -17,6 +17,7 @@ use crate::location::{FileId, LogStreamId, Position};
 use crate::loss::LostFile;
 use crate::manifest::Manifest;
 use crate::owner::{FlushSink, Flushed};
+use crate::pace::DiskPace;
 
 /// A new file grows in steps of this size, padded with zeros. Most syncs then find the length
 /// unchanged and need no commit of the file system's own journal. A recycled file already has its
@@ -29,6 +30,7 @@ const PADDING: [u8; record::ALIGNMENT as usize] = [0; record::ALIGNMENT as usize
 pub(super) struct JournalWriter<T> {
     append_queue: Arc<AppendQueue<T>>,
     pool: Arc<Pool>,
+    pace: Arc<DiskPace>,
     manifest: Arc<Manifest>,
     sink: Arc<dyn FlushSink<T>>,
     /// Records that were taken from the append queue and are not written yet.
@@ -58,12 +60,14 @@ impl<T: Send + 'static> JournalWriter<T> {
     pub(super) fn new(
         waiting: Arc<AppendQueue<T>>,
         pool: Arc<Pool>,
+        pace: Arc<DiskPace>,
         manifest: Arc<Manifest>,
         sink: Arc<dyn FlushSink<T>>,
     ) -> Self {
         Self {
             append_queue: waiting,
             pool,
+            pace,
             manifest,
             sink,
             queue: VecDeque::new(),
@@ -74,10 +78,11 @@ impl<T: Send + 'static> JournalWriter<T> {
 
     /// Runs until the journal is closed and empty, or until it fails.
     pub(super) fn run(mut self) -> Result<()> {
+        let pace = Arc::clone(&self.pace);
         loop {
             match self.append_queue.take(&mut self.queue) {
-                WakeReason::Records => self.write_batch()?,
-                WakeReason::SealRequest => self.seal()?,
+                WakeReason::Records => pace.watch(|| self.write_batch())?,
+                WakeReason::SealRequest => pace.watch(|| self.seal())?,
                 // With the end mark, a restart after a clean stop treats any invalid record as
                 // damage.
                 WakeReason::Closed => {
@@ -90,15 +95,20 @@ impl<T: Send + 'static> JournalWriter<T> {
         }
     }
 
-    /// Writes, syncs and reports the records that fit in the active file. Then opens the next file
-    /// if a record did not fit.
+    /// Writes, syncs and reports the records that fit in the active file and in one sync. Then
+    /// opens the next file if the next record needs it.
     fn write_batch(&mut self) -> Result<()> {
-        while let Some(pending) = self.queue.pop_front_if(|next| fits(&self.active, next)) {
+        let (mut bytes, bytes_max) = (0, self.pace.sync_bytes_max());
+        while bytes < bytes_max
+            && let Some(pending) = self.queue.pop_front_if(|next| fits(&self.active, next))
+        {
+            bytes += pending.file_bytes().unwrap_or(0);
             self.buffer_record(pending)?;
         }
         self.write()?;
         self.report();
-        let Some(blocked_bytes) = self.queue.front().and_then(PendingAppend::file_bytes) else {
+        let blocked = self.queue.front().filter(|next| !fits(&self.active, next));
+        let Some(blocked_bytes) = blocked.and_then(PendingAppend::file_bytes) else {
             return Ok(());
         };
         self.seal()?;
@@ -111,6 +121,7 @@ impl<T: Send + 'static> JournalWriter<T> {
             stream,
             index,
             record,
+            ..
         } = pending;
         let at = match (&mut self.active, record) {
             (Some(active), Some(record)) => Some(active.append(stream, index, record)?),

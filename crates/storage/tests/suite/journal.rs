@@ -125,6 +125,26 @@ fn a_marker_keeps_its_place_and_needs_no_sync_of_its_own() {
 }
 
 #[test]
+fn urgent_records_overtake_queued_ones_and_a_held_sync_is_a_stall() {
+    let disk = SimulatedDisk::default();
+    let (storage, journal, sink) = start(&disk);
+    append_synced(&journal, &sink, 1, 1);
+    let payload = || Bytes::from_static(b"logged");
+    let sync = disk.hold_next_sync();
+    journal.append(STREAM, 2, payload(), 2).unwrap();
+    sync.wait();
+    journal.append(STREAM, 3, payload(), 3).unwrap();
+    journal.append_urgent(STREAM, 4, payload(), 4).unwrap();
+    journal.append_urgent(STREAM, 5, payload(), 5).unwrap();
+    let stalled_for = journal.stalled_for();
+    sync.wait();
+    storage.shutdown().unwrap();
+    assert!(!stalled_for.is_zero() && journal.stalled_for().is_zero());
+    assert_eq!(sink.tags(), [1, 2, 4, 5, 3]);
+    assert_eq!(replayed_indexes(&disk), [1, 2, 4, 5, 3]);
+}
+
+#[test]
 fn position_points_to_the_payload() {
     let disk = SimulatedDisk::default();
     let (storage, journal, sink) = start(&disk);

@@ -1,0 +1,185 @@
+//! Measures the disk's speed and progress, and keeps each sync short.
+//!
+//! A device serves requests roughly in order, so one long sync of any file delays the journal, and
+//! cannot be told from a disk that hangs. The bytes that one sync covers are therefore limited to
+//! what the disk has recently written in [`SYNC_TIME_TARGET`].
+
+use std::io::{self, IoSlice};
+use std::mem;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::disk::DiskFile;
+
+const SYNC_TIME_TARGET: Duration = Duration::from_millis(100);
+/// A sync may always take this many times as long as the shortest one. Smaller writes would only
+/// cost throughput on a disk with a high latency.
+const LATENCY_FACTOR: u32 = 8;
+const SYNC_BYTES_MIN: u64 = 512 << 10;
+
+/// The measurements of one disk. Its lock is never held during I/O.
+#[derive(Debug)]
+pub(crate) struct DiskPace(Mutex<Measurements>);
+
+#[derive(Debug)]
+struct Measurements {
+    sync_bytes_max: u64,
+    shortest_sync: Duration,
+    /// While the journal thread has work: when that began or the disk last made progress.
+    waiting_since: Option<Instant>,
+}
+
+impl Default for DiskPace {
+    fn default() -> Self {
+        Self(Mutex::new(Measurements {
+            sync_bytes_max: SYNC_BYTES_MIN,
+            shortest_sync: Duration::MAX,
+            waiting_since: None,
+        }))
+    }
+}
+
+impl DiskPace {
+    /// Returns the bytes after which a file should be synced.
+    pub(crate) fn sync_bytes_max(&self) -> u64 {
+        self.0.lock().sync_bytes_max
+    }
+
+    /// Runs a step of the journal thread. Only time within such a step can count as a stall.
+    pub(crate) fn watch<T>(&self, step: impl FnOnce() -> T) -> T {
+        self.0.lock().waiting_since = Some(Instant::now());
+        let result = step();
+        self.0.lock().waiting_since = None;
+        result
+    }
+
+    pub(crate) fn stalled_for(&self) -> Duration {
+        let since = self.0.lock().waiting_since;
+        since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    fn record_sync(&self, Written { bytes, time }: Written, now: Instant) {
+        // A sync with nothing to write may not have reached the device.
+        if bytes == 0 {
+            return;
+        }
+        let mut state = self.0.lock();
+        state.waiting_since = state.waiting_since.and(Some(now));
+        state.shortest_sync = state.shortest_sync.min(time);
+        let target = SYNC_TIME_TARGET.max(state.shortest_sync * LATENCY_FACTOR);
+        let fitting = (bytes as f64 * target.div_duration_f64(time)) as u64;
+        let limit = state.sync_bytes_max;
+        // The limit moves by a factor of two at most, because a single sync may have met a pause,
+        // or the burst allowance of a volume.
+        state.sync_bytes_max = if time > target {
+            fitting.clamp(limit / 2, limit).max(SYNC_BYTES_MIN)
+        } else {
+            fitting.min(2 * bytes).clamp(limit, 2 * limit)
+        };
+    }
+}
+
+/// What was written to a file since its last sync, and how long the calls took.
+#[derive(Debug, Default)]
+struct Written {
+    bytes: u64,
+    time: Duration,
+}
+
+/// A file that reports its syncs to a [`DiskPace`], and syncs early when it reaches the limit.
+#[derive(Debug)]
+pub(crate) struct PacedFile {
+    file: Arc<dyn DiskFile>,
+    pace: Arc<DiskPace>,
+    unsynced: Mutex<Written>,
+}
+
+impl PacedFile {
+    pub(crate) fn new(file: Arc<dyn DiskFile>, pace: Arc<DiskPace>) -> Self {
+        Self {
+            file,
+            pace,
+            unsynced: Mutex::default(),
+        }
+    }
+}
+
+impl DiskFile for PacedFile {
+    fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        let unsynced_bytes = self.unsynced.lock().bytes;
+        if unsynced_bytes > self.pace.sync_bytes_max() {
+            // The error loses its kind, so that no caller retries a failed sync.
+            self.sync().map_err(io::Error::other)?;
+        }
+        let began = Instant::now();
+        let bytes = self.file.write_at(parts, offset)?;
+        let mut unsynced = self.unsynced.lock();
+        unsynced.bytes += bytes as u64;
+        unsynced.time += began.elapsed();
+        Ok(bytes)
+    }
+
+    fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.file.read_at(into, offset)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let mut written = mem::take(&mut *self.unsynced.lock());
+        let began = Instant::now();
+        self.file.sync()?;
+        let now = Instant::now();
+        written.time += now - began;
+        self.pace.record_sync(written, now);
+        Ok(())
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.file.set_len(bytes)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn link_count(&self) -> io::Result<u64> {
+        self.file.link_count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the limit, in MB, after many full syncs on such a disk.
+    fn settled_mb(pace: &DiskPace, latency_ms: u64, mb_per_second: u64) -> f64 {
+        for _ in 0..30 {
+            let bytes = pace.sync_bytes_max();
+            let time = Duration::from_micros(latency_ms * 1000 + bytes / mb_per_second);
+            pace.record_sync(Written { bytes, time }, Instant::now());
+        }
+        pace.sync_bytes_max() as f64 / 1e6
+    }
+
+    #[test]
+    fn the_sync_limit_follows_the_bandwidth_and_not_the_latency() {
+        let pace = DiskPace::default();
+        assert!((95.0..100.0).contains(&settled_mb(&pace, 1, 1000)));
+        assert!((0.7..0.8).contains(&settled_mb(&pace, 1, 8)));
+        assert!(settled_mb(&DiskPace::default(), 200, 100) > 100.0);
+    }
+
+    #[test]
+    fn a_sync_of_any_file_is_progress_if_it_wrote_something() {
+        let (pace, time) = (DiskPace::default(), Duration::from_secs(5));
+        pace.watch(|| {
+            pace.record_sync(Written { bytes: 1, time }, Instant::now() - time);
+            pace.record_sync(Written { bytes: 0, time }, Instant::now());
+            assert!(pace.stalled_for() >= time);
+            pace.record_sync(Written { bytes: 1, time }, Instant::now());
+            assert!(pace.stalled_for() < time);
+        });
+        assert_eq!(pace.stalled_for(), Duration::ZERO);
+    }
+}
