@@ -18,6 +18,10 @@ const SYNC_TIME_TARGET: Duration = Duration::from_millis(100);
 /// cost throughput on a disk with a high latency.
 const LATENCY_FACTOR: u32 = 8;
 const SYNC_BYTES_MIN: u64 = 512 << 10;
+/// The time constant of the moving averages.
+const AVERAGING_TIME: Duration = Duration::from_secs(3);
+/// A step of the journal thread that takes this long has fallen behind, whatever else is queued.
+const LONG_STEP: Duration = Duration::from_secs(1);
 
 /// The measurements of one disk. Its lock is never held during I/O.
 #[derive(Debug)]
@@ -29,6 +33,26 @@ struct Measurements {
     shortest_sync: Duration,
     /// While the journal thread has work: when that began or the disk last made progress.
     waiting_since: Option<Instant>,
+    step_began: Option<Instant>,
+    /// The seconds in which the journal was behind.
+    behind: MovingRate,
+    synced_bytes: MovingRate,
+}
+
+/// An exponentially weighted amount per second.
+#[derive(Debug, Default)]
+struct MovingRate(Option<(f64, Instant)>);
+
+impl MovingRate {
+    fn at(&self, now: Instant) -> f64 {
+        self.0.map_or(0.0, |(rate, at)| {
+            rate * (-(now - at).div_duration_f64(AVERAGING_TIME)).exp()
+        })
+    }
+
+    fn add(&mut self, amount: f64, now: Instant) {
+        self.0 = Some((self.at(now) + amount / AVERAGING_TIME.as_secs_f64(), now));
+    }
 }
 
 impl Default for DiskPace {
@@ -37,6 +61,9 @@ impl Default for DiskPace {
             sync_bytes_max: SYNC_BYTES_MIN,
             shortest_sync: Duration::MAX,
             waiting_since: None,
+            step_began: None,
+            behind: MovingRate::default(),
+            synced_bytes: MovingRate::default(),
         }))
     }
 }
@@ -47,12 +74,31 @@ impl DiskPace {
         self.0.lock().sync_bytes_max
     }
 
-    /// Runs a step of the journal thread. Only time within such a step can count as a stall.
-    pub(crate) fn watch<T>(&self, step: impl FnOnce() -> T) -> T {
-        self.0.lock().waiting_since = Some(Instant::now());
-        let result = step();
-        self.0.lock().waiting_since = None;
-        result
+    /// Begins a step of the journal thread. Only time within a step can count as a stall.
+    pub(crate) fn begin_step(&self, now: Instant) {
+        let mut state = self.0.lock();
+        (state.waiting_since, state.step_began) = (Some(now), Some(now));
+    }
+
+    /// `is_behind` says whether records that were queued before the step are still not written.
+    pub(crate) fn end_step(&self, now: Instant, is_behind: bool) {
+        let mut state = self.0.lock();
+        state.waiting_since = None;
+        let time = now - state.step_began.take().unwrap_or(now);
+        if is_behind || time >= LONG_STEP {
+            state
+                .behind
+                .add(time.min(AVERAGING_TIME).as_secs_f64(), now);
+        }
+    }
+
+    /// Returns the bytes synced per second, if the journal has recently been behind for a third of
+    /// the time. Being busy says nothing: with group commit, a light load keeps any disk busy.
+    pub(crate) fn saturation(&self, now: Instant) -> Option<u64> {
+        let state = self.0.lock();
+        let is_in_long_step = state.step_began.is_some_and(|at| now >= at + LONG_STEP);
+        (is_in_long_step || state.behind.at(now) > 1.0 / 3.0)
+            .then(|| state.synced_bytes.at(now) as u64)
     }
 
     pub(crate) fn stalled_for(&self) -> Duration {
@@ -67,6 +113,7 @@ impl DiskPace {
         }
         let mut state = self.0.lock();
         state.waiting_since = state.waiting_since.and(Some(now));
+        state.synced_bytes.add(bytes as f64, now);
         state.shortest_sync = state.shortest_sync.min(time);
         let target = SYNC_TIME_TARGET.max(state.shortest_sync * LATENCY_FACTOR);
         let fitting = (bytes as f64 * target.div_duration_f64(time)) as u64;
@@ -173,13 +220,29 @@ mod tests {
     #[test]
     fn a_sync_of_any_file_is_progress_if_it_wrote_something() {
         let (pace, time) = (DiskPace::default(), Duration::from_secs(5));
-        pace.watch(|| {
-            pace.record_sync(Written { bytes: 1, time }, Instant::now() - time);
-            pace.record_sync(Written { bytes: 0, time }, Instant::now());
-            assert!(pace.stalled_for() >= time);
-            pace.record_sync(Written { bytes: 1, time }, Instant::now());
-            assert!(pace.stalled_for() < time);
-        });
+        pace.begin_step(Instant::now());
+        pace.record_sync(Written { bytes: 1, time }, Instant::now() - time);
+        pace.record_sync(Written { bytes: 0, time }, Instant::now());
+        assert!(pace.stalled_for() >= time);
+        pace.record_sync(Written { bytes: 1, time }, Instant::now());
+        assert!(pace.stalled_for() < time);
+        pace.end_step(Instant::now(), false);
         assert_eq!(pace.stalled_for(), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_disk_is_saturated_while_the_journal_is_behind_and_not_when_it_is_only_busy() {
+        let (pace, mut now) = (DiskPace::default(), Instant::now());
+        let rates = [false, true, false].map(|is_behind| {
+            for _ in 0..100 {
+                let (bytes, time) = (800_000, SYNC_TIME_TARGET);
+                pace.begin_step(now);
+                now += time;
+                pace.record_sync(Written { bytes, time }, now);
+                pace.end_step(now, is_behind);
+            }
+            pace.saturation(now).map(|rate| rate / 1_000_000)
+        });
+        assert_eq!(rates, [None, Some(8), None]);
     }
 }

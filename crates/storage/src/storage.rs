@@ -393,13 +393,13 @@ impl Storage {
 
     /// Bytes on disk. This waits for no I/O, and takes constant time.
     pub fn disk_usage(&self) -> DiskUsage {
-        let pool = self
+        let journal_bytes = self
             .running
             .lock()
             .as_ref()
-            .map(|running| running.pool.status());
+            .map_or(0, |running| running.pool.total_bytes());
         DiskUsage {
-            journal_bytes: pool.map_or(0, |pool| pool.used_bytes + pool.free_bytes),
+            journal_bytes,
             segment_bytes: self.segments.file_bytes(),
             paged_bytes: self.paged.file_bytes(),
             checkpoint_bytes: self.checkpoints.file_bytes(),
@@ -437,6 +437,14 @@ impl Storage {
         running
             .as_ref()
             .map_or(Ok(()), |running| running.pool.set_low_disk(is_low))
+    }
+
+    /// If the disk is saturated, so that the journal's records keep waiting for earlier writes,
+    /// returns the bytes that it takes per second. This waits for no I/O.
+    pub fn saturation(&self) -> Option<u64> {
+        self.pace
+            .saturation(Instant::now())
+            .filter(|_| !self.is_disk_full())
     }
 
     /// Returns the durations of the journal's syncs; empty before it is started.

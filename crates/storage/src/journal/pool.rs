@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -90,6 +91,8 @@ pub(crate) struct Pool {
     bytes_max: u64,
     bytes_kept: u64,
     files: Mutex<PoolState>,
+    /// The last result of `total_bytes`.
+    last_total_bytes: AtomicU64,
     space_available: Condvar,
     notifier: Arc<Notifier>,
     pub(crate) sync_histogram: SyncHistogram,
@@ -177,6 +180,7 @@ impl Pool {
                 stopped: false,
                 low_disk: false,
             }),
+            last_total_bytes: AtomicU64::new(used_bytes),
             space_available: Condvar::new(),
             notifier,
             sync_histogram: SyncHistogram::default(),
@@ -459,6 +463,16 @@ impl Pool {
     pub(crate) fn stop(&self) {
         self.files.lock().stopped = true;
         self.space_available.notify_all();
+    }
+
+    /// Returns the bytes of all files, or the last result while the pool is locked. Files are
+    /// released under its lock, which takes long on a saturated disk.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        if let Some(files) = self.files.try_lock() {
+            self.last_total_bytes
+                .store(files.used_bytes + files.free_bytes(), Ordering::Relaxed);
+        }
+        self.last_total_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn status(&self) -> PoolStatus {

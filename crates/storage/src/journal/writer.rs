@@ -78,11 +78,10 @@ impl<T: Send + 'static> JournalWriter<T> {
 
     /// Runs until the journal is closed and empty, or until it fails.
     pub(super) fn run(mut self) -> Result<()> {
-        let pace = Arc::clone(&self.pace);
         loop {
             match self.append_queue.take(&mut self.queue) {
-                WakeReason::Records => pace.watch(|| self.write_batch())?,
-                WakeReason::SealRequest => pace.watch(|| self.seal())?,
+                WakeReason::Records => self.timed(Self::write_batch)?,
+                WakeReason::SealRequest => self.timed(Self::seal)?,
                 // With the end mark, a restart after a clean stop treats any invalid record as
                 // damage.
                 WakeReason::Closed => {
@@ -93,6 +92,13 @@ impl<T: Send + 'static> JournalWriter<T> {
             }
             self.seal_if_damaged()?;
         }
+    }
+
+    fn timed(&mut self, step: fn(&mut Self) -> Result<()>) -> Result<()> {
+        self.pace.begin_step(Instant::now());
+        let result = step(self);
+        self.pace.end_step(Instant::now(), !self.queue.is_empty());
+        result
     }
 
     /// Writes, syncs and reports the records that fit in the active file and in one sync. Then
