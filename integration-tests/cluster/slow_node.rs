@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use integration_tests::{Publication, QueueSpec, expect_after, say};
+use integration_tests::{Properties, Publication, QueueSpec, expect_after, say};
 
 use crate::host::Machines;
 use crate::local_cluster::{TestCluster, others};
@@ -30,7 +30,9 @@ fn publish_until(
 ) {
     let channel = cluster.channel(node);
     expect_after(delay, what, &true, || {
-        channel.publish_confirmed(&Publication::to_queue(QUEUE, "message")) && holds()
+        channel.publish_confirmed(
+            &Publication::to_queue(QUEUE, "message").with(Properties::persistent()),
+        ) && holds()
     });
 }
 
@@ -80,6 +82,25 @@ fn a_leader_with_a_slow_disk_transfers_leadership_and_is_a_problem_until_it_reco
     drop(slowed);
     publish_until(&cluster, slow, RECOVERED_AFTER, "no problem", || {
         slow_nodes(&cluster, slow).is_empty()
+    });
+}
+
+#[test]
+fn a_saturated_disk_is_a_problem_and_explains_its_queues() {
+    let machines = match Machines::with_slow_disks() {
+        Ok(machines) => machines,
+        Err(why) => return say(&format!("SKIPPED: {why}")),
+    };
+    let Some(cluster) = TestCluster::in_own_network_with(machines, &[]) else {
+        return;
+    };
+    cluster.channel(1).declare(&QueueSpec::durable(QUEUE));
+    let _slowed = cluster.machines.slow_disk(cluster.node(1), 1_500);
+    let http = cluster.http(2);
+    publish_until(&cluster, 1, HANDED_OVER_AFTER, "the diagnosis", || {
+        let why = http.get(&format!("/api/queues/%2F/{QUEUE}/why"));
+        why["text"].to_string().contains("is saturated")
+            && !http.problems("disk-saturated").is_empty()
     });
 }
 

@@ -32,8 +32,8 @@ pub struct Problems {
 pub struct Problem {
     /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `store-limit`, `temp-limit`,
     /// `auth-backend-failing`, `certificate-expiring`, `reload-failed`, `settings-differ`,
-    /// `node-slow`, `node-drained`, `in-flight-memory`, `cluster-too-small`, `files-damaged`.
-    /// For all unavailable
+    /// `node-slow`, `node-drained`, `in-flight-memory`, `cluster-too-small`, `files-damaged`,
+    /// `disk-saturated`. For all unavailable
     /// replica groups together:
     /// `no-majority`. For a virtual host: `vhost-disk-limit`. For a queue: `publishers-refused`,
     /// `publishers-blocked`, `consumer-stuck`, `unacked-without-consumer`, `dead-letters-held`,

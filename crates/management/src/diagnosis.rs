@@ -17,5 +17,6 @@ pub(crate) mod problems;
 pub(crate) mod publisher;
 pub(crate) mod queue;
 pub(crate) mod risks;
+mod saturation;
 mod stream;
 mod work_queue;

@@ -1,9 +1,15 @@
-//! Reports whether this node is much slower than the other nodes of its cluster.
+//! Reports whether this node is much slower than the other nodes of its cluster, or than its
+//! publishers.
 
 use crate::broker::Broker;
 use crate::replication::gossip::slowness::Slowness;
 
 impl Broker {
+    /// If this node's disk is saturated, returns the bytes that it takes per second.
+    pub fn disk_saturation(&self) -> Option<u64> {
+        self.node().context().storage.saturation()
+    }
+
     /// Returns why this node counts as slow and avoids leading replica groups, if it does.
     pub fn slowness(&self) -> Option<Slowness> {
         self.node().replication.as_ref()?.latency_monitor.slowness()

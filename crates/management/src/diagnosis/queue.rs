@@ -16,6 +16,7 @@ pub(crate) use super::bottleneck::Refusals;
 use super::problems::{
     REDRIVE_STEP, capacity_cause, dead_letter_step, keeps_default_dead_letters, redrive_command,
 };
+use super::saturation;
 use super::stream::explain_stream;
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
@@ -132,6 +133,15 @@ pub(crate) async fn diagnose(
             rendered.next = rendered
                 .next
                 .or_else(|| Some(dead_letter_step(&record, why)));
+        }
+        if record.durable && api.broker().disk_saturation().is_some() {
+            rendered.text.push_str(&format!(
+                "; the disk of node {} is saturated, which slows publishers down",
+                api.node()
+            ));
+            rendered
+                .next
+                .get_or_insert_with(|| saturation::NEXT_STEP.to_owned());
         }
         Ok((rendered, view.filter(|_| has_counts)))
     })

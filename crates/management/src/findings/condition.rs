@@ -28,6 +28,7 @@ pub(crate) enum Kind {
     CertificateExpiring,
     ReloadFailed,
     SettingsDiffer,
+    DiskSaturated,
     NodeSlow,
     NodeDrained,
     InFlightMemory,
@@ -45,7 +46,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 27] = [
+    pub(crate) const ALL: [Self; 28] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::ClusterTooSmall,
@@ -59,6 +60,7 @@ impl Kind {
         Self::CertificateExpiring,
         Self::ReloadFailed,
         Self::SettingsDiffer,
+        Self::DiskSaturated,
         Self::NodeSlow,
         Self::NodeDrained,
         Self::InFlightMemory,
@@ -91,6 +93,7 @@ impl Kind {
             Self::CertificateExpiring => "certificate-expiring",
             Self::ReloadFailed => "reload-failed",
             Self::SettingsDiffer => "settings-differ",
+            Self::DiskSaturated => "disk-saturated",
             Self::NodeSlow => "node-slow",
             Self::NodeDrained => "node-drained",
             Self::InFlightMemory => "in-flight-memory",
@@ -172,6 +175,8 @@ pub(crate) enum NodeCondition {
         errors: usize,
     },
     SettingsDiffer(Vec<SettingDifference>),
+    /// Has the bytes that the disk takes per second.
+    DiskSaturated(u64),
     Slow(Slowness),
     Drained,
     /// Has the accounts of the in-flight budget, of which some wait.
@@ -282,6 +287,7 @@ impl Condition {
                 NodeCondition::CertificateExpiring { .. } => Kind::CertificateExpiring,
                 NodeCondition::ReloadFailed { .. } => Kind::ReloadFailed,
                 NodeCondition::SettingsDiffer(_) => Kind::SettingsDiffer,
+                NodeCondition::DiskSaturated(_) => Kind::DiskSaturated,
                 NodeCondition::Slow(_) => Kind::NodeSlow,
                 NodeCondition::Drained => Kind::NodeDrained,
                 NodeCondition::InFlightMemory(_) => Kind::InFlightMemory,
@@ -321,6 +327,7 @@ impl Condition {
                 NodeCondition::ReloadFailed { .. }
                 | NodeCondition::Drained
                 | NodeCondition::SettingsDiffer(_)
+                | NodeCondition::DiskSaturated(_)
                 | NodeCondition::Slow(_) => false,
             },
             Self::Group { .. } | Self::VhostDiskLimit(..) => true,

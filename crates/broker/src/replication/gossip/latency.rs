@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use storage::SyncTimes;
 use tokio::time::Instant;
 
-use super::slowness::{Latencies, Slowness, SlownessDetector, majority_round_trip};
+use super::slowness::{Latencies, SLOW_MS_MIN, Slowness, SlownessDetector, majority_round_trip};
 use crate::replication::Replication;
 use crate::replication::protocol::{self, Wire};
 
@@ -97,14 +97,20 @@ impl MonitorState {
             .collect()
     }
 
-    fn run_round(&mut self, now: Instant, sync_times: SyncTimes) {
+    fn run_round(&mut self, now: Instant, sync_times: SyncTimes, is_saturated: bool) {
         let (mut round_trips_ms, mut others) = (Vec::new(), Vec::new());
         for (_, received) in self.current_reports(now) {
             round_trips_ms.push(received.round_trip_ms);
             others.push(received.report.latencies);
         }
+        // The journal keeps its syncs short, so on a saturated disk they understate the wait.
+        // A stalled disk completes none.
+        let sync_ms = match mean_sync_ms(&self.sync_times, &sync_times) {
+            mean_ms if is_saturated => mean_ms.max(Some(SLOW_MS_MIN)),
+            mean_ms => mean_ms,
+        };
         let own = Latencies {
-            sync_ms: mean_sync_ms(&self.sync_times, &sync_times),
+            sync_ms,
             round_trip_ms: majority_round_trip(round_trips_ms),
         };
         self.detector.record(&own, &others);
@@ -167,7 +173,8 @@ impl Replication {
         }
         let before = state.detector.slowness();
         state.received.retain(|node, _| self.links.is_up(*node));
-        state.run_round(now, self.context().storage.sync_times());
+        let storage = &self.context().storage;
+        state.run_round(now, storage.sync_times(), storage.saturation().is_some());
         let after = state.detector.slowness();
         let attempt = state.next_transfer_attempt(now);
         drop(state);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// A latency is slow from this value on, if it is also [`SLOW_FACTOR`] times that of other nodes.
 /// Healthy disks, and links between zones, stay far below it.
-const SLOW_MS_MIN: u64 = 100;
+pub(super) const SLOW_MS_MIN: u64 = 100;
 const SLOW_FACTOR: u64 = 5;
 /// A latency is normal below this value, or below [`NORMAL_FACTOR`] times that of other nodes.
 const NORMAL_MS_MAX: u64 = 50;

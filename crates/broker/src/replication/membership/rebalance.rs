@@ -88,7 +88,8 @@ impl Replication {
         }
         seen.checked_at = Some(now);
         let groups = self.observe_groups();
-        if seen.groups != groups {
+        // On saturated disks a transfer would pause its group for long, and relieve no disk.
+        if seen.groups != groups || self.context().storage.saturation().is_some() {
             seen.groups = groups;
             seen.stable_since = Some(now);
             return;

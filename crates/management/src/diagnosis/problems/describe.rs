@@ -11,6 +11,7 @@ use crate::base::time::iso8601;
 use crate::diagnosis::bottleneck::{
     POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_stuck, disk_limit_step,
 };
+use crate::diagnosis::saturation;
 use crate::findings::{BlockCause, Condition, Finding, NodeCondition, QueueCondition};
 
 /// The next step for the messages in a default dead-letter queue.
@@ -185,6 +186,12 @@ impl Audience<'_> {
                 "it is in maintenance mode, so it accepts no clients and leads no replica group"
                     .to_owned(),
                 "when the maintenance is done, run `sluicectl revive` on that node",
+                None,
+            ),
+            NodeCondition::DiskSaturated(rate) => (
+                "has a saturated disk, which can slow publishers down",
+                saturation::cause(self.is_monitor.then_some(*rate)),
+                saturation::NEXT_STEP,
                 None,
             ),
             NodeCondition::Slow(slowness) => (

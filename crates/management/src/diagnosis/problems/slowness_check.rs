@@ -1,4 +1,5 @@
-//! Checks that this node's disk and links are not much slower than those of the other nodes.
+//! Checks that this node's disk and links are not much slower than those of the other nodes, and
+//! that its disk is not saturated.
 
 use broker::admin::{SlowPart, Slowness};
 use management_api::text::duration_ms;
@@ -8,6 +9,9 @@ use crate::findings::NodeCondition;
 
 pub(super) fn run(check: &mut Check<'_>) {
     let api = check.api;
+    if let Some(rate) = api.broker().disk_saturation() {
+        super::node_checks::add(check, api.node(), NodeCondition::DiskSaturated(rate));
+    }
     if let Some(slowness) = api.broker().slowness() {
         super::node_checks::add(check, api.node(), NodeCondition::Slow(slowness));
     }
