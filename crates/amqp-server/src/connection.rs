@@ -79,6 +79,9 @@ const PARKED_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// The size limit of such a read: one frame of the size that clients usually negotiate.
 const PARKED_READ_BYTES_MAX: usize = 128 << 10;
 
+/// The size limit of a read while many publishers take turns at a saturated disk.
+const CROWDED_READ_BYTES_MAX: usize = 8 << 10;
+
 /// How long the writer task may take to flush the outbox when the connection ends.
 const FLUSH_MAX: Duration = Duration::from_secs(10);
 
@@ -441,7 +444,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
                     // The socket is read whether or not this times out.
                     let _ = tokio::time::timeout(READ_DELAY_MAX, outbox.wait_for_append(append_count)).await;
                 }
-                read(input, reader, read_state).await
+                read(input, reader, read_state, session).await
             }, if read_state.allows_read() => ConnectionEvent::Read(count),
             event = end_of_pause(read_state, session, outbox, *write_stall) => event,
         }
@@ -595,10 +598,14 @@ async fn read<R: AsyncRead + Unpin>(
     input: &mut ReadBuffer,
     reader: &mut R,
     read_state: ReadState,
+    session: &Session,
 ) -> io::Result<usize> {
     if read_state != ReadState::Reading {
         tokio::time::sleep(PARKED_READ_INTERVAL).await;
         return input.fill_at_most(reader, PARKED_READ_BYTES_MAX).await;
+    }
+    if session.is_backlog_crowded() {
+        return input.fill_at_most(reader, CROWDED_READ_BYTES_MAX).await;
     }
     input.fill(reader).await
 }

@@ -49,6 +49,8 @@
 //! A [`DiskLimit`] also holds the publishers of the largest queues first ([`DiskDecision`]). It
 //! does not hold work that removes as much as it adds ([`DiskWeight`]), and leaves some space to
 //! clients that publish before they acknowledge ([`WorkerAllowance`]).
+//!
+//! A [`WriteWindow`] slows publishers to the speed of the disks.
 
 mod admission;
 mod capacity;
@@ -61,6 +63,7 @@ mod log_messages;
 mod meter;
 mod paging;
 mod policy;
+mod write_window;
 
 #[cfg(test)]
 mod example_tests;
@@ -83,6 +86,7 @@ pub use meter::SumMismatch;
 pub use meter::{Meter, Threshold};
 pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
+pub use write_window::WriteWindow;
 
 /// Default for the longest time that a message waits for an overfull queue, in milliseconds.
 // Qpid JMS: qpid.flow_control_wait_failure

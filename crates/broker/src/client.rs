@@ -18,3 +18,4 @@ pub(crate) mod spill;
 pub(crate) mod trace;
 pub(crate) mod unacked_quota;
 mod used_queues;
+pub(crate) mod write_holds;

@@ -22,9 +22,9 @@ pub(crate) mod republish_progress;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use broker_core::metadata::{GroupId, QueueId};
+use broker_core::metadata::{GROUPS_MAX, GroupId, QueueId};
 use broker_core::queue::{EntryId, KeyDecisions};
-use cluster::{BATCH_LARGE_BYTES, GroupStatus, Staging, StagingGuard};
+use cluster::{BATCH_LARGE_BYTES, GroupStatus, NodeId, Staging, StagingGuard};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
@@ -35,7 +35,7 @@ use crate::format::batch::{
     self, BATCH_VERSION, BatchCommand, BatchCommands, EntryMeta, NewMessage, StreamCommand,
 };
 use crate::format::delivery_state::DeliveryState;
-use crate::resources::write_backlog::WriteBacklog;
+use crate::resources::write_backlog::{SharedWindow, WriteBacklog};
 
 pub(crate) use self::pending_removals::{
     CommitStatus, RemovalBatchId, RemovedMessage, RemovedMessages,
@@ -51,6 +51,12 @@ pub(crate) const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The group of this node's durable classic queues.
 pub(crate) const LOCAL_GROUP: GroupId = GroupId(0);
 
+/// Returns the group that forwards to this node. Node ids start at 1 and are bounded by
+/// `NODES_MAX`, so these numbers follow those of the real groups and are bounded too.
+pub(crate) fn remote_group_id(node: NodeId) -> GroupId {
+    GroupId(GROUPS_MAX + node.0 as u32)
+}
+
 #[derive(Default)]
 pub(crate) struct GroupLogs {
     groups: OnceLock<Vec<GroupLog>>,
@@ -62,6 +68,7 @@ pub(crate) struct GroupLogs {
 struct GroupLog {
     staging: Arc<Staging<Completion>>,
     buffer: Mutex<CommandBuffer>,
+    window: SharedWindow,
 }
 
 /// Buffered commands about messages that are already in the log.
@@ -225,6 +232,7 @@ impl GroupLogs {
             .zip(stagings)
             .map(|(number, staging)| GroupLog {
                 staging,
+                window: SharedWindow::default(),
                 buffer: Mutex::new(CommandBuffer {
                     pending_removals: is_replicated(number).then(PendingRemovals::default),
                     ..CommandBuffer::default()
@@ -248,6 +256,7 @@ impl GroupLogs {
     ) {
         self.remote.entry(driver).or_insert_with(|| GroupLog {
             staging: staging(),
+            window: SharedWindow::default(),
             buffer: Mutex::default(),
         });
     }
@@ -290,7 +299,12 @@ impl GroupLogs {
             "a message before the logs are open would be lost"
         );
         self.with_group(group, |group| {
-            backlog.add(message.blob_len());
+            if let Some(position) = backlog.stage(&group.window, message.blob_len())
+                && let Completion::Channel { channel, .. } | Completion::Commit { channel, .. } =
+                    &completion
+            {
+                channel.connection.write_holds.add(&group.window, position);
+            }
             group.staging.stage(*logged, Some(completion), |batch| {
                 begin_batch(batch);
                 batch::put_publish(batch, meta, queues.iter().copied(), message);
@@ -303,11 +317,14 @@ impl GroupLogs {
     pub(crate) fn publish_batch(
         &self,
         backlog: &WriteBacklog,
+        channel: &ChannelState,
         run: EncodedPublishes,
         completions: impl Iterator<Item = Completion>,
     ) {
         self.with_group(run.group, |group| {
-            backlog.add(run.blob_bytes);
+            if let Some(position) = backlog.stage(&group.window, run.blob_bytes) {
+                channel.connection.write_holds.add(&group.window, position);
+            }
             let mut settles = run.logged.then(|| group.buffer.lock());
             let mut staged = group.staging.begin();
             staged.prepare_for(run.batch.len());
@@ -330,6 +347,18 @@ impl GroupLogs {
             });
             stage_barriers(&mut staged, barriers);
         });
+    }
+
+    /// Takes the messages of a batch that has an outcome out of the write backlog.
+    pub(crate) fn drain(&self, group: GroupId, backlog: &WriteBacklog, bytes: usize) {
+        self.with_group(group, |group| backlog.drain(&group.window, bytes));
+    }
+
+    /// Returns the write windows of all groups.
+    pub(crate) fn windows(&self) -> impl Iterator<Item = SharedWindow> {
+        let own = self.groups.get().into_iter().flatten();
+        own.map(|group| group.window.clone())
+            .chain(self.remote.iter().map(|group| group.window.clone()))
     }
 
     /// Buffers a command that removes these messages permanently. In a replicated group, `ended`
@@ -558,7 +587,7 @@ impl GroupLogs {
     ) {
         self.with_group(group, |group| {
             let barrier = &NewMessage::EMPTY;
-            backlog.add(barrier.blob_len());
+            backlog.stage(&group.window, barrier.blob_len());
             group.staging.stage(true, Some(completion), |batch| {
                 begin_batch(batch);
                 for command in commands {
@@ -608,7 +637,7 @@ impl GroupLog {
     }
 
     fn push_barrier(&self, backlog: &WriteBacklog, completion: Completion) {
-        backlog.add(NewMessage::EMPTY.blob_len());
+        backlog.stage(&self.window, NewMessage::EMPTY.blob_len());
         self.buffer.lock().barriers.push(completion);
     }
 

@@ -196,15 +196,26 @@ impl Session {
         self.node.caught_up().await;
     }
 
-    /// Returns whether too many bytes are waiting to be stored. Publishers' sockets must not be
-    /// read while this is true.
+    /// Returns whether too many bytes are waiting to be stored, on this node or ahead of this
+    /// connection's last publish. A publisher's socket must not be read while this is true.
     pub fn is_backlog_high(&self) -> bool {
-        self.node.context().write_backlog.is_high()
+        self.state
+            .write_holds
+            .must_wait(&self.node.context().write_backlog)
     }
 
     /// Waits until the write backlog has shrunk enough for the socket to be read again.
     pub async fn wait_for_backlog(&self) {
-        self.node.context().write_backlog.wait_drained().await;
+        self.state
+            .write_holds
+            .wait(&self.node.context().write_backlog)
+            .await;
+    }
+
+    /// Returns whether so many publishers wait for the disk that this one's turns should be small.
+    #[inline]
+    pub fn is_backlog_crowded(&self) -> bool {
+        self.state.write_holds.is_crowded()
     }
 
     /// Returns the accounting for this connection's partly received messages.

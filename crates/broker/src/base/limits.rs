@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 pub(crate) const SIGNALS_MAX: usize = 2_100;
 
 /// Maximum bytes, over all groups, that are published but not yet applied. Above this, publishers'
-/// sockets are not read. An ordinary disk writes this much to the journal in well under a second.
+/// sockets are not read. This bounds their memory; the groups' write windows bound their wait.
 pub(crate) const STAGED_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes that can be in flight without having passed a memory check when memory gets close to its

@@ -22,6 +22,7 @@ use super::outbox::{OUTBOX_HIGH_WATER, Outbox};
 use super::patterns::{ConnectionPatterns, PatternWatcher};
 use super::rate_limit::Throttle;
 use super::signals::{Signal, Signals};
+use super::write_holds::WriteHolds;
 use crate::base::wait::until;
 use crate::resources::memory::ConnectionMemory;
 use crate::stats::Stats;
@@ -114,6 +115,7 @@ pub(crate) struct ConnectionState {
     pub(crate) channels: Mutex<Vec<Arc<ChannelState>>>,
     pub(crate) flow: ConnectionFlow,
     pub(crate) back_pressure: BackPressure,
+    pub(crate) write_holds: WriteHolds,
     pub(crate) memory: ConnectionMemory,
     pub(crate) delivery_memory: DeliveryMemory,
     /// Set while the connection is paused because its user or vhost has reached a publish rate
@@ -175,6 +177,7 @@ impl ConnectionState {
             connected_at_ms,
             cancel_notify,
             signals: Signals::default(),
+            write_holds: WriteHolds::default(),
             in_flight: AtomicU64::new(0),
             all_completed: Notify::new(),
             paused_consumers: Mutex::default(),

@@ -184,10 +184,7 @@ impl Engine {
                 );
             }
             if let Some(engine) = engine.upgrade() {
-                engine
-                    .context
-                    .write_backlog
-                    .remove(message_bytes(&batch.payload));
+                engine.drain_backlog(Some(number), message_bytes(&batch.payload));
                 engine
                     .context
                     .groups
@@ -195,6 +192,15 @@ impl Engine {
                 complete::report_lost(&engine, &batch.contexts);
             }
         })
+    }
+
+    /// Records that so many bytes of messages, which this node staged, have an outcome.
+    pub(crate) fn drain_backlog(&self, group: Option<GroupId>, bytes: usize) {
+        if let Some(group) = group {
+            self.context
+                .groups
+                .drain(group, &self.context.write_backlog, bytes);
+        }
     }
 
     /// Records that the removals in the batch with these completions are committed.
@@ -219,7 +225,7 @@ impl Engine {
             self.fail_to_apply(entry.index, error);
         }
         let Some(contents) = contents.ok().filter(|_| !self.context.failure.has_failed()) else {
-            self.reject_unapplied(&entry.payload, completions);
+            self.reject_unapplied(stream, &entry.payload, completions);
             return None;
         };
         let now = clock::now();
@@ -321,7 +327,7 @@ impl Engine {
         }
         rejected.sort_unstable();
         if !completions.is_empty() {
-            self.context.write_backlog.remove(bytes);
+            self.drain_backlog(group_of(stream), bytes);
             complete::report_outcomes(self, completions, |publish| {
                 match rejected.binary_search(&publish) {
                     Ok(_) => PublishOutcome::Rejected,
@@ -388,9 +394,14 @@ impl Engine {
     }
 
     /// Rejects the publishes of a committed batch that this node has not applied.
-    pub(crate) fn reject_unapplied(&self, payload: &[u8], completions: &[Completion]) {
+    pub(crate) fn reject_unapplied(
+        &self,
+        stream: LogStreamId,
+        payload: &[u8],
+        completions: &[Completion],
+    ) {
         if !completions.is_empty() {
-            self.context.write_backlog.remove(message_bytes(payload));
+            self.drain_backlog(group_of(stream), message_bytes(payload));
             complete::report_lost(self, completions);
         }
     }
@@ -415,7 +426,7 @@ impl Engine {
         if completion::message_count(completions) == 0 {
             return;
         }
-        self.context.write_backlog.remove(message_bytes(payload));
+        self.drain_backlog(group_of(stream), message_bytes(payload));
         before_rejecting();
         tracing::warn!(
             publishes = completion::message_count(completions),
@@ -543,7 +554,6 @@ mod tests {
 
     /// Applies a batch with one publish, and returns the outcome of that.
     fn apply(engine: &Engine, index: u64, batch: Vec<u8>) -> PublishOutcome {
-        engine.context.write_backlog.add(message_bytes(&batch));
         let entry = CommittedEntry {
             index,
             payload: batch.into(),

@@ -76,6 +76,10 @@ pub(crate) async fn run(engine: Weak<Engine>) {
 impl Engine {
     fn tick_flow_control(&self) {
         let now = clock::now();
+        let is_saturated = self.context.storage.saturation().is_some();
+        self.context
+            .write_backlog
+            .tick(self.context.groups.windows(), is_saturated);
         self.enforce_memory_limits(now);
         self.disconnect_stalled_clients();
         self.page_out_near_watermark(0);

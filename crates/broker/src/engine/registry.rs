@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use amqp::Properties;
 use broker_core::ExchangeName;
-use broker_core::metadata::{Feature, GROUPS_MAX, GroupId, QueueId, QueueRecord};
+use broker_core::metadata::{Feature, GroupId, QueueId, QueueRecord};
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::work_queue::DELIVERY_TIME_HEADER;
 use storage::{LogStreamId, StoreId};
@@ -17,7 +17,7 @@ use super::release::complete_for_deleted_queue;
 use super::{Engine, delayed};
 use crate::base::error::too_few_groups;
 use crate::format::ids::stream_of;
-use crate::log::LOCAL_GROUP;
+use crate::log::{LOCAL_GROUP, remote_group_id};
 use crate::queue::observer::QueueEvent;
 use crate::queue::{Queue, QueueDriver, QueueRole};
 
@@ -82,9 +82,7 @@ impl Engine {
         if record.kind.is_replicated() || here || record.home.0 == 0 {
             return None;
         }
-        // Node ids start at 1 and are bounded by `NODES_MAX`, so these group numbers follow the
-        // real ones and are bounded too.
-        let driver = GroupId(GROUPS_MAX + record.home.0 as u32);
+        let driver = remote_group_id(record.home);
         self.context.groups.open_remote(driver, || {
             self.new_staging(driver, hooks.remote_group(record.home))
         });

@@ -82,12 +82,11 @@ impl ReplicatedGroup {
             if replication.context().failure.has_failed() {
                 replication
                     .engine
-                    .reject_unapplied(&entry.payload, completions);
+                    .reject_unapplied(self.stream(), &entry.payload, completions);
             } else if !completions.is_empty() {
                 replication
-                    .context()
-                    .write_backlog
-                    .remove(message_bytes(&entry.payload));
+                    .engine
+                    .drain_backlog(group_of(self.stream()), message_bytes(&entry.payload));
                 complete::report_outcomes(&replication.engine, completions, |_| {
                     PublishOutcome::Stored
                 });
@@ -191,9 +190,8 @@ impl StateMachine for ReplicatedGroup {
             return;
         }
         replication
-            .context()
-            .write_backlog
-            .remove(message_bytes(&payload));
+            .engine
+            .drain_backlog(group_of(self.stream()), message_bytes(&payload));
         replication
             .engine
             .mark_removals_committed(self.stream(), &completions);

@@ -1,11 +1,15 @@
 //! Counts the bytes that were published but not yet stored, and applies backpressure.
 //!
-//! A publisher's connection is not read while the backlog is over its bound. This cannot deadlock,
+//! Each group has a [`WriteWindow`], which bounds its backlog in time. The node's bound is one of
+//! memory. A publisher's connection is not read while it exceeds either. This cannot deadlock,
 //! because the journal and commit threads that reduce the backlog never wait for a connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Instant;
 
+use broker_core::flow::WriteWindow;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::memory::buffer_share;
@@ -15,10 +19,17 @@ use crate::base::wait::until;
 /// A step is a quarter of the buffer share, that is, a 32nd of the memory watermark.
 const STEPS_PER_SHARE: usize = 4;
 
+/// The window of one group. Its lock is taken after all others.
+pub(crate) type SharedWindow = Arc<Mutex<WriteWindow>>;
+
 #[derive(Debug)]
 pub(crate) struct WriteBacklog {
     bytes_max: usize,
     staged_bytes: AtomicUsize,
+    /// The part of the backlog whose groups were stalled at the last tick.
+    stalled_bytes: AtomicUsize,
+    /// The instant that the times of the windows are relative to.
+    epoch: Instant,
     /// Whether the journal exceeds its cap. Its space is then reserved for the records that let it
     /// shrink again.
     is_journal_over_cap: AtomicBool,
@@ -40,6 +51,8 @@ impl WriteBacklog {
         Self {
             bytes_max: STAGED_BYTES_MAX.min(buffer_share(memory_limit_bytes) as usize),
             staged_bytes: AtomicUsize::new(0),
+            stalled_bytes: AtomicUsize::new(0),
+            epoch: Instant::now(),
             is_journal_over_cap: AtomicBool::new(false),
             drained: Notify::new(),
             large_bodies: tokio::sync::Mutex::default(),
@@ -49,12 +62,46 @@ impl WriteBacklog {
         }
     }
 
-    pub(crate) fn add(&self, bytes: usize) {
+    /// Adds bytes that are staged with a group. Returns their position if it is beyond the window.
+    #[inline]
+    pub(crate) fn stage(&self, window: &SharedWindow, bytes: usize) -> Option<u64> {
+        self.add(bytes);
+        let mut window = window.lock();
+        let position = window.stage(bytes as u64, || self.epoch.elapsed());
+        (!window.admits(position, self.free_bytes())).then_some(position)
+    }
+
+    /// Removes staged bytes that have an outcome.
+    pub(crate) fn drain(&self, window: &SharedWindow, bytes: usize) {
+        window.lock().drain(bytes as u64, || self.epoch.elapsed());
+        self.remove(bytes);
+    }
+
+    /// Looks for stalled groups. Called periodically, with the windows of all groups.
+    pub(crate) fn tick(
+        &self,
+        windows: impl Iterator<Item = SharedWindow>,
+        is_disk_saturated: bool,
+    ) {
+        let now = self.epoch.elapsed();
+        let stalled = windows.map(|window| window.lock().tick(now, is_disk_saturated) as usize);
+        self.stalled_bytes
+            .store(self.bytes_max.min(stalled.sum()), Ordering::Relaxed);
+        self.drained.notify_waiters();
+    }
+
+    /// Returns what is left of the node's bound.
+    #[inline]
+    pub(crate) fn free_bytes(&self) -> u64 {
+        // The turn that reaches the bound exceeds it.
+        (self.bytes_max as u64).saturating_sub(self.staged_bytes())
+    }
+
+    fn add(&self, bytes: usize) {
         self.staged_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Adds the bytes of a large body. If they do not fit, first waits until the backlog is down to
-    /// half of its bound.
+    /// Adds the bytes of a large body. If they do not fit, first waits until the backlog has drained.
     pub(crate) async fn reserve(&self, bytes: usize) {
         let _first_in_line = self.large_bodies.lock().await;
         if self.is_above(self.bytes_max.saturating_sub(bytes)) {
@@ -64,10 +111,8 @@ impl WriteBacklog {
     }
 
     pub(crate) fn remove(&self, bytes: usize) {
-        let before = self.staged_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        if before > self.bytes_max / 2 && before - bytes <= self.bytes_max / 2 {
-            self.drained.notify_waiters();
-        }
+        self.staged_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.drained.notify_waiters();
         let stored = self.stored_bytes.fetch_add(bytes, Ordering::Relaxed);
         if stored % self.step_bytes + bytes >= self.step_bytes {
             self.step_stored.notify_one();
@@ -95,13 +140,21 @@ impl WriteBacklog {
         self.step_bytes
     }
 
-    /// Returns whether publishers must wait.
+    /// Returns whether all publishers must wait.
     pub(crate) fn is_high(&self) -> bool {
         self.is_above(self.bytes_max)
     }
 
-    /// Waits until the backlog is down to half of its bound and the journal is within its cap.
+    /// Waits until the backlog is down to half of what stalled groups leave of its bound, and the
+    /// journal is within its cap.
     pub(crate) async fn wait_drained(&self) {
-        until(&self.drained, || !self.is_above(self.bytes_max / 2)).await;
+        let stalled_bytes = || self.stalled_bytes.load(Ordering::Relaxed);
+        self.wait_until(|| !self.is_above(self.bytes_max.midpoint(stalled_bytes())))
+            .await;
+    }
+
+    /// Waits for a condition on the backlog or its windows.
+    pub(crate) async fn wait_until(&self, holds: impl Fn() -> bool) {
+        until(&self.drained, holds).await;
     }
 }

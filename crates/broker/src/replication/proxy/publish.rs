@@ -25,6 +25,7 @@ use crate::format::batch::{
 };
 use crate::format::outcome::{LOST, QUEUE_DELETED};
 use crate::log::completion::{Completion, PeerReceipt};
+use crate::log::remote_group_id;
 use crate::queue::Queue;
 use crate::queue::observer::QueueEvent;
 use crate::replication::Replication;
@@ -309,9 +310,9 @@ impl Replication {
     pub(in crate::replication) fn on_publish_result(&self, number: u64, refused: &[u32]) {
         let sent = self.remote_batches.waiting.lock().remove(&number);
         let Some(sent) = sent else { return };
-        self.context()
-            .write_backlog
-            .remove(message_bytes(&sent.payload));
+        let group = Some(remote_group_id(sent.group.to));
+        self.engine
+            .drain_backlog(group, message_bytes(&sent.payload));
         on_remote_batch_completed(&self.engine, &sent.payload);
         self.report_remote_outcomes(&sent.completions, refused);
         sent.group.on_batch_completed();
@@ -332,9 +333,9 @@ impl Replication {
                 .collect()
         };
         for sent in lost {
-            self.context()
-                .write_backlog
-                .remove(message_bytes(&sent.payload));
+            let group = Some(remote_group_id(sent.group.to));
+            self.engine
+                .drain_backlog(group, message_bytes(&sent.payload));
             on_remote_batch_completed(&self.engine, &sent.payload);
             complete::report_lost(&self.engine, &sent.completions);
             sent.group.on_batch_completed();

@@ -154,9 +154,12 @@ impl Channel {
             if receipt.is_some() {
                 let part = |_| Completion::publish(channel, None, receipt.as_ref());
                 let parts = (0..encoded.count).map(part);
-                node.context()
-                    .groups
-                    .publish_batch(&node.context().write_backlog, encoded, parts);
+                node.context().groups.publish_batch(
+                    &node.context().write_backlog,
+                    channel,
+                    encoded,
+                    parts,
+                );
                 continue;
             }
             let completions = runs.into_iter().map(|run| {
@@ -165,6 +168,7 @@ impl Channel {
             });
             node.context().groups.publish_batch(
                 &node.context().write_backlog,
+                channel,
                 encoded,
                 completions,
             );

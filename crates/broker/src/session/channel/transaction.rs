@@ -218,7 +218,9 @@ impl Channel {
             for held in publishes {
                 part_bytes += held.body_bytes;
                 self.commit_publish(held, &mut store, &receipt)?;
-                if part_bytes >= step_bytes || self.node.context().write_backlog.is_high() {
+                let backlog = &self.node.context().write_backlog;
+                if part_bytes >= step_bytes || self.state.connection.write_holds.must_wait(backlog)
+                {
                     part_bytes = 0;
                     self.end_turn();
                     self.wait_for_next_part().await;
@@ -301,9 +303,7 @@ impl Channel {
     /// Waits until the next part of a large commit fits into the write backlog and into memory.
     async fn wait_for_next_part(&mut self) {
         let backlog = &self.node.context().write_backlog;
-        if backlog.is_high() {
-            backlog.wait_drained().await;
-        }
+        self.state.connection.write_holds.wait(backlog).await;
         // What is on its way to the journal will be copied once more.
         let coming_bytes = backlog.staged_bytes() + 2 * backlog.step_bytes() as u64;
         self.node.engine.wait_for_paging(coming_bytes, 0).await;
