@@ -4,6 +4,7 @@
 mod availability;
 mod conservation;
 mod deliveries;
+mod overload;
 mod publishes;
 mod queues;
 mod removals;
@@ -118,6 +119,7 @@ pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> V
     queues::check(&timeline, &mut violations);
     work_queues::check(&timeline, &mut violations);
     streams::check(records, &timeline, &mut violations);
+    overload::check(records, &mut violations);
     let longest_stall = availability::check(records, &timeline, &mut violations);
     for violation in &mut violations {
         let time =

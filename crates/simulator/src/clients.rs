@@ -170,6 +170,8 @@ struct WorkloadState {
     is_healed: bool,
     is_finishing: bool,
     is_probing: bool,
+    /// Whether the publishers send as much as their nodes read.
+    is_flooding: bool,
     is_pipeline_drained: bool,
     /// Whether the administrator has undone its last action.
     is_administrator_done: bool,
@@ -213,6 +215,10 @@ impl Workload {
         } else {
             self.plan.stretch(time)
         }
+    }
+
+    pub(crate) fn set_flooding(&self, is_flooding: bool) {
+        self.state.with(|state| state.is_flooding = is_flooding);
     }
 
     pub(crate) fn set_probing(&self, is_probing: bool) {

@@ -7,3 +7,4 @@ pub(crate) mod network;
 pub(crate) mod scheduler;
 pub(crate) mod shared;
 pub(crate) mod tap;
+pub(crate) mod volume;

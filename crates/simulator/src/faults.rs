@@ -10,6 +10,7 @@ use crate::cluster::{Cluster, Command, Status};
 use crate::environment::disk::DiskImage;
 use crate::environment::network::LinkFault;
 use crate::environment::scheduler::now;
+use crate::environment::volume::VolumeSpeed;
 use crate::history::{self, Event};
 use crate::node::restored_image;
 use crate::pipeline::REMOTE_NODE;
@@ -90,6 +91,10 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
         }
         Fault::Alarm(machine, alarm) => cluster.machine(machine).set_alarm(alarm, true),
         Fault::ConsumersAway => cluster.workload.set_consumers_away(true),
+        Fault::Overload(speed) => {
+            history::record(Event::Overloaded);
+            set_overload(cluster, Some(speed));
+        }
         Fault::ClockJump(machine, ms) => {
             history::record(Event::ClockJumped);
             cluster.machine(machine).shift_clock(ms);
@@ -154,6 +159,7 @@ pub(crate) fn end(cluster: &mut Cluster, fault: &Fault) {
         Fault::FullDisk(machine) => cluster.machine(machine).disk.set_full(false),
         Fault::Alarm(machine, alarm) => cluster.machine(machine).set_alarm(alarm, false),
         Fault::ConsumersAway => cluster.workload.set_consumers_away(false),
+        Fault::Overload(_) => set_overload(cluster, None),
         Fault::ClockJump(machine, ms) => {
             cluster.machine(machine).shift_clock(-ms);
             history::record(Event::ClockCorrected);
@@ -169,6 +175,13 @@ pub(crate) fn end(cluster: &mut Cluster, fault: &Fault) {
                 cluster.machine(machine).outages -= 1;
             }
         }
+    }
+}
+
+fn set_overload(cluster: &Cluster, speed: Option<VolumeSpeed>) {
+    cluster.workload.set_flooding(speed.is_some());
+    for node in &cluster.nodes {
+        node.disk.set_speed(speed.unwrap_or_default());
     }
 }
 
@@ -297,6 +310,7 @@ fn describe(cluster: &Cluster, fault: &Fault) -> String {
         Fault::MoreGroups(machine) => format!("{} restarts with another group", node(machine)),
         Fault::FewerGroups(machine) => format!("{} restarts with one group", node(machine)),
         Fault::Alarm(machine, alarm) => format!("{} has the alarm {alarm:?}", node(machine)),
+        Fault::Overload(speed) => format!("publishers flood disks of {speed:?}"),
         Fault::ConsumersAway => "the last stage has no consumers".to_owned(),
         Fault::MoveReplica(group) => format!("a member of group {group} is moved"),
         Fault::Network(ref shape, kind) => {

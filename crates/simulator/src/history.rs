@@ -119,6 +119,8 @@ pub(crate) enum Check {
     MinorityConfirm,
     /// Confirms resume within 3 s of a fault of one node
     FailoverTime,
+    /// Saturated disks alone cause no nack and no election
+    Overload,
 }
 
 impl fmt::Display for Check {
@@ -315,6 +317,8 @@ pub(crate) enum Event {
     },
     /// The node's process has ended, for whatever reason.
     Ended(u64),
+    /// The publishers begin to offer more than the disks take.
+    Overloaded,
     /// The cluster is healthy.
     Recovered,
     /// What a stream holds in the end, as offsets with their messages.
@@ -407,6 +411,7 @@ impl fmt::Display for Record {
             }
             Event::Sent(frames) => write!(f, "the nodes have sent {}", frames.join(" ")),
             Event::Note(text) => f.write_str(text),
+            Event::Overloaded => f.write_str("the overload begins"),
             Event::Violated(check, text) => write!(f, "VIOLATION of {check}: {text}"),
         }
     }

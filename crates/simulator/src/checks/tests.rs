@@ -463,3 +463,25 @@ fn confirms_resume_soon_after_a_fault_of_another_node() {
     stalled(2, 2_000).violates(&[]);
     stalled(1, 3_000).violates(&[]);
 }
+
+#[test]
+fn overload_excuses_no_nack_and_no_election() {
+    let elected = |term| Event::Elected {
+        group: 1,
+        term,
+        leader: 1,
+    };
+    let overloaded = || {
+        History::of(Queue::Work)
+            .then(elected(1))
+            .then(Event::Overloaded)
+    };
+    overloaded().then(elected(2)).violates(&[Check::Overload]);
+    overloaded()
+        .steps(PUBLISHER, 1, &[Published, Step::Nacked])
+        .violates(&[Check::Overload]);
+    overloaded()
+        .then(Event::Recovered)
+        .then(elected(2))
+        .violates(&[]);
+}

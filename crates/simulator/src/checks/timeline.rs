@@ -268,6 +268,7 @@ impl Timeline {
             | Event::Drained
             | Event::Sent(_)
             | Event::Note(_)
+            | Event::Overloaded
             | Event::Violated(..) => {}
         }
     }

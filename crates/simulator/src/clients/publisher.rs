@@ -15,6 +15,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(400);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Far more than a failover needs. Retrying quickly through a refusal of hours would fill the history.
 const QUICK_RETRIES_MAX: u32 = 1_000;
+/// A flooding publisher offers 20 MB/s.
+const FLOOD_BODY_BYTES: usize = 100_000;
+const FLOOD_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Publishes in bursts until the workload finishes, then waits for the confirms.
 pub(super) async fn publish(
@@ -25,6 +28,9 @@ pub(super) async fn publish(
     connection.confirm_select().await?;
     let mut refusals = 0;
     while !workload.is_finishing() {
+        if workload.state.with(|state| state.is_flooding) {
+            flood(connection, workload).await?;
+        }
         let window = if connection.is_blocked() {
             0
         } else {
@@ -52,6 +58,19 @@ pub(super) async fn publish(
         } else {
             pause(connection, workload).await?;
         }
+    }
+    connection.await_answers().await.map(drop)
+}
+
+/// Publishes without a limit on unconfirmed messages while the overload lasts.
+async fn flood(connection: &mut Connection, workload: &Workload) -> Result<(), Refusal> {
+    while workload.state.with(|state| state.is_flooding) {
+        if !connection.is_blocked() {
+            connection
+                .publish(workload.next_id(), FLOOD_BODY_BYTES, None)
+                .await?;
+        }
+        connection.pause(FLOOD_INTERVAL).await?;
     }
     connection.await_answers().await.map(drop)
 }

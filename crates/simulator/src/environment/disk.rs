@@ -13,6 +13,7 @@ use storage::{Disk, DiskFile, DiskLock};
 
 use super::scheduler;
 use super::shared::Shared;
+use super::volume::{Volume, VolumeSpeed};
 
 const SECTOR_BYTES: usize = 512;
 const FREE_BYTES: u64 = 1 << 40;
@@ -114,6 +115,7 @@ struct State {
     files: Vec<Cached<Vec<u8>, FileChange>>,
     names: Cached<Names, NameChange>,
     sync_time: Duration,
+    volume: Volume,
     /// The time that is added to each sync, and until when.
     slowness: (Duration, Duration),
     is_full: bool,
@@ -165,6 +167,7 @@ impl SimulatedDisk {
             files: image.into_values().map(Cached::new).collect(),
             names: Cached::new(names),
             sync_time,
+            volume: Volume::default(),
             slowness: (Duration::ZERO, Duration::ZERO),
             is_full: false,
             bad_blocks: Vec::new(),
@@ -184,6 +187,10 @@ impl SimulatedDisk {
     /// Adds `delay` to every sync until the time `until`.
     pub(crate) fn slow_down(&self, delay: Duration, until: Duration) {
         self.0.with(|state| state.slowness = (delay, until));
+    }
+
+    pub(crate) fn set_speed(&self, speed: VolumeSpeed) {
+        self.0.with(|state| state.volume.speed = speed);
     }
 
     /// Sets whether files can neither be created nor grow.
@@ -212,10 +219,12 @@ impl SimulatedDisk {
         });
     }
 
-    fn wait_for_sync(&self) {
+    fn wait_for_sync(&self, bytes: usize) {
+        let now = scheduler::now();
+        let queued = self.0.with(|state| state.volume.enqueue(now, bytes));
         let (time, (delay, until)) = self.0.with(|state| (state.sync_time, state.slowness));
-        let delay = delay.min(until.saturating_sub(scheduler::now()));
-        scheduler::sleep(time.mul_f64(rand::random_range(0.5..1.5)) + delay);
+        let delay = delay.min(until.saturating_sub(now));
+        scheduler::sleep(time.mul_f64(rand::random_range(0.5..1.5)) + delay + queued);
     }
 
     fn file(&self, inode: io::Result<usize>) -> io::Result<Arc<dyn DiskFile>> {
@@ -307,7 +316,7 @@ impl Disk for SimulatedDisk {
 
     fn sync_dir(&self, _dir: &Path) -> io::Result<()> {
         let version = self.0.with(|state| state.names.version());
-        self.wait_for_sync();
+        self.wait_for_sync(0);
         self.0.with(|state| state.names.sync_up_to(version));
         Ok(())
     }
@@ -365,7 +374,12 @@ impl DiskFile for SimulatedFile {
 
     fn sync(&self) -> io::Result<()> {
         let version = self.with(|file| file.version());
-        self.disk.wait_for_sync();
+        let bytes = |change: &FileChange| match change {
+            FileChange::Write(_, bytes) => bytes.len(),
+            FileChange::SetLen(_) => 0,
+        };
+        self.disk
+            .wait_for_sync(self.with(|file| file.unsynced.iter().map(bytes).sum()));
         self.with(|file| file.sync_up_to(version));
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::environment::network::LinkFault;
+use crate::environment::volume::VolumeSpeed;
 
 /// An index into the list of machines. Machine 0 is the [`Target`] of the current episode.
 pub(crate) type Machine = usize;
@@ -53,6 +54,8 @@ pub(crate) enum Fault {
     Alarm(Machine, Alarm),
     /// The consumers at the end of the pipeline are away.
     ConsumersAway,
+    /// All disks have this speed, and the publishers offer several times as much.
+    Overload(VolumeSpeed),
 }
 
 /// A resource of a node that runs out.

@@ -11,6 +11,7 @@ use super::choices::Choices;
 use super::episodes::add_group_everywhere;
 use super::{Episode, Fault, Finale, Load, Plan, Shape, Target};
 use crate::environment::network::LinkFault;
+use crate::environment::volume::VolumeSpeed;
 use crate::pipeline::{
     Action, EXPIRES, Entrance, FILL_TIME, Hop, Pipeline, Publishing, Setting, Site, Stage,
     StageKind,
@@ -59,6 +60,8 @@ pub(crate) enum Scenario {
     LatePurge,
     /// The segments of a running member are damaged before it delivers a backlog or sends a snapshot.
     DamagedSegments,
+    /// Publishers offer more than the disks of all nodes take.
+    Overload,
 }
 
 type Faults = Vec<(Range<Duration>, Fault)>;
@@ -92,6 +95,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
                 (7, StaleRoute),
                 (1, DamagedBatch),
                 (1, UnreachableLeader),
+                (2, Overload),
                 (4, LatePurge),
                 (4, DamagedSegments),
             ];
@@ -116,6 +120,12 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         plan.body_bytes_max = 2_000;
         for settings in &mut plan.node_settings {
             settings.journal_file_bytes = 16 << 10;
+        }
+    }
+    if scenario == Overload {
+        plan.queues = vec![Queue::Work, Queue::Backlog];
+        for settings in &mut plan.node_settings {
+            settings.journal_file_bytes = choices.pick(&[1, 4]) << 20;
         }
     }
     if scenario == StaleRoute {
@@ -241,7 +251,10 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
                 vec![],
             )
         }
-        Scenario::LossWhileGrowing | Scenario::DamagedBatch | Scenario::UnreachableLeader => {
+        Scenario::Overload
+        | Scenario::LossWhileGrowing
+        | Scenario::DamagedBatch
+        | Scenario::UnreachableLeader => {
             return None;
         }
     };
@@ -329,6 +342,16 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
             faults.push((
                 Duration::ZERO..seconds(7),
                 Fault::Network(shape, LinkFault::Refuse),
+            ));
+        }
+        Scenario::Overload => {
+            let speed = VolumeSpeed {
+                mb_per_s: choices.pick(&[4, 8]),
+                operation_time: choices.millis(1..4),
+            };
+            faults.push((
+                Duration::ZERO..choices.millis(5_000..15_000),
+                Fault::Overload(speed),
             ));
         }
         Scenario::LossWhileGrowing => faults = add_group_everywhere(choices, 5),
