@@ -11,19 +11,17 @@ messages alone and beside a queue that gets large ones. Rounds alternate between
 import argparse
 import asyncio
 import contextlib
-import json
-import re
 import statistics
 from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
-from benchmark_kit import BenchmarkError, command
+from benchmark_kit import command
 from benchmark_kit.client import connected
-from benchmark_kit.cluster import NODES, Node, amqp_ports, free_ports, running
+from benchmark_kit.cluster import NODES, Node, amqp_ports, free_ports, leader_index, running
+from benchmark_kit.load import QUORUM, generate
 from benchmark_kit.proxy import delaying
 
-QUORUM = "--queue-type quorum --persistent --keep"
 STEADY = f"{QUORUM} --queue small --size 1024 --rate 2000 --confirm-window 1000"
 ONE_AT_A_TIME = f"{QUORUM} --queue small --size 1024 --confirm-window 1"
 LARGE = f"{QUORUM} --queue large --size 8000000 --rate 4 --confirm-window 4 --prefetch 2"
@@ -35,26 +33,16 @@ Figures = dict[tuple[str, str], float]
 
 async def node_for(nodes: Sequence[Node], is_leader: bool) -> Node:
     """Return a node by its role for the small messages, which a rebalance changes now and then."""
-    queue = json.loads(await nodes[0].get("management", "/api/queues/%2F/small"))
-    number = int(re.findall(r"\d+", queue["leader"])[0])
-    return nodes[number - 1 if is_leader else number % NODES]
+    leader = await leader_index(nodes[0], "small")
+    return nodes[leader if is_leader else (leader + 1) % NODES]
 
 
 async def run_load(
     options: argparse.Namespace, nodes: Sequence[Node], flags: str, *, is_leader: bool = True
 ) -> dict[str, float]:
-    uri = f"amqp://127.0.0.1:{(await node_for(nodes, is_leader)).listeners['amqp']}"
-    arguments = ["run", "--json", "--uri", uri, "--time", str(options.seconds), *flags.split()]
-    pipe = asyncio.subprocess.PIPE
-    load = await asyncio.create_subprocess_exec(options.perf, *arguments, stdout=pipe, stderr=pipe)
-    try:
-        report, errors = await load.communicate()
-    finally:
-        with contextlib.suppress(ProcessLookupError):
-            load.kill()
-    if load.returncode:
-        raise BenchmarkError(f"the load generator failed: {errors.decode(errors='replace')}")
-    latency_us = json.loads(report)["confirm_latency_us"]
+    node = await node_for(nodes, is_leader)
+    report = await generate(options.perf, [node], f"--time {options.seconds} {flags}")
+    latency_us = report["confirm_latency_us"]
     return {percentile: latency_us[percentile] / 1000 for percentile in PERCENTILES}
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import contextlib
+import json
 import os
 import random
 import re
@@ -19,11 +20,17 @@ CLUSTER_PORTS = range(12_000, 32_000)
 
 
 class Node:
-    """A running broker process."""
+    """A broker process."""
 
-    def __init__(self, process: asyncio.subprocess.Process, log: Path) -> None:
-        self.process, self.log = process, log
+    def __init__(self, command: Sequence[str], log: Path) -> None:
+        self.command, self.log = command, log
         self.listeners: dict[str, int] = {}
+
+    async def start(self) -> None:
+        with self.log.open("wb") as out:
+            self.process = await asyncio.create_subprocess_exec(
+                *self.command, stdout=out, stderr=out
+            )
 
     async def wait_until_ready(self) -> int:
         """Return the AMQP port, and record the ports of all listeners."""
@@ -92,7 +99,11 @@ def node_command(
 
 @contextlib.asynccontextmanager
 async def running(
-    program: Path, directory: Path, ports: Sequence[int], proxies: Sequence[int] = ()
+    program: Path,
+    directory: Path,
+    ports: Sequence[int],
+    proxies: Sequence[int] = (),
+    settings: Sequence[str] = (),
 ) -> AsyncIterator[list[Node]]:
     """Start a node for each port, and kill all with SIGKILL at the end of the block.
 
@@ -104,11 +115,12 @@ async def running(
     try:
         for number, port in enumerate(ports, 1):
             command = node_command(program, directory, number, port, proxies or ports)
+            command += (f"--set={each}" for each in settings)
             log = directory / f"node-{number}.log"
             log.with_suffix(".command").write_text(shlex.join(command) + "\n")
-            with log.open("wb") as out:
-                process = await asyncio.create_subprocess_exec(*command, stdout=out, stderr=out)
-            nodes.append(Node(process, log))
+            node = Node(command, log)
+            await node.start()
+            nodes.append(node)
         yield nodes
     finally:
         for node in nodes:
@@ -121,3 +133,9 @@ async def running(
 async def amqp_ports(nodes: Sequence[Node]) -> list[int]:
     """Wait until all nodes are ready."""
     return await asyncio.gather(*(node.wait_until_ready() for node in nodes))
+
+
+async def leader_index(asked: Node, queue: str) -> int:
+    """Return the position of a queue's leader among the nodes."""
+    leader = json.loads(await asked.get("management", f"/api/queues/%2F/{queue}"))["leader"]
+    return int(re.findall(r"\d+", leader)[0]) - 1

@@ -12,6 +12,8 @@ from collections.abc import Callable, Iterator
 
 READ_BYTES = 1 << 20
 
+OnRead = Callable[[int], None]
+
 
 def in_background(work: Callable[[], None]) -> None:
     def run() -> None:
@@ -22,13 +24,14 @@ def in_background(work: Callable[[], None]) -> None:
     threading.Thread(target=run, daemon=True).start()
 
 
-def forward(source: socket.socket, target: socket.socket, seconds: float) -> None:
+def forward(source: socket.socket, target: socket.socket, seconds: float, on_read: OnRead) -> None:
     target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     in_transit: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
 
     def read() -> None:
         try:
             while data := source.recv(READ_BYTES):
+                on_read(len(data))
                 in_transit.put((time.monotonic() + seconds, data))
         finally:
             in_transit.put((0, b""))
@@ -46,8 +49,11 @@ def forward(source: socket.socket, target: socket.socket, seconds: float) -> Non
 
 
 @contextlib.contextmanager
-def delaying(port: int, seconds: float) -> Iterator[int]:
-    """Return a port that leads to `port`, with this delay in each direction."""
+def delaying(port: int, seconds: float, on_read: OnRead = lambda _: None) -> Iterator[int]:
+    """Return a port that leads to `port`, with this delay in each direction.
+
+    `on_read` is called with the size of everything that passes.
+    """
     with socket.create_server(("127.0.0.1", 0)) as listener:
 
         def accept() -> None:
@@ -58,8 +64,8 @@ def delaying(port: int, seconds: float) -> Iterator[int]:
                 except ConnectionRefusedError:
                     near.close()
                     continue
-                forward(near, far, seconds)
-                forward(far, near, seconds)
+                forward(near, far, seconds, on_read)
+                forward(far, near, seconds, on_read)
 
         in_background(accept)
         yield listener.getsockname()[1]

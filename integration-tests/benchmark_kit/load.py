@@ -1,0 +1,30 @@
+"""Runs the load generator, `sluicemq-perf`."""
+
+import asyncio
+import contextlib
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from . import BenchmarkError
+from .cluster import Node
+
+QUORUM = "--queue-type quorum --persistent --keep"
+
+
+async def generate(
+    perf: str, nodes: Sequence[Node], flags: str, *, may_stall: bool = False
+) -> dict[str, Any]:
+    """Spread the connections of a workload over the nodes, and return its report."""
+    uris = (f"--uri=amqp://127.0.0.1:{node.listeners['amqp']}" for node in nodes)
+    arguments = ["run", "--json", *uris, *flags.split()]
+    pipe = asyncio.subprocess.PIPE
+    load = await asyncio.create_subprocess_exec(perf, *arguments, stdout=pipe, stderr=pipe)
+    try:
+        report, errors = await load.communicate()
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            load.kill()
+    if load.returncode and not (may_stall and report and b"the run stalled" in errors):
+        raise BenchmarkError(f"the load generator failed: {errors.decode(errors='replace')}")
+    return dict(json.loads(report))
