@@ -94,6 +94,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has repaired damaged files; check its disk"
+      - alert: SluiceMQReplicaDiffered
+        expr: increase(sluicemq_incidents_total{kind=~"replica-differs|replica-repaired"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Incident {{ $labels.kind }} on {{ $labels.instance }}; check the disks, and run sluicectl doctor"
       - alert: SluiceMQReloadFailed
         expr: sluicemq_configuration_in_force == 0 or sluicemq_policy_files_in_force == 0
         for: 5m

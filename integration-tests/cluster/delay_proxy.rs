@@ -9,7 +9,13 @@ use std::time::{Duration, Instant};
 
 pub(crate) struct DelayProxy {
     pub(crate) address: SocketAddr,
-    delay_ms: Arc<AtomicU64>,
+    shared: Arc<Shared>,
+}
+
+#[derive(Default)]
+struct Shared {
+    delay_ms: AtomicU64,
+    bytes: AtomicU64,
 }
 
 impl DelayProxy {
@@ -18,37 +24,44 @@ impl DelayProxy {
         let listener = TcpListener::bind("127.0.0.1:0").expect("Loopback has a free port.");
         let proxy = DelayProxy {
             address: listener.local_addr().expect("It is bound."),
-            delay_ms: Arc::default(),
+            shared: Arc::default(),
         };
-        let delay_ms = Arc::clone(&proxy.delay_ms);
+        let shared = Arc::clone(&proxy.shared);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 // If the target does not listen yet, the client connects again.
-                let _ = connect(client, target, &delay_ms);
+                let _ = connect(client, target, &shared);
             }
         });
         proxy
     }
 
+    /// Returns the bytes that have passed in both directions.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.shared.bytes.load(Ordering::Relaxed)
+    }
+
     /// Delays the bytes in each direction from now on.
     pub(crate) fn set_delay_ms(&self, delay_ms: u64) {
-        self.delay_ms.store(delay_ms, Ordering::Relaxed);
+        self.shared.delay_ms.store(delay_ms, Ordering::Relaxed);
     }
 }
 
-fn connect(client: TcpStream, target: SocketAddr, delay_ms: &Arc<AtomicU64>) -> io::Result<()> {
+fn connect(client: TcpStream, target: SocketAddr, shared: &Arc<Shared>) -> io::Result<()> {
     let server = TcpStream::connect(target)?;
-    forward(client.try_clone()?, server.try_clone()?, delay_ms.clone())?;
-    forward(server, client, delay_ms.clone())
+    forward(client.try_clone()?, server.try_clone()?, shared.clone())?;
+    forward(server, client, shared.clone())
 }
 
-fn forward(mut from: TcpStream, mut to: TcpStream, delay_ms: Arc<AtomicU64>) -> io::Result<()> {
+fn forward(mut from: TcpStream, mut to: TcpStream, shared: Arc<Shared>) -> io::Result<()> {
     to.set_nodelay(true)?;
     let (sender, in_transit) = mpsc::channel::<(Instant, Vec<u8>)>();
     thread::spawn(move || {
         let mut buffer = vec![0; 1 << 16];
         while let Ok(len @ 1..) = from.read(&mut buffer) {
-            let due = Instant::now() + Duration::from_millis(delay_ms.load(Ordering::Relaxed));
+            shared.bytes.fetch_add(len as u64, Ordering::Relaxed);
+            let due =
+                Instant::now() + Duration::from_millis(shared.delay_ms.load(Ordering::Relaxed));
             if sender.send((due, buffer[..len].to_vec())).is_err() {
                 break;
             }

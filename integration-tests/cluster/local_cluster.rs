@@ -50,10 +50,15 @@ impl TestCluster {
 
     /// Starts nodes that reach each other through one proxy in front of each node.
     pub(crate) fn behind_proxies() -> (TestCluster, Vec<DelayProxy>) {
+        TestCluster::behind_proxies_with(&[])
+    }
+
+    /// As `behind_proxies`, with further settings.
+    pub(crate) fn behind_proxies_with(settings: &[&str]) -> (TestCluster, Vec<DelayProxy>) {
         let addresses = free_addresses(NODES);
         let proxies = Vec::from_iter(addresses.iter().copied().map(DelayProxy::start));
         let members = named_one_by_one(&Vec::from_iter(proxies.iter().map(|own| own.address)));
-        let cluster = TestCluster::of(addresses, &members, None, Machines::default(), &[]);
+        let cluster = TestCluster::of(addresses, &members, None, Machines::default(), settings);
         (cluster, proxies)
     }
 

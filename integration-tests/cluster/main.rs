@@ -16,6 +16,7 @@ mod deleted_vhost;
 mod delivery_counts;
 mod dev_cluster;
 mod diagnosis;
+mod differences;
 mod disk_limits;
 mod external_users;
 mod fairness;

@@ -23,7 +23,7 @@ enum Damage {
 /// What finds the damage.
 #[derive(Clone, Copy, Debug)]
 enum Reader {
-    /// Only its receiver has an intact copy of the first damaged message.
+    /// Its receiver has lost its disk, and so needs every body.
     Snapshot,
     AutomaticAcks,
     ManualAcks,
@@ -92,7 +92,7 @@ fn has_repaired(cluster: &TestCluster, node: u64) -> bool {
 fn expect_repair(damage: Damage, reader: Reader) {
     let is_kept = !matches!(reader, Reader::UnkeptDeadLetter);
     let (mut cluster, leader) = start(&[&format!("quorum.default_dead_letter_queue={is_kept}")]);
-    let [receiver, other] = others(leader);
+    let [receiver, _] = others(leader);
     let (channel, consumer) = (cluster.channel(leader), ConsumerSpec::of(QUEUE));
     let mut left = texts();
     let segment;
@@ -102,8 +102,7 @@ fn expect_repair(damage: Damage, reader: Reader) {
             channel.confirm_select();
             fill(&channel, QUEUE, 40);
             segment = inflict(&cluster, leader, damage);
-            // A second truncation would destroy the last copy of messages that the receiver lacks.
-            inflict(&cluster, other, Damage::FlippedBit);
+            cluster.empty_disk(receiver);
             cluster.restart(&[receiver]);
         }
         Reader::AutomaticAcks => {

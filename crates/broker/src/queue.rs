@@ -17,11 +17,12 @@
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
 //! | Removing | `effects`, `removal`, `dead_letter`, `purge` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `repair`, `repair_schedule`, `disk_usage` |
-//! | Replication | `leadership`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
+//! | Replication | `leadership`, `amend`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
 //! | Work queues | `work`, `late_deliveries` |
 
 mod ack_timeout;
 pub(crate) mod admission;
+pub(crate) mod amend;
 pub(crate) mod changes;
 pub(crate) mod commit_turn;
 mod consumers;

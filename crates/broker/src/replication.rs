@@ -12,6 +12,7 @@
 //! | `early_batches`, `snapshot` | Batches that precede their queue; members that are far behind |
 //! | `salvage` | Supplies a member that starts with damaged files |
 //! | `repair` | Fetches and serves the copies of damaged messages |
+//! | `comparison`, `replica_call` | Finds and corrects differences between the members' replicas |
 //! | `protocol`, `rpc`, `inbound` | The messages between nodes; sending and receiving them |
 //! | `proxy` | Client access to queues that another node leads |
 //! | `failover` | What happens when a group changes its leader |
@@ -20,6 +21,7 @@
 //! | `gossip`, `peer_query`, `backup` | State that nodes push to, or request from, each other |
 
 mod backup;
+pub(crate) mod comparison;
 mod early_batches;
 pub(crate) mod failover;
 #[cfg(any(test, fuzzing))]
@@ -45,6 +47,7 @@ pub(crate) mod proxy;
 pub(crate) mod queue_group;
 mod remote_outcomes;
 mod repair;
+mod replica_call;
 pub(crate) mod rpc;
 pub(crate) mod salvage;
 mod snapshot;
@@ -103,6 +106,9 @@ pub(crate) struct Replication {
     pub(crate) attachments: registry::Attachments,
     pending_calls: rpc::PendingCalls,
     repairs: repair::Repairs,
+    replayed_batches: snapshot::replayed::ReplayedBatches,
+    running_comparison: comparison::RunningComparison,
+    disputes: comparison::disputes::Disputes,
     failover_cleanup: cleanup::FailoverCleanup,
     unsent_settlements: UnsentSettlements,
     remote_channels: RemoteChannels,
@@ -154,6 +160,7 @@ impl Replication {
         Self {
             nodes,
             address_book: address_book::AddressBook::load(&engine.context.data_dir),
+            disputes: comparison::disputes::Disputes::load(&engine.context.data_dir),
             engine,
             weak_self,
             identity: OnceLock::new(),
@@ -174,6 +181,8 @@ impl Replication {
             attachments: registry::Attachments::default(),
             pending_calls: rpc::PendingCalls::default(),
             repairs: repair::Repairs::default(),
+            replayed_batches: Default::default(),
+            running_comparison: Default::default(),
             failover_cleanup: cleanup::FailoverCleanup::default(),
             unsent_settlements: UnsentSettlements::default(),
             remote_channels: RemoteChannels::default(),

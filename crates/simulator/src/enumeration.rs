@@ -19,6 +19,7 @@ const PERIODIC: &[&str] = &[
     "TimeAtPrefetch",
     "QueueBalances",
     "StreamReports",
+    "Replica",
 ];
 
 /// These only carry another kind.

@@ -44,6 +44,7 @@ mod pipeline;
 mod places;
 mod plan;
 mod queues;
+mod replica_differences;
 mod run;
 
 pub use command::main;

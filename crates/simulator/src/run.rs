@@ -20,8 +20,9 @@ use crate::environment::scheduler;
 use crate::expected_failures;
 use crate::history::{self, Check, Event, NOTICE_TIME, Record, Step};
 use crate::link_starts::LinkStartRecorder;
-use crate::plan::Plan;
+use crate::plan::{Plan, Scenario};
 use crate::queues::Queue;
+use crate::replica_differences::DifferenceRecorder;
 
 /// The real time after which a run is taken to be spinning or deadlocked.
 const REAL_TIME_MAX: Duration = Duration::from_secs(900);
@@ -112,7 +113,7 @@ impl FromStr for Summary {
 /// neither ignored nor expected, and then the summary. With `is_strict`, none is expected. The
 /// threads of the nodes remain, so the process must exit afterwards.
 pub(crate) fn run(plan: Plan, seed: u64, ignored: &[Check], is_strict: bool, log: Option<Targets>) {
-    read_logs(log);
+    read_logs(&plan, log);
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match scheduler::current_node() {
         0 => {
@@ -257,7 +258,7 @@ fn report(plan: &Plan, records: &[Record], violation: &Violation) {
 
 /// Looks for rare branches in the brokers' logs. With a filter, also prints them with the simulated
 /// time and the node.
-fn read_logs(filter: Option<Targets>) {
+fn read_logs(plan: &Plan, filter: Option<Targets>) {
     let time_and_node: fn(&mut Writer<'_>) -> fmt::Result = |out| {
         let (now, node) = (scheduler::now().as_secs_f64(), scheduler::current_node());
         write!(out, "{now:10.6} node {node}")
@@ -276,11 +277,13 @@ fn read_logs(filter: Option<Targets>) {
             filter.with_target("openraft", LevelFilter::OFF)
         }
     };
+    let has_disk_damage = plan.scenario == Some(Scenario::DamagedSegments);
     let branches = without_openraft(Targets::new().with_default(LevelFilter::INFO));
     tracing_subscriber::registry()
         .with(
             BranchRecorder
                 .and_then(LinkStartRecorder)
+                .and_then(DifferenceRecorder { has_disk_damage })
                 .with_filter(branches),
         )
         .with(lines.with_filter(without_openraft(filter.unwrap_or_default())))

@@ -17,6 +17,8 @@ pub(crate) const IDENTITY: &str = "identity.json";
 pub(crate) const PEERS: &str = "peers.json";
 /// The progress of the scrub.
 pub(crate) const SCRUB: &str = "scrub.json";
+/// The messages that this member keeps although other members lack them.
+pub(crate) const DISPUTES: &str = "disputes.json";
 /// Marks a member that may have lost log entries that it had acknowledged. The next start logs that
 /// in every replica group, and then removes the marker.
 pub(crate) const RESTORED: &str = "restored";

@@ -209,7 +209,7 @@ pub(crate) fn restore_batch(
     Ok(())
 }
 
-fn restore_removals(
+pub(crate) fn restore_removals(
     engine: &Engine,
     queue: &Queue,
     entries: impl Iterator<Item = u64>,

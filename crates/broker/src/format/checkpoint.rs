@@ -186,6 +186,12 @@ impl CheckpointState {
         self.removed.insert(id.0);
     }
 
+    /// Records that no entry with a lower id is live.
+    pub(crate) fn mark_removed_below(&mut self, id: u64) {
+        let below = id.checked_sub(1).map(|last| (0, last));
+        self.removed = self.removed.iter().chain(below).collect();
+    }
+
     /// Marks an entry as live again. This node may have removed it as a leader that was deposed
     /// before the removal was logged.
     pub(crate) fn mark_live(&mut self, id: EntryId) {

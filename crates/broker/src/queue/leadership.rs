@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use broker_core::ConsumerTag;
 use broker_core::queue::{
-    Consumer, ConsumerId, Entry, EntryId, EntryState, Pause, QueueError, QueueMachine, ReturnCause,
-    Settlement,
+    Consumer, ConsumerId, Entry, EntryId, EntryState, EntryView, Pause, QueueError, QueueMachine,
+    ReturnCause, Settlement,
 };
 use broker_core::settings::QueueSettings;
 
@@ -18,22 +18,27 @@ use crate::client::channel_state::ChannelState;
 use crate::format::delivery_state::DeliveryState;
 use crate::format::message_ref::MessageRef;
 
+/// Converts a live message for another state machine.
+pub(super) fn to_entry(entry: EntryView<'_, MessageRef>) -> Entry<MessageRef> {
+    Entry {
+        id: entry.id,
+        content: entry.content.into_owned(),
+        bytes: entry.bytes,
+        priority: Some(entry.priority),
+        persistent: entry.persistent,
+        expires_at: entry.expires_at,
+        delivery_count: entry.delivery_count,
+        acquired_count: entry.acquired_count,
+    }
+}
+
 impl Queue {
     /// Drops all consumers and deliveries, which now belong to the new leader. The messages stay as
     /// the log has them.
     pub(crate) fn step_down(&self, context: &QueueContext, settings: &QueueSettings) {
         self.with_state(|state| {
             self.withdraw_unused(context, state, |_, _| true);
-            let entries = state.machine.live_from(EntryId(0)).map(|entry| Entry {
-                id: entry.id,
-                content: entry.content.into_owned(),
-                bytes: entry.bytes,
-                priority: Some(entry.priority),
-                persistent: entry.persistent,
-                expires_at: entry.expires_at,
-                delivery_count: entry.delivery_count,
-                acquired_count: entry.acquired_count,
-            });
+            let entries = state.machine.live_from(EntryId(0)).map(to_entry);
             let mut machine = QueueMachine::new(self.kind, settings, clock::now());
             for entry in entries {
                 machine.restore(entry);

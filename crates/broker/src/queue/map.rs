@@ -63,9 +63,18 @@ impl QueueMap {
     /// Like `iter`, for the queues with a wanted driver.
     pub(crate) fn iter_where(
         &self,
+        is_wanted: impl FnMut(QueueDriver) -> bool,
+    ) -> impl Iterator<Item = Arc<Queue>> {
+        self.iter_from(QueueId(0), is_wanted)
+    }
+
+    /// Like `iter_where`, from this id on.
+    pub(crate) fn iter_from(
+        &self,
+        first: QueueId,
         mut is_wanted: impl FnMut(QueueDriver) -> bool,
     ) -> impl Iterator<Item = Arc<Queue>> {
-        self.steps(move |step| {
+        self.steps(first, move |step| {
             let wanted = Vec::from_iter(step.filter(|(_, (driver, _))| is_wanted(*driver)));
             // The cache misses of plain reads overlap, and those of the atomic increments do not.
             let counts = wanted
@@ -78,12 +87,18 @@ impl QueueMap {
 
     /// Like `iter`, for only the ids and the drivers. It does not touch the queues.
     pub(crate) fn drivers(&self) -> impl Iterator<Item = (QueueId, QueueDriver)> {
-        self.steps(|step| step.map(|(id, (driver, _))| (*id, *driver)).collect())
+        self.steps(QueueId(0), |step| {
+            step.map(|(id, (driver, _))| (*id, *driver)).collect()
+        })
     }
 
     /// Calls `take` under the lock for one step after the other, and returns what it takes.
-    fn steps<T>(&self, mut take: impl FnMut(Step<'_>) -> Vec<T>) -> impl Iterator<Item = T> {
-        let mut start = Bound::Unbounded;
+    fn steps<T>(
+        &self,
+        first: QueueId,
+        mut take: impl FnMut(Step<'_>) -> Vec<T>,
+    ) -> impl Iterator<Item = T> {
+        let mut start = Bound::Included(first);
         let steps = std::iter::from_fn(move || {
             let queues = self.in_order.read();
             let step = queues

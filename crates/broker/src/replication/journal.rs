@@ -52,6 +52,10 @@ impl Replication {
                 error => error.into(),
             })?;
             files.truncate(stream, log.last_index());
+            if stream != METADATA_STREAM && index > log.covered() {
+                self.replayed_batches
+                    .put(stream, index, record.payload.clone());
+            }
             return Ok(true);
         }
         let own = LogStreamId(stream.0 & !(1 << 30));
@@ -64,11 +68,25 @@ impl Replication {
             return Ok(false);
         };
         match log.control(index, &record.payload)? {
-            Some(entry) => files.record_store(Some(at), own, entry, control_store(own)),
+            Some(entry) => {
+                self.replayed_batches.truncate(own, entry.saturating_sub(1));
+                files.record_store(Some(at), own, entry, control_store(own))
+            }
             None => files.record_store(Some(at), stream, index, control_store(own)),
         }
         files.truncate(own, log.last_index());
+        self.replayed_batches.truncate(own, log.last_index());
+        self.replayed_batches
+            .release(own, |index| index <= log.covered());
         Ok(true)
+    }
+
+    /// Frees the replayed batches that have been applied.
+    pub(super) fn release_replayed_batches(&self) {
+        for group in self.queue_groups() {
+            self.replayed_batches
+                .release(group.machine().stream(), |index| group.has_applied(index));
+        }
     }
 
     /// Returns whether the replayed journal shows that this node has been a cluster member.

@@ -30,6 +30,7 @@ use super::protocol_key::WireKey;
 use super::protocol_salvage::{SalvageCall, SalvageReply};
 use super::protocol_validate;
 use super::proxy::stream::{StreamCall, StreamResponse};
+use super::replica_call::{ReplicaCall, ReplicaResponse};
 use crate::engine::backup_source::{BackupReply, BackupStep};
 use crate::queue::admission::LeaderState;
 use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
@@ -140,6 +141,7 @@ pub(crate) enum CallResponse {
     Copies(Vec<(u64, Bytes)>),
     /// `None` if the node cannot answer now.
     Salvage(Option<SalvageReply>),
+    Replica(ReplicaResponse),
 }
 
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
@@ -192,6 +194,8 @@ pub(crate) enum Call {
     ReadCopies(Vec<u64>),
     /// From a member that starts with damaged files.
     Salvage(SalvageCall),
+    /// A call about the messages of a group. Needs `Capability::MessageRepair`.
+    Replica(GroupId, ReplicaCall),
 }
 
 /// A message between nodes.

@@ -8,11 +8,14 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
 use bytes::Bytes;
 use cluster::{Abandoned, CommittedEntry, RaftGroup, StateMachine};
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use storage::{LogStreamId, ReplayedRecord};
 
 use super::Replication;
+use super::comparison::GroupComparison;
 use super::failover::resync::Resync;
+use super::snapshot::backoff::SnapshotBackoff;
 use crate::engine::apply::QueueGroupMachine;
 use crate::engine::complete;
 use crate::engine::restore::restore_batch;
@@ -34,6 +37,10 @@ pub(crate) struct ReplicatedGroup {
     local: QueueGroupMachine,
     replication: Weak<Replication>,
     resync: Resync,
+    pub(super) comparison: GroupComparison,
+    pub(super) snapshot_backoff: SnapshotBackoff,
+    /// Held while a snapshot or a correction replaces the state of queues.
+    pub(super) replacement: Mutex<()>,
 }
 
 impl ReplicatedGroup {
@@ -42,7 +49,16 @@ impl ReplicatedGroup {
             local: QueueGroupMachine::new(&replication.engine, stream),
             replication: replication.weak_self.clone(),
             resync: Resync::default(),
+            comparison: GroupComparison::default(),
+            snapshot_backoff: SnapshotBackoff::default(),
+            replacement: Mutex::default(),
         }
+    }
+
+    /// Returns false while this member is known to differ from the majority. It then neither leads
+    /// nor sends snapshots.
+    pub(super) fn is_intact(&self) -> bool {
+        self.comparison.is_intact()
     }
 
     pub(super) fn resync(&self) -> &Resync {
@@ -124,6 +140,7 @@ impl ReplicatedGroup {
             index: entry.index,
             payload: entry.payload.clone(),
         };
+        self.comparison.removals.observe(entry);
         let mut touched: SmallVec<[Arc<Queue>; RECENT_QUEUES]> = SmallVec::new();
         let kept = restore_batch(engine, &record, &mut |queue| {
             let id = QueueId(queue);
@@ -224,9 +241,10 @@ impl StateMachine for ReplicatedGroup {
     /// start. If this node began to lead then, the resync would replay acks for messages that are
     /// not enqueued yet, and those messages would be delivered again.
     fn is_ready_to_lead(&self) -> bool {
-        !self
-            .replication()
-            .is_some_and(|replication| replication.early_batches.has_any(self.stream()))
+        self.is_intact()
+            && !self
+                .replication()
+                .is_some_and(|replication| replication.early_batches.has_any(self.stream()))
     }
 
     fn become_leader(&self) {

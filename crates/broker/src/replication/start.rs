@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use broker_core::metadata::GroupId;
 use cluster::{
-    JournalDisk, NodeId, RaftGroup, RaftTimeouts, ReplayedLog, StartMode, TcpOptions, TcpTransport,
+    JournalDisk, NodeId, RaftGroup, RaftTimeouts, ReplayedLog, ReplicaGroup, StartMode, TcpOptions,
+    TcpTransport,
 };
 use storage::LogStreamId;
 use tokio::time::Instant;
@@ -166,6 +167,7 @@ impl Replication {
         };
         RaftGroup::open(log, machine, &self.links, disk, notes, times, beginning)
             .await
+            .inspect(|group| self.replayed_batches.truncate(stream, group.commit_index()))
             .map_err(|why| OpenError::Group {
                 stream: stream.0,
                 why,

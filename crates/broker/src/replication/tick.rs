@@ -14,6 +14,8 @@ impl Replication {
         self.tick_resyncs();
         self.resume_unfenced_groups();
         self.tick_settlements();
+        self.tick_comparisons();
+        self.release_replayed_batches();
         self.tick_depths();
         self.tick_queue_stats();
         self.tick_alarms();

@@ -145,6 +145,18 @@ pub enum IncidentKind {
         /// Their number.
         messages: u64,
     },
+    /// This node's replica lacks messages that the majority has, or has some that no majority has.
+    ReplicaDiffers {
+        /// Their number.
+        messages: u64,
+    },
+    /// This node's replica agrees with the majority again.
+    ReplicaRepaired {
+        /// The number of messages that it lacked.
+        restored: u64,
+        /// The number of messages that the majority had removed.
+        removed: u64,
+    },
     /// Retention has removed messages of a stream before a consumer received them. Reported at most
     /// once a minute for each consumer.
     ConsumerOvertaken {
@@ -188,7 +200,7 @@ pub enum IncidentKind {
 
 impl IncidentKind {
     /// The names of all kinds, in the order of the counters.
-    pub const NAMES: [&'static str; 17] = [
+    pub const NAMES: [&'static str; 19] = [
         "poison-loop",
         "delivery-timed-out",
         "dead-letters-held",
@@ -206,6 +218,8 @@ impl IncidentKind {
         "invalid-header",
         "deduplication-overflow",
         "messages-repaired",
+        "replica-differs",
+        "replica-repaired",
     ];
 
     fn index(&self) -> usize {
@@ -226,6 +240,8 @@ impl IncidentKind {
             IncidentKind::InvalidHeader { .. } => 14,
             IncidentKind::DeduplicationOverflow { .. } => 15,
             IncidentKind::MessagesRepaired { .. } => 16,
+            IncidentKind::ReplicaDiffers { .. } => 17,
+            IncidentKind::ReplicaRepaired { .. } => 18,
             IncidentKind::Client { pattern, .. } => match pattern {
                 ClientPattern::EmptyPolling { .. } => 9,
                 ClientPattern::ConnectionChurn { .. } => 10,
@@ -402,6 +418,15 @@ fn log_incident(incident: &Incident) {
             %vhost, %queue, why,
             "a classic queue may have lost messages with a damaged file, and may deliver others again; \
              it continues with what was readable. Check the disk"
+        ),
+        IncidentKind::ReplicaDiffers { messages } => tracing::error!(
+            %vhost, %queue, messages,
+            "this node's replica differs from those of the other members; check the disks, and run \
+             `sluicectl doctor` if no repair follows"
+        ),
+        IncidentKind::ReplicaRepaired { restored, removed } => tracing::info!(
+            %vhost, %queue, restored, removed,
+            "repaired a replica that differed from the majority"
         ),
         IncidentKind::MessagesRepaired { messages } => tracing::info!(
             %vhost, %queue, messages,

@@ -15,6 +15,7 @@ mod link_checks;
 mod merge;
 mod node_checks;
 mod queue_checks;
+mod replica_check;
 mod setting_checks;
 mod slowness_check;
 mod unacked_without_consumer;
@@ -55,6 +56,7 @@ const CHECK_AGE_MAX: Duration = Duration::from_secs(1);
 const CHECKS: &[fn(&mut Check<'_>)] = &[
     node_checks::run,
     group_check::run,
+    replica_check::run,
     setting_checks::run,
     slowness_check::run,
     link_checks::run,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use auth::BackendFailure;
 use bridge::{LinkState, LinkStatus};
 use broker::admin::{
-    DeadLetterFailure, GroupView, InFlightAccount, SettingDifference, Slowness, Usage,
+    DeadLetterFailure, GroupView, InFlightAccount, ReplicaDifference, SettingDifference, Slowness,
+    Usage,
 };
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
@@ -17,6 +18,7 @@ use broker_core::{ConsumerTag, QueueName, VhostName};
 pub(crate) enum Kind {
     NodeUnreachable,
     NoMajority,
+    ReplicaDiffers,
     ClusterTooSmall,
     MemoryAlarm,
     DiskAlarm,
@@ -49,6 +51,7 @@ impl Kind {
     pub(crate) const ALL: [Self; 28] = [
         Self::NodeUnreachable,
         Self::NoMajority,
+        Self::ReplicaDiffers,
         Self::ClusterTooSmall,
         Self::MemoryAlarm,
         Self::DiskAlarm,
@@ -82,6 +85,7 @@ impl Kind {
         match self {
             Self::NodeUnreachable => "node-unreachable",
             Self::NoMajority => "no-majority",
+            Self::ReplicaDiffers => "replica-differs",
             Self::ClusterTooSmall => "cluster-too-small",
             Self::MemoryAlarm => "memory-alarm",
             Self::DiskAlarm => "disk-alarm",
@@ -155,6 +159,7 @@ pub(crate) struct Drops {
 
 pub(crate) enum NodeCondition {
     Unreachable,
+    ReplicaDiffers(Vec<ReplicaDifference>),
     /// Has the number of nodes in the cluster, and `cluster.target_size`.
     ClusterTooSmall(usize, usize),
     /// Has the bytes in use and the limit, if they are known.
@@ -277,6 +282,7 @@ impl Condition {
         match self {
             Self::Node(_, condition) => match condition {
                 NodeCondition::Unreachable => Kind::NodeUnreachable,
+                NodeCondition::ReplicaDiffers(_) => Kind::ReplicaDiffers,
                 NodeCondition::ClusterTooSmall(..) => Kind::ClusterTooSmall,
                 NodeCondition::MemoryAlarm(_) => Kind::MemoryAlarm,
                 NodeCondition::DiskAlarm(_) => Kind::DiskAlarm,
@@ -323,6 +329,7 @@ impl Condition {
                 | NodeCondition::StoreLimit(_)
                 | NodeCondition::TempLimit(_) => true,
                 NodeCondition::ClusterTooSmall(nodes, _) => *nodes == 1,
+                NodeCondition::ReplicaDiffers(all) => all.iter().any(|own| own.is_disputed),
                 NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,
                 NodeCondition::ReloadFailed { .. }
                 | NodeCondition::Drained

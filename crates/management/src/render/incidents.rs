@@ -185,6 +185,20 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
             text: format!("may have lost messages at the start of its node: {why}"),
             ..about
         },
+        IncidentKind::ReplicaDiffers { messages } => management_api::Incident {
+            text: format!(
+                "the replica differs from other members in {}",
+                counted(messages, "message")
+            ),
+            ..about
+        },
+        IncidentKind::ReplicaRepaired { restored, removed } => management_api::Incident {
+            text: format!(
+                "repaired the replica: restored {} and removed {removed}",
+                counted(restored, "message")
+            ),
+            ..about
+        },
         IncidentKind::MessagesRepaired { messages } => management_api::Incident {
             text: format!(
                 "repaired {} with the copies of other nodes",

@@ -54,6 +54,8 @@ fn every_variant_has_a_sample() {
         without_sample::<Call>("/Call/call"),
         without_sample::<BackupStep>("/Call/call/Backup/step"),
         without_sample::<StreamCall>("/Call/call/Stream"),
+        without_sample::<ReplicaCall>("/Call/call/Replica/1"),
+        without_sample::<ReplicaResponse>("/Response/response/Replica"),
         without_sample::<CallResponse>("/Response/response"),
         without_sample::<WireError>("/Response/response/Error"),
         without_sample::<BackupReply>("/Response/response/Backup/Ok"),

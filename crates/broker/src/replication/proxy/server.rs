@@ -44,6 +44,7 @@ impl Replication {
             Call::Salvage(call) if let Some(this) = self.weak_self.upgrade() => {
                 salvage::serve(this, &self.links, (from, number), queue, call);
             }
+            Call::Replica(group, call) => self.on_replica_call(from, number, group, call),
             Call::Purge if let Some(queue) = self.led_queue(queue) => {
                 self.serve_purge(from, number, queue)
             }
@@ -104,6 +105,7 @@ impl Replication {
             | Call::Stream(_)
             | Call::ReadCopies(_)
             | Call::Salvage(_)
+            | Call::Replica(..)
             | Call::Backup { .. } => CallResponse::Error(WireError::Unavailable),
             // The caller retries shortly.
             Call::Get { .. }

@@ -4,7 +4,7 @@
 //! the Raft log learns that the snapshot is installed. Transferring the snapshot is the job of
 //! `cluster`.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,15 +17,18 @@ use broker_core::refusal::Tenant;
 use bytes::Bytes;
 use storage::{AppendixUpdate, Item, Location, LogStreamId, StorageError, Tier};
 
-use super::send::{SnapshotError, SnapshotMessage, WATERMARK_ENTRY, newest_on_disk};
+use super::send::{
+    ListedMessage, SnapshotError, SnapshotMessage, WATERMARK_ENTRY, newest_on_disk, priority_of,
+};
 use crate::base::clock;
-use crate::engine::{Engine, delayed};
+use crate::engine::delayed;
 use crate::format::attributes::{Attributes, uncounted};
 use crate::format::batch;
 use crate::format::delivery_state::DeliveryState;
-use crate::format::ids::{ENTRY_ID_MAX, METADATA_STORE, first_id_after};
-use crate::format::message_ref::MessageRef;
+use crate::format::ids::{ENTRY_ID_MAX, METADATA_STORE, first_id_after, stream_of};
+use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::format::work_records;
+use crate::queue::amend::Amendment;
 use crate::queue::{Queue, QueueRole, QueueState, StateLock};
 use crate::replication::Replication;
 use crate::stats::topology::TopologyChange;
@@ -237,8 +240,10 @@ fn install_queue(
         }
     };
     let (store, segments) = (queue.store(), context.storage.segments());
+    let disputed = replication.disputes.kept_ids(queue.id, &state.lock());
     let mut successor = QueueBuilder {
-        engine,
+        replication,
+        disputed: disputed.into(),
         queue,
         state,
         machine: QueueMachine::new(queue.kind, &engine.settings_of(queue), clock::now()),
@@ -249,9 +254,13 @@ fn install_queue(
         for run in runs {
             successor.add(&run?)?;
         }
+        if !successor.disputed.is_empty() {
+            successor.add_messages(&[])?;
+        }
         segments.sync(&[store])?;
+        let covered = context.storage.checkpoints().covered(store).unwrap_or(0);
         Ok::<_, SnapshotError>(
-            segments.without_copying(|| successor.finish(&mut state.lock(), index)),
+            segments.without_copying(|| successor.finish(&mut state.lock(), covered, index)),
         )
     })?;
     context
@@ -271,7 +280,9 @@ fn install_queue(
 
 /// Builds the state of a queue from a snapshot.
 struct QueueBuilder<'a> {
-    engine: &'a Engine,
+    replication: &'a Replication,
+    /// The messages that stay even if the snapshot lacks them, and are not added yet.
+    disputed: VecDeque<EntryId>,
     queue: &'a Queue,
     /// The state that is being replaced.
     state: &'a StateLock,
@@ -288,7 +299,8 @@ impl QueueBuilder<'_> {
             let other = part.last().filter(|last| !last.is_message());
             let messages = &part[..part.len() - usize::from(other.is_some())];
             if !messages.is_empty() {
-                messages.iter().try_for_each(check_message)?;
+                let mut bodies = messages.iter().filter(|message| !message.blob.is_empty());
+                bodies.try_for_each(check_message)?;
                 self.add_messages(messages)?;
             }
             if let Some(other) = other {
@@ -311,18 +323,73 @@ impl QueueBuilder<'_> {
         Some(())
     }
 
-    /// Adds messages, and writes those that are not in a segment yet to one. A copy in the journal
-    /// is not enough, because entries before the snapshot are never replayed.
+    /// Completes a reference from this member's own copy. Also returns the location and the logical
+    /// size of a stored copy that stays in use.
+    ///
+    /// Returns `None` if the copy is gone, which means that its removal was committed after the offer.
+    fn resolve(
+        &self,
+        state: &QueueState,
+        mut message: SnapshotMessage,
+        is_damaged: impl Fn(&Location) -> bool,
+    ) -> Option<(SnapshotMessage, Option<(Location, u32)>)> {
+        let id = EntryId(message.entry);
+        let own = state.machine.entry(id);
+        let stored = own.as_ref().and_then(|own| match *own.content {
+            MessageRef::Stored(place) => Some((place, own.bytes)),
+            MessageRef::Resident { .. } | MessageRef::Paged(_) => None,
+        });
+        if message.blob.is_empty() {
+            let stream = stream_of(self.queue.driver.group()?);
+            message.blob = match own.as_ref().map(|own| &*own.content) {
+                Some(MessageRef::Resident { batch, at, len }) => {
+                    LoadedBlob::resident(batch, *at, *len).bytes()
+                }
+                _ => self
+                    .replication
+                    .replayed_batches
+                    .blob(stream, id)
+                    .unwrap_or_default(),
+            };
+            message.priority = own
+                .map(|own| own.priority)
+                .or_else(|| priority_of(&message.blob))?;
+        }
+        if message.blob.is_empty() {
+            return Some((message, Some(stored?)));
+        }
+        Some((message, stored.filter(|(place, _)| !is_damaged(place))))
+    }
+
+    /// Merges the disputed messages up to the last of these into them, or all if there is none.
+    fn with_disputed(&mut self, messages: &[SnapshotMessage]) -> Vec<SnapshotMessage> {
+        let last = messages.last().map_or(u64::MAX, |last| last.entry);
+        let mut all = messages.to_vec();
+        while let Some(id) = self.disputed.pop_front_if(|id| id.0 <= last) {
+            let state = self.state.lock();
+            let own = state.machine.entry(id);
+            all.extend(own.map(|own| ListedMessage::of(&state, own).reference(self.queue)));
+        }
+        all.sort_by_key(|message| message.entry);
+        all.dedup_by_key(|message| message.entry);
+        all
+    }
+
+    /// Adds messages, and writes those that are not in an intact segment yet to one. A copy in the
+    /// journal is not enough, because entries before the snapshot are never replayed.
     fn add_messages(&mut self, messages: &[SnapshotMessage]) -> Result<(), StorageError> {
-        let queue = self.queue;
+        let (queue, messages) = (self.queue, self.with_disputed(messages));
+        let segments = self.replication.context().storage.segments();
+        let damaged = segments.damaged();
+        let is_damaged = |place: &Location| damaged.contains(&(queue.store(), place.segment));
         let found: Vec<_> = {
             let state = self.state.lock();
             messages
-                .iter()
-                .map(|message| segment_location(&state, message))
+                .into_iter()
+                .filter_map(|message| self.resolve(&state, message, is_damaged))
                 .collect()
         };
-        let missing = messages.iter().zip(&found).filter(|(_, at)| at.is_none());
+        let missing = found.iter().filter(|(_, at)| at.is_none());
         let missing: Vec<_> = missing
             .map(|(message, _)| (message, [&message.blob[..]]))
             .collect();
@@ -331,16 +398,16 @@ impl QueueBuilder<'_> {
             attributes: attributes_of(queue, message).pack(),
             parts,
         });
-        let segments = self.engine.context.storage.segments();
         let mut written = segments
             .append(queue.store(), &Vec::from_iter(items))?
             .into_iter();
-        let places = found
-            .into_iter()
-            .map_while(|at| at.or_else(|| written.next()));
-        for (message, place) in messages.iter().zip(places) {
+        for (message, stored) in &found {
+            let new = || Some((written.next()?, logical_bytes(queue, message)));
+            let Some((place, bytes)) = stored.or_else(new) else {
+                break;
+            };
             self.machine
-                .restore(entry_of(queue, message, MessageRef::Stored(place)));
+                .restore(entry_of(message, MessageRef::Stored(place), bytes));
             let counted = message.delivery_state();
             if counted != DeliveryState::default() {
                 self.delivery_states.push((EntryId(message.entry), counted));
@@ -350,9 +417,10 @@ impl QueueBuilder<'_> {
     }
 
     /// Replaces the queue's state, and frees the messages that only the old state had. Returns the
-    /// checkpoint of the new state and its appendix.
-    fn finish(self, state: &mut QueueState, index: u64) -> (Vec<u8>, AppendixUpdate) {
+    /// checkpoint of the new state and its appendix. The old checkpoint reaches up to `covered`.
+    fn finish(self, state: &mut QueueState, covered: u64, index: u64) -> (Vec<u8>, AppendixUpdate) {
         // Keep the record of removed messages, because their bytes are still in the segments.
+        state.restate_floor(covered);
         let mut checkpoint_state = state.checkpoint.removed_only();
         checkpoint_state.restore_watermark(self.watermark);
         for old in state.machine.live_from(EntryId(0)) {
@@ -362,8 +430,8 @@ impl QueueBuilder<'_> {
                 && new.is_none_or(|new| new.content.segment_location() != Some((tier, place)))
             {
                 checkpoint_state.record_removal(old.id, tier == Tier::Durable);
-                self.engine
-                    .context
+                self.replication
+                    .context()
                     .storage
                     .tier(tier)
                     .release(self.queue.store(), &[*place]);
@@ -394,12 +462,34 @@ fn check_message(message: &SnapshotMessage) -> Result<(), SnapshotError> {
         .ok_or(SnapshotError::Message(message.queue))
 }
 
-/// Returns the message's location in the queue's durable segments, if it is stored there.
-fn segment_location(state: &QueueState, message: &SnapshotMessage) -> Option<Location> {
-    match *state.machine.entry(EntryId(message.entry))?.content {
-        MessageRef::Stored(place) => Some(place),
-        MessageRef::Resident { .. } | MessageRef::Paged(_) => None,
+/// Adds those messages of a chunk that have these ids. Returns `None` if the chunk is invalid.
+pub(in crate::replication) fn add_to_amendment(
+    amendment: &mut Amendment,
+    queue: &Queue,
+    chunk: &[u8],
+    ids: &[u64],
+) -> Option<()> {
+    let mut added = HashSet::new();
+    for message in postcard::from_bytes::<Vec<SnapshotMessage>>(chunk).ok()? {
+        if !message.is_message() {
+            let records = work_records::read(&message.blob)?.into_iter();
+            amendment
+                .records
+                .extend(records.filter(|record| added.contains(&record.id())));
+        } else if ids.binary_search(&message.entry).is_ok() {
+            check_message(&message).ok()?;
+            let entry = entry_of(
+                &message,
+                message.blob.clone(),
+                logical_bytes(queue, &message),
+            );
+            added.insert(entry.id);
+            amendment
+                .messages
+                .insert(entry.id, (entry, message.delivery_state()));
+        }
     }
+    Some(())
 }
 
 fn logical_bytes(queue: &Queue, message: &SnapshotMessage) -> u32 {
@@ -414,12 +504,12 @@ fn attributes_of(queue: &Queue, message: &SnapshotMessage) -> Attributes {
     }
 }
 
-fn entry_of(queue: &Queue, message: &SnapshotMessage, content: MessageRef) -> Entry<MessageRef> {
+fn entry_of<C>(message: &SnapshotMessage, content: C, bytes: u32) -> Entry<C> {
     let counted = message.delivery_state();
     Entry {
         id: EntryId(message.entry),
         content,
-        bytes: logical_bytes(queue, message),
+        bytes,
         priority: Some(message.priority),
         persistent: message.persistent,
         expires_at: message.expires_at.map(Timestamp),

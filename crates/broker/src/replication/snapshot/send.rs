@@ -7,26 +7,31 @@
 //! A message whose removal is not committed counts as live. If this node fails, the other members
 //! keep it, and a receiver that lacked it would never log its removal for them.
 //!
-//! The receiver deletes what a snapshot does not list, so a message that no node can read fails it.
+//! The receiver deletes what a snapshot does not list, so a message that it lacks and that no node
+//! can read fails the snapshot.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
+use std::time::Instant;
 
 use amqp::Properties;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryState, EntryView, QUORUM_PRIORITY_DEFAULT};
 use broker_core::{QueueName, Timestamp, VhostName};
 use bytes::Bytes;
-use cluster::{NodeId, Scratch, SnapshotMachine};
+use cluster::{Capability, NodeId, Scratch, SnapshotMachine};
 use serde::{Deserialize, Serialize};
 use storage::{SegmentBuffer, StorageError, Tier};
 use thiserror::Error;
 
 use super::install::{install_group, install_metadata};
+use super::writer::{ChunkWriter, Piece};
 use crate::base::clock;
 use crate::base::error::OpenError;
+use crate::format::batch::Blob;
 use crate::format::delivery_state::{DeliveryState, RequeueState};
+use crate::format::ids::group_of;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::format::work_records;
 use crate::log::RemovedMessage;
@@ -38,9 +43,9 @@ use crate::replication::queue_group::ReplicatedGroup;
 use crate::resources::disk_space::RESERVE_FOR_ACKS_BYTES;
 
 /// The number of message bytes at which a chunk is sent.
-const CHUNK_BYTES: usize = 1 << 20;
+pub(super) const CHUNK_BYTES: usize = 1 << 20;
 /// The number of messages read each time the queue's lock is taken.
-const MESSAGES_PER_LOCK: usize = 500;
+pub(in crate::replication) const MESSAGES_PER_LOCK: usize = 500;
 
 /// Why a snapshot could not be created or installed.
 #[derive(Debug, Error)]
@@ -71,6 +76,10 @@ pub(crate) enum SnapshotError {
         "cannot send a snapshot yet: this node has messages for queues whose declarations it has not received"
     )]
     UndeclaredQueues,
+    #[error("cannot send a snapshot yet: the receiver has not said which messages it has")]
+    OfferUnanswered,
+    #[error("cannot send a snapshot until this node has repaired its replica")]
+    ReplicaDiffers,
     #[error(
         "no reachable node can supply message {entry} of '{name}' in vhost '{vhost}', which this \
          node cannot read. Start the other members, or transfer the leadership to one with an \
@@ -91,15 +100,16 @@ impl SnapshotError {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct SnapshotMessage {
     pub(in crate::replication) queue: u64,
     pub(in crate::replication) entry: u64,
     pub(in crate::replication) priority: u8,
     pub(in crate::replication) persistent: bool,
     pub(super) expires_at: Option<u64>,
-    /// The delivery state, encoded as in `format::delivery_state`.
+    /// The delivery state, encoded as in `format::delivery_state`, or empty for the default.
     pub(super) delivery_state: Vec<u8>,
+    /// Empty in a *reference*, which stands for the receiver's own copy of the message.
     pub(in crate::replication) blob: Bytes,
 }
 
@@ -182,17 +192,22 @@ impl ReplicatedGroup {
         if !knows_all || replication.early_batches.has_any(self.stream()) {
             return Err(SnapshotError::UndeclaredQueues);
         }
-        let mut out = ChunkWriter::default();
+        if !self.is_intact() {
+            return Err(SnapshotError::ReplicaDiffers);
+        }
+        let offer_to =
+            receiver.filter(|node| replication.links.supports(*node, Capability::MessageRepair));
+        let mut out = ChunkWriter::new(&replication, offer_to.zip(group_of(self.stream())), chunk);
         for queue in replication.engine.queues_of(self.stream()) {
             if let Some(own) = queue.as_stream() {
-                let add = |piece| out.add(piece, &mut *chunk);
+                let add = |piece| out.add(Piece::Ready(piece));
                 if !super::stream::send(&replication, &queue, own, &mut receiver, add)? {
                     return Ok(0);
                 }
                 continue;
             }
             if let Some(watermark) = SnapshotMessage::of_watermark(&queue)
-                && !out.add(watermark, chunk)?
+                && !out.add(Piece::Ready(watermark))?
             {
                 return Ok(0);
             }
@@ -201,27 +216,27 @@ impl ReplicatedGroup {
                 let (slice, records) = next_messages(&replication, &queue, from);
                 let Some(last) = slice.last() else { break };
                 from = last.id.0 + 1;
-                let mut ahead = None;
-                let messages = slice.into_iter().filter_map(|one| {
-                    load_message(&replication, &queue, one, &mut ahead).transpose()
-                });
-                for message in
-                    messages.chain(SnapshotMessage::of_work_records(&queue, records).map(Ok))
-                {
-                    if !out.add(message?, chunk)? {
+                let messages = slice
+                    .into_iter()
+                    .map(|one| Piece::Listed(queue.clone(), one));
+                let records = SnapshotMessage::of_work_records(&queue, records);
+                for piece in messages.chain(records.map(Piece::Ready)) {
+                    if !out.add(piece)? {
                         return Ok(0);
                     }
                 }
             }
             // These come last, so that they include the keys of the messages that left meanwhile.
             for keys in remembered_keys(&queue) {
-                if !out.add(keys, chunk)? {
+                if !out.add(Piece::Ready(keys))? {
                     return Ok(0);
                 }
             }
         }
-        out.flush(chunk)?;
-        Ok(0)
+        out.flush()?;
+        self.is_intact()
+            .then_some(0)
+            .ok_or(SnapshotError::ReplicaDiffers)
     }
 }
 
@@ -237,9 +252,17 @@ impl SnapshotMachine for ReplicatedGroup {
         receiver: NodeId,
         chunk: &mut dyn FnMut(Bytes) -> bool,
     ) -> Result<u64, SnapshotError> {
+        let replication = self.replication().ok_or(SnapshotError::Stopping)?;
+        let is_due = || self.snapshot_backoff.is_due(receiver, Instant::now());
+        while replication.wait_until(is_due).is_none() {
+            if replication.is_stopping() {
+                return Err(SnapshotError::Stopping);
+            }
+        }
         let sent = self.write_snapshot(Some(receiver), chunk);
+        self.snapshot_backoff
+            .record(receiver, sent.is_err(), Instant::now());
         if let Err(error @ SnapshotError::Unreadable { .. }) = &sent
-            && let Some(replication) = self.replication()
             && let Some(attempts) =
                 (replication.repairs.failed_snapshots.lock()).add(clock::now(), 1)
         {
@@ -269,7 +292,10 @@ impl SnapshotMachine for ReplicatedGroup {
         chunks: &mut dyn Iterator<Item = io::Result<Bytes>>,
     ) -> Result<(), SnapshotError> {
         let replication = self.replication().ok_or(SnapshotError::Stopping)?;
-        install_group(&replication, self.stream(), index, chunks)
+        let _exclusive = self.replacement.lock();
+        install_group(&replication, self.stream(), index, chunks)?;
+        self.comparison.request();
+        Ok(())
     }
 }
 
@@ -286,44 +312,81 @@ pub(super) fn newest_on_disk(replication: &Replication) -> Option<QueueId> {
         .max()
 }
 
-#[derive(Default)]
-struct ChunkWriter {
-    messages: Vec<SnapshotMessage>,
-    bytes: usize,
-}
-
-impl ChunkWriter {
-    fn add(
-        &mut self,
-        message: SnapshotMessage,
-        chunk: &mut dyn FnMut(Bytes) -> bool,
-    ) -> Result<bool, SnapshotError> {
-        self.bytes += message.blob.len();
-        self.messages.push(message);
-        if self.bytes >= CHUNK_BYTES {
-            self.flush(chunk)
-        } else {
-            Ok(true)
+/// Returns a chunk with the first of these messages that are live, and the id up to which it is
+/// complete.
+pub(in crate::replication) fn chunk_of(
+    replication: &Replication,
+    queue: &Queue,
+    ids: &[u64],
+) -> Result<(Bytes, u64), SnapshotError> {
+    let (slice, records) = next_messages(replication, queue, ids.first().copied().unwrap_or(0));
+    let (mut messages, mut bytes, mut last, mut ahead) = (Vec::new(), 0, u64::MAX, None);
+    for listed in slice {
+        last = listed.id.0;
+        if ids.binary_search(&last).is_ok()
+            && listed.priority.is_some()
+            && let Some(message) = load_message(replication, queue, &listed, &mut ahead)?
+        {
+            bytes += message.blob.len();
+            messages.push(message);
+        }
+        if bytes >= CHUNK_BYTES {
+            break;
         }
     }
-
-    fn flush(&mut self, chunk: &mut dyn FnMut(Bytes) -> bool) -> Result<bool, SnapshotError> {
-        let bytes = postcard::to_stdvec(&self.messages)?;
-        self.messages.clear();
-        self.bytes = 0;
-        Ok(chunk(bytes.into()))
-    }
+    messages.extend(SnapshotMessage::of_work_records(queue, records));
+    Ok((postcard::to_stdvec(&messages)?.into(), last))
 }
 
 /// A message whose bytes are not loaded yet.
-struct ListedMessage {
-    id: EntryId,
+pub(super) struct ListedMessage {
+    pub(super) id: EntryId,
     content: MessageRef,
     /// `None` if the message's removal is pending. The queue then no longer knows its priority.
     priority: Option<u8>,
     persistent: bool,
     expires_at: Option<Timestamp>,
     delivery_state: DeliveryState,
+}
+
+impl ListedMessage {
+    pub(super) fn of(state: &QueueState, entry: EntryView<'_, MessageRef>) -> Self {
+        Self {
+            id: entry.id,
+            priority: Some(entry.priority),
+            persistent: entry.persistent,
+            expires_at: entry.expires_at,
+            delivery_state: delivery_state_of(state, &entry),
+            content: entry.content.into_owned(),
+        }
+    }
+
+    /// Returns the message without its body and its priority, which the receiver has.
+    pub(super) fn reference(&self, queue: &Queue) -> SnapshotMessage {
+        let mut delivery_state = Vec::new();
+        if self.delivery_state != DeliveryState::default() {
+            self.delivery_state.put(&mut delivery_state);
+        }
+        SnapshotMessage {
+            queue: queue.id.0,
+            entry: self.id.0,
+            priority: 0,
+            persistent: self.persistent,
+            expires_at: self.expires_at.map(|at| at.0),
+            delivery_state,
+            blob: Bytes::new(),
+        }
+    }
+}
+
+pub(super) fn priority_of(blob: &[u8]) -> Option<u8> {
+    let properties = Properties::trusted(Blob::parse(blob)?.properties);
+    Some(
+        properties
+            .scan()
+            .priority
+            .unwrap_or(QUORUM_PRIORITY_DEFAULT),
+    )
 }
 
 /// Returns the first messages with these ids whose removals are not committed.
@@ -382,15 +445,7 @@ fn next_messages(
             }
             let entries = state.machine.live_from(EntryId(from));
             for entry in entries.take(MESSAGES_PER_LOCK) {
-                let message = ListedMessage {
-                    id: entry.id,
-                    priority: Some(entry.priority),
-                    persistent: entry.persistent,
-                    expires_at: entry.expires_at,
-                    delivery_state: delivery_state_of(state, &entry),
-                    content: entry.content.into_owned(),
-                };
-                listed.insert(message.id, message);
+                listed.insert(entry.id, ListedMessage::of(state, entry));
             }
             // Beyond this number, either of the two kinds may be incomplete.
             let listed = Vec::from_iter(listed.into_values().take(MESSAGES_PER_LOCK));
@@ -413,10 +468,10 @@ fn next_messages(
 }
 
 /// Loads the bytes of a message. Returns `None` if its removal has been committed in the meantime.
-fn load_message(
+pub(super) fn load_message(
     replication: &Replication,
     queue: &Queue,
-    listed: ListedMessage,
+    listed: &ListedMessage,
     ahead: &mut Option<SegmentBuffer>,
 ) -> Result<Option<SnapshotMessage>, SnapshotError> {
     let id = listed.id;
@@ -451,26 +506,12 @@ fn load_message(
         replication.fetch_copies(queue.id, &mut items, &mut replication.repair_peers());
         items[0].bytes.take().map(LoadedBlob::read)
     };
-    let loaded = loaded.or_else(fetch).ok_or_else(unreadable)?;
-    let priority = listed.priority.or_else(|| {
-        let properties = Properties::trusted(loaded.blob()?.properties);
-        Some(
-            properties
-                .scan()
-                .priority
-                .unwrap_or(QUORUM_PRIORITY_DEFAULT),
-        )
-    });
-    let mut delivery_state = Vec::new();
-    listed.delivery_state.put(&mut delivery_state);
+    let blob = loaded.or_else(fetch).ok_or_else(unreadable)?.bytes();
+    let priority = listed.priority.or_else(|| priority_of(&blob));
     Ok(Some(SnapshotMessage {
-        queue: queue.id.0,
-        entry: id.0,
         priority: priority.ok_or_else(unreadable)?,
-        persistent: listed.persistent,
-        expires_at: listed.expires_at.map(|at| at.0),
-        delivery_state,
-        blob: loaded.bytes(),
+        blob,
+        ..listed.reference(queue)
     }))
 }
 

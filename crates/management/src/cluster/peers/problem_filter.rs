@@ -48,6 +48,7 @@ impl ProblemFilter {
                         | Kind::FilesDamaged
                         | Kind::NodeDrained
                         | Kind::ReloadFailed
+                        | Kind::ReplicaDiffers
                         | Kind::SettingsDiffer
                         | Kind::NodeSlow
                 );

@@ -69,6 +69,12 @@ impl Audience<'_> {
                 "check its log and start it, or restore the network between the nodes",
                 Some("sluicectl cluster nodes"),
             ),
+            NodeCondition::ReplicaDiffers(differences) => (
+                "has replicas that differ from those of the other members",
+                super::replica_check::cause(differences),
+                super::replica_check::next_step(differences),
+                None,
+            ),
             NodeCondition::ClusterTooSmall(nodes, target) => (
                 "lacks peers that it is configured to have",
                 format!("its cluster has {nodes} of {target} nodes, and peers are not discovered"),

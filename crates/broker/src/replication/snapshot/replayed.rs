@@ -1,0 +1,85 @@
+//! The committed batches that a start has found in the journal, until they are applied.
+//!
+//! A member that needs a snapshot never applies them, but takes the bodies of messages from them.
+//! They share their bytes with the Raft log.
+
+use std::collections::{BTreeMap, HashMap};
+
+use broker_core::queue::EntryId;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use storage::LogStreamId;
+
+use crate::format::batch::{BatchCommand, BatchCommands};
+use crate::format::ids::{index_of, ordinal};
+
+#[derive(Default)]
+pub(in crate::replication) struct ReplayedBatches(
+    Mutex<HashMap<LogStreamId, BTreeMap<u64, Batch>>>,
+);
+
+struct Batch {
+    payload: Bytes,
+    /// The offset and length of each message, once one of them was needed.
+    blobs: Option<Vec<(u32, u32)>>,
+}
+
+impl ReplayedBatches {
+    /// Adds a log entry, which replaces that entry and all later ones.
+    pub(in crate::replication) fn put(&self, stream: LogStreamId, index: u64, payload: Bytes) {
+        self.truncate(stream, index.saturating_sub(1));
+        let batch = Batch {
+            payload,
+            blobs: None,
+        };
+        self.0
+            .lock()
+            .entry(stream)
+            .or_default()
+            .insert(index, batch);
+    }
+
+    /// Drops the entries after `last_index`.
+    pub(in crate::replication) fn truncate(&self, stream: LogStreamId, last_index: u64) {
+        if let Some(batches) = self.0.lock().get_mut(&stream) {
+            while let Some(last) = batches.last_entry().filter(|last| *last.key() > last_index) {
+                last.remove();
+            }
+        }
+    }
+
+    /// Drops the first entries, as far as they are applied.
+    pub(in crate::replication) fn release(
+        &self,
+        stream: LogStreamId,
+        is_applied: impl Fn(u64) -> bool,
+    ) {
+        if let Some(batches) = self.0.lock().get_mut(&stream) {
+            while let Some(first) = batches
+                .first_entry()
+                .filter(|first| is_applied(*first.key()))
+            {
+                first.remove();
+            }
+        }
+    }
+
+    pub(super) fn blob(&self, stream: LogStreamId, id: EntryId) -> Option<Bytes> {
+        let mut streams = self.0.lock();
+        let Batch { payload, blobs } = streams.get_mut(&stream)?.get_mut(&index_of(id))?;
+        let blobs = blobs.get_or_insert_with(|| {
+            let commands = BatchCommands::of(payload).into_iter().flatten();
+            let blobs = commands
+                .map_while(Result::ok)
+                .filter_map(|command| match command {
+                    BatchCommand::Publish {
+                        blob_at, blob_len, ..
+                    } => Some((blob_at, blob_len)),
+                    _ => None,
+                });
+            blobs.collect()
+        });
+        let (at, len) = *blobs.get(ordinal(id))?;
+        Some(payload.slice(at as usize..at as usize + len as usize))
+    }
+}
