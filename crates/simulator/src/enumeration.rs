@@ -20,6 +20,7 @@ const PERIODIC: &[&str] = &[
     "QueueBalances",
     "StreamReports",
     "Replica",
+    "ReplicaResponse",
 ];
 
 /// These only carry another kind.

@@ -5,12 +5,17 @@ use std::fmt::{Debug, Display};
 use serde::de::value::StrDeserializer;
 use serde::de::{DeserializeOwned, Error};
 
-use super::protocol::{self, Call, Wire};
+use super::protocol::{self, Call, CallResponse, Wire};
 
 /// Returns the kind of an encoded message between nodes, such as `Settle` or `Purge`.
 pub fn peer_message_kind(message: &[u8]) -> Option<String> {
     Some(match protocol::decode(message)? {
         Wire::Call { call, .. } => variant_name(&call),
+        // These are periodic, and must not be counted among the responses to an operation.
+        Wire::Response {
+            response: CallResponse::Replica(_),
+            ..
+        } => "ReplicaResponse".to_owned(),
         other => variant_name(&other),
     })
 }
