@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use storage::{Journal, LogStreamId, Position};
+use storage::{AppendError, Journal, LogStreamId, Position};
 
 use crate::commit::{CommitShards, CommitTarget, Tag};
 use crate::machine::Abandoned;
@@ -74,17 +75,22 @@ impl JournalDisk {
             shard: self.shard,
         })
     }
-}
 
-impl LogDisk for JournalDisk {
-    fn append(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone) {
+    /// Runs `append`, and queues the callback of its record or marker.
+    fn enqueue(
+        &self,
+        stream: LogStreamId,
+        index: u64,
+        done: LogDone,
+        append: impl FnOnce(Tag) -> Result<(), AppendError>,
+    ) {
         // Append under the lock, so that the callbacks are queued in journal order.
         let mut waiting = self.waiting.lock();
         let replaces = self.is_completed(stream, index);
         self.replacing.fetch_add(replaces.into(), Ordering::AcqRel);
         let appended = match self.tag() {
-            Some(tag) => self.journal.append(stream, index, payload, tag),
-            None => Err(storage::AppendError::Closed),
+            Some(tag) => append(tag),
+            None => Err(AppendError::Closed),
         };
         match appended {
             Ok(()) => waiting.push_back(PendingCallback {
@@ -98,6 +104,34 @@ impl LogDisk for JournalDisk {
                 done(Err(io::Error::other(error)));
             }
         }
+    }
+}
+
+impl LogDisk for JournalDisk {
+    fn append(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone) {
+        self.enqueue(stream, index, done, |tag| {
+            self.journal.append(stream, index, payload, tag)
+        });
+    }
+
+    /// A marker takes the record's place in the order, so that its index counts as completed only
+    /// after all lower ones.
+    fn append_urgent(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone) {
+        let record = Arc::new(UrgentRecord(Mutex::new(Some(done))));
+        let tag = Tag {
+            target: record.clone(),
+            shard: self.shard,
+        };
+        // The marker is reported after the record, so this passes on only a failure.
+        let done = Box::new(move |result| record.complete(result));
+        self.enqueue(stream, index, done, |marker| {
+            self.journal.append_urgent(stream, index, payload, tag)?;
+            self.journal.append_marker(stream, index, marker)
+        });
+    }
+
+    fn stalled_for(&self) -> Duration {
+        self.journal.stalled_for()
     }
 
     fn has_capacity(&self) -> bool {
@@ -148,5 +182,36 @@ impl CommitTarget for JournalDisk {
     /// whether the state machine has applied the entry.
     fn has_applied(&self, stream: LogStreamId, index: u64) -> bool {
         self.is_completed(stream, index) && self.replacing.load(Ordering::Acquire) == 0
+    }
+}
+
+/// The callback of a record that is reported out of order.
+struct UrgentRecord(Mutex<Option<LogDone>>);
+
+impl UrgentRecord {
+    fn complete(&self, result: io::Result<Option<Position>>) {
+        let done = self.0.lock().take();
+        if let Some(done) = done {
+            done(result);
+        }
+    }
+}
+
+/// It is not registered for a stream, so the `JournalDisk` is told and asked everything else.
+impl CommitTarget for UrgentRecord {
+    fn committed(&self, _index: u64, at: Option<Position>) {
+        self.complete(Ok(at));
+    }
+
+    fn stop(&self, _why: &Arc<str>) {}
+
+    fn abandon(&self, _why: Abandoned) {}
+
+    fn can_apply_inline(&self) -> bool {
+        true
+    }
+
+    fn has_applied(&self, _stream: LogStreamId, _index: u64) -> bool {
+        self.0.lock().is_none()
     }
 }

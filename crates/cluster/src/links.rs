@@ -25,7 +25,6 @@ mod tcp;
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -47,7 +46,7 @@ pub use self::security::{LinkSecurity, LinkStream, Securing};
 pub use self::tcp::{TcpOptions, TcpTransport};
 use crate::group::NodeId;
 
-/// The most calls that await a reply. Each group has a few per member.
+/// The most calls that await a reply. Each group has fewer than 100 per member.
 const CALLS_MAX: usize = 100_000;
 /// The longest address with which a node may ask to join. A DNS name has at most 253 bytes.
 const ADDRESS_BYTES_MAX: usize = 1_024;
@@ -153,7 +152,6 @@ pub struct Links {
     call_ids: CallIds,
     /// The fastest round trip to each node since its link came up.
     round_trips: Mutex<HashMap<NodeId, Duration>>,
-    breaks: AtomicU64,
     runtime: Handle,
     started_at: Instant,
 }
@@ -183,7 +181,6 @@ impl Links {
             service: OnceLock::new(),
             call_ids: CallIds::default(),
             round_trips: Mutex::default(),
-            breaks: AtomicU64::new(0),
             runtime: Handle::current(),
             started_at: Instant::now(),
         })
@@ -418,13 +415,7 @@ impl Links {
         self.fail_pending_calls(node);
     }
 
-    /// Counts the link events in which frames may have been lost.
-    pub(crate) fn breaks(&self) -> u64 {
-        self.breaks.load(Ordering::Relaxed)
-    }
-
     fn fail_pending_calls(&self, node: NodeId) {
-        self.breaks.fetch_add(1, Ordering::Relaxed);
         let groups: Vec<_> = self.groups.read().values().cloned().collect();
         for group in groups.iter().filter_map(Weak::upgrade) {
             group.down(node);

@@ -80,6 +80,13 @@ pub trait StateMachine: Send + Sync + 'static {
         true
     }
 
+    /// Returns whether this member's state is complete. While it is not, the member starts no
+    /// election, is no successor in a transfer, and hands over if it leads. It still votes and
+    /// follows. This is asked for each request of a leader, so it must not block.
+    fn is_intact(&self) -> bool {
+        true
+    }
+
     /// Called when this node becomes the leader and all entries of earlier terms are applied. Never
     /// called in a `SoloGroup`, which always leads.
     fn become_leader(&self) {}

@@ -1,27 +1,27 @@
 //! Replica groups with several members: [`RaftGroup`] implements `ReplicaGroup` with openraft. No
 //! openraft type is visible outside this module.
 //!
-//! Each module uses only those after it, except that `log` and `workarounds` use each other.
+//! Each module uses only those after it, except that `types` must name the `Adapter`.
 //!
 //! | Modules | Subject |
 //! |---|---|
-//! | `group`, `inbound` | The handle, and the frames from other nodes |
+//! | `group`, `inbound`, `following` | The handle, and the frames from other nodes |
 //! | `restart`, `tasks` | Starting openraft and the background tasks, and continuing a running group alone |
-//! | `transfer` | Leadership transfer |
+//! | `transfer`, `election`, `proposer` | Leadership transfer; the election timer; passing batches to openraft |
 //! | `adapter` | Applying entries, and telling the state machine its role |
 //! | `forwarding`, `divergence` | Getting batches to the leader in order; protection against diverged histories |
 //! | `shared` | `GroupState`: the state machine, the batches in flight, and the parts below |
 //! | `network`, `snapshot_receive` | Sending Raft messages; receiving snapshots |
-//! | `election`, `options` | The election timer with pre-vote; timeouts and start modes |
+//! | `append_stream`, `heartbeats`, `append_call` | A leader's requests to one member |
+//! | `previous_release`, `options` | Peers of release 0.3.0; timeouts and start modes |
 //! | `non_member`, `survey`, `membership` | Nodes that are not members; finding a lost majority; changes of membership |
 //! | `bootstrap`, `log_retention` | Members with an empty log; purging the log |
 //! | `replica` | `Replica`: the log, the links and openraft, which all modules above share |
-//! | `transfer_state`, `lease`, `announcement`, `pending`, `pacing`, `former_leaders`, `latest` | State that needs no other part of the group |
+//! | `transfer_state`, `lease`, `announcement`, `pending`, `pacing`, `inbox`, `former_leaders`, `latest` | State that needs no other part of the group |
 //! | `validation` | Protection against invalid messages |
 //! | `force_new_cluster`, `conversion` | Making one node the only member |
 //! | `salvage` | Rebuilding a damaged log from the copies of other members |
 //! | `replay`, `log` | The log in memory and in the journal, and its recovery |
-//! | `workarounds` | The forged messages and early reports that openraft is given |
 //! | `control`, `encoding`, `types`, `spool` | openraft's types, and their bytes in frames and control records |
 //!
 //! openraft numbers entries from 0. State machines and the journal number them from 1, which is
@@ -29,19 +29,24 @@
 
 mod adapter;
 mod announcement;
+mod append_call;
+mod append_stream;
 mod bootstrap;
 mod control;
 mod conversion;
 mod divergence;
 mod election;
 mod encoding;
+mod following;
 mod force_new_cluster;
 mod former_leaders;
 mod forwarding;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod group;
+mod heartbeats;
 mod inbound;
+mod inbox;
 mod inspect;
 mod latest;
 mod lease;
@@ -53,6 +58,8 @@ mod non_member;
 mod options;
 mod pacing;
 mod pending;
+mod previous_release;
+mod proposer;
 mod replay;
 mod replica;
 mod restart;
@@ -66,7 +73,6 @@ mod transfer;
 mod transfer_state;
 mod types;
 mod validation;
-mod workarounds;
 
 pub use self::bootstrap::InitialMemberFlag;
 pub use control::{voters_in_record, voters_in_state};

@@ -37,13 +37,19 @@ pub enum Capability {
     MessageRepair,
     /// Frames have checksums. Added in 0.4.0; delete when 0.3.0 can no longer be a peer.
     Checksums,
+    /// The node handles a leader's requests in order. Added in 0.4.0; delete when 0.3.0 can no
+    /// longer be a peer.
+    PipelinedAppends,
 }
 
 impl Capability {
     /// Returns the protocol version that introduced the capability.
     pub(super) fn since(self) -> u16 {
         match self {
-            Self::CompatibleDeclarations | Self::MessageRepair | Self::Checksums => 16,
+            Self::CompatibleDeclarations
+            | Self::MessageRepair
+            | Self::Checksums
+            | Self::PipelinedAppends => 16,
         }
     }
 }

@@ -96,7 +96,7 @@ pub(super) struct SendQueue {
 
 impl SendQueue {
     /// Queues a frame, unless it repeats an `Append` call that has not been written completely. A
-    /// leader repeats a call that takes long, and on a slow link the copies would pile up.
+    /// leader repeats an unanswered query, and on a slow link the copies would pile up.
     pub(super) fn push(&mut self, frame: QueuedFrame, is_urgent: bool) {
         if !is_urgent
             && frame

@@ -5,15 +5,17 @@
 //! parameter. With one, openraft's core would be compiled again for every kind of state machine, in
 //! the crate that defines it.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use openraft::error::Fatal;
-use openraft::storage::RaftStateMachine;
-use openraft::{Config, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use futures::{Stream, TryStreamExt};
+use openraft::errors::RaftError;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{Config, ConfigError, EntryPayload, RaftSnapshotBuilder};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -24,7 +26,7 @@ use super::pending::{ProposalOutcome, Proposer};
 use super::shared::{AppliedSender, GroupState, MachineRole};
 use super::spool::Spool;
 use super::types::{
-    Command, Entry, LogId, Raft, SnapshotContent, SnapshotMeta, SnapshotSource, StorageError,
+    Command, Entry, LogId, Raft, Snapshot, SnapshotContent, SnapshotMeta, SnapshotSource,
     StoredMembership, TypeConfig,
 };
 use crate::group::NodeId;
@@ -33,10 +35,6 @@ use crate::machine::{CommittedEntry, SnapshotMachine};
 /// A long run of entries, as after a start, yields this often. Otherwise a few groups would take
 /// all worker threads, and the node would miss its heartbeats.
 const APPLY_TURN: Duration = Duration::from_millis(2);
-
-/// How long a committed entry waits for the local write. If the disk fails, the node stops.
-const LOCAL_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-const LOCAL_WRITE_POLL: Duration = Duration::from_millis(1);
 /// How long a member waits while `StateMachine::awaits_dependencies` is true.
 const DEPENDENCIES_TIMEOUT: Duration = Duration::from_secs(5);
 const DEPENDENCIES_POLL: Duration = Duration::from_millis(5);
@@ -80,13 +78,16 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// lease expires, because another leader may have been elected.
     pub(super) fn update_machine_role(&self, role: &mut MachineRole) {
         let leads = self.replica.leading_term() == Some(role.own_term) && self.replica.has_lease();
-        if leads == role.leading || leads && !self.machine.is_ready_to_lead() {
+        if leads == role.leading
+            || self.replica.is_closed()
+            || leads && !self.machine.is_ready_to_lead()
+        {
             return;
         }
         role.leading = leads;
         if !leads {
             // If it leads again in this term, the cause is a fault and not the transfer.
-            self.transfer.permit().expire(role.own_term);
+            self.transfer.expire_permit(role.own_term);
         }
         // Set first, so that any thread that sees `leading` as false also sees this.
         self.stepping_down.store(!leads, Ordering::Release);
@@ -106,7 +107,10 @@ impl<M: SnapshotMachine> GroupState<M> {
         applied: &watch::Sender<Option<LogId>>,
     ) {
         let mut role = self.lock_role();
-        if NodeId(id.leader_id.node_id) == self.replica.node() {
+        if NodeId(id.leader_id.node_id) == self.replica.node() && id.leader_id.term != role.own_term
+        {
+            // The machine must step down between two terms, however short the election was.
+            self.update_machine_role(&mut role);
             role.own_term = id.leader_id.term;
         }
         self.update_machine_role(&mut role);
@@ -216,7 +220,7 @@ impl Adapter {
         node: NodeId,
         config: Config,
         network: Network,
-    ) -> BoxFuture<'static, Result<Raft, Fatal<u64>>> {
+    ) -> BoxFuture<'static, Result<Raft, RaftError<TypeConfig, ConfigError>>> {
         let log = self.group.log().clone();
         Box::pin(Raft::new(node.0, Arc::new(config), network, log, self))
     }
@@ -233,15 +237,6 @@ impl Adapter {
         self.group.apply(entry.log_id, command, &self.applied);
     }
 
-    /// Waits until the entry is on the local disk; a majority can commit it before that. The state
-    /// machine needs its position, and would not log the removal of a message that has none.
-    async fn await_local_write(&self, index: u64) {
-        let end = Instant::now() + LOCAL_WRITE_TIMEOUT;
-        while self.group.log().position(index).is_none() && Instant::now() < end {
-            tokio::time::sleep(LOCAL_WRITE_POLL).await;
-        }
-    }
-
     /// See `StateMachine::awaits_dependencies`.
     async fn await_dependencies(&mut self) {
         while self.group.awaits_dependencies() {
@@ -254,12 +249,13 @@ impl Adapter {
         self.awaits_since = None;
     }
 
-    fn meta(&self, last_log_id: Option<LogId>, last_membership: StoredMembership) -> SnapshotMeta {
-        let snapshot_id = last_log_id.map_or_else(String::new, |last| last.to_string());
-        SnapshotMeta {
-            last_log_id,
-            last_membership,
-            snapshot_id,
+    fn snapshot(&self, last_log_id: Option<LogId>, last_membership: StoredMembership) -> Snapshot {
+        Snapshot {
+            meta: SnapshotMeta {
+                last_log_id,
+                last_membership,
+            },
+            snapshot: SnapshotContent::Live(self.group.clone()),
         }
     }
 }
@@ -278,84 +274,73 @@ impl<M: SnapshotMachine> SnapshotSource for GroupState<M> {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Adapter {
+    type SnapshotData = SnapshotContent;
+
     /// Copies no data. It only reports what the state machine's own checkpoints cover, so that
     /// openraft can purge the log up to there. A lagging member gets the state as it is at the time
     /// of sending.
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, StorageError> {
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (last_log_id, membership) = self.group.checkpointed();
-        Ok(Snapshot {
-            meta: self.meta(last_log_id, membership),
-            snapshot: Box::new(SnapshotContent::Live(self.group.clone())),
-        })
+        Ok(self.snapshot(last_log_id, membership))
     }
 }
 
 impl RaftStateMachine<TypeConfig> for Adapter {
+    type SnapshotData = SnapshotContent;
+
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((*self.applied.borrow(), self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<()>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + Send,
-        I::IntoIter: Send,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let mut results = Vec::new();
         self.await_dependencies().await;
-        let mut turn_end = None;
-        for entry in entries {
+        let (mut is_first, mut turn_end) = (true, None);
+        while let Some((entry, responder)) = entries.try_next().await? {
             // The first entry needs no clock, and usually is the only one.
-            if !results.is_empty() {
+            if !std::mem::take(&mut is_first) {
                 let now = Instant::now();
                 if now >= *turn_end.get_or_insert(now + APPLY_TURN) {
                     tokio::task::yield_now().await;
                     turn_end = None;
                 }
             }
-            let is_batch = matches!(entry.payload, EntryPayload::Normal(_));
-            if is_batch {
-                self.await_local_write(entry.log_id.index).await;
-            }
+            // A majority can commit an entry before it is on the local disk. The state machine
+            // needs its position, and would not log the removal of a message that has none.
+            self.group
+                .log()
+                .writes()
+                .wait_for(entry.log_id.index)
+                .await?;
             self.apply_entry(entry);
-            results.push(());
+            if let Some(responder) = responder {
+                responder.send(());
+            }
         }
-        Ok(results)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotContent>, StorageError> {
-        Ok(Box::new(SnapshotContent::Received(Spool::new(Box::new(
-            std::io::Cursor::new(Vec::new()),
-        )))))
-    }
-
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Box<SnapshotContent>,
-    ) -> Result<(), StorageError> {
-        let storage_error = |why: String| {
-            let error = std::io::Error::other(why);
-            StorageError::from(StorageIOError::write_snapshot(None, &error))
-        };
-        let (Some(log_id), SnapshotContent::Received(chunks)) = (meta.last_log_id, *snapshot)
-        else {
-            return Err(storage_error(
-                "a snapshot arrived without its state".to_owned(),
-            ));
+        snapshot: SnapshotContent,
+    ) -> io::Result<()> {
+        let (Some(log_id), SnapshotContent::Received(chunks)) = (meta.last_log_id, snapshot) else {
+            return Err(io::Error::other("a snapshot arrived without its state"));
         };
         let group = Arc::clone(&self.group);
         let index = log_id.index + 1;
         let installing = tokio::task::spawn_blocking(move || group.install(index, chunks));
-        let installed = installing
-            .await
-            .map_err(|error| storage_error(error.to_string()))?;
-        installed.map_err(storage_error)?;
+        let installed = installing.await.map_err(io::Error::other)?;
+        installed.map_err(io::Error::other)?;
         let membership = meta.last_membership.clone();
         self.group
             .log()
@@ -367,14 +352,11 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let applied = *self.applied.borrow();
         if applied.is_none() {
             return Ok(None);
         }
-        Ok(Some(Snapshot {
-            meta: self.meta(applied, self.membership.clone()),
-            snapshot: Box::new(SnapshotContent::Live(self.group.clone())),
-        }))
+        Ok(Some(self.snapshot(applied, self.membership.clone())))
     }
 }

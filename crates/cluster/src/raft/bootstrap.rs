@@ -90,7 +90,7 @@ impl LogSummary {
     fn shows_history_of(&self, node: NodeId) -> bool {
         // Entry 0 is the initial membership. Entry 1 exists only once a leader was elected.
         let has_had_leader = self.last.is_some_and(|last| last.index > 0);
-        let candidate = self.vote.and_then(|vote| vote.leader_id().voted_for());
+        let candidate = self.vote.map(|vote| vote.leader_id.node_id);
         has_had_leader || candidate == Some(node.0)
     }
 }
@@ -489,6 +489,12 @@ impl Bootstrap {
         replies.into_iter().flatten().collect()
     }
 
+    /// Returns the votes of those nodes that reply in time.
+    pub(super) async fn votes_of(&self, nodes: Vec<NodeId>) -> Vec<Option<Vote>> {
+        let replies = self.probe(nodes.into_iter(), &[]).await;
+        replies.iter().map(|reply| reply.log.vote).collect()
+    }
+
     /// Returns whether this member may vote for a candidate whose log ends at `last`. If it is
     /// behind, it may only if all other members reply and none has a newer log.
     pub(super) async fn may_vote_for(&self, last: Option<LogId>) -> bool {
@@ -542,9 +548,9 @@ impl Bootstrap {
 
     /// Returns whether the leader with this vote has announced that this node is not a member.
     fn is_non_member_for(&self, vote: Vote) -> bool {
-        let announced = self.replica.non_member.leader(vote.leader_id().get_term());
+        let announced = self.replica.non_member.leader(vote.leader_id.term);
         announced.is_some_and(|announced| {
-            vote.leader_id().voted_for() == Some(announced.leader.0)
+            vote.leader_id.node_id == announced.leader.0
                 && !announced.members.contains(&self.replica.node().0)
         })
     }
@@ -631,21 +637,21 @@ fn decode_blank_probe(probe: &[u8]) -> Option<u64> {
 /// Returns the leader's commit index if that entry is of its own term. Before a leader has
 /// committed such an entry, its commit index may be lower than that of its predecessors.
 pub(super) fn current_commit_index(request: &AppendEntriesRequest<TypeConfig>) -> Option<u64> {
-    let own_term = request.vote.leader_id().get_term();
+    let own_term = request.vote.leader_id.term;
     let committed = request.leader_commit?;
-    (committed.leader_id.get_term() == own_term).then_some(committed.index)
+    (committed.leader_id.term == own_term).then_some(committed.index)
 }
 
 #[cfg(test)]
 mod tests {
     use openraft::Vote;
 
-    use super::super::types::LeaderId;
+    use super::super::types::leader_id;
     use super::*;
 
     #[test]
     fn replaced_members_detect_a_later_leader_that_they_do_not_know() {
-        let last = Some(LogId::new(super::super::types::LeaderId::new(3, 1), 10));
+        let last = Some(LogId::new(super::super::types::leader_id(3, 1), 10));
         let moved_on = |vote| has_moved_on([vote].into_iter(), last, &[1, 2, 3].into());
         assert!(moved_on(Vote::new_committed(4, 5)));
         assert!(!moved_on(Vote::new_committed(4, 2)), "a member has led");
@@ -654,7 +660,7 @@ mod tests {
     }
 
     fn leader_heartbeat(term: u64, committed_in_term: u64) -> AppendEntriesRequest<TypeConfig> {
-        let committed = LogId::new(LeaderId::new(committed_in_term, 2), 7);
+        let committed = LogId::new(leader_id(committed_in_term, 2), 7);
         AppendEntriesRequest {
             vote: Vote::new_committed(term, 2),
             prev_log_id: Some(committed),
@@ -689,13 +695,13 @@ mod tests {
     #[test]
     fn vote_for_a_node_or_an_elected_leader_shows_history() {
         let voted = LogSummary {
-            last: Some(LogId::new(LeaderId::new(0, 0), 0)),
+            last: Some(LogId::new(leader_id(0, 0), 0)),
             vote: Some(Vote::new(3, 1)),
         };
         assert!(voted.shows_history_of(NodeId(1)));
         assert!(!voted.shows_history_of(NodeId(2)));
         let led = LogSummary {
-            last: Some(LogId::new(LeaderId::new(3, 1), 1)),
+            last: Some(LogId::new(leader_id(3, 1), 1)),
             vote: Some(Vote::new_committed(3, 1)),
         };
         assert!(led.shows_history_of(NodeId(2)));

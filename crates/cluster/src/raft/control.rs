@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::encoding;
-use super::types::{LeaderId, LogId, StoredMembership, Vote};
+use super::types::{LeaderId, LogId, Membership, StoredMembership, Vote};
 
 /// The version byte of control records and checkpoints.
 const VERSION: u8 = 3;
@@ -36,7 +36,7 @@ pub(crate) enum ControlRecord {
         #[serde(with = "encoding")]
         log_id: LogId,
         #[serde(with = "encoding")]
-        membership: openraft::Membership<u64, openraft::EmptyNode>,
+        membership: Membership,
     },
     /// The entries from this index on were never committed and are discarded.
     Truncate { from: u64 },
@@ -122,6 +122,7 @@ pub fn voters_in_record(record: &[u8]) -> Option<Vec<u64>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::types::leader_id;
 
     #[test]
     fn control_record_round_trips() {
@@ -129,10 +130,10 @@ mod tests {
             ControlRecord::Vote(Vote::new_committed(3, 2)),
             ControlRecord::Leader {
                 from: 7,
-                leader: LeaderId::new(3, 2),
+                leader: leader_id(3, 2),
             },
             ControlRecord::Blank {
-                log_id: LogId::new(LeaderId::new(3, 2), 6),
+                log_id: LogId::new(leader_id(3, 2), 6),
             },
             ControlRecord::Truncate { from: 9 },
         ];

@@ -1,13 +1,13 @@
 //! The saved state with which a stream that a standalone node wrote becomes a replicated log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
-use openraft::{EmptyNode, Membership};
+use openraft::Membership;
 
 use super::control::{self, GroupCheckpoint};
-use super::types::{LeaderId, LogId, StoredMembership, Vote};
+use super::types::{LogId, StoredMembership, Vote, leader_id};
 use crate::group::NodeId;
 
 /// A new node would treat a log with fewer entries as a group that has not started, and would help
@@ -23,11 +23,8 @@ const ENTRIES_MIN: u64 = 2;
 pub fn single_member_state(node: NodeId, last_index: u64) -> io::Result<Bytes> {
     const TERM: u64 = 1;
     // openraft counts entries from 0.
-    let covered = LogId::new(LeaderId::new(TERM, node.0), last_index.max(ENTRIES_MIN) - 1);
-    let members = Membership::new(
-        vec![BTreeSet::from([node.0])],
-        BTreeMap::from([(node.0, EmptyNode {})]),
-    );
+    let covered = LogId::new(leader_id(TERM, node.0), last_index.max(ENTRIES_MIN) - 1);
+    let members = Membership::from(BTreeSet::from([node.0]));
     let saved = GroupCheckpoint {
         vote: Some(Vote::new(TERM, node.0)),
         covered: Some(covered),

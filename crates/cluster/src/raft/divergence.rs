@@ -57,11 +57,11 @@ impl<M: SnapshotMachine> GroupState<M> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::LeaderId;
+    use super::super::types::leader_id;
     use super::*;
 
     fn entry(term: u64, index: u64) -> LogId {
-        LogId::new(LeaderId::new(term, 1), index)
+        LogId::new(leader_id(term, 1), index)
     }
 
     #[test]

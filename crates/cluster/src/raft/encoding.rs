@@ -11,14 +11,14 @@ use std::iter::Peekable;
 use std::ptr;
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use openraft::{EmptyNode, EntryPayload, Membership};
+use openraft::EntryPayload;
 use postcard::ser_flavors::Flavor;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::types::{
-    Command, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    Append, Command, Entry, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
+    VoteRequest, VoteResponse, leader_id,
 };
 use crate::links::{Chunks, Frame};
 
@@ -37,10 +37,7 @@ pub(super) fn encode<T: Encoded>(value: &T) -> postcard::Result<Vec<u8>> {
 }
 
 /// Appends an encoded request to `frame`, which shares its batches instead of copying them.
-pub(super) fn append_to_frame(
-    request: &AppendEntriesRequest<TypeConfig>,
-    frame: Chunks,
-) -> postcard::Result<Chunks> {
+pub(super) fn append_to_frame(request: &Append, frame: Chunks) -> postcard::Result<Chunks> {
     let batches = request
         .entries
         .iter()
@@ -85,7 +82,7 @@ pub(super) fn decode<T: Encoded>(bytes: &[u8]) -> postcard::Result<T> {
 }
 
 /// Like [`decode`], but a large batch stays in the frame's buffer.
-pub(super) fn decode_append(frame: &Frame) -> postcard::Result<AppendEntriesRequest<TypeConfig>> {
+pub(super) fn decode_append(frame: &Frame) -> postcard::Result<Append> {
     let (vote, previous, entries, commit): AppendForm<&[u8]> = postcard::from_bytes(&frame.body)?;
     let entries = entries.into_iter().map(|(log_id, payload)| {
         let payload = match payload {
@@ -179,7 +176,7 @@ impl Encoded for LeaderId {
     }
 
     fn from_form((term, node): Self::Form) -> Self {
-        Self::new(term, node)
+        leader_id(term, node)
     }
 }
 
@@ -210,7 +207,7 @@ impl Encoded for LogId {
     }
 }
 
-impl Encoded for Membership<u64, EmptyNode> {
+impl Encoded for Membership {
     /// The sets of voters, and all nodes including the learners.
     type Form = (Vec<BTreeSet<u64>>, BTreeSet<u64>);
 
@@ -221,12 +218,12 @@ impl Encoded for Membership<u64, EmptyNode> {
 
     /// Adds voters that are missing from the nodes, because openraft relies on finding them.
     fn from_form((voters, nodes): Self::Form) -> Self {
-        Self::new(voters, nodes)
+        Self::new_with_defaults(voters, nodes)
     }
 }
 
 impl Encoded for StoredMembership {
-    type Form = (Form<Option<LogId>>, Form<Membership<u64, EmptyNode>>);
+    type Form = (Form<Option<LogId>>, Form<Membership>);
 
     fn to_form(&self) -> Self::Form {
         (self.log_id().to_form(), self.membership().to_form())
@@ -238,21 +235,23 @@ impl Encoded for StoredMembership {
 }
 
 impl Encoded for SnapshotMeta {
+    /// The last field is a name, which no receiver uses.
     type Form = (Form<Option<LogId>>, Form<StoredMembership>, String);
 
     fn to_form(&self) -> Self::Form {
+        let last = self.last_log_id.to_form();
+        let name = last.map(|((term, node), index)| format!("T{term}-N{node}-{index}"));
         (
-            self.last_log_id.to_form(),
+            last,
             self.last_membership.to_form(),
-            self.snapshot_id.clone(),
+            name.unwrap_or_default(),
         )
     }
 
-    fn from_form((last, membership, snapshot_id): Self::Form) -> Self {
+    fn from_form((last, membership, _): Self::Form) -> Self {
         Self {
             last_log_id: Encoded::from_form(last),
             last_membership: Encoded::from_form(membership),
-            snapshot_id,
         }
     }
 }
@@ -261,7 +260,7 @@ impl Encoded for SnapshotMeta {
 pub(super) enum PayloadForm<B = Bytes> {
     Blank,
     Batch(B),
-    Membership(Form<Membership<u64, EmptyNode>>),
+    Membership(Form<Membership>),
 }
 
 impl Encoded for Entry {
@@ -300,7 +299,7 @@ type AppendForm<B> = (
     Form<Option<LogId>>,
 );
 
-impl Encoded for AppendEntriesRequest<TypeConfig> {
+impl Encoded for Append {
     type Form = AppendForm<Bytes>;
 
     fn to_form(&self) -> Self::Form {
@@ -322,37 +321,53 @@ impl Encoded for AppendEntriesRequest<TypeConfig> {
     }
 }
 
-#[derive(Serialize, Deserialize)]
-pub(super) enum AppendReplyForm {
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) enum AppendReply {
     Success,
-    PartialSuccess(Form<Option<LogId>>),
+    /// No member sends this.
+    PartialSuccess(#[serde(with = "self")] Option<LogId>),
     Conflict,
-    HigherVote(Form<Vote>),
+    HigherVote(#[serde(with = "self")] Vote),
 }
 
-impl Encoded for AppendEntriesResponse<u64> {
-    type Form = AppendReplyForm;
+/// Decodes the reply to an `Append`, and whether its sender can lead. It can unless it says otherwise.
+pub(super) fn read_append_reply(
+    body: &[u8],
+) -> postcard::Result<(Result<AppendReply, GroupStopped>, bool)> {
+    let (reply, rest) = postcard::take_from_bytes(body)?;
+    Ok((reply, postcard::from_bytes(rest).unwrap_or(true)))
+}
+
+/// A pre-vote or its reply, whose fields are in another order than those of a vote.
+pub(super) struct PreVote<T>(pub(super) T);
+
+impl Encoded for PreVote<VoteRequest> {
+    type Form = (Form<Option<LogId>>, Form<Vote>);
 
     fn to_form(&self) -> Self::Form {
-        match self {
-            Self::Success => AppendReplyForm::Success,
-            Self::PartialSuccess(last) => AppendReplyForm::PartialSuccess(last.to_form()),
-            Self::Conflict => AppendReplyForm::Conflict,
-            Self::HigherVote(vote) => AppendReplyForm::HigherVote(vote.to_form()),
-        }
+        let (vote, last) = self.0.to_form();
+        (last, vote)
     }
 
-    fn from_form(form: Self::Form) -> Self {
-        match form {
-            AppendReplyForm::Success => Self::Success,
-            AppendReplyForm::PartialSuccess(last) => Self::PartialSuccess(Encoded::from_form(last)),
-            AppendReplyForm::Conflict => Self::Conflict,
-            AppendReplyForm::HigherVote(vote) => Self::HigherVote(Encoded::from_form(vote)),
-        }
+    fn from_form((last, vote): Self::Form) -> Self {
+        Self(Encoded::from_form((vote, last)))
     }
 }
 
-impl Encoded for VoteRequest<u64> {
+impl Encoded for PreVote<VoteResponse> {
+    type Form = (bool, Form<Vote>, Form<Option<LogId>>);
+
+    fn to_form(&self) -> Self::Form {
+        let (vote, is_granted, last) = self.0.to_form();
+        (is_granted, vote, last)
+    }
+
+    fn from_form((is_granted, vote, last): Self::Form) -> Self {
+        Self(Encoded::from_form((vote, is_granted, last)))
+    }
+}
+
+impl Encoded for VoteRequest {
     type Form = (Form<Vote>, Form<Option<LogId>>);
 
     fn to_form(&self) -> Self::Form {
@@ -364,7 +379,7 @@ impl Encoded for VoteRequest<u64> {
     }
 }
 
-impl Encoded for VoteResponse<u64> {
+impl Encoded for VoteResponse {
     type Form = (Form<Vote>, bool, Form<Option<LogId>>);
 
     fn to_form(&self) -> Self::Form {

@@ -5,14 +5,14 @@
 //! not return with their old state. So this runs only on request, and only while openraft does not:
 //! before the group is opened, or in a `restart`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 
 use openraft::storage::RaftLogStorage;
-use openraft::{EmptyNode, EntryPayload, Membership};
+use openraft::{EntryPayload, Membership};
 
 use super::log::RaftLog;
-use super::types::{Entry, LeaderId, LogId, Vote};
+use super::types::{Entry, LogId, Vote, leader_id};
 use crate::group::NodeId;
 
 /// How far the term is raised, so that it exceeds any term that the other members may have reached.
@@ -26,20 +26,16 @@ pub(super) async fn become_only_member(
     known_term: u64,
 ) -> io::Result<()> {
     let last = log.last_log_id();
-    let own_term = log.vote().map_or(0, |vote| vote.leader_id().get_term());
+    let own_term = log.vote().map_or(0, |vote| vote.leader_id.term);
     let term = own_term.max(known_term) + TERMS_AHEAD;
     let index = last.map_or(0, |last| last.index + 1);
-    let log_id = LogId::new(LeaderId::new(term, node.0), index);
-    let members = Membership::new(
-        vec![BTreeSet::from([node.0])],
-        BTreeMap::from([(node.0, EmptyNode {})]),
-    );
+    let log_id = LogId::new(leader_id(term, node.0), index);
+    let members = Membership::from(BTreeSet::from([node.0]));
     tracing::warn!(stream = %log.stream(), entry = %log_id,
         "this node is now the only member of the replica group; data that only the other members \
          had is lost");
     log.set_behind(false).await?;
-    let saved = log.clone().save_vote(&Vote::new(term, node.0)).await;
-    saved.map_err(io::Error::other)?;
+    log.clone().save_vote(&Vote::new(term, node.0)).await?;
     log.write_entry(Entry {
         log_id,
         payload: EntryPayload::Membership(members),

@@ -64,6 +64,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Submits a batch from a proposer on this node.
     pub(super) fn submit(&self, batch: Batch<M::Context>) {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
+        self.pacing.on_submitted();
         let mut held = self.held.lock();
         let number = self.replica.links.next_call_id();
         let routed = if held.is_empty() {
@@ -92,10 +93,13 @@ impl<M: SnapshotMachine> GroupState<M> {
             contexts: batch.contexts,
         };
         let pending = PendingProposal::new(self.this.clone(), proposer);
-        self.send_to_raft(ProposerRequest::Propose(Command {
-            payload: batch.payload,
-            proposal: Some(Arc::new(pending)),
-        }));
+        self.send_to_raft(ProposerRequest::Propose(
+            term,
+            Command {
+                payload: batch.payload,
+                proposal: Some(Arc::new(pending)),
+            },
+        ));
         Ok(())
     }
 
@@ -238,10 +242,10 @@ impl<M: SnapshotMachine> GroupState<M> {
         // A batch for an earlier term may have been abandoned, and later batches may have been
         // committed by another leader since.
         let is_stale = batch.try_get_u64_le().ok() != leading;
-        if leading.is_none() || is_stale {
+        let Some(term) = leading.filter(|_| !is_stale) else {
             // The sender may know the new leader by now.
             return self.send_outcome(from, number, &ProposalOutcome::NotLeader);
-        }
+        };
         if let Err(error) =
             validation::check_size(batch, self.replica.log.disk().record_bytes_max())
         {
@@ -251,10 +255,13 @@ impl<M: SnapshotMachine> GroupState<M> {
         let proposer = Proposer::Remote { node: from, number };
         let pending = PendingProposal::new(self.this.clone(), proposer);
         let payload = frame.keep(batch);
-        self.send_to_raft(ProposerRequest::Propose(Command {
-            payload,
-            proposal: Some(Arc::new(pending)),
-        }));
+        self.send_to_raft(ProposerRequest::Propose(
+            term,
+            Command {
+                payload,
+                proposal: Some(Arc::new(pending)),
+            },
+        ));
     }
 
     /// Reports to its proposer that a proposal has failed.

@@ -8,7 +8,7 @@
 //!
 //! An even sender is node 2 and an odd one node 3. From 128 on, the body is the whole frame. With
 //! bit 6 of the sender, the next frame arrives before the node has handled this one. A reply gets
-//! the number of the last call to its sender.
+//! the number of each call to its sender since the previous reply.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -17,18 +17,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use openraft::{EmptyNode, EntryPayload, Membership};
+use openraft::EntryPayload;
 use parking_lot::Mutex;
 use serde::Serialize;
 use storage::{FileId, LogStreamId, Position};
 
 use super::announcement::Announcement;
 use super::control::{self, ControlRecord};
-use super::encoding::Encoded;
+use super::encoding::{AppendReply, Encoded, GroupStopped};
 use super::network::SnapshotPiece;
 use super::types::{
-    Command, Entry, LeaderId, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    Append, Command, Entry, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
+    VoteRequest, VoteResponse, leader_id,
 };
 use super::{
     DIVERGED, LogDisk, LogDone, LogObserver, RaftGroup, RaftTimeouts, ReplayedLog, StartMode,
@@ -51,7 +51,7 @@ const RECORD_BYTES_MAX: u64 = 100;
 struct Environment {
     has_applied: AtomicBool,
     failure: Mutex<Option<String>>,
-    last_calls: Mutex<HashMap<NodeId, u64>>,
+    calls: Mutex<HashMap<NodeId, Vec<u64>>>,
 }
 
 impl StateMachine for Environment {
@@ -126,7 +126,7 @@ impl Transport for Environment {
                 | LinkFrameKind::PreVote
                 | LinkFrameKind::Probe
         ) {
-            self.last_calls.lock().insert(to, frame.number);
+            self.calls.lock().entry(to).or_default().push(frame.number);
         }
         true
     }
@@ -178,14 +178,14 @@ async fn send_steps(environment: &Arc<Environment>, mut input: &[u8]) {
         let (body, rest) = rest.split_at(rest.len().min(usize::from(*len)));
         input = rest;
         let from = NODES[1 + usize::from(sender % 2)];
-        let last_call = environment.last_calls.lock().get(&from).copied();
-        let number = last_call
-            .filter(|_| *kind == LinkFrameKind::Reply as u8)
-            .unwrap_or(0);
-        let mut frame = Frame::write(LinkFrameKind::Reply, STREAM, number, body).to_vec();
-        frame[0] = *kind;
-        let frame = if *sender < 128 { frame } else { body.to_vec() };
-        links.receive(from, frame.into());
+        let is_reply = *kind == LinkFrameKind::Reply as u8;
+        let calls = is_reply.then(|| environment.calls.lock().remove(&from));
+        for number in calls.flatten().unwrap_or(vec![0]) {
+            let mut frame = Frame::write(LinkFrameKind::Reply, STREAM, number, body).to_vec();
+            frame[0] = *kind;
+            let frame = if *sender < 128 { frame } else { body.to_vec() };
+            links.receive(from, frame.into());
+        }
         if sender & NO_PAUSE != 0 && !input.is_empty() {
             continue;
         }
@@ -201,7 +201,7 @@ async fn send_steps(environment: &Arc<Environment>, mut input: &[u8]) {
 fn initial_log() -> ReplayedLog {
     let mut log = ReplayedLog::new(STREAM, None).expect("there is no saved state to read");
     let first = ControlRecord::Members {
-        log_id: LogId::default(),
+        log_id: id(0, 0, 0),
         membership: members(&[1, 2, 3]),
     };
     for (index, record) in [
@@ -215,12 +215,12 @@ fn initial_log() -> ReplayedLog {
     log
 }
 
-fn members(voters: &[u64]) -> Membership<u64, EmptyNode> {
-    Membership::new(vec![BTreeSet::from_iter(voters.iter().copied())], ())
+fn members(voters: &[u64]) -> Membership {
+    Membership::new_with_defaults(vec![BTreeSet::from_iter(voters.iter().copied())], [])
 }
 
 fn id(term: u64, node: u64, index: u64) -> LogId {
-    LogId::new(LeaderId::new(term, node), index)
+    LogId::new(leader_id(term, node), index)
 }
 
 fn step<T: Serialize>(from: u8, kind: LinkFrameKind, body: &T) -> Vec<u8> {
@@ -239,7 +239,7 @@ fn batch(log_id: LogId) -> Entry {
     }
 }
 
-fn change(log_id: LogId, membership: Membership<u64, EmptyNode>) -> Entry {
+fn change(log_id: LogId, membership: Membership) -> Entry {
     Entry {
         log_id,
         payload: EntryPayload::Membership(membership),
@@ -247,7 +247,7 @@ fn change(log_id: LogId, membership: Membership<u64, EmptyNode>) -> Entry {
 }
 
 fn append(term: u64, from: u8, previous: LogId, entries: Vec<Entry>, commit: LogId) -> Vec<u8> {
-    let request = AppendEntriesRequest::<TypeConfig> {
+    let request = Append {
         vote: Vote::new_committed(term, from.into()),
         prev_log_id: Some(previous),
         entries,
@@ -270,13 +270,7 @@ fn following() -> Vec<u8> {
     };
     let candidate = VoteRequest::new(Vote::new(2, 3), Some(second));
     [
-        append(
-            1,
-            2,
-            LogId::default(),
-            vec![batch(first), batch(second)],
-            first,
-        ),
+        append(1, 2, id(0, 0, 0), vec![batch(first), batch(second)], first),
         step(3, LinkFrameKind::PreVote, &Some(second).to_form()),
         step(3, LinkFrameKind::Probe, &()),
         step(2, LinkFrameKind::TransferNotice, &()),
@@ -297,7 +291,6 @@ fn snapshot(last: LogId, last_membership: StoredMembership) -> Vec<u8> {
     let meta = SnapshotMeta {
         last_log_id: Some(last),
         last_membership,
-        snapshot_id: String::new(),
     };
     let LeaderId { term, node_id } = last.leader_id;
     let vote = Vote::new_committed(term, node_id);
@@ -322,16 +315,16 @@ fn installing() -> Vec<u8> {
 }
 
 fn vote_reply(from: u8, vote: Vote, is_granted: bool) -> Vec<u8> {
-    let response = VoteResponse::<u64>::new(vote, None, is_granted);
+    let response = VoteResponse::new(vote, None, is_granted);
     step(from, LinkFrameKind::Reply, &Ok(response).to_form())
 }
 
-fn append_reply(from: u8, response: AppendEntriesResponse<u64>) -> Vec<u8> {
-    step(from, LinkFrameKind::Reply, &Ok(response).to_form())
+fn append_reply(from: u8, response: AppendReply) -> Vec<u8> {
+    step(from, LinkFrameKind::Reply, &Ok::<_, GroupStopped>(response))
 }
 
 fn success(from: u8) -> Vec<u8> {
-    append_reply(from, AppendEntriesResponse::Success)
+    append_reply(from, AppendReply::Success)
 }
 
 /// Node 2 transfers its leadership to the node, and votes for it in term 2.

@@ -7,20 +7,22 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::{Mutex, RwLock};
 
+use super::append_stream::WINDOW_BYTES;
 use super::bootstrap::{Bootstrap, InitialMemberFlag};
-use super::election::Election;
 use super::force_new_cluster;
+use super::inbox::Inbox;
 use super::latest::Latest;
 use super::log::{LogDisk, LogObserver, RaftLog};
 use super::log_retention::LogRetention;
 use super::membership::MemberChanges;
 use super::options::{RaftTimeouts, StartMode};
-use super::pacing::ForwardPacing;
+use super::pacing::Pacing;
 use super::pending::HeldBatch;
 use super::replay::ReplayedLog;
-use super::replica::Replica;
+use super::replica::{self, Replica};
 use super::salvage::{self, EntryCopy, LogPosition, LogReport};
 use super::shared::GroupState;
 use super::snapshot_receive::IncomingSnapshots;
@@ -33,9 +35,13 @@ use crate::group::{
 use crate::links::{LinkFrameKind, Links};
 use crate::machine::{Abandoned, SnapshotMachine};
 
-/// openraft has one request in flight to each follower, and every entry costs several frames, so
-/// more entries in flight only make each of them smaller.
+/// A near follower gets one small request at a time, and every entry costs several frames, so more
+/// entries in flight only make each of them smaller.
 const IN_FLIGHT_WHEN_BUSY: usize = 1;
+/// Enough for about 100 heartbeats.
+const HEARTBEAT_INBOX_BYTES: usize = 256 << 10;
+/// Enough for a leader's window, and that of its predecessor.
+const ENTRY_INBOX_BYTES: usize = 2 * WINDOW_BYTES;
 
 /// A replica group with members on several nodes.
 pub struct RaftGroup<M: SnapshotMachine> {
@@ -104,7 +110,9 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         let shared = Arc::new_cyclic(|this| GroupState {
             this: Weak::clone(this),
             machine,
-            election: Arc::new(Election::new(Arc::clone(&replica), Arc::clone(&bootstrap))),
+            open_votes: Arc::default(),
+            heartbeat_inbox: Inbox::new(HEARTBEAT_INBOX_BYTES),
+            entry_inbox: Inbox::new(ENTRY_INBOX_BYTES),
             transfer: TransferState::default(),
             member_changes: Arc::new(MemberChanges::new(Arc::clone(&replica))),
             replica,
@@ -117,7 +125,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             in_flight: AtomicUsize::new(0),
             held: Mutex::default(),
             forwarded: Mutex::default(),
-            pacing: ForwardPacing::default(),
+            pacing: Pacing::default(),
             former_leaders: Mutex::default(),
             incoming_snapshots: IncomingSnapshots::default(),
             retention: LogRetention::default(),
@@ -254,7 +262,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     /// uncommitted. The members in [`ReplicaGroup::status`] can be outdated or be revoked.
     pub fn committed_members(&self) -> Option<Vec<NodeId>> {
         let metrics = self.replica().raft()?.server_metrics();
-        let stored = Arc::clone(&metrics.borrow().membership_config);
+        let stored = Arc::clone(&metrics.borrow_watched().membership_config);
         let applied = self.replica().applied_index();
         let is_applied = stored.log_id().is_some_and(|id| id.index < applied);
         match &stored.membership().get_joint_config()[..] {
@@ -269,7 +277,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
     /// or because its own transfer failed, and has not stepped down since.
     pub fn leads_by_transfer(&self) -> bool {
         let term = self.replica().leading_term();
-        term.is_some_and(|term| self.shared.transfer.permit().is_for(term))
+        term.is_some_and(|term| self.shared.transfer.is_permitted(term))
     }
 
     /// Returns the leader, as far as this node knows. Returns `None` while the local state machine
@@ -285,12 +293,10 @@ impl<M: SnapshotMachine> RaftGroup<M> {
 
     /// Returns a future that completes when the leader or the membership changes.
     pub fn watch(&self) -> Option<impl Future<Output = ()> + Send + use<M>> {
-        let mut metrics = self.replica().raft()?.server_metrics();
-        metrics.mark_unchanged();
+        let change = replica::next_change(&self.replica().raft()?);
         Some(async move {
-            // An error means that the group has stopped, which the caller sees when it checks the
-            // state.
-            let _ = metrics.changed().await;
+            // If the group has stopped, the caller sees that when it checks the state.
+            change.await;
         })
     }
 
@@ -333,11 +339,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
     }
 
     fn in_flight_when_busy(&self) -> usize {
-        let last_age = || {
-            let forwarded = self.shared.forwarded.lock();
-            Some(forwarded.last_key_value()?.1.since.elapsed())
-        };
-        let paced = self.shared.pacing.in_flight_max(last_age);
+        let paced = self.shared.pacing.in_flight_max();
         paced.unwrap_or(IN_FLIGHT_WHEN_BUSY)
     }
 
@@ -400,8 +402,15 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         let Some(raft) = self.replica().raft() else {
             return false;
         };
+        if self
+            .replica()
+            .followers
+            .declines(member.0, self.replica().term())
+        {
+            return true;
+        }
         let metrics = raft.data_metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let replicated = metrics
             .replication
             .as_ref()

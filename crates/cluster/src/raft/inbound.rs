@@ -3,24 +3,21 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use openraft::Snapshot;
-use openraft::raft::AppendEntriesResponse;
 use tokio::time::Instant;
 
 use super::announcement::Announcement;
-use super::bootstrap;
-use super::encoding::{self, Encoded, GroupStopped};
+use super::encoding::{self, Encoded, GroupStopped, PreVote};
 use super::network::SnapshotPiece;
 use super::non_member;
 use super::pending::{ForwardedBatch, ProposalOutcome};
+use super::previous_release;
 use super::shared::GroupState;
 use super::snapshot_receive::{ReceivedSnapshot, SnapshotEnd};
 use super::spool::Spool;
 use super::survey::{self, SURVEY_PROBE};
 use super::transfer_state;
-use super::types::{SnapshotContent, Vote};
+use super::types::{NOBODY, Snapshot, SnapshotContent, Vote, empty_append};
 use super::validation;
-use super::workarounds::forged;
 use crate::group::NodeId;
 use crate::links::{Frame, GroupHandler, LinkFrameKind};
 use crate::machine::{Abandoned, SnapshotMachine};
@@ -35,7 +32,10 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
             // No reply would arrive. The heartbeats of a leader that nobody can reach would prevent
             // an election for as long as that lasts.
             LinkFrameKind::Append if !self.replica.links.is_responsive(from) => {}
-            LinkFrameKind::Append => this.on_append(from, frame),
+            LinkFrameKind::Append => match encoding::decode_append(&frame) {
+                Ok(request) => this.on_append(from, &frame, request),
+                Err(error) => log_decode_error(from, &error),
+            },
             LinkFrameKind::Vote => this.on_vote(from, frame),
             LinkFrameKind::Snapshot => this.on_snapshot(from, frame),
             LinkFrameKind::ProposeInTerm => this.on_propose(from, frame),
@@ -68,55 +68,8 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
 }
 
 impl<M: SnapshotMachine> GroupState<M> {
-    fn on_append(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let mut request = match encoding::decode_append(&frame) {
-            Ok(request) => request,
-            Err(error) => return log_decode_error(from, &error),
-        };
-        let bytes_max = self.replica.log.disk().record_bytes_max();
-        if let Err(error) = validation::check_append(&request, self.replica.node(), bytes_max) {
-            return validation::log_invalid(self.replica.stream, from, error);
-        }
-        let Some(raft) = self.replica.raft() else {
-            return;
-        };
-        self.replica.links.runtime().clone().spawn(async move {
-            // A deposed leader must get openraft's refusal. Otherwise two members that are behind
-            // could each wait for a leader whose vote is as high as the other's.
-            let is_outvoted = self.replica.log.vote() > Some(request.vote);
-            if !is_outvoted && !self.bootstrap.may_follow(request.vote).await {
-                return;
-            }
-            let _changing = self.replica.changing_log.lock().await;
-            let entries = request.entries.iter().map(|entry| entry.log_id);
-            let ids = Vec::from_iter(entries.chain(request.prev_log_id));
-            if self.stop_if_diverged(from, request.vote, ids.iter().copied()) {
-                return;
-            }
-            if !is_outvoted
-                && let Err(error) = validation::check_history(&self.replica.log, &raft, &ids).await
-            {
-                return validation::log_invalid(self.replica.stream, from, error);
-            }
-            let committed = bootstrap::current_commit_index(&request);
-            request.leader_commit =
-                validation::commit_of(&request, |index| self.replica.log.log_id(index));
-            let reply = raft.append_entries(request).await;
-            if matches!(&reply, Ok(reply) if !matches!(reply, AppendEntriesResponse::HigherVote(_)))
-            {
-                self.replica.last_contact.record();
-                self.bootstrap.check_caught_up(committed).await;
-            }
-            self.replica.reply(
-                from,
-                frame.number,
-                &reply.map_err(|_| GroupStopped).to_form(),
-            );
-        });
-    }
-
     fn on_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let (request, permit_term) = match transfer_state::read_vote(&frame.body) {
+        let (mut request, permit_term) = match transfer_state::read_vote(&frame.body) {
             Ok(read) => read,
             Err(error) => return log_decode_error(from, &error),
         };
@@ -130,10 +83,13 @@ impl<M: SnapshotMachine> GroupState<M> {
             if !self.bootstrap.may_vote_for(request.last_log_id).await {
                 return;
             }
-            let _postponed = self.election.postpone();
-            if let Some(permit_term) = permit_term {
-                self.accept_permit(&raft, &request, permit_term).await;
-            }
+            let _open = Arc::clone(&self.open_votes);
+            // A leader waives its own lease to step down. See `non_member::depose_stale_leader`.
+            let is_step_down = request.vote.leader_id.node_id == NOBODY;
+            request.leadership_transfer_from = self.replica.log.vote().filter(|own| {
+                Some(own.leader_id.term) == permit_term
+                    || is_step_down && own.leader_id.node_id == self.replica.node().0
+            });
             let reply = raft.vote(request).await;
             if reply.as_ref().is_ok_and(|reply| reply.vote_granted) {
                 self.replica.last_contact.record();
@@ -193,15 +149,20 @@ impl<M: SnapshotMachine> GroupState<M> {
         if !self.bootstrap.may_follow(vote).await {
             return None;
         }
-        let _changing = self.replica.changing_log.lock().await;
+        let accepted = self.replica.changing_log.lock().await;
         if self.stop_if_diverged(from, vote, meta.last_log_id.into_iter()) {
             return None;
         }
         // An outvoted leader is not checked: openraft refuses it, and it must learn that.
         let is_outvoted = self.replica.log.vote() > Some(vote);
         if !is_outvoted
-            && let Err(error) =
-                validation::check_snapshot_history(&self.replica.log, &raft, &meta).await
+            && let Err(error) = validation::check_snapshot_history(
+                &self.replica.log,
+                &raft,
+                &meta,
+                accepted.last_from(vote),
+            )
+            .await
         {
             validation::log_invalid(self.replica.stream, from, error);
             return None;
@@ -210,18 +171,16 @@ impl<M: SnapshotMachine> GroupState<M> {
         // not know to be committed, and that can include a membership that it has inferred to be.
         // The leader's heartbeat for the same entry truncates only from there.
         if let Some(end) = meta.last_log_id
-            && self
-                .replica
-                .log
-                .log_id(end.index)
-                .is_some_and(|own| own != end)
+            && self.replica.log.conflicts_with(end)
         {
-            let heartbeat = forged::heartbeat(vote, Some(end), None);
-            raft.append_entries(heartbeat).await.ok()?;
+            let heartbeat = empty_append(vote, Some(end), None);
+            raft.append_entries(heartbeat).await.map(drop).ok()?;
         }
+        // The reply vouches for the log, and no checkpoint of the snapshot may precede a truncation.
+        self.replica.log.writes().wait_for_all().await.ok()?;
         tracing::info!(stream = %self.replica.stream, chunks = chunks.len(), from = from.0,
             "installing a snapshot from another member");
-        let snapshot = Box::new(SnapshotContent::Received(chunks));
+        let snapshot = SnapshotContent::Received(chunks);
         let reply = raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await;
@@ -236,7 +195,8 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     fn on_outcome(self: Arc<Self>, from: NodeId, frame: &Frame) {
-        self.former_leaders.lock().on_outcome(from, Instant::now());
+        let now = Instant::now();
+        self.former_leaders.lock().on_outcome(from, now);
         let outcome = ProposalOutcome::read(&frame.body);
         if let ProposalOutcome::NotLeader = outcome {
             return self.hold_again(frame.number);
@@ -249,8 +209,9 @@ impl<M: SnapshotMachine> GroupState<M> {
         };
         match outcome {
             ProposalOutcome::Committed(result) => {
-                let round_trip = self.replica.links.fastest_round_trip(from);
-                self.pacing.set_round_trip(round_trip);
+                for (_, later) in self.forwarded.lock().range_mut(frame.number..) {
+                    later.since = now;
+                }
                 self.in_flight.fetch_sub(1, Ordering::AcqRel);
                 let ForwardedBatch {
                     payload, contexts, ..
@@ -282,16 +243,29 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     fn on_pre_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
-        match encoding::decode(&frame.body) {
-            Ok(last) => {
-                self.replica.links.runtime().clone().spawn(async move {
-                    let is_granted = self.election.grants_pre_vote(last).await;
-                    self.replica
-                        .reply(from, frame.number, &u8::from(is_granted));
-                });
-            }
-            Err(error) => log_decode_error(from, &error),
+        let read = encoding::decode(&frame.body)
+            .map(|PreVote(request)| request)
+            .or_else(|_| previous_release::read_pre_vote(&self.replica, from, &frame.body));
+        let request = match read {
+            Ok(request) => request,
+            Err(error) => return log_decode_error(from, &error),
+        };
+        if let Err(error) = validation::check_vote_request(&request, self.replica.node()) {
+            return validation::log_invalid(self.replica.stream, from, error);
         }
+        let (Some(raft), number) = (self.replica.raft(), frame.number) else {
+            return;
+        };
+        self.replica.links.runtime().clone().spawn(async move {
+            let last = request.last_log_id;
+            if let Ok(mut reply) = raft.pre_vote(request).await {
+                // openraft gives the candidate that it has just voted for no time to win.
+                reply.vote_granted = reply.vote_granted
+                    && !self.has_recent_contact()
+                    && self.bootstrap.may_vote_for(last).await;
+                self.replica.reply(from, number, &PreVote(reply).to_form());
+            }
+        });
     }
 
     fn on_survey_probe(self: Arc<Self>, from: NodeId, number: u64) {

@@ -6,12 +6,9 @@
 //! acknowledged requests that were *sent* less than the lease time ago, no other leader can have
 //! been elected. Counting from the time of sending keeps this true when a reply is delayed.
 //!
-//! openraft's own metric is the age of the last acknowledgement at the time of its last update,
-//! which is stale after the process was paused. This module stores instants, whose age is always
-//! current.
+//! openraft's own lease can be longer (`heartbeats`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -32,16 +29,36 @@ impl LastContact {
     }
 }
 
-/// For each member, the term and send time of the last request that it acknowledged. Bounded by the
-/// number of nodes.
-#[derive(Clone, Default)]
-pub(super) struct FollowerAcks(Arc<Mutex<BTreeMap<u64, (u64, Instant)>>>);
+/// For each member, the last request that it acknowledged. Bounded by the number of nodes.
+#[derive(Default)]
+pub(super) struct FollowerAcks(Mutex<BTreeMap<u64, Ack>>);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Ack {
+    term: u64,
+    sent_at: Instant,
+    can_lead: bool,
+}
 
 impl FollowerAcks {
-    pub(super) fn accepted(&self, member: u64, term: u64, sent_at: Instant) {
-        let mut acks = self.0.lock();
-        let last = acks.entry(member).or_insert((term, sent_at));
-        *last = (term, sent_at).max(*last);
+    pub(super) fn accepted(&self, member: u64, term: u64, sent_at: Instant, can_lead: bool) {
+        let (mut acks, ack) = (
+            self.0.lock(),
+            Ack {
+                term,
+                sent_at,
+                can_lead,
+            },
+        );
+        let last = acks.entry(member).or_insert(ack);
+        *last = ack.max(*last);
+    }
+
+    /// Returns whether the member's last reply in this term says that it cannot lead.
+    pub(super) fn declines(&self, member: u64, term: u64) -> bool {
+        let acks = self.0.lock();
+        acks.get(&member)
+            .is_some_and(|ack| ack.term == term && !ack.can_lead)
     }
 
     /// Returns whether the leader and the members that acknowledged it within the lease are a
@@ -55,7 +72,7 @@ impl FollowerAcks {
     ) -> bool {
         let acks = self.0.lock();
         let follows = |member: &&u64| {
-            let is_fresh = |(own, at): &(u64, Instant)| *own == term && at.elapsed() < lease;
+            let is_fresh = |ack: &Ack| ack.term == term && ack.sent_at.elapsed() < lease;
             **member == leader || acks.get(member).is_some_and(is_fresh)
         };
         voters.iter().filter(follows).count() * 2 > voters.len()
@@ -69,9 +86,9 @@ mod tests {
     #[test]
     fn only_voters_count_in_their_term_and_within_the_lease() {
         let (followers, voters) = (FollowerAcks::default(), BTreeSet::from([1, 2, 3]));
-        followers.accepted(4, 7, Instant::now());
+        followers.accepted(4, 7, Instant::now(), true);
         assert!(!followers.has_quorum(&voters, 1, 7, Duration::MAX));
-        followers.accepted(2, 7, Instant::now());
+        followers.accepted(2, 7, Instant::now(), true);
         assert!(followers.has_quorum(&voters, 1, 7, Duration::MAX));
         assert!(!followers.has_quorum(&voters, 1, 8, Duration::MAX));
         assert!(!followers.has_quorum(&voters, 1, 7, Duration::ZERO));

@@ -6,6 +6,7 @@
 
 mod disk;
 mod overflow;
+mod pending_writes;
 mod raft_storage;
 mod state;
 
@@ -15,18 +16,18 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use openraft::{EntryPayload, StorageIOError};
+use openraft::EntryPayload;
 use parking_lot::Mutex;
 use storage::{LogStreamId, Position};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 pub use self::disk::{LogDisk, LogDone, LogObserver, control_stream};
 use self::overflow::Overflow;
+use self::pending_writes::PendingWrites;
 use self::state::LoggedEntry;
 pub(crate) use self::state::RaftLogState;
 use super::control::{self, ControlRecord};
-use super::types::{Entry, LogId, StorageError, StoredMembership, Vote};
-use super::workarounds::parallel_write::ParallelWrites;
+use super::types::{Entry, LogId, StoredMembership, Vote};
 
 /// A handle to the log, shared by openraft's components.
 #[derive(Clone)]
@@ -44,8 +45,9 @@ struct LogInner {
     applied: OnceLock<watch::Receiver<Option<LogId>>>,
     /// Machine index of the last entry that openraft has committed since the start.
     commit_index: AtomicU64,
-    parallel_writes: ParallelWrites,
-    appended: Notify,
+    writes: PendingWrites,
+    /// Has one more reference for each pending record that a vote must not overtake.
+    vote_barriers: Arc<()>,
 }
 
 impl RaftLog {
@@ -63,8 +65,8 @@ impl RaftLog {
             overflow: Overflow::default(),
             applied: OnceLock::new(),
             commit_index: AtomicU64::new(0),
-            parallel_writes: ParallelWrites::default(),
-            appended: Notify::new(),
+            writes: PendingWrites::default(),
+            vote_barriers: Arc::default(),
         }))
     }
 
@@ -88,17 +90,6 @@ impl RaftLog {
         last.map_or(0, |last| last.index + 1)
     }
 
-    /// Waits until the log has reached this index.
-    pub(super) async fn wait_for_entry(&self, index: u64) {
-        loop {
-            let appended = self.0.appended.notified();
-            if self.last_log_id().is_some_and(|last| last.index >= index) {
-                return;
-            }
-            appended.await;
-        }
-    }
-
     /// Returns the bytes of all batches in memory. Takes linear time.
     pub(crate) fn bytes(&self) -> usize {
         let bytes = |logged: &LoggedEntry| match &logged.entry.payload {
@@ -112,8 +103,8 @@ impl RaftLog {
         &*self.0.disk
     }
 
-    pub(super) fn parallel_writes(&self) -> &ParallelWrites {
-        &self.0.parallel_writes
+    pub(super) fn writes(&self) -> &PendingWrites {
+        &self.0.writes
     }
 
     /// Returns the journal position of an entry's batch, once it is durable.
@@ -146,7 +137,7 @@ impl RaftLog {
         &self,
         log_id: LogId,
         membership: StoredMembership,
-    ) -> Result<(), StorageError> {
+    ) -> io::Result<()> {
         // Update the state first. Any checkpoint after the record is written is assumed to include
         // it, and the record is recycled with its file. A member that forgot which entries its
         // snapshot covers could vote for a candidate that lacks them.
@@ -158,9 +149,7 @@ impl RaftLog {
         };
         drop(void);
         let record = ControlRecord::Installed { log_id, membership };
-        self.write_control(&record, None)
-            .await
-            .map_err(|error| StorageIOError::write_snapshot(None, &error).into())
+        self.write_control(&record, None).await
     }
 
     /// Logs whether this member is behind, and waits until that is durable.
@@ -177,6 +166,20 @@ impl RaftLog {
             .lock()
             .get(index)
             .map(|logged| logged.entry.log_id)
+    }
+
+    /// Returns whether the log has this entry, or has purged its index.
+    pub(super) fn contains(&self, id: LogId) -> bool {
+        let state = self.0.state.lock();
+        id.index < state.first_index()
+            || state
+                .get(id.index)
+                .is_some_and(|own| own.entry.log_id == id)
+    }
+
+    /// Returns whether the log has another entry at the same index.
+    pub(super) fn conflicts_with(&self, id: LogId) -> bool {
+        self.log_id(id.index).is_some_and(|own| own != id)
     }
 
     /// The last entry that is known to be committed, from this run or an earlier one.
@@ -249,15 +252,39 @@ impl RaftLog {
         let bytes = control::write(record).map_err(io::Error::other)?;
         state.control_index += 1;
         let observer = Arc::clone(&self.0.observer);
+        // With only its vote, a member would restart as neither blank nor behind, and without members.
+        let barrier = matches!(
+            record,
+            ControlRecord::Behind(_) | ControlRecord::Members { .. }
+        )
+        .then(|| Arc::clone(&self.0.vote_barriers));
         let done: LogDone = Box::new(move |result| {
+            drop(barrier);
             if let Ok(Some(at)) = &result {
                 observer.durable(*at, entry_index.map(|index| index + 1));
             }
             on_durable(result);
         });
         let stream = control_stream(self.0.stream);
-        self.0.disk.append(stream, state.control_index, bytes, done);
+        if matches!(record, ControlRecord::Vote(_)) && Arc::strong_count(&self.0.vote_barriers) == 1
+        {
+            self.0
+                .disk
+                .append_urgent(stream, state.control_index, bytes, done);
+        } else {
+            self.0.disk.append(stream, state.control_index, bytes, done);
+        }
         Ok(())
+    }
+
+    /// Counts a write at this index as pending, until the returned callback runs.
+    fn track_write(&self, index: u64, on_durable: LogDone) -> LogDone {
+        self.0.writes.begin(index);
+        let this = self.clone();
+        Box::new(move |result| {
+            this.0.writes.complete(result.is_ok());
+            on_durable(result);
+        })
     }
 
     /// Appends an entry that no leader sent; the future ends when it is durable.
@@ -287,6 +314,7 @@ impl RaftLog {
         on_durable: LogDone,
     ) -> io::Result<()> {
         let log_id = entry.log_id;
+        let on_durable = self.track_write(log_id.index, on_durable);
         match &entry.payload {
             EntryPayload::Normal(command) => {
                 if state.written_leader != Some(log_id.leader_id) {
@@ -341,7 +369,7 @@ impl RaftLog {
     }
 
     /// Removes the entries up to this one from memory.
-    fn drop_from_memory(&self, log_id: LogId) {
+    pub(super) fn drop_from_memory(&self, log_id: LogId) {
         let void = {
             let mut state = self.0.state.lock();
             state.purge(log_id);

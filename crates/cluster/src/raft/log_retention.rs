@@ -3,7 +3,8 @@
 //! A member that gets a snapshot needs every entry after it. If one is purged before the member has
 //! it, the member gets another snapshot, and under load that never ends. So nothing is purged from
 //! the start of a snapshot until its receiver has caught up. Meanwhile the entries that checkpoints
-//! cover move to a file (`log::overflow`).
+//! cover move to a file (`log::overflow`). So do those that a connected member has not acknowledged
+//! yet, which openraft does not purge while it is sending them.
 //!
 //! The entries are given up when the member makes no progress, or when the file would be larger
 //! than the disk space that is left.
@@ -14,6 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use openraft::LogIdOptionExt;
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -39,6 +42,8 @@ struct RetentionState {
     members: BTreeMap<NodeId, CatchUp>,
     /// The machine index up to which the log could be purged.
     covered: u64,
+    /// The machine index up to which this node has dropped entries as the leader.
+    dropped: u64,
 }
 
 struct CatchUp {
@@ -98,9 +103,49 @@ impl LogRetention {
         if self.is_needed() && self.keep_entries(replica, machine, covered) {
             return;
         }
+        if let Some(acknowledged) = acknowledged_by_all(replica) {
+            self.drop_entries(replica, acknowledged.min(covered));
+            if acknowledged < covered && move_to_overflow(replica, machine, covered).is_err() {
+                self.drop_entries(replica, covered);
+            }
+        }
         if replica.covered.fetch_max(covered, Ordering::AcqRel) < covered {
             purge_log(replica);
         }
+    }
+
+    /// Frees the memory of the entries up to this machine index, without waiting for openraft.
+    fn drop_entries(&self, replica: &Replica, index: u64) {
+        if let Some(last) = index
+            .checked_sub(1)
+            .and_then(|last| replica.log.log_id(last))
+        {
+            self.0.lock().dropped = index;
+            replica.log.drop_from_memory(last);
+        }
+    }
+
+    /// Returns whether to stop sending entries to a member that was sent those up to `sent`, and has
+    /// acknowledged none for this long. openraft then purges the log and sends a snapshot.
+    pub(super) fn gives_up_on(
+        &self,
+        replica: &Replica,
+        sent: Option<LogId>,
+        stalled_for: Duration,
+    ) -> bool {
+        let state = self.0.lock();
+        let kept_from = if stalled_for < STALLED_AFTER {
+            state.dropped
+        } else {
+            state.covered
+        };
+        drop(state);
+        let gives_up = sent.next_index() < kept_from;
+        if gives_up && !self.is_needed() {
+            // openraft ignores a request that arrives during another.
+            purge_log(replica);
+        }
+        gives_up
     }
 
     /// Frees the overflow file once no member needs it. An idle group is not compacted again.
@@ -118,12 +163,7 @@ impl LogRetention {
         covered: u64,
     ) -> bool {
         let (in_file, in_memory) = (replica.log.overflow_bytes(), replica.log.bytes() as u64);
-        let moved = if in_file + in_memory < machine.scratch_bytes_free() {
-            replica.log.move_to_overflow(covered, || machine.scratch())
-        } else {
-            Err(io::ErrorKind::StorageFull.into())
-        };
-        let Err(error) = moved else {
+        let Err(error) = move_to_overflow(replica, machine, covered) else {
             return true;
         };
         if in_file == 0 && in_memory < KEPT_IN_MEMORY_BYTES_MAX {
@@ -180,6 +220,29 @@ impl Drop for SnapshotTransfer {
             self.retention.0.lock().members.remove(&self.member);
         }
     }
+}
+
+/// If this node leads, returns the machine index that all connected members have acknowledged, apart
+/// from those that need a snapshot anyway.
+fn acknowledged_by_all(replica: &Replica) -> Option<u64> {
+    let metrics = replica.raft()?.data_metrics().borrow_watched().clone();
+    let members = metrics.replication?.into_iter();
+    let served = members
+        .filter(|(node, matched)| replica.links.is_up(NodeId(*node)) && *matched >= metrics.purged);
+    Some(served.fold(u64::MAX, |least, (_, matched)| {
+        least.min(matched.next_index())
+    }))
+}
+
+fn move_to_overflow(
+    replica: &Replica,
+    machine: &impl SnapshotMachine,
+    covered: u64,
+) -> io::Result<()> {
+    if replica.log.overflow_bytes() + replica.log.bytes() as u64 >= machine.scratch_bytes_free() {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+    replica.log.move_to_overflow(covered, || machine.scratch())
 }
 
 /// Makes openraft purge the entries that are covered or in the overflow file.

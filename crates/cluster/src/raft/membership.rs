@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, EmptyNode};
 use tokio::time::{Instant, sleep};
 
-use super::replica::Replica;
+use super::replica::{self, Replica};
 use super::types::Raft;
 use crate::group::NodeId;
 
@@ -22,7 +23,7 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(10);
 /// Returns the target of a joint consensus. A new leader completes one that an earlier leader began
 /// and did not finish.
 pub(super) fn unfinished_change(raft: &Raft) -> Option<BTreeSet<u64>> {
-    let members = Arc::clone(&raft.server_metrics().borrow().membership_config);
+    let members = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
     match &members.membership().get_joint_config()[..] {
         [_, next] => Some(next.clone()),
         _ => None,
@@ -63,7 +64,7 @@ impl MemberChanges {
         }
         self.removal_waits.store(false, Ordering::Release);
         self.replica.links.runtime().spawn(async move {
-            // openraft never answers for an entry that a snapshot of a later leader replaces.
+            // A former leader may never learn what became of its entry.
             let changed = tokio::select! {
                 biased;
                 changed = this.replace_members(&raft, members) => changed,
@@ -78,10 +79,14 @@ impl MemberChanges {
 
     /// Waits until this node has started or stopped leading, or leads in another term.
     async fn leadership_changed(&self, raft: &Raft) {
-        let mut metrics = raft.server_metrics();
-        metrics.mark_unchanged();
+        let mut change = replica::next_change(raft);
         let term = self.replica.leading_term();
-        while metrics.changed().await.is_ok() && self.replica.leading_term() == term {}
+        while change.await {
+            change = replica::next_change(raft);
+            if self.replica.leading_term() != term {
+                return;
+            }
+        }
     }
 
     /// Adds or removes one node, depending on whether it is in `wanted`. The other members do not
@@ -103,6 +108,12 @@ impl MemberChanges {
             let changed = raft.change_membership(change, false).await;
             changed.map(drop).map_err(|error| error.to_string())
         };
+        // openraft refuses a change until the leader's first entry is committed.
+        while let Some(term) = self.replica.leading_term()
+            && self.replica.applied_in(term).is_none()
+        {
+            sleep(CATCH_UP_POLL).await;
+        }
         for node in members.difference(&self.replica.members()) {
             self.check_change(raft, &members).await?;
             if !self.catch_up_learner(raft, *node).await? {
@@ -138,16 +149,8 @@ impl MemberChanges {
         // openraft's own wait uses `replication_lag_threshold`, which is unlimited here.
         let added = raft.add_learner(node, EmptyNode {}, false).await;
         let wanted = Some(added.map_err(|error| error.to_string())?.log_id);
-        let matched = || {
-            *raft
-                .data_metrics()
-                .borrow()
-                .replication
-                .as_ref()?
-                .get(&node)?
-        };
         let end = Instant::now() + CATCH_UP_TIME_MAX;
-        while matched() < wanted {
+        while self.replica.matched(NodeId(node)) < wanted {
             let may_continue = self.replica.leading_term().is_some()
                 && self.replica.links.is_up(NodeId(node))
                 && !self.removal_waits.load(Ordering::Acquire);

@@ -3,6 +3,9 @@
 //! Such a node receives no heartbeats, so the leader periodically sends it an *announcement* with
 //! the term, the members and the commit index. The node uses that to forward batches and, if it was
 //! removed from the group, to resolve the last entries of its log.
+//!
+//! openraft has no calls for that, nor for raising a leader's term. So this module makes requests
+//! that no instance of openraft has made.
 
 use std::time::Duration;
 
@@ -10,8 +13,7 @@ use super::announcement::Announcement;
 use super::bootstrap::Bootstrap;
 use super::encoding::{self, Encoded};
 use super::replica::Replica;
-use super::types::{Raft, Vote};
-use super::workarounds::forged;
+use super::types::{LogId, NOBODY, Raft, Vote, VoteRequest, empty_append, leader_id};
 use crate::group::NodeId;
 use crate::links::LinkFrameKind;
 
@@ -31,10 +33,9 @@ pub(super) async fn resolve_tail_if_removed(replica: &Replica, bootstrap: &Boots
     let Some(announced) = replica.non_member.leader(replica.term()) else {
         return;
     };
-    let heartbeat = async |prev_log_id| {
-        let vote = Vote::new_committed(announced.term, announced.leader.0);
-        let committed = announced.committed.min(replica.log.last_log_id());
-        let request = forged::heartbeat(vote, prev_log_id, committed);
+    let vote = Vote::new_committed(announced.term, announced.leader.0);
+    let heartbeat = async |previous, commit| {
+        let request = empty_append(vote, previous, commit);
         raft.append_entries(request).await.is_ok()
     };
     // A learner is not a member either, but it receives Raft messages.
@@ -45,13 +46,16 @@ pub(super) async fn resolve_tail_if_removed(replica: &Replica, bootstrap: &Boots
             .is_none_or(|at| at.elapsed() > NO_CONTACT_AFTER)
     };
     // The lock is taken while a snapshot is being installed, which resolves the entries too.
-    let Ok(_changing) = replica.changing_log.try_lock() else {
+    let (Ok(accepted), Ok(_marking)) = (
+        replica.changing_log.try_lock(),
+        replica.marking_behind.try_lock(),
+    ) else {
         return;
     };
     // Check this first. openraft relies on all entries that it accepted from this leader, and
     // only committed ones are safe from truncation.
     if announced.committed < replica.log.last_log_id()
-        || !heartbeat(None).await
+        || !heartbeat(None, accepted.last_from(vote)).await
         || !has_no_contact()
     {
         return;
@@ -65,17 +69,17 @@ pub(super) async fn resolve_tail_if_removed(replica: &Replica, bootstrap: &Boots
     // proposed otherwise.
     let committed = raft.with_raft_state(|state| {
         let membership = *state.membership_state.committed().log_id();
-        state.committed.max(membership)
+        state.local_committed().copied().max(membership)
     });
     let Ok(committed) = committed.await else {
         return;
     };
     if committed.is_some_and(|id| id.index >= applied) {
-        heartbeat(committed).await;
+        heartbeat(committed, committed).await;
         return;
     }
-    // This truncates the unapplied entries.
-    heartbeat(Some(forged::unmatched_log_id(applied))).await;
+    // This truncates the unapplied entries, because no leader ever had this one.
+    heartbeat(Some(LogId::new(leader_id(0, NOBODY), applied)), None).await;
 }
 
 /// Forces a new term if the announcing leader's term is lower than this node's. Members that
@@ -84,8 +88,10 @@ pub(super) async fn resolve_tail_if_removed(replica: &Replica, bootstrap: &Boots
 /// this term makes it step down, so that the next leader has a higher term.
 pub(super) fn depose_stale_leader(replica: &Replica, leader: NodeId, announcement: &Announcement) {
     let term = replica.term();
+    let newer_than_its_log = LogId::new(leader_id(term, NOBODY), 0);
+    let request = VoteRequest::new(Vote::new(term, NOBODY), Some(newer_than_its_log));
     if announcement.term < term
-        && let Ok(body) = encoding::encode(&forged::step_down_request(term))
+        && let Ok(body) = encoding::encode(&request)
     {
         replica.send(
             leader,

@@ -28,6 +28,7 @@ pub(super) struct ForwardedBatch<C> {
     pub(super) contexts: Vec<C>,
     pub(super) to: NodeId,
     pub(super) term: u64,
+    /// When it was sent, or when an earlier batch last got its outcome.
     pub(super) since: Instant,
 }
 
@@ -53,7 +54,8 @@ impl<C> From<Batch<C>> for Proposer<C> {
 
 /// A request to the task that submits proposals to openraft in order.
 pub(super) enum ProposerRequest {
-    Propose(Command),
+    /// A command, and the only term in which it may be appended.
+    Propose(u64, Command),
     /// Signals when all earlier proposals are in the log.
     Barrier(oneshot::Sender<()>),
 }

@@ -173,12 +173,7 @@ impl ReplayedLog {
         saved.or(self.state.purged.map(|purged| purged.leader_id))
     }
 
-    fn put(
-        &mut self,
-        log_id: LogId,
-        payload: EntryPayload<super::types::TypeConfig>,
-        at: Option<Position>,
-    ) {
+    fn put(&mut self, log_id: LogId, payload: super::types::Payload, at: Option<Position>) {
         if log_id.index < self.covered() {
             return;
         }

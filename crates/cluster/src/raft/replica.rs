@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+use openraft::{Instant as _, ServerState};
 use serde::Serialize;
 use storage::LogStreamId;
 
@@ -15,7 +17,8 @@ use super::announcement::{AnnouncedLeader, NonMemberView};
 use super::latest::Latest;
 use super::lease::{FollowerAcks, LastContact};
 use super::log::RaftLog;
-use super::types::{LogId, Raft};
+use super::types::{LogId, Raft, TypeConfig};
+use super::validation::Accepted;
 use crate::group::NodeId;
 use crate::links::{LinkFrameKind, Links, Unreachable};
 
@@ -24,12 +27,14 @@ pub(super) struct Replica {
     pub(super) links: Arc<Links>,
     pub(super) log: RaftLog,
     /// Held from the validation of a leader's request until openraft has handled it, so that the
-    /// log does not change in between. `transfer` holds it from checking the vote to changing it.
-    pub(super) changing_log: tokio::sync::Mutex<()>,
+    /// log does not change in between.
+    pub(super) changing_log: Arc<tokio::sync::Mutex<Accepted>>,
+    /// Held while a follower sets or removes its `behind` mark, or relies on it.
+    pub(super) marking_behind: tokio::sync::Mutex<()>,
     pub(super) raft: Latest<Raft>,
     /// The leader lease. After this long without replies from a majority, another member may be the
     /// leader.
-    pub(super) lease_ms: u64,
+    pub(super) lease: Duration,
     pub(super) last_contact: LastContact,
     pub(super) non_member: NonMemberView,
     pub(super) followers: FollowerAcks,
@@ -45,9 +50,10 @@ impl Replica {
             stream: log.stream(),
             links,
             log,
-            changing_log: tokio::sync::Mutex::default(),
+            changing_log: Arc::default(),
+            marking_behind: tokio::sync::Mutex::default(),
             raft: Latest::new(),
-            lease_ms,
+            lease: Duration::from_millis(lease_ms),
             last_contact: LastContact::default(),
             non_member: NonMemberView::default(),
             followers: FollowerAcks::default(),
@@ -107,7 +113,7 @@ impl Replica {
             Err(error) => match raft.is_initialized().await {
                 Ok(true) => Ok(()),
                 // A candidate asked for a vote first, and will send its entries.
-                _ if raft.metrics().borrow().current_term > 0 => Ok(()),
+                _ if raft.metrics().borrow_watched().current_term > 0 => Ok(()),
                 _ => Err(error.to_string()),
             },
         }
@@ -120,8 +126,8 @@ impl Replica {
     /// Returns the term in which this node is the leader, according to openraft.
     pub(super) fn leading_term(&self) -> Option<u64> {
         let metrics = self.raft.get()?.server_metrics();
-        let metrics = metrics.borrow();
-        (metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id().get_term())
+        let metrics = metrics.borrow_watched();
+        (metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id.term)
     }
 
     pub(super) fn term(&self) -> u64 {
@@ -129,13 +135,18 @@ impl Replica {
             return 0;
         };
         let metrics = raft.server_metrics();
-        metrics.borrow().vote.leader_id().get_term()
+        metrics.borrow_watched().vote.leader_id.term
     }
 
     /// Returns the last applied entry if it is of this term. Then everything that earlier terms
     /// committed is applied too.
     pub(super) fn applied_in(&self, term: u64) -> Option<LogId> {
-        let applied = self.raft.get()?.data_metrics().borrow().last_applied;
+        let applied = self
+            .raft
+            .get()?
+            .data_metrics()
+            .borrow_watched()
+            .last_applied;
         applied.filter(|last| last.leader_id.term == term)
     }
 
@@ -145,8 +156,42 @@ impl Replica {
         let Some(raft) = self.raft.get() else {
             return false;
         };
-        let since_ack_ms = raft.data_metrics().borrow().millis_since_quorum_ack;
-        since_ack_ms.is_none_or(|ms| ms < self.lease_ms)
+        let acked_at = raft.data_metrics().borrow_watched().last_quorum_acked;
+        // An only voter gets no replies.
+        acked_at.is_none_or(|at| at.elapsed() < self.lease) || self.has_lease_now()
+    }
+
+    /// Returns the last entry that a member has acknowledged, if this node leads.
+    pub(super) fn matched(&self, member: NodeId) -> Option<LogId> {
+        let metrics = self.raft.get()?.data_metrics();
+        *metrics
+            .borrow_watched()
+            .replication
+            .as_ref()?
+            .get(&member.0)?
+    }
+
+    /// Returns whether this leader could transfer its leadership to a member that has the log.
+    pub(super) fn can_succeed(&self, member: NodeId) -> bool {
+        member != self.node()
+            && self.links.is_responsive(member)
+            && !self.followers.declines(member.0, self.term())
+    }
+
+    /// Returns the round trip that a batch of this node takes first: to the leader, or from the
+    /// leader to its nearest majority.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        let leader = self.leader()?;
+        if leader != self.node() {
+            return self.links.fastest_round_trip(leader);
+        }
+        let members = self.members();
+        let others = members
+            .iter()
+            .filter_map(|node| self.links.fastest_round_trip(NodeId(*node)));
+        let mut times = Vec::from_iter(others.chain([Duration::ZERO]));
+        times.sort_unstable();
+        times.get(members.len() / 2).copied()
     }
 
     /// As `has_lease`, but exact at the time of the call. See `lease`.
@@ -154,8 +199,8 @@ impl Replica {
         let (Some(raft), Some(term)) = (self.raft.get(), self.leading_term()) else {
             return false;
         };
-        let members = Arc::clone(&raft.server_metrics().borrow().membership_config);
-        let (leader, lease) = (self.node().0, Duration::from_millis(self.lease_ms));
+        let members = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
+        let (leader, lease) = (self.node().0, self.lease);
         // During a membership change, both voter sets need a majority.
         let mut sets = members.membership().get_joint_config().iter();
         sets.all(|voters| self.followers.has_quorum(voters, leader, term, lease))
@@ -169,8 +214,13 @@ impl Replica {
     pub(super) fn leadership(&self) -> Option<(NodeId, u64)> {
         let metrics = self.raft.get()?.server_metrics();
         let (leader, term) = {
-            let metrics = metrics.borrow();
-            (metrics.current_leader, metrics.vote.leader_id().get_term())
+            let metrics = metrics.borrow_watched();
+            // The metrics name a new leader before they have its vote.
+            let voted = metrics.vote.leader_id;
+            (
+                metrics.current_leader.filter(|node| *node == voted.node_id),
+                voted.term,
+            )
         };
         match self.non_member.leader(term) {
             Some(AnnouncedLeader { leader, term, .. }) => Some((leader, term)),
@@ -183,7 +233,7 @@ impl Replica {
             return BTreeSet::new();
         };
         let metrics = raft.server_metrics();
-        let own = Arc::clone(&metrics.borrow().membership_config);
+        let own = Arc::clone(&metrics.borrow_watched().membership_config);
         let voters: BTreeSet<u64> = own.membership().voter_ids().collect();
         // Use the announcement only if it is not older than the log: this node may have been added
         // since.
@@ -200,5 +250,31 @@ impl Replica {
             }
             _ => voters,
         }
+    }
+}
+
+/// Returns a future that completes when the role, the vote, the leader or the members differ from
+/// what they are now. Its result is false if openraft has stopped.
+pub(super) fn next_change(raft: &Raft) -> impl Future<Output = bool> + Send + use<> {
+    // The metrics also change with each request of a leader.
+    let summary = |metrics: &RaftServerMetrics<TypeConfig>| {
+        let members_at = *metrics.membership_config.log_id();
+        (
+            metrics.state,
+            metrics.vote,
+            metrics.current_leader,
+            members_at,
+        )
+    };
+    let mut metrics = raft.server_metrics();
+    let before = summary(&metrics.borrow_and_update());
+    async move {
+        while metrics.changed().await.is_ok() {
+            let now = summary(&metrics.borrow_watched());
+            if now != before {
+                return now.0 != ServerState::Shutdown;
+            }
+        }
+        false
     }
 }

@@ -12,13 +12,13 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::bootstrap::Bootstrap;
-use super::election::Election;
 use super::former_leaders::FormerLeaders;
+use super::inbox::Inbox;
 use super::latest::Latest;
 use super::log_retention::LogRetention;
 use super::membership::MemberChanges;
 use super::options::RaftTimeouts;
-use super::pacing::ForwardPacing;
+use super::pacing::Pacing;
 use super::pending::{ForwardedBatch, HeldBatch, ProposerRequest};
 use super::replica::Replica;
 use super::snapshot_receive::IncomingSnapshots;
@@ -29,13 +29,19 @@ use crate::machine::SnapshotMachine;
 
 /// How long a task waits for the machine's role before its thread hands its other tasks over.
 const ROLE_WAIT_MAX: Duration = Duration::from_millis(10);
+/// A disk that completes nothing for this long has stalled. How much waits for it plays no part.
+pub(super) const DISK_STALLED_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) this: Weak<Self>,
     pub(super) machine: Arc<M>,
     pub(super) replica: Arc<Replica>,
     pub(super) bootstrap: Arc<Bootstrap>,
-    pub(super) election: Arc<Election>,
+    /// Has one more reference for each vote request that this member has not answered yet. An
+    /// election that is queued behind one would depose the candidate just after voting for it.
+    pub(super) open_votes: Arc<()>,
+    pub(super) heartbeat_inbox: Inbox,
+    pub(super) entry_inbox: Inbox,
     pub(super) transfer: TransferState,
     pub(super) member_changes: Arc<MemberChanges>,
     pub(super) instance: Mutex<Instance>,
@@ -50,7 +56,7 @@ pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) held: Mutex<VecDeque<HeldBatch<M::Context>>>,
     /// Batches that were forwarded to the leader, by number.
     pub(super) forwarded: Mutex<BTreeMap<u64, ForwardedBatch<M::Context>>>,
-    pub(super) pacing: ForwardPacing,
+    pub(super) pacing: Pacing,
     pub(super) former_leaders: Mutex<FormerLeaders>,
     pub(super) incoming_snapshots: IncomingSnapshots,
     pub(super) retention: LogRetention,
@@ -90,6 +96,22 @@ impl<M: SnapshotMachine> GroupState<M> {
             }
             None => self.machine_role.lock(),
         }
+    }
+
+    pub(super) fn has_stalled_disk(&self) -> bool {
+        self.replica.log.disk().stalled_for() >= DISK_STALLED_AFTER
+    }
+
+    /// Returns whether this member's state and disk allow it to lead.
+    pub(super) fn can_lead(&self) -> bool {
+        self.machine.is_intact() && !self.has_stalled_disk()
+    }
+
+    pub(super) async fn may_campaign(&self) -> bool {
+        // Its log may lack the entry that removed it from the group.
+        self.replica.members().contains(&self.replica.node().0)
+            && self.can_lead()
+            && self.bootstrap.may_campaign().await
     }
 
     pub(super) fn send_to_raft(&self, request: ProposerRequest) {

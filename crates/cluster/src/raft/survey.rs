@@ -218,7 +218,7 @@ pub(super) async fn own_report(replica: &Replica, bootstrap: &Bootstrap) -> Opti
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::LeaderId;
+    use super::super::types::leader_id;
     use super::*;
 
     /// The report of a node whose log ends at `index`, or is empty if it has no voters.
@@ -226,7 +226,7 @@ mod tests {
         let is_blank = voter_sets.is_empty();
         let sets = voter_sets.iter().map(|set| set.iter().copied().collect());
         ReplicaReport {
-            last: (!is_blank).then(|| LogId::new(LeaderId::new(2, 5), index)),
+            last: (!is_blank).then(|| LogId::new(leader_id(2, 5), index)),
             term: 2,
             voter_sets: sets.collect(),
             is_behind: is_blank,

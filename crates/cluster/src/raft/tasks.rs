@@ -1,28 +1,27 @@
-//! Starts openraft and the background tasks of a replica group. Two of them are in this file: one
-//! submits proposals to openraft in order, the other reacts to changes of the leader.
+//! Starts openraft and the background tasks of a replica group. The one in this file reacts to
+//! changes of the leader.
 
-use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::{Config, SnapshotPolicy};
+use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use tokio::sync::mpsc;
-use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
 use super::adapter::Adapter;
-use super::election::Election;
 use super::membership;
 use super::network::Network;
 use super::non_member;
 use super::options::RaftTimeouts;
-use super::pending::ProposerRequest;
+use super::proposer;
+use super::replica;
 use super::shared::{AppliedSender, GroupState, Instance};
 use super::types::Raft;
 use crate::machine::SnapshotMachine;
 
-/// How long the leader may take to report the outcome of a forwarded batch.
+/// How long the leader may take to report the outcome of a forwarded batch, after that of the batch
+/// before it.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a group checks for changes that cause no notification.
 const POLL_EVERY: Duration = Duration::from_millis(200);
@@ -38,8 +37,8 @@ impl<M: SnapshotMachine> GroupState<M> {
             cluster_name: format!("group-{}", self.replica.stream.0),
             heartbeat_interval: times.heartbeat_ms,
             // openraft's random timeout is unused, because `election` starts the elections. It
-            // still uses the minimum as the timeout of a vote request and the maximum as the leader
-            // lease.
+            // still uses it as the timeout of a pre-vote and of a transfer, and the maximum as the
+            // leader lease.
             enable_elect: false,
             election_timeout_min: times.election_ms_max - 1,
             election_timeout_max: times.election_ms_max,
@@ -48,16 +47,18 @@ impl<M: SnapshotMachine> GroupState<M> {
             max_in_snapshot_log_to_keep: 0,
             // A member gets entries instead of a snapshot as long as the log has them.
             replication_lag_threshold: u64::MAX,
+            // A member may have lost its disk or the end of its log. See `bootstrap`.
+            allow_log_reversion: Some(true),
+            // openraft would waive the lease without `transfer` knowing. `election` steps down.
+            removed_leader_step_down: StepDownPolicy::Never,
+            // openraft answers no heartbeat while this is full. It holds only ids of entries.
+            state_machine_channel_size: Some(1 << 24),
             ..Config::default()
         };
         let config = config.validate().map_err(|error| error.to_string())?;
         let network = Network {
-            links: Arc::clone(&self.replica.links),
-            stream: self.replica.stream,
-            log: self.replica.log.clone(),
+            replica: Arc::clone(&self.replica),
             commit_notice_delay: Duration::from_millis(times.commit_notice_delay_ms),
-            transfer_permit: self.transfer.permit().clone(),
-            followers: self.replica.followers.clone(),
             retention: self.retention.clone(),
         };
         let adapter = match resumed {
@@ -72,56 +73,28 @@ impl<M: SnapshotMachine> GroupState<M> {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.replica.raft.set(raft.clone());
         self.proposals.set(sender);
-        tokio::spawn(propose_in_order(raft.clone(), receiver));
+        tokio::spawn(proposer::run(raft.clone(), receiver));
         let watcher = tokio::spawn(watch_leader(Arc::downgrade(self), raft.clone()));
-        let timer = tokio::spawn(Election::run_timer(
-            Arc::downgrade(&self.election),
+        let timer = tokio::spawn(Self::run_election_timer(
+            Arc::downgrade(self),
             raft.clone(),
             times,
         ));
+        let hand_over = tokio::spawn(Self::run_hand_over(Arc::downgrade(self)));
         *self.instance.lock() = Instance {
             times,
             applied,
-            tasks: vec![watcher, timer],
+            tasks: vec![watcher, timer, hand_over],
         };
         Ok(raft)
     }
 }
 
-/// Submits commands to openraft in the order in which they were proposed.
-async fn propose_in_order(raft: Raft, mut requests: mpsc::UnboundedReceiver<ProposerRequest>) {
-    // Keep the receivers, because openraft logs a complaint when one was dropped.
-    let mut responses = VecDeque::new();
-    while let Some(request) = requests.recv().await {
-        let command = match request {
-            ProposerRequest::Propose(command) => command,
-            ProposerRequest::Barrier(taken) => {
-                // This request is queued after the batches. An error means that the group has
-                // stopped and will append nothing more.
-                let _ = raft.with_raft_state(|_| ()).await;
-                let _ = taken.send(());
-                continue;
-            }
-        };
-        // On failure the command is dropped, which notifies its proposer.
-        match raft.client_write_ff(command).await {
-            Ok(response) => responses.push_back(response),
-            Err(error) => tracing::debug!(%error, "dropped a batch: the replica group has stopped"),
-        }
-        while let Some(front) = responses.front_mut()
-            && !matches!(front.try_recv(), Err(TryRecvError::Empty))
-        {
-            responses.pop_front();
-        }
-    }
-}
-
 /// Reacts to leader changes and runs the group's periodic work, until the group stops.
 async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft) {
-    let mut metrics = raft.server_metrics();
     let mut last_leader = None;
     loop {
-        metrics.mark_unchanged();
+        let change = replica::next_change(&raft);
         let Some(shared) = group.upgrade() else {
             return;
         };
@@ -144,6 +117,7 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
         {
             shared.member_changes.set_members(members);
         }
+        shared.pacing.set_round_trip(shared.replica.round_trip());
         shared.retention.release_overflow(&shared.replica);
         shared.abandon_at_former_leaders();
         // The outcome may have been lost in transit.
@@ -152,8 +126,8 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
         // The timer also catches links that come up later.
         let next = shared.replica.links.next_tick(POLL_EVERY);
         drop(shared);
-        let changed = tokio::time::timeout_at(next, metrics.changed()).await;
-        if let Ok(Err(_)) = changed {
+        let changed = tokio::time::timeout_at(next, change).await;
+        if let Ok(false) = changed {
             break;
         }
     }

@@ -1,14 +1,13 @@
 //! The state of a leadership transfer on this node, and the encoding of its permit. `transfer` has
 //! the protocol.
 
-use std::sync::Arc;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 
 use super::encoding::{self, Encoded};
-use super::types::Vote;
+use super::types::VoteRequest;
 use crate::group::NodeId;
 use crate::links::Frame;
 
@@ -20,7 +19,8 @@ pub(super) struct TransferState {
     in_progress: AtomicBool,
     /// Batches that other nodes forwarded during a transfer. Bounded by their proposers.
     deferred: Mutex<Vec<(NodeId, Frame)>>,
-    permit: TransferPermit,
+    /// The terms of the last elections that this member started with a permit.
+    elections: Mutex<Option<RangeInclusive<u64>>>,
 }
 
 impl TransferState {
@@ -63,73 +63,30 @@ impl TransferState {
         }
     }
 
-    pub(super) fn permit(&self) -> &TransferPermit {
-        &self.permit
+    pub(super) fn permit_elections(&self, terms: RangeInclusive<u64>) {
+        *self.elections.lock() = Some(terms);
+    }
+
+    /// Returns whether this member had a permit for the election of this term.
+    pub(super) fn is_permitted(&self, term: u64) -> bool {
+        let elections = self.elections.lock();
+        elections
+            .as_ref()
+            .is_some_and(|terms| terms.contains(&term))
+    }
+
+    /// Forgets the permit if it was for the election of this term.
+    pub(super) fn expire_permit(&self, term: u64) {
+        self.elections.lock().take_if(|terms| terms.contains(&term));
     }
 }
 
-#[derive(Clone, Copy)]
-pub(super) struct Permit {
-    /// The term whose leader gave the permit.
-    given_in: u64,
-    /// The term of the election that it is used for.
-    election: u64,
-}
-
-impl Permit {
-    /// Returns the permit that `TimeoutNow` from `leader` gives to a member with this vote, or
-    /// `None` if the member no longer follows that leader in the permit's term.
-    pub(super) fn for_successor(vote: Vote, leader: NodeId, given_in: u64) -> Option<Self> {
-        (vote == Vote::new_committed(given_in, leader.0)).then(|| Self {
-            given_in,
-            election: given_in + 1,
-        })
-    }
-
-    /// Returns the permit with which the leader of this term campaigns after a failed transfer. It
-    /// skips the term in which its successor would campaign.
-    pub(super) fn for_leader(term: u64) -> Self {
-        Self {
-            given_in: term,
-            election: term + 2,
-        }
-    }
-}
-
-/// The permit of the last election that this member started with one.
-#[derive(Clone, Default)]
-pub(super) struct TransferPermit(Arc<Mutex<Option<Permit>>>);
-
-impl TransferPermit {
-    pub(super) fn set(&self, permit: Permit) {
-        *self.0.lock() = Some(permit);
-    }
-
-    fn of_election(&self, term: u64) -> Option<Permit> {
-        let permit = *self.0.lock();
-        permit.filter(|permit| permit.election == term)
-    }
-
-    /// Returns whether the permit was given for the election of this term.
-    pub(super) fn is_for(&self, term: u64) -> bool {
-        self.of_election(term).is_some()
-    }
-
-    /// Forgets the permit if it was given for the election of this term.
-    pub(super) fn expire(&self, term: u64) {
-        self.0.lock().take_if(|permit| permit.election == term);
-    }
-
-    /// Encodes a vote request. The permit is appended if it was given for this election.
-    pub(super) fn write_vote(
-        &self,
-        request: &VoteRequest<u64>,
-    ) -> Result<Vec<u8>, postcard::Error> {
-        let body = encoding::encode(request)?;
-        match self.of_election(request.vote.leader_id().get_term()) {
-            Some(permit) => postcard::to_extend(&permit.given_in, body),
-            None => Ok(body),
-        }
+/// Encodes a vote request, followed by the term of its permit if it has one.
+pub(super) fn write_vote(request: &VoteRequest) -> Result<Vec<u8>, postcard::Error> {
+    let body = encoding::encode(request)?;
+    match request.leadership_transfer_from {
+        Some(leader) => postcard::to_extend(&leader.leader_id.term, body),
+        None => Ok(body),
     }
 }
 
@@ -148,7 +105,7 @@ pub(super) fn read_timeout_now(body: &[u8]) -> Result<u64, postcard::Error> {
 }
 
 /// Decodes a vote request and the term of the candidate's permit, if it has one.
-pub(super) fn read_vote(body: &[u8]) -> Result<(VoteRequest<u64>, Option<u64>), postcard::Error> {
+pub(super) fn read_vote(body: &[u8]) -> Result<(VoteRequest, Option<u64>), postcard::Error> {
     let (request, rest) = postcard::take_from_bytes(body)?;
     Ok((Encoded::from_form(request), postcard::from_bytes(rest).ok()))
 }
@@ -156,24 +113,17 @@ pub(super) fn read_vote(body: &[u8]) -> Result<(VoteRequest<u64>, Option<u64>), 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::types::Vote;
 
     #[test]
-    fn vote_request_carries_the_permit_only_in_its_election() {
-        let permit = TransferPermit::default();
-        permit.set(Permit {
-            given_in: 4,
-            election: 5,
-        });
-        let round_trip = |term| {
-            let request = VoteRequest::new(Vote::new(term, 2), None);
-            let body = permit.write_vote(&request).expect("it can be written");
-            read_vote(&body).expect("it can be read")
-        };
-        assert_eq!(
-            round_trip(5),
-            (VoteRequest::new(Vote::new(5, 2), None), Some(4))
-        );
-        assert_eq!(round_trip(6).1, None);
+    fn vote_request_carries_the_term_of_its_permit() {
+        let plain = VoteRequest::new(Vote::new(5, 2), None);
+        for term in [None, Some(4)] {
+            let mut request = plain.clone();
+            request.leadership_transfer_from = term.map(|term| Vote::new_committed(term, 1));
+            let body = write_vote(&request).expect("it can be written");
+            assert_eq!(read_vote(&body), Ok((plain.clone(), term)));
+        }
     }
 
     #[test]

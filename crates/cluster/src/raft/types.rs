@@ -16,20 +16,54 @@ openraft::declare_raft_types!(
         R = (),
         NodeId = u64,
         Node = openraft::EmptyNode,
-        Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = SnapshotContent,
-        Responder = openraft::impls::OneshotResponder<TypeConfig>,
-        AsyncRuntime = openraft::TokioRuntime,
+        Responder<T> = openraft::impls::OneshotResponder<Self, T>,
 );
 
-pub(crate) type LogId = openraft::LogId<u64>;
-pub(crate) type LeaderId = openraft::CommittedLeaderId<u64>;
-pub(crate) type Vote = openraft::Vote<u64>;
-pub(crate) type Entry = openraft::Entry<TypeConfig>;
-pub(crate) type StoredMembership = openraft::StoredMembership<u64, openraft::EmptyNode>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::EmptyNode>;
-pub(crate) type StorageError = openraft::StorageError<u64>;
-pub(crate) type Raft = openraft::Raft<TypeConfig>;
+pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
+pub(crate) type LogId = openraft::LogId<LeaderId>;
+pub(crate) type Vote = openraft::Vote<LeaderId>;
+pub(crate) type Membership = openraft::Membership<u64, openraft::EmptyNode>;
+pub(crate) type Payload = openraft::EntryPayload<Command, Membership>;
+pub(crate) type Entry = openraft::Entry<LeaderId, Payload>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
+pub(super) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotContent>;
+pub(super) type Append = openraft::raft::AppendEntriesRequest<TypeConfig>;
+pub(super) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
+pub(super) type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
+pub(super) type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
+pub(super) type CallError = openraft::errors::RPCError<TypeConfig>;
+/// After this error, openraft pauses before it calls the member again.
+pub(super) type NotReachable = openraft::errors::Unreachable<TypeConfig>;
+pub(super) type Raft = openraft::Raft<TypeConfig, super::adapter::Adapter>;
+
+/// The id of a node that does not exist. A vote for it outvotes every candidate of the same term.
+pub(super) const NOBODY: u64 = u64::MAX;
+
+pub(super) fn leader_id(term: u64, node_id: u64) -> LeaderId {
+    LeaderId { term, node_id }
+}
+
+/// Returns a request without entries. A member that has another entry at the index of `prev_log_id`
+/// truncates its log from there.
+pub(super) fn empty_append(
+    vote: Vote,
+    prev_log_id: Option<LogId>,
+    leader_commit: Option<LogId>,
+) -> Append {
+    Append {
+        vote,
+        prev_log_id,
+        entries: Vec::new(),
+        leader_commit,
+    }
+}
+
+/// Returns the last entry that a request shows the leader to have.
+pub(super) fn last_of(request: &Append) -> Option<LogId> {
+    let last = request.entries.last();
+    last.map(|entry| entry.log_id).or(request.prev_log_id)
+}
 
 /// One batch of commands.
 #[derive(Clone)]
@@ -45,6 +79,12 @@ impl fmt::Debug for Command {
         f.debug_struct("Command")
             .field("bytes", &self.payload.len())
             .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.payload.len())
     }
 }
 

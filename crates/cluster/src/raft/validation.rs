@@ -4,20 +4,37 @@
 //! commit index is not in the log, or a reply does not fit its request. A correct node sends none
 //! of these, so such a message is logged and dropped.
 
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
-use openraft::{EmptyNode, EntryPayload, Membership};
+use openraft::EntryPayload;
+use openraft::raft::AppendError;
 use storage::LogStreamId;
 
+use super::encoding::AppendReply;
 use super::log::RaftLog;
-use super::types::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
-use super::workarounds::forged;
-use super::workarounds::inflight_append::last_of;
+use super::types::{
+    Append, AppendResult, LogId, Membership, NOBODY, NotReachable, Raft, SnapshotMeta, Vote,
+    VoteRequest, last_of,
+};
 use crate::group::NodeId;
 
 /// The highest term or log index that a peer may name. Adding to it cannot overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
-type Append = AppendEntriesRequest<TypeConfig>;
+/// The latest leader, and the last entry that this member has accepted from it. openraft relies on
+/// that entry staying in the log until there is another leader.
+#[derive(Default)]
+pub(super) struct Accepted(Option<(Vote, Option<LogId>)>);
+
+impl Accepted {
+    pub(super) fn record(&mut self, leader: Vote, last: Option<LogId>) {
+        if Some((leader, last)) > self.0 {
+            self.0 = Some((leader, last));
+        }
+    }
+
+    pub(super) fn last_from(&self, leader: Vote) -> Option<LogId> {
+        self.0.filter(|(own, _)| *own == leader)?.1
+    }
+}
 
 /// The rule that a message breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -34,7 +51,7 @@ pub(super) enum InvalidMessage {
     OtherMembers,
     #[error("an entry has {bytes} bytes, but this node's journal accepts at most {bytes_max}")]
     TooLarge { bytes: u64, bytes_max: u64 },
-    #[error("it contradicts committed entry {0}")]
+    #[error("it contradicts entry {0}, which is committed or came from the same leader")]
     Committed(LogId),
     #[error("the reply does not fit the request")]
     Reply,
@@ -74,7 +91,7 @@ fn can_share_log(a: LogId, b: LogId) -> bool {
     a.cmp(&b) == a.index.cmp(&b.index)
 }
 
-fn check_membership(membership: &Membership<u64, EmptyNode>) -> Result<(), InvalidMessage> {
+fn check_membership(membership: &Membership) -> Result<(), InvalidMessage> {
     let has_voters = membership
         .get_joint_config()
         .iter()
@@ -82,10 +99,7 @@ fn check_membership(membership: &Membership<u64, EmptyNode>) -> Result<(), Inval
     require(has_voters, InvalidMessage::Membership)
 }
 
-pub(super) fn check_vote_request(
-    request: &VoteRequest<u64>,
-    me: NodeId,
-) -> Result<(), InvalidMessage> {
+pub(super) fn check_vote_request(request: &VoteRequest, me: NodeId) -> Result<(), InvalidMessage> {
     check_vote(request.vote, false, me)
 }
 
@@ -139,22 +153,26 @@ pub(super) fn check_snapshot(
 pub(super) fn replied_vote(vote: Vote, own: Vote) -> Result<Vote, InvalidMessage> {
     check_term(vote.leader_id.term)?;
     if vote.leader_id > own.leader_id && vote.leader_id.node_id == own.leader_id.node_id {
-        return Ok(forged::vote_for_nobody(vote.leader_id.term));
+        return Ok(Vote::new(vote.leader_id.term, NOBODY));
     }
     Ok(vote)
 }
 
+/// Converts the reply to a request with this vote and the entries after `previous` up to `last`.
 pub(super) fn append_reply(
-    reply: AppendEntriesResponse<u64>,
-    request: &Append,
-) -> Result<AppendEntriesResponse<u64>, InvalidMessage> {
-    match reply {
-        AppendEntriesResponse::Success => Ok(reply),
-        AppendEntriesResponse::Conflict if request.prev_log_id.is_some() => Ok(reply),
-        AppendEntriesResponse::HigherVote(vote) if vote > request.vote => {
-            replied_vote(vote, request.vote).map(AppendEntriesResponse::HigherVote)
+    reply: AppendReply,
+    own: Vote,
+    previous: Option<LogId>,
+    last: Option<LogId>,
+) -> Result<AppendResult, InvalidMessage> {
+    match (reply, previous) {
+        (AppendReply::Success, _) => Ok(Ok(last)),
+        (AppendReply::Conflict, Some(log_id)) => {
+            Ok(Err(AppendError::Conflict { log_id, hint: None }))
         }
-        // Followers never send `PartialSuccess`; `inflight_append` derives it on the leader.
+        (AppendReply::HigherVote(vote), _) if vote > own => {
+            Ok(Err(AppendError::HigherVote(replied_vote(vote, own)?)))
+        }
         _ => Err(InvalidMessage::Reply),
     }
 }
@@ -177,12 +195,23 @@ pub(super) fn log_invalid(stream: LogStreamId, from: NodeId, error: InvalidMessa
     tracing::error!(%stream, node = from.0, %error, "dropped an invalid Raft message from another node");
 }
 
-/// Checks that a leader's log ids replace nothing that openraft counts as committed. That can
-/// be more than `divergence` knows of, which goes by the applied entries.
+pub(super) fn log_invalid_reply(
+    stream: LogStreamId,
+    from: NodeId,
+    error: InvalidMessage,
+) -> NotReachable {
+    tracing::error!(%stream, node = from.0, %error, "dropped an invalid Raft reply from another node");
+    NotReachable::new(&error)
+}
+
+/// Checks that a leader's log ids replace nothing up to the entry that was `accepted` from it, and
+/// nothing that openraft counts as committed. That can be more than `divergence` knows of, which
+/// goes by the applied entries.
 pub(super) async fn check_history(
     log: &RaftLog,
     raft: &Raft,
     ids: &[LogId],
+    accepted: Option<LogId>,
 ) -> Result<(), InvalidMessage> {
     let last = log.last_log_id();
     let differs = |id: &LogId| {
@@ -195,13 +224,13 @@ pub(super) async fn check_history(
     }
     let committed = raft.with_raft_state(|state| {
         let membership = *state.membership_state.committed().log_id();
-        state.committed.max(membership)
+        state.local_committed().copied().max(membership)
     });
-    let Ok(Some(committed)) = committed.await else {
+    let Ok(Some(committed)) = committed.await.map(|id| id.max(accepted)) else {
         return Ok(());
     };
     let fits = |id: &LogId| {
-        let is_replaced = log.log_id(id.index).is_some_and(|own| own != *id);
+        let is_replaced = log.conflicts_with(*id);
         can_share_log(*id, committed) && !(is_replaced && id.index <= committed.index)
     };
     require(ids.iter().all(fits), InvalidMessage::Committed(committed))
@@ -212,6 +241,7 @@ pub(super) async fn check_snapshot_history(
     log: &RaftLog,
     raft: &Raft,
     meta: &SnapshotMeta,
+    accepted: Option<LogId>,
 ) -> Result<(), InvalidMessage> {
     let Some(end) = meta.last_log_id else {
         return Ok(());
@@ -219,7 +249,7 @@ pub(super) async fn check_snapshot_history(
     let last = log.last_log_id().filter(|last| last.index < end.index);
     let before = last.or_else(|| log.log_id(end.index.checked_sub(1)?));
     require(before < Some(end), InvalidMessage::Order)?;
-    check_history(log, raft, &[end]).await?;
+    check_history(log, raft, &[end], accepted).await?;
     let own = raft.with_raft_state(|state| state.membership_state.committed().clone());
     let theirs = &meta.last_membership;
     let differs = own.await.is_ok_and(|own| {
@@ -232,13 +262,13 @@ pub(super) async fn check_snapshot_history(
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::super::types::{Command, Entry, LeaderId, StoredMembership};
+    use super::super::types::{Command, Entry, StoredMembership, leader_id};
     use super::*;
 
     const ME: NodeId = NodeId(1);
 
     fn id(term: u64, index: u64) -> LogId {
-        LogId::new(LeaderId::new(term, 2), index)
+        LogId::new(leader_id(term, 2), index)
     }
 
     /// A request of node 2 in term 5.
@@ -321,7 +351,7 @@ mod tests {
             bytes_max: 8,
         };
         assert_eq!(check(EntryPayload::Normal(large)), Err(too_large));
-        let nobody = Membership::new(vec![BTreeSet::new()], ());
+        let nobody = Membership::new_with_defaults(vec![BTreeSet::new()], []);
         assert_eq!(
             check(EntryPayload::Membership(nobody)),
             Err(InvalidMessage::Membership)
@@ -331,11 +361,10 @@ mod tests {
     #[test]
     fn a_snapshot_must_cover_its_membership() {
         let check = |members_at| {
-            let members = Membership::new(vec![BTreeSet::from([1, 2])], ());
+            let members = Membership::new_with_defaults(vec![BTreeSet::from([1, 2])], []);
             let meta = SnapshotMeta {
                 last_log_id: Some(id(4, 10)),
                 last_membership: StoredMembership::new(Some(members_at), members),
-                snapshot_id: String::new(),
             };
             check_snapshot(Vote::new_committed(5, 2), &meta, ME)
         };
@@ -362,19 +391,18 @@ mod tests {
 
     #[test]
     fn a_reply_must_fit_its_request() {
-        use AppendEntriesResponse::{Conflict, HigherVote, PartialSuccess};
-        let first = append(None, &[id(1, 0)]);
-        for reply in [Conflict, PartialSuccess(None), HigherVote(first.vote)] {
-            assert_eq!(append_reply(reply, &first), Err(InvalidMessage::Reply));
+        use AppendReply::{Conflict, HigherVote, PartialSuccess};
+        let (own, log_id) = (Vote::new_committed(5, 2), id(1, 0));
+        let check = |reply, previous| append_reply(reply, own, previous, Some(log_id));
+        for reply in [Conflict, PartialSuccess(None), HigherVote(own)] {
+            assert_eq!(check(reply, None), Err(InvalidMessage::Reply));
         }
-        assert_eq!(
-            append_reply(Conflict, &append(Some(id(1, 0)), &[])),
-            Ok(Conflict)
-        );
+        let conflict = AppendError::Conflict { log_id, hint: None };
+        assert_eq!(check(Conflict, Some(log_id)), Ok(Err(conflict)));
         let forgotten = HigherVote(Vote::new_committed(6, 2));
         assert_eq!(
-            append_reply(forgotten, &first),
-            Ok(HigherVote(Vote::new(6, u64::MAX)))
+            check(forgotten, None),
+            Ok(Err(AppendError::HigherVote(Vote::new(6, NOBODY))))
         );
     }
 }

@@ -6,7 +6,7 @@ use crate::raft::control::{ControlRecord, GroupCheckpoint};
 use crate::raft::network::SnapshotPiece;
 
 fn id(index: u64) -> LogId {
-    LogId::new(LeaderId::new(300, 2), index)
+    LogId::new(leader_id(300, 2), index)
 }
 
 fn leader() -> Vote {
@@ -14,9 +14,9 @@ fn leader() -> Vote {
 }
 
 /// A joint consensus with node 5 as a learner.
-fn members() -> Membership<u64, EmptyNode> {
+fn members() -> Membership {
     let voters = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3, 4])];
-    Membership::new(voters, BTreeSet::from([5]))
+    Membership::new_with_defaults(voters, BTreeSet::from([5]))
 }
 
 fn stored_members() -> StoredMembership {
@@ -47,7 +47,7 @@ fn check<T: Encoded>(value: &T, expected: &str) {
 
 #[test]
 fn appends_and_their_replies_keep_their_bytes() {
-    let mut request = AppendEntriesRequest::<TypeConfig> {
+    let mut request = Append {
         vote: leader(),
         prev_log_id: None,
         entries: Vec::new(),
@@ -73,7 +73,7 @@ fn appends_and_their_replies_keep_their_bytes() {
          0501ac020203",
     );
 
-    use AppendEntriesResponse::{Conflict, HigherVote, PartialSuccess, Success};
+    use AppendReply::{Conflict, HigherVote, PartialSuccess, Success};
     for (reply, expected) in [
         (Ok(Success), "0000"),
         (Ok(PartialSuccess(Some(id(5)))), "000101ac020205"),
@@ -81,7 +81,7 @@ fn appends_and_their_replies_keep_their_bytes() {
         (Ok(HigherVote(leader())), "0003ad020301"),
         (Err(GroupStopped), "010102"),
     ] {
-        check(&reply, expected);
+        check_serde(&reply, expected);
     }
 }
 
@@ -91,7 +91,12 @@ fn votes_and_pre_votes_keep_their_bytes() {
     check(&VoteRequest::new(vote, last), "ad02030001ac020207");
     let reply = Ok(VoteResponse::new(vote, last, true));
     check(&reply, "00ad0203000101ac020207");
-    check(&last, "01ac020207");
+    // Release 0.3.0 writes and reads only the first field of these.
+    check(&PreVote(VoteRequest::new(vote, last)), "01ac020207ad020300");
+    check(
+        &PreVote(VoteResponse::new(vote, last, true)),
+        "01ad02030001ac020207",
+    );
 }
 
 #[test]
@@ -99,7 +104,6 @@ fn snapshots_keep_their_bytes() {
     let meta = SnapshotMeta {
         last_log_id: Some(id(9)),
         last_membership: stored_members(),
-        snapshot_id: "T300-N2-9".to_owned(),
     };
     let (vote, bytes) = (leader(), Bytes::from_static(b"state"));
     check_serde(

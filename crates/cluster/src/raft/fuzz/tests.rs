@@ -23,7 +23,7 @@ fn member_drops_invalid_messages_and_keeps_running() {
     assert!(!run(&step(2, LinkFrameKind::TimeoutNow, &(u64::MAX, true))));
     let misled_leader = [
         elected(),
-        append_reply(2, AppendEntriesResponse::Conflict),
+        append_reply(2, AppendReply::Conflict),
         step(2, LinkFrameKind::ProposeInTerm, &oversized),
     ];
     assert!(!run(&misled_leader.concat()));
@@ -39,7 +39,10 @@ fn a_leader_that_has_removed_itself_makes_no_further_change() {
 fn a_leader_starts_no_change_during_the_joint_consensus_of_another() {
     let sets = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3])];
     let (start, first, joint) = (id(0, 0, 0), id(1, 2, 1), id(1, 2, 2));
-    let entries = vec![batch(first), change(joint, Membership::new(sets, ()))];
+    let entries = vec![
+        batch(first),
+        change(joint, Membership::new_with_defaults(sets, [])),
+    ];
     let input = [
         append(1, 2, start, entries, joint),
         elected(),

@@ -1,6 +1,7 @@
 //! The interfaces through which a Raft log writes its records and reports their positions.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use storage::{LogStreamId, Position};
@@ -13,6 +14,16 @@ pub type LogDone = Box<dyn FnOnce(io::Result<Option<Position>>) + Send>;
 pub trait LogDisk: Send + Sync {
     /// Appends a record and returns at once.
     fn append(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone);
+
+    /// As `append`, for a small record that may become durable before earlier ones.
+    fn append_urgent(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone) {
+        self.append(stream, index, payload, done);
+    }
+
+    /// Returns how long the disk has had work, of any log, without completing some of it.
+    fn stalled_for(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Returns whether the disk is keeping up. If not, publishers should be blocked.
     fn has_capacity(&self) -> bool;

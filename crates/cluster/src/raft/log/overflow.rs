@@ -16,7 +16,7 @@ use crate::raft::types::Entry;
 
 /// A block is read whole for each request, so it holds no more than about one request.
 const BLOCK_ENTRIES_MAX: u64 = 256;
-const BLOCK_BYTES_MAX: usize = 4 << 20;
+const BLOCK_BYTES_MAX: usize = 1 << 20;
 
 /// The blocks of one file, in log order. The file is freed with the last of them. Bounded by the
 /// size that `log_retention` allows the file.

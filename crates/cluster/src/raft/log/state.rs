@@ -3,12 +3,12 @@
 
 use std::collections::VecDeque;
 
-use openraft::{EmptyNode, EntryPayload, Membership};
+use openraft::EntryPayload;
 use storage::Position;
 
 use crate::group::NodeId;
 use crate::raft::control::GroupCheckpoint;
-use crate::raft::types::{Entry, LeaderId, LogId, StoredMembership, Vote};
+use crate::raft::types::{Entry, LeaderId, LogId, Membership, StoredMembership, Vote};
 
 /// The in-memory state of a Raft log.
 pub(crate) struct RaftLogState {
@@ -37,13 +37,13 @@ pub(crate) struct LoggedEntry {
 }
 
 impl RaftLogState {
-    /// Makes a member that was the leader before a restart give up its leadership. openraft would
-    /// continue in the same term. But the others may have entries of that term that are not on this
-    /// disk, and the state machine's unlogged decisions were lost with its memory.
+    /// Makes a member that was the leader before a restart give up its leadership. The others may
+    /// have entries of that term that are not on this disk, and the state machine's unlogged
+    /// decisions were lost with its memory.
     pub(crate) fn resign(&mut self, me: NodeId) {
         if let Some(vote) = &mut self.vote
             && vote.committed
-            && vote.leader_id.voted_for() == Some(me.0)
+            && vote.leader_id.node_id == me.0
         {
             vote.committed = false;
         }
@@ -59,7 +59,7 @@ impl RaftLogState {
     }
 
     /// Returns the latest members, whether or not they are committed. Takes linear time.
-    pub(in crate::raft) fn members(&self) -> &Membership<u64, EmptyNode> {
+    pub(in crate::raft) fn members(&self) -> &Membership {
         let mut newest_first = self.entries.iter().rev();
         let logged = newest_first.find_map(|logged| match &logged.entry.payload {
             EntryPayload::Membership(members) => Some(members),

@@ -4,18 +4,16 @@
 //! `transfer_snapshot` are left out: they expect a snapshot to be a copy of the applied state,
 //! whereas ours stands for the checkpoints and is read only when it is sent.
 
-use std::fmt::Debug;
-
 use bytes::Bytes;
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{LogState, RaftLogReader};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{LogState, StorageError};
 
 use super::*;
 use crate::raft::ReplayedLog;
 use crate::raft::adapter::{Adapter, Applier};
 use crate::raft::spool::Spool;
-use crate::raft::types::{Command, LeaderId, SnapshotSource, TypeConfig};
+use crate::raft::types::{Command, SnapshotSource, TypeConfig, leader_id};
 
 /// A disk on which every record becomes durable at once.
 struct Synced;
@@ -48,27 +46,10 @@ fn empty_log() -> RaftLog {
 /// fills it with blank entries. It also drops entries that a case appends after purging them.
 struct GapFilling(RaftLog);
 
-impl RaftLogReader<TypeConfig> for GapFilling {
-    async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
-        &mut self,
-        range: R,
-    ) -> Result<Vec<Entry>, StorageError> {
-        self.0.try_get_log_entries(range).await
-    }
-
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
-        self.0.limited_get_log_entries(start, end).await
-    }
-}
-
 impl RaftLogStorage<TypeConfig> for GapFilling {
     type LogReader = RaftLog;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         self.0.get_log_state().await
     }
 
@@ -76,19 +57,11 @@ impl RaftLogStorage<TypeConfig> for GapFilling {
         self.0.get_log_reader().await
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.0.save_vote(vote).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        self.0.read_vote().await
-    }
-
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
@@ -98,7 +71,7 @@ impl RaftLogStorage<TypeConfig> for GapFilling {
         entries.retain(|entry| entry.log_id.index >= first);
         let gap_end = entries.first().map_or(0, |entry| entry.log_id.index);
         let last = self.0.last_log_id();
-        let leader = last.map_or(LeaderId::new(0, 0), |last| last.leader_id);
+        let leader = last.map_or(leader_id(0, 0), |last| last.leader_id);
         let gap = (self.0.last_index()..gap_end).map(move |index| Entry {
             log_id: LogId::new(leader, index),
             payload: EntryPayload::Blank,
@@ -106,11 +79,11 @@ impl RaftLogStorage<TypeConfig> for GapFilling {
         self.0.append(gap.chain(entries), callback).await
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.0.truncate(log_id).await
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.0.truncate_after(last).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         self.0.purge(log_id).await
     }
 }
@@ -152,7 +125,7 @@ impl Applier for Stateless {
 struct Builder;
 
 impl StoreBuilder<TypeConfig, GapFilling, Adapter> for Builder {
-    async fn build(&self) -> Result<((), GapFilling, Adapter), StorageError> {
+    async fn build(&self) -> Result<((), GapFilling, Adapter), StorageError<TypeConfig>> {
         let adapter = Adapter::new(Arc::new(Stateless(empty_log())));
         Ok(((), GapFilling(empty_log()), adapter))
     }
@@ -179,7 +152,9 @@ cases! {
     get_membership_from_log_gt_sm_last_applied_1
     get_membership_from_log_gt_sm_last_applied_2
     get_initial_state_without_init
-    get_initial_state_membership_from_log_and_sm
+    get_initial_state_membership_from_empty_log_and_sm
+    get_initial_state_membership_from_sm_inlog_is_smaller
+    get_initial_state_membership_from_log_insm_is_smaller
     get_initial_state_with_state
     get_initial_state_last_log_gt_sm
     get_initial_state_last_log_lt_sm
@@ -197,8 +172,12 @@ cases! {
     purge_logs_upto_0
     purge_logs_upto_5
     purge_logs_upto_20
-    delete_logs_since_11
-    delete_logs_since_0
+    delete_logs_after_11
+    delete_logs_after_5
+    delete_logs_after_0
+    delete_logs_after_none
+    entries_stream
+    log_reader_reads_new_entries
     append_to_log
     apply_single
     apply_multiple

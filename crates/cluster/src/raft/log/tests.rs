@@ -1,19 +1,15 @@
 //! Tests of the Raft log and of the state that it saves.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use openraft::RaftLogReader;
-use openraft::raft::AppendEntriesRequest;
 use openraft::storage::RaftLogStorage;
-use tokio::time::Instant;
 
 use super::*;
 use crate::group::NodeId;
-use crate::raft::types::LeaderId;
-use crate::raft::workarounds::commit_notice::CommitNotices;
+use crate::raft::types::leader_id;
 
 fn voted(vote: Vote) -> RaftLogState {
     RaftLogState {
@@ -40,12 +36,8 @@ fn members(index: u64, nodes: [u64; 3]) -> StoredMembership {
     let voters = nodes
         .into_iter()
         .collect::<std::collections::BTreeSet<u64>>();
-    let nodes: std::collections::BTreeMap<_, _> = voters
-        .iter()
-        .map(|node| (*node, Default::default()))
-        .collect();
-    let log_id = LogId::new(LeaderId::new(1, 1), index);
-    StoredMembership::new(Some(log_id), openraft::Membership::new(vec![voters], nodes))
+    let log_id = LogId::new(leader_id(1, 1), index);
+    StoredMembership::new(Some(log_id), voters.into())
 }
 
 #[test]
@@ -87,7 +79,7 @@ async fn the_commit_index_advances_before_entries_are_applied() {
     let disk = Arc::new(Unsynced);
     let mut log = RaftLog::new(LogStreamId(1), state, disk.clone(), disk);
     assert_eq!(log.commit_index(), 0);
-    let committed = LogId::new(LeaderId::new(3, 1), 6);
+    let committed = LogId::new(leader_id(3, 1), 6);
     log.save_committed(Some(committed)).await.unwrap();
     assert_eq!((log.commit_index(), log.committed()), (7, None));
 }
@@ -102,7 +94,7 @@ fn checkpoint_covers_a_snapshot_whose_record_is_not_durable_yet() {
         disk.clone(),
         disk.clone(),
     );
-    let installed = LogId::new(LeaderId::new(2, 2), 40);
+    let installed = LogId::new(leader_id(2, 2), 40);
     let recording = std::pin::pin!(log.installed(installed, members(7, [1, 2, 3])));
     let waker = std::task::Waker::noop();
     let recorded = recording.poll(&mut std::task::Context::from_waker(waker));
@@ -119,7 +111,7 @@ fn log_covers_a_received_snapshot_only_once_it_is_installed() {
         let log = RaftLog::new(LogStreamId(1), voted(Vote::new(3, 1)), disk.clone(), disk);
         let (machine, applied) = watch::channel(None);
         log.track_applied(applied);
-        let (arrived, mut own) = (LogId::new(LeaderId::new(2, 2), 40), log.clone());
+        let (arrived, mut own) = (LogId::new(leader_id(2, 2), 40), log.clone());
         let mut purging = Box::pin(own.purge(arrived));
         assert!((&mut purging).now_or_never().is_none());
         assert_eq!(log.covered(0).0, None);
@@ -135,40 +127,6 @@ fn log_covers_a_received_snapshot_only_once_it_is_installed() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_commit_notice_is_left_out_only_for_entries_that_follow_a_recent_acknowledgement() {
-    let blank = |index| Entry {
-        log_id: LogId::new(LeaderId::new(1, 1), index),
-        payload: EntryPayload::Blank,
-    };
-    let request = |previous: Option<u64>, entries| AppendEntriesRequest {
-        vote: Vote::new_committed(1, 1),
-        prev_log_id: previous.map(|index| blank(index).log_id),
-        entries,
-        leader_commit: None,
-    };
-    let mut state = voted(Vote::new_committed(1, 1));
-    assert!(state.put(blank(0), None));
-    let log = RaftLog::new(
-        LogStreamId(1),
-        state,
-        Arc::new(Unsynced),
-        Arc::new(Unsynced),
-    );
-    let mut notices = CommitNotices::new(Duration::from_millis(1));
-    notices.record_success(&request(None, vec![blank(0)]), Instant::now());
-    let (notice, probe) = (request(Some(0), vec![]), request(Some(1), vec![]));
-    assert!(!notices.is_superseded(&notice, &log).await);
-
-    assert!(log.0.state.lock().put(blank(1), None));
-    assert!(notices.is_superseded(&notice, &log).await);
-    assert!(!notices.is_superseded(&probe, &log).await);
-    let entries = request(Some(0), vec![blank(1)]);
-    assert!(!notices.is_superseded(&entries, &log).await);
-    tokio::time::advance(Duration::from_secs(1)).await;
-    assert!(!notices.is_superseded(&notice, &log).await);
-}
-
 #[test]
 fn a_member_that_followed_remembers_its_leader() {
     let mut state = voted(Vote::new_committed(3, 2));
@@ -178,7 +136,7 @@ fn a_member_that_followed_remembers_its_leader() {
 
 #[tokio::test]
 async fn a_member_is_sent_no_entries_when_the_first_that_it_needs_is_purged() {
-    let id = |index| LogId::new(LeaderId::new(1, 1), index);
+    let id = |index| LogId::new(leader_id(1, 1), index);
     let mut state = voted(Vote::new(1, 1));
     for log_id in (0..4).map(id) {
         let payload = EntryPayload::Blank;
