@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use integration_tests::{Publication, QueueSpec, expect_soon};
+use integration_tests::{Properties, Publication, QueueSpec, expect_soon};
 
 use self::Damage::*;
 use self::File::*;
@@ -50,7 +50,7 @@ fn start() -> TestCluster {
     let cluster = TestCluster::of_nodes(3, &[SMALL[0], SMALL[1], "quorum.groups=2"]);
     let channel = cluster.channel(3);
     channel.declare(&QueueSpec::quorum(QUEUE));
-    channel.declare(&QueueSpec::quorum(CLASSIC).argument("x-queue-type", "classic"));
+    channel.declare(&QueueSpec::durable(CLASSIC));
     channel.declare(&QueueSpec::quorum("filler"));
     cluster.expect_led([QUEUE, "filler"].map(str::to_owned).into_iter());
     channel.confirm_select();
@@ -62,7 +62,7 @@ fn start() -> TestCluster {
         }
         for queue in [QUEUE, CLASSIC] {
             assert!(channel.publish_confirmed(
-                &Publication::to_queue(queue, text(queue, number)).persistent()
+                &Publication::to_queue(queue, text(queue, number)).with(Properties::persistent())
             ));
         }
     }
@@ -171,12 +171,16 @@ fn expect_recovery_from(damage: Damage) {
     assert!(
         cluster
             .node(3)
-            .log()
+            .stderr_tail()
             .contains("a classic queue may have lost messages")
     );
     let channel = cluster.channel(3);
     channel.confirm_select();
-    assert!(channel.publish_confirmed(&Publication::to_queue(CLASSIC, "new").persistent()));
+    assert!(
+        channel.publish_confirmed(
+            &Publication::to_queue(CLASSIC, "new").with(Properties::persistent())
+        )
+    );
     channel.close();
     cluster.stop_and_start(3);
     let intact = match damage {
@@ -241,8 +245,11 @@ fn members_wait_until_the_loss_of_the_last_copy_is_accepted() {
             for node in ALL.map(|node| cluster.node(node)) {
                 let said = &said;
                 scope.spawn(move || {
-                    let _waiting = node.expect_unready_start(None, &[], "sluicemq accept-loss");
-                    said.wait();
+                    let log =
+                        node.start_until_logged_then(None, &[], "sluicemq accept-loss", || {
+                            said.wait();
+                        });
+                    assert!(!log.contains("\nready "), "{log}");
                 });
             }
         });

@@ -443,6 +443,18 @@ impl BrokerProcess {
         options: &[&str],
         words: &str,
     ) -> String {
+        self.start_until_logged_then(data_dir, options, words, || ())
+    }
+
+    /// As [`Self::start_until_logged`], but the process runs until `then` has returned.
+    #[track_caller]
+    pub fn start_until_logged_then(
+        &self,
+        data_dir: Option<&Path>,
+        options: &[&str],
+        words: &str,
+        then: impl FnOnce(),
+    ) -> String {
         let log = BrokerLog::new();
         let mut command = self.command_in(data_dir.unwrap_or(self.data_dir.path()));
         let command = command.args(options).stderr(log.writer());
@@ -451,6 +463,7 @@ impl BrokerProcess {
         while !log.since(0).contains(words) && Instant::now() < deadline {
             std::thread::sleep(READY_LOOK_AGAIN);
         }
+        then();
         end(&mut child);
         let text = log.since(0);
         assert!(text.contains(words), "expected {words:?}; came:\n{text}");

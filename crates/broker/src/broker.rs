@@ -140,9 +140,15 @@ impl Broker {
 
     /// Like `open_without_timers`, but a cluster member recovers damaged files from its peers.
     async fn open_or_recover(options: BrokerOptions, startup: &Startup) -> Result<Self, OpenError> {
-        let cause = match Self::open_without_timers(options.clone()).await {
-            Err(cause) if cause.is_lost_data() => cause,
-            opened => return opened,
+        // An accepted loss can be in items that no start reads.
+        let files = member_recovery::accepted_losses(&options);
+        let cause = if files.is_empty() || options.cluster.is_none() {
+            match Self::open_without_timers(options.clone()).await {
+                Err(cause) if cause.is_lost_data() => cause,
+                opened => return opened,
+            }
+        } else {
+            OpenError::Lost { files }
         };
         let waiting = Arc::new(());
         let (own, startup, caller) = (options.clone(), startup.clone(), Arc::downgrade(&waiting));

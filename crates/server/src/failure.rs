@@ -167,9 +167,9 @@ pub(crate) enum Failure {
     /// The storage failed while the broker ran.
     #[error(
         "the storage failed: {0}; the broker stopped to avoid confirming messages that it cannot \
-         store. Repair the disk and restart the broker, which recovers all confirmed messages. If a \
-         file is damaged, run `sluicemq accept-loss` on the data directory first; a cluster member \
-         then fetches its quorum queues from the other nodes"
+         store. Repair the disk and restart the broker, which recovers all confirmed messages. A \
+         cluster member fetches damaged data from the other nodes; a standalone node with a damaged \
+         file needs `sluicemq accept-loss` first"
     )]
     Storage(String),
     /// The cluster's leader lacks entries that this node holds as committed.

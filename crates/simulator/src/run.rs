@@ -277,7 +277,7 @@ fn read_logs(plan: &Plan, filter: Option<Targets>) {
             filter.with_target("openraft", LevelFilter::OFF)
         }
     };
-    let has_disk_damage = plan.scenario == Some(Scenario::DamagedSegments);
+    let has_disk_damage = plan.is_scrubbed() || plan.scenario == Some(Scenario::DamagedSegments);
     let branches = without_openraft(Targets::new().with_default(LevelFilter::INFO));
     tracing_subscriber::registry()
         .with(

@@ -509,3 +509,23 @@ fn read_blob(file: &dyn DiskFile, path: &Path, location: &BlobLocation) -> Resul
     }
     Ok(blob.into())
 }
+
+/// Fails if the checkpoint file is missing although journal files or segments exist; it is always
+/// created first. Without it, the owner would treat all stored data as leftovers of deleted queues.
+pub(crate) fn require_checkpoint_file(
+    disk: &dyn Disk,
+    dir: &Path,
+    filled_later: &[&Path],
+) -> Result<()> {
+    let names = |dir: &Path| disk.list(dir).during("list", dir);
+    if names(dir)?.iter().any(|name| name == NAME) {
+        return Ok(());
+    }
+    for later in filled_later {
+        if !names(later)?.is_empty() {
+            let path = dir.join(NAME);
+            return Err(StorageError::Missing { path });
+        }
+    }
+    Ok(())
+}

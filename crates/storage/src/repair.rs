@@ -13,6 +13,7 @@ use std::sync::Arc;
 pub use self::correction::correct_flipped_bits;
 use crate::check::read_whole;
 use crate::checkpoint::Checkpoints;
+use crate::checkpoint::require_checkpoint_file;
 use crate::damage::FileCheck;
 use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, RealDisk};
@@ -24,7 +25,6 @@ use crate::manifest::{self, Manifest};
 use crate::options::Options;
 use crate::replacement::{Replacement, copy_aside, rename_aside};
 use crate::segment;
-use crate::storage::require_checkpoint_file;
 use crate::verify::{file_at, find_losses};
 
 /// What the owner gives up or changes beyond the lost files, so that the rest is consistent.

@@ -68,7 +68,8 @@ pub struct DamagedDirectory {
 }
 
 impl DamagedDirectory {
-    /// Reads a directory, after correcting what `correct_flipped_bits` would.
+    /// Reads a directory, after correcting what `correct_flipped_bits` would. Of a segment with an
+    /// intact footer, it verifies the items only if that is among the `suspects`.
     ///
     /// # Errors
     /// The directory is in use, has a newer format, or cannot be listed or written.
@@ -76,12 +77,13 @@ impl DamagedDirectory {
         disk: Arc<dyn Disk>,
         dir: &Path,
         corrects: fn(LogStreamId) -> bool,
+        suspects: &[LostFile],
     ) -> Result<Self> {
         let lock: Arc<dyn DiskLock> = lock(&*disk, dir)?.into();
         let (mut unreadable, mut corrected) = (Vec::new(), Vec::new());
         let mut this = with_readable_files(&*disk, &mut unreadable, || {
             loop {
-                let this = Self::read_once(&disk, dir, &lock)?;
+                let this = Self::read_once(&disk, dir, &lock, suspects)?;
                 let changed = correct_files(&*disk, this.findings.keys().collect(), corrects)?;
                 if changed.is_empty() {
                     return Ok(this);
@@ -106,13 +108,20 @@ impl DamagedDirectory {
         Ok(this)
     }
 
-    fn read_once(disk: &Arc<dyn Disk>, dir: &Path, lock: &Arc<dyn DiskLock>) -> Result<Self> {
+    fn read_once(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        lock: &Arc<dyn DiskLock>,
+        suspects: &[LostFile],
+    ) -> Result<Self> {
+        let mut segments = SegmentFiles::list(Arc::clone(disk), dir)?;
+        segments.suspects = suspects.to_vec();
         let mut this = Self {
             findings: BTreeMap::new(),
             replaced: Vec::new(),
             checkpoints: BTreeMap::new(),
             journal: Vec::new(),
-            segments: Arc::new(SegmentFiles::list(Arc::clone(disk), dir)?),
+            segments: Arc::new(segments),
             last_ids: BTreeMap::new(),
             disk: Arc::clone(disk),
             dir: dir.to_path_buf(),

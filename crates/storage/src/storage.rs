@@ -143,7 +143,7 @@ impl Storage {
             disk.create_dir(created).during("create", created)?;
         }
         disk.sync_dir(dir).during("sync", dir)?;
-        require_checkpoint_file(&*disk, dir, &[&journal_dir, &segments_dir])?;
+        checkpoint::require_checkpoint_file(&*disk, dir, &[&journal_dir, &segments_dir])?;
         let stored = manifest::read(&*disk, dir)?;
         let losses = find_losses(&*disk, dir, stored.as_ref().map(|stored| &stored.listing))?;
         if !losses.is_empty() {
@@ -517,26 +517,6 @@ fn wait_for_journal(running: &Running, retry: &ShortageRetry) {
     if !finished() {
         retry.abort();
     }
-}
-
-/// Fails if the checkpoint file is missing although journal files or segments exist; it is always
-/// created first. Without it, the owner would treat all stored data as leftovers of deleted queues.
-pub(crate) fn require_checkpoint_file(
-    disk: &dyn Disk,
-    dir: &Path,
-    filled_later: &[&Path],
-) -> Result<()> {
-    let names = |dir: &Path| disk.list(dir).during("list", dir);
-    if names(dir)?.iter().any(|name| name == checkpoint::NAME) {
-        return Ok(());
-    }
-    for later in filled_later {
-        if !names(later)?.is_empty() {
-            let path = dir.join(checkpoint::NAME);
-            return Err(StorageError::Missing { path });
-        }
-    }
-    Ok(())
 }
 
 fn join(thread: Option<JoinHandle<()>>) {

@@ -13,6 +13,7 @@ use storage::ReplayedRecord;
 
 use crate::client::channel_state::ChannelState;
 use crate::format::batch::NewMessage;
+use crate::format::stream_block::StreamBlock;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::peer_events::PeerEvents;
@@ -102,6 +103,9 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Keeps a batch whose queue is not declared yet. Returns the queue if it has been declared in
     /// the meantime.
     fn keep_early_batch(&self, queue: QueueId, record: &ReplayedRecord) -> Option<Arc<Queue>>;
+
+    /// Returns another node's block with this offset of a stream. Blocks.
+    fn fetch_block(&self, stream: QueueId, offset: u64) -> Option<Arc<StreamBlock>>;
 
     /// Reloads the list of nodes from the metadata.
     fn refresh_nodes(&self);

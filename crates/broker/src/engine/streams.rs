@@ -318,7 +318,16 @@ impl Engine {
             // The reader must not skip what no other node was asked for.
             return ReadOutcome::End;
         }
-        self.read_replica(stream, offset).await
+        let (outcome, id) = (self.read_replica(stream, offset).await, stream.id);
+        // The repair may lack the disk space to store a copy that exists.
+        if stream.has_lost(offset, &outcome)
+            && let Some(cluster) = self.cluster()
+            && let Ok(Some(block)) =
+                tokio::task::spawn_blocking(move || cluster.fetch_block(id, offset)).await
+        {
+            return ReadOutcome::Block(block);
+        }
+        outcome
     }
 
     /// Reads on a blocking thread, so that readers of old messages delay no other work.

@@ -134,7 +134,7 @@ fn give_up_unreadable(
         }
         storage::accept_loss(dir, &repair)?
     } else if known.is_clustered {
-        member_recovery::accept_loss(dir)?;
+        member_recovery::accept_loss(dir, &repair.damaged)?;
         Vec::new()
     } else if has_states {
         storage::accept_loss(dir, &plan_repair(dir, known, checked, repair)?)?

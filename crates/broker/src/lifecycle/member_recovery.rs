@@ -19,7 +19,7 @@ mod remains;
 mod round;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -68,7 +68,18 @@ pub(crate) fn recover(
     };
     let data_dir = options.open_data_dir();
     let identity = identity::load(&data_dir, cluster.node)?;
-    let mut dir = DamagedDirectory::read(options.disk.clone(), &options.data_dir, has_no_messages)?;
+    let accepted = accepted_losses(options);
+    let named = Vec::from_iter(
+        accepted
+            .iter()
+            .filter_map(|line| storage::file_at(Path::new(line.split(' ').next()?))),
+    );
+    let mut dir = DamagedDirectory::read(
+        options.disk.clone(),
+        &options.data_dir,
+        has_no_messages,
+        &named,
+    )?;
     for file in &dir.replaced {
         tracing::warn!(file = %file.path.display(), original = %file.original.display(),
             "rewrote a file that had a flipped bit or a read error; check the disk");
@@ -83,10 +94,7 @@ pub(crate) fn recover(
         Some(id) => identity.adopt(id)?,
         None => identity.set_blank(identity.cluster_id().is_none()),
     }
-    let accepted = data_dir.read(LOSS_ACCEPTED).unwrap_or_default();
-    let accepted = String::from_utf8_lossy(&accepted);
-    let is_loss_accepted =
-        findings(&dir, &options.data_dir).all(|own| accepted.lines().any(|line| line == own));
+    let is_loss_accepted = findings(&dir, &options.data_dir).all(|own| accepted.contains(&own));
     let mut recovery = MemberRecovery {
         options,
         cluster,
@@ -131,9 +139,22 @@ fn findings(dir: &DamagedDirectory, data_dir: &Path) -> impl Iterator<Item = Str
     })
 }
 
+/// Returns the findings that [`accept_loss`] has stored. Each begins with the name of its file.
+pub(crate) fn accepted_losses(options: &BrokerOptions) -> Vec<String> {
+    let stored = options
+        .open_data_dir()
+        .read(LOSS_ACCEPTED)
+        .unwrap_or_default();
+    String::from_utf8_lossy(&stored)
+        .lines()
+        .map(str::to_owned)
+        .collect()
+}
+
 /// Lets the next start give up what the damaged files lack now, if no other node can supply it.
-pub(super) fn accept_loss(path: &Path) -> Result<(), StorageError> {
-    let dir = DamagedDirectory::read(Arc::new(RealDisk), path, has_no_messages)?;
+pub(super) fn accept_loss(path: &Path, damaged: &BTreeSet<PathBuf>) -> Result<(), StorageError> {
+    let damaged = Vec::from_iter(damaged.iter().filter_map(|path| storage::file_at(path)));
+    let dir = DamagedDirectory::read(Arc::new(RealDisk), path, has_no_messages, &damaged)?;
     let lines = String::from_iter(findings(&dir, path).map(|line| line + "\n"));
     let written = DataDir::local(path).replace(LOSS_ACCEPTED, lines.as_bytes());
     written.map_err(|source| StorageError::Io {

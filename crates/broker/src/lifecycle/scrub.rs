@@ -131,6 +131,10 @@ impl Scrub {
                 .due_in(self.interval, clock::now().0);
             let is_due = timeout(due_in, self.requested.notified()).await.is_err();
             if is_due || self.state.lock().is_requested {
+                if let Some(replication) = node.upgrade().and_then(|node| node.replication.clone())
+                {
+                    replication.compare_replicas();
+                }
                 let this = self.clone();
                 if spawn_blocking(move || this.verify_all()).await.is_err() {
                     return;

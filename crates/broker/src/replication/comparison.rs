@@ -68,13 +68,10 @@ impl Replication {
         }
     }
 
-    /// Hands over the groups in which this member differs, and starts the comparisons that are due.
+    /// Starts the comparisons that are due.
     pub(super) fn tick_comparisons(self: &Arc<Self>) {
         let mut due = Vec::new();
         for (id, group) in (1..).map(GroupId).zip(self.queue_groups()) {
-            if !group.machine().is_intact() {
-                self.start_transfer(&**group);
-            }
             if group.machine().comparison.is_due() {
                 due.push((id, group.machine().clone()));
             }

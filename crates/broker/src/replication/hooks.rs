@@ -19,6 +19,7 @@ use super::rpc::Leader;
 use crate::client::channel_state::ChannelState;
 use crate::engine::hooks::ClusterHooks;
 use crate::format::batch::NewMessage;
+use crate::format::stream_block::StreamBlock;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::peer_events::PeerEvents;
@@ -26,6 +27,10 @@ use crate::queue::readers::Readers;
 use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 
 impl ClusterHooks for Replication {
+    fn fetch_block(&self, stream: QueueId, offset: u64) -> Option<Arc<StreamBlock>> {
+        Replication::fetch_block(self, stream, offset)
+    }
+
     fn settle_remote(
         &self,
         queue: &Queue,

@@ -55,12 +55,6 @@ impl ReplicatedGroup {
         }
     }
 
-    /// Returns false while this member is known to differ from the majority. It then neither leads
-    /// nor sends snapshots.
-    pub(super) fn is_intact(&self) -> bool {
-        self.comparison.is_intact()
-    }
-
     pub(super) fn resync(&self) -> &Resync {
         &self.resync
     }
@@ -245,6 +239,11 @@ impl StateMachine for ReplicatedGroup {
             && !self
                 .replication()
                 .is_some_and(|replication| replication.early_batches.has_any(self.stream()))
+    }
+
+    /// Returns false while this member is known to differ from the majority.
+    fn is_intact(&self) -> bool {
+        self.comparison.is_intact()
     }
 
     fn become_leader(&self) {

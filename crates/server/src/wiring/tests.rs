@@ -296,6 +296,8 @@ fn wired_options(settings: &Settings) -> String {
         (
             broker.data_dir,
             broker.storage,
+            broker.scrub_interval,
+            broker.scrub_bytes_per_second,
             broker.groups,
             broker.defaults
         ),

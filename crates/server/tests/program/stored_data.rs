@@ -237,5 +237,8 @@ fn a_cluster_opens_whole_and_a_member_that_lost_a_segment_refetches_it() {
     let dir = root.path().join("node-2");
     fs::remove_file(dir.join("segments/0000000000000000-00000001.segment")).expect("it is there");
     run_cluster(root.path(), LINKS, assert_whole);
-    assert!(dir.join("set-aside-1").exists());
+    assert!(
+        dir.join("segments/0000000000000000-00000002.segment")
+            .exists()
+    );
 }

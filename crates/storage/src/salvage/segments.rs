@@ -32,6 +32,8 @@ pub struct SegmentFiles {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     pub(super) listed: BTreeMap<SegmentKey, ListedSegment>,
+    /// The files whose items are verified even if their footer is intact.
+    pub(super) suspects: Vec<LostFile>,
 }
 
 /// Returns the names in a directory, or none if it is missing.
@@ -56,7 +58,12 @@ impl SegmentFiles {
         {
             listed.entry(key).or_default();
         }
-        Ok(Self { disk, dir, listed })
+        Ok(Self {
+            disk,
+            dir,
+            listed,
+            suspects: Vec::new(),
+        })
     }
 
     /// Returns the sequence numbers of a store's segments, in order.
@@ -79,6 +86,15 @@ impl SegmentFiles {
         if let Some(kind) = segment_loss(&*self.disk, &path, listed)? {
             let file = LostFile::Segment(key.0, key.1);
             return Err(StorageError::Lost(vec![Loss { path, file, kind }]));
+        }
+        if self.suspects.contains(&LostFile::Segment(key.0, key.1))
+            && self.read(key)?.contains(&None)
+        {
+            return Err(StorageError::Corrupt {
+                path,
+                offset: 0,
+                what: "invalid items",
+            });
         }
         let file = self.disk.open(&path).during("open", &path)?;
         segment::read_ids(key, &path, file, listed.bytes)

@@ -84,7 +84,7 @@ impl Replication {
         groups + usize::from(metadata)
     }
 
-    pub(in crate::replication) fn start_transfer<C>(&self, group: &dyn ReplicaGroup<C>) -> bool {
+    fn start_transfer<C>(&self, group: &dyn ReplicaGroup<C>) -> bool {
         let status = group.status();
         if status.leader != Some(self.me()) {
             return false;

@@ -192,7 +192,7 @@ impl ReplicatedGroup {
         if !knows_all || replication.early_batches.has_any(self.stream()) {
             return Err(SnapshotError::UndeclaredQueues);
         }
-        if !self.is_intact() {
+        if !self.comparison.is_intact() {
             return Err(SnapshotError::ReplicaDiffers);
         }
         let offer_to =
@@ -234,7 +234,8 @@ impl ReplicatedGroup {
             }
         }
         out.flush()?;
-        self.is_intact()
+        self.comparison
+            .is_intact()
             .then_some(0)
             .ok_or(SnapshotError::ReplicaDiffers)
     }
