@@ -84,7 +84,7 @@ impl Replication {
         groups + usize::from(metadata)
     }
 
-    fn start_transfer<C>(&self, group: &dyn ReplicaGroup<C>) -> bool {
+    pub(super) fn start_transfer<C>(&self, group: &dyn ReplicaGroup<C>) -> bool {
         let status = group.status();
         if status.leader != Some(self.me()) {
             return false;
