@@ -19,6 +19,7 @@ mod diagnosis;
 mod differences;
 mod disk_limits;
 mod external_users;
+mod failover;
 mod fairness;
 mod faults;
 mod federation;

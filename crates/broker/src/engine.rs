@@ -119,6 +119,8 @@ pub(crate) struct Engine {
     pub(crate) publish_rates: PublishRates,
     pub(crate) maintenance: Maintenance,
     pub(crate) tombstones: Tombstones,
+    /// When a limit at which a replicated queue refuses messages was last changed.
+    pub(crate) rejecting_limit_changed_at: parking_lot::Mutex<Option<std::time::Instant>>,
     pub(crate) journal_index: JournalIndex,
     pub(crate) direct_replies: DirectReplies,
     pub(crate) recent_histories: RecentHistories,
@@ -168,6 +170,7 @@ impl Engine {
             publish_rates: PublishRates::default(),
             maintenance: Maintenance::default(),
             tombstones: Tombstones::default(),
+            rejecting_limit_changed_at: Default::default(),
             journal_index: JournalIndex::default(),
             direct_replies: DirectReplies::default(),
             recent_histories: RecentHistories::default(),

@@ -439,6 +439,12 @@ impl GroupLogs {
         Some(last)
     }
 
+    pub(crate) fn has_pending_removals(&self, group: GroupId) -> bool {
+        self.with_pending_removals(group, |ends| ends.last_pending())
+            .flatten()
+            .is_some()
+    }
+
     /// Returns the commit status of this removal batch and all earlier ones.
     pub(crate) fn commit_status(
         &self,

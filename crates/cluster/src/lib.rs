@@ -35,7 +35,7 @@ pub use links::{
     NetworkFuture, NodeIdentity, PeerStatus, Secret, Securing, Service, StoreIdentity,
     StoredIdentity, TcpNetwork, TcpOptions, TcpTransport, Transport, UniqueId, Unreachable,
 };
-pub use machine::{Abandoned, CommittedEntry, Scratch, SnapshotMachine, StateMachine};
+pub use machine::{Abandoned, CommittedEntry, RequestId, Scratch, SnapshotMachine, StateMachine};
 #[cfg(any(test, fuzzing))]
 pub use raft::fuzz;
 pub use raft::{

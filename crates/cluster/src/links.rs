@@ -295,7 +295,10 @@ impl Links {
     /// Handles a frame for a group that is not open, as happens just after a start. Raft repeats
     /// its own messages, but a forwarded batch is sent once, and later batches wait for its outcome.
     fn on_frame_without_group(&self, from: NodeId, frame: &Frame) {
-        if frame.kind == LinkFrameKind::ProposeInTerm {
+        if matches!(
+            frame.kind,
+            LinkFrameKind::ProposeInTerm | LinkFrameKind::Request
+        ) {
             let (kind, body) = (LinkFrameKind::Outcome, [OUTCOME_NOT_LEADER]);
             // If the link back is down, the sender abandons the batch when that link comes up.
             let _ = self.send(from, kind, frame.group, frame.number, &body);

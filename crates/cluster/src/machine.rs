@@ -2,6 +2,7 @@
 //! implementation.
 
 use std::io;
+use std::time::Instant;
 
 use bytes::Bytes;
 use storage::Position;
@@ -24,6 +25,17 @@ pub struct CommittedEntry {
     /// Whether another node forwarded the entry to this one. If it refers to earlier entries, a
     /// former leader made that decision, and this leader does not know of it yet.
     pub forwarded: bool,
+}
+
+/// Identifies a batch, so that it is committed once however often its node sends it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequestId {
+    /// The node that has proposed it.
+    pub node: NodeId,
+    /// Differs each time that the node opens the group.
+    pub epoch: u64,
+    /// Increases by one with each batch.
+    pub sequence: u64,
 }
 
 /// Why a batch's contexts are returned without the batch being applied.
@@ -72,6 +84,38 @@ pub trait StateMachine: Send + Sync + 'static {
     /// is applied here.
     fn committed_remotely(&self, payload: Bytes, contexts: Vec<Self::Context>, result: Bytes) {
         let _ = (payload, contexts, result);
+    }
+
+    /// As `committed_remotely`, for a request whose result was lost with the leader that applied it.
+    fn committed_without_result(
+        &self,
+        payload: Bytes,
+        contexts: Vec<Self::Context>,
+        _proposed_at: Instant,
+    ) {
+        self.abandon(payload, contexts, Abandoned::LeadershipLost);
+    }
+
+    /// Returns whether this node's batches get an id, so that a change of leader abandons none. Once
+    /// this is true, it must stay so, and the next two methods must be implemented.
+    fn has_request_ids(&self) -> bool {
+        false
+    }
+
+    /// Adds an id to a batch.
+    fn with_request_id(payload: Bytes, _id: RequestId) -> Bytes {
+        payload
+    }
+
+    /// Returns the id of a batch, if it has one.
+    fn request_id(_payload: &[u8]) -> Option<RequestId> {
+        None
+    }
+
+    /// Returns whether a batch without an id is still wanted. If not, it is abandoned instead of being
+    /// passed to a leader. This must not propose.
+    fn is_wanted(&self, _contexts: &[Self::Context]) -> bool {
+        true
     }
 
     /// Returns whether all applied entries have taken effect. The state machine does not become the

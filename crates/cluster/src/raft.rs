@@ -11,6 +11,7 @@
 //! | `adapter` | Applying entries, and telling the state machine its role |
 //! | `forwarding`, `divergence` | Getting batches to the leader in order; protection against diverged histories |
 //! | `shared` | `GroupState`: the state machine, the batches in flight, and the parts below |
+//! | `requests`, `open_requests`, `sessions` | Batches with an id, which are repeated until they are committed once |
 //! | `network`, `snapshot_receive` | Sending Raft messages; receiving snapshots |
 //! | `append_stream`, `heartbeats`, `append_call` | A leader's requests to one member |
 //! | `previous_release`, `options` | Peers of release 0.3.0; timeouts and start modes |
@@ -55,6 +56,7 @@ mod log_retention;
 mod membership;
 mod network;
 mod non_member;
+mod open_requests;
 mod options;
 mod pacing;
 mod pending;
@@ -62,8 +64,10 @@ mod previous_release;
 mod proposer;
 mod replay;
 mod replica;
+mod requests;
 mod restart;
 mod salvage;
+mod sessions;
 mod shared;
 mod snapshot_receive;
 mod spool;

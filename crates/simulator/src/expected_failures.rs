@@ -12,8 +12,8 @@ use crate::plan::aimed::AimedFault::{
     Transfer,
 };
 use crate::queues::Queue::{
-    self, AutoAcked, AutoDelete, Exclusive, Expiring, Fetched, Plain, PlainClassic, Purged,
-    PurgedClassic, Replies, Retries,
+    self, AutoAcked, AutoDelete, Exclusive, Expiring, Fetched, PlainClassic, Purged, PurgedClassic,
+    Replies, Retries,
 };
 
 const ISOLATION: &[AimedFault] = &[IsolateSender, IsolateReceiver];
@@ -71,7 +71,6 @@ const ALL: &[(Check, &str, &[AimedFault], &[Queue])] = &[
     (Check::ExtraCount, "requeue/start/lost", &[Lost], &[Retries]),
     (Check::ExtraCount, "reject/start/lost", &[Lost], &[]),
     // What is on its way between two nodes is not sent again, and its client is not told.
-    (Check::PlainLoss, "publish-plain/ProposeInTerm.2-1/leader-loss", BROKEN_LINK, &[Plain]),
     (Check::PlainLoss, "publish-plain-classic/Publish.2-1/reset", BROKEN_LINK, &[PlainClassic]),
     (Check::AutoAckLoss, "deliver-auto-ack/Deliver.1-2/reset", BROKEN_LINK, &[AutoAcked]),
     (Check::ReplyLoss, "direct-reply/DirectReplyTo.1-2/reset", BROKEN_LINK, &[Replies]),

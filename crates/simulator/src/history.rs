@@ -119,6 +119,8 @@ pub(crate) enum Check {
     MinorityConfirm,
     /// Confirms resume within 3 s of a fault of one node
     FailoverTime,
+    /// A fault of one node causes no nack on the others
+    FailoverNack,
     /// Saturated disks alone cause no nack and no election
     Overload,
 }

@@ -19,6 +19,7 @@ pub enum Feature {
     MessageAccounting,
     /// Since 0.4.0: work queue arguments without effect are accepted, and the shovels of
     /// 0.2.0 are marked. It precedes the other upgrades, which would hide the origin of the shovels.
+    /// It also enables [`Metadata::has_request_ids`].
     CompatibleDeclarations,
 }
 
@@ -26,6 +27,11 @@ impl Metadata {
     /// Returns whether `MetadataChange::EnableFeature` has been applied for this feature.
     pub fn has_feature(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    /// Returns whether all nodes read the ids of batches and of deletions, and `QueueDeleteReason::Replaced`.
+    pub fn has_request_ids(&self) -> bool {
+        self.has_feature(Feature::CompatibleDeclarations)
     }
 
     /// Returns the changes that are still needed to reach the rules and features of this release, in

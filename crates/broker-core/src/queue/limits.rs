@@ -36,9 +36,17 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
+    /// Returns the messages and bytes above which the queue refuses messages, if it ever does.
+    pub fn rejecting_limits(&self) -> Option<(u64, u64)> {
+        let limits = (self.rules.max_length, self.rules.max_bytes);
+        (matches!(self.rules.overflow, OverflowAction::Refuse { .. })
+            && limits != (u64::MAX, u64::MAX))
+            .then_some(limits)
+    }
+
     /// Returns whether a leader may have refused the message that was restored last. It had no more
     /// messages than this machine, which may count the unacked and the pending dead letters too.
-    pub(super) fn may_have_refused_newest(&self) -> bool {
+    pub fn may_have_refused_newest(&self) -> bool {
         let counts = self.counts();
         matches!(self.rules.overflow, OverflowAction::Refuse { .. })
             && (counts.messages() > self.rules.max_length || counts.bytes() > self.rules.max_bytes)

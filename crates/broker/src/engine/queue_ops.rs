@@ -153,9 +153,13 @@ impl Engine {
         if let Some(peers) = self.context.peers() {
             peers.limits_changed(queue);
         }
+        let limits = queue.rejecting_limits();
         // Followers need the rules too: they use them to compute the expiry of messages, and may
         // become the leader.
         queue.set_rules(settings);
+        if queue.rejecting_limits() != limits {
+            *self.rejecting_limit_changed_at.lock() = Some(std::time::Instant::now());
+        }
         queue.limit_first_deliveries(&self.context);
         self.with_queue(queue, |deferred| {
             queue.enforce_rules(&self.context, deferred)

@@ -7,7 +7,8 @@
 //! parses a message.
 //!
 //! ```text
-//! batch     = version u8 · command*
+//! batch     = version u8 · command* · request id, in version 5
+//! request id = node u64 · epoch u64 · sequence number u64
 //! publish   = 1 · meta · targets u16 · queue id u64 * targets · blob length u32 · blob
 //! meta      = flags u8 · priority u8 · published_at u64 · expires_at u64
 //!           · delivery_count u32 · acquired_count u32
@@ -28,8 +29,8 @@
 //! ```
 //!
 //! Version 2 adds the delivery state *unacked*. Version 3 adds the commands 6 to 8. Version 4 adds
-//! command 9 and the delivery state *maybe delivered*. A batch has the lowest version that covers its
-//! commands.
+//! command 9 and the delivery state *maybe delivered*. Version 5 adds the request id. A batch has the
+//! lowest version that covers its contents.
 
 use std::ops::Range;
 
@@ -37,6 +38,7 @@ use amqp::Properties;
 use broker_core::queue::{EntryId, KeyDecisions};
 use broker_core::{Timestamp, dead_letter};
 use bytes::{Buf, BufMut, Bytes};
+use cluster::{NodeId, RequestId};
 
 use super::delivery_state::{DELIVERY_STATE_BYTES, DeliveryState, RequeueState};
 use super::message_view::MessageView;
@@ -52,6 +54,9 @@ const BATCH_VERSION_WITH_UNACKED: u8 = 2;
 const BATCH_VERSION_WITH_STREAMS: u8 = 3;
 /// The first byte of a batch that has [`KeyDecisions`] or a [`RequeueState::MaybeDelivered`].
 const BATCH_VERSION_WITH_WORK_QUEUES: u8 = 4;
+/// The first byte of a batch that ends with a [`RequestId`].
+const BATCH_VERSION_WITH_ID: u8 = 5;
+const REQUEST_ID_BYTES: usize = 24;
 
 const PUBLISH: u8 = 1;
 const REMOVE: u8 = 2;
@@ -316,6 +321,30 @@ pub(crate) fn put_keys(out: &mut Vec<u8>, queue: u64, decisions: &KeyDecisions) 
     out.extend(decisions.forgotten.iter().flat_map(|id| id.0.to_le_bytes()));
 }
 
+/// Ends a batch with its id.
+pub(crate) fn with_request_id(batch: Bytes, id: RequestId) -> Bytes {
+    let mut batch = Vec::from(batch);
+    raise_version(&mut batch, BATCH_VERSION_WITH_ID);
+    batch.reserve_exact(REQUEST_ID_BYTES);
+    batch.extend(
+        [id.node.0, id.epoch, id.sequence]
+            .map(u64::to_le_bytes)
+            .as_flattened(),
+    );
+    batch.into()
+}
+
+pub(crate) fn request_id(batch: &[u8]) -> Option<RequestId> {
+    let mut id = &batch
+        .strip_prefix(&[BATCH_VERSION_WITH_ID])?
+        .last_chunk::<REQUEST_ID_BYTES>()?[..];
+    Some(RequestId {
+        node: NodeId(id.get_u64_le()),
+        epoch: id.get_u64_le(),
+        sequence: id.get_u64_le(),
+    })
+}
+
 fn raise_version(batch: &mut [u8], needed: u8) {
     if let Some(version) = batch.first_mut() {
         *version = needed.max(*version);
@@ -444,15 +473,19 @@ pub(crate) struct BatchCommands<'a> {
 
 impl<'a> BatchCommands<'a> {
     pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
-        match batch.first() {
-            Some(&(BATCH_VERSION..=BATCH_VERSION_WITH_WORK_QUEUES)) => Ok(Self {
-                batch,
-                at: 1,
-                publish_head: &[],
-            }),
-            Some(&version) => Err(BatchError::Version(version)),
-            None => Err(BatchError::Truncated(0)),
-        }
+        let batch = match batch.first() {
+            Some(&(BATCH_VERSION..=BATCH_VERSION_WITH_WORK_QUEUES)) => batch,
+            Some(&BATCH_VERSION_WITH_ID) if batch.len() > REQUEST_ID_BYTES => {
+                &batch[..batch.len() - REQUEST_ID_BYTES]
+            }
+            Some(&BATCH_VERSION_WITH_ID) | None => return Err(BatchError::Truncated(batch.len())),
+            Some(&version) => return Err(BatchError::Version(version)),
+        };
+        Ok(Self {
+            batch,
+            at: 1,
+            publish_head: &[],
+        })
     }
 
     /// If the next command is a publish with the same meta and targets as the last one, consumes it

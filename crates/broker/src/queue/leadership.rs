@@ -54,6 +54,14 @@ impl Queue {
         });
     }
 
+    /// Returns the limits at which the leader of a replicated queue refuses messages, if it ever does.
+    pub(crate) fn rejecting_limits(&self) -> Option<(u64, u64)> {
+        let state = self
+            .lock_unloaded()
+            .filter(|_| self.driver.is_replicated())?;
+        state.machine.rejecting_limits()
+    }
+
     /// Returns whether this node has stopped leading since the caller checked. Must be called under
     /// the queue's lock.
     ///

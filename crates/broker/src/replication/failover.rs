@@ -34,5 +34,6 @@ mod active_consumer;
 pub(crate) mod cleanup;
 mod fencing;
 pub(super) mod lost_log;
+pub(super) mod lost_results;
 pub(crate) mod resync;
 pub(crate) mod settle_replay;

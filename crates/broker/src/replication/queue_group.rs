@@ -1,25 +1,28 @@
 //! The state machine of a replicated group of queues: what a member does as a follower, and when
 //! the leader changes. The leader applies batches through `engine::apply`.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
 use bytes::Bytes;
-use cluster::{Abandoned, CommittedEntry, RaftGroup, StateMachine};
+use cluster::{Abandoned, CommittedEntry, RaftGroup, RequestId, StateMachine};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use storage::{LogStreamId, ReplayedRecord};
 
 use super::Replication;
 use super::comparison::GroupComparison;
+use super::failover::lost_results::LostResults;
 use super::failover::resync::Resync;
 use super::snapshot::backoff::SnapshotBackoff;
 use crate::engine::apply::QueueGroupMachine;
 use crate::engine::complete;
 use crate::engine::restore::restore_batch;
-use crate::format::batch::{BatchCommand, BatchCommands, message_bytes, publishes_max};
+use crate::format::batch::{self, BatchCommand, BatchCommands, message_bytes, publishes_max};
 use crate::format::ids::{ENTRY_ID_MAX, group_of};
 use crate::format::outcome;
 use crate::log::completion::Completion;
@@ -37,6 +40,7 @@ pub(crate) struct ReplicatedGroup {
     local: QueueGroupMachine,
     replication: Weak<Replication>,
     resync: Resync,
+    pub(super) lost_results: LostResults,
     pub(super) comparison: GroupComparison,
     pub(super) snapshot_backoff: SnapshotBackoff,
     /// Held while a snapshot or a correction replaces the state of queues.
@@ -49,6 +53,7 @@ impl ReplicatedGroup {
             local: QueueGroupMachine::new(&replication.engine, stream),
             replication: replication.weak_self.clone(),
             resync: Resync::default(),
+            lost_results: LostResults::default(),
             comparison: GroupComparison::default(),
             snapshot_backoff: SnapshotBackoff::default(),
             replacement: Mutex::default(),
@@ -75,6 +80,19 @@ impl ReplicatedGroup {
         {
             on_remote_batch_completed(&replication.engine, payload);
         }
+    }
+
+    /// Releases what this node holds for a batch that another node has committed.
+    fn record_remote_commit(
+        &self,
+        replication: &Replication,
+        payload: &[u8],
+        completions: &[Completion],
+    ) {
+        let engine = &replication.engine;
+        engine.drain_backlog(group_of(self.stream()), message_bytes(payload));
+        engine.mark_removals_committed(self.stream(), completions);
+        self.complete_as_non_member(replication, payload);
     }
 
     /// Applies a committed batch, and returns the response for a node that has forwarded it.
@@ -153,6 +171,12 @@ impl ReplicatedGroup {
             touched.push(queue.clone());
             Some(queue)
         });
+        if let Some(id) = batch::request_id(&entry.payload).filter(|id| id.node == replication.me())
+            && let Some(group) = group_of(self.stream())
+        {
+            self.lost_results
+                .record_applied(&engine.context, group, id, &touched);
+        }
         for queue in touched {
             engine.refresh_size(&queue);
         }
@@ -194,20 +218,35 @@ impl StateMachine for ReplicatedGroup {
     }
 
     fn committed_remotely(&self, payload: Bytes, completions: Vec<Completion>, response: Bytes) {
-        let Some(replication) = self.replication() else {
-            return;
-        };
-        if completions.is_empty() {
-            return;
+        if let Some(replication) = self.replication().filter(|_| !completions.is_empty()) {
+            self.record_remote_commit(&replication, &payload, &completions);
+            replication.report_remote_outcomes(&completions, &outcome::decode(&response));
         }
-        replication
-            .engine
-            .drain_backlog(group_of(self.stream()), message_bytes(&payload));
-        replication
-            .engine
-            .mark_removals_committed(self.stream(), &completions);
-        self.complete_as_non_member(&replication, &payload);
-        replication.report_remote_outcomes(&completions, &outcome::decode(&response));
+    }
+
+    fn committed_without_result(
+        &self,
+        payload: Bytes,
+        completions: Vec<Completion>,
+        proposed_at: Instant,
+    ) {
+        if let Some(replication) = self.replication().filter(|_| !completions.is_empty()) {
+            self.record_remote_commit(&replication, &payload, &completions);
+            self.lost_results.add(payload, completions, proposed_at);
+        }
+    }
+
+    fn has_request_ids(&self) -> bool {
+        self.replication()
+            .is_some_and(|own| own.has_request_ids.load(Ordering::Acquire))
+    }
+
+    fn with_request_id(payload: Bytes, id: RequestId) -> Bytes {
+        batch::with_request_id(payload, id)
+    }
+
+    fn request_id(payload: &[u8]) -> Option<RequestId> {
+        batch::request_id(payload)
     }
 
     /// Asks a follower without a metadata lease to wait, because a message gets the TTL that its

@@ -21,6 +21,9 @@ impl Replication {
         self.tick_alarms();
         self.tick_disk_holds();
         self.tick_lease();
+        for group in self.queue_groups() {
+            group.machine().lost_results.tick(self);
+        }
         self.tick_latencies();
         self.tick_metadata_compaction();
         if self.engine.maintenance.is_drained() {

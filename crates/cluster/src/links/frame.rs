@@ -54,6 +54,8 @@ pub(crate) enum LinkFrameKind {
     TransferNotice = 16,
     /// A forwarded batch, prefixed with the only term in which it may be accepted (u64).
     ProposeInTerm = 17,
+    /// A forwarded batch with an id (`raft::requests`).
+    Request = 18,
 }
 
 impl LinkFrameKind {
@@ -89,6 +91,7 @@ impl LinkFrameKind {
             15 => Self::Relay,
             16 => Self::TransferNotice,
             17 => Self::ProposeInTerm,
+            18 => Self::Request,
             _ => return None,
         })
     }
@@ -148,7 +151,12 @@ impl Frame {
     pub(crate) fn is_retried(frame: &[u8]) -> bool {
         matches!(
             frame.first().copied().and_then(LinkFrameKind::of),
-            Some(LinkFrameKind::Append | LinkFrameKind::Snapshot | LinkFrameKind::ProposeInTerm)
+            Some(
+                LinkFrameKind::Append
+                    | LinkFrameKind::Snapshot
+                    | LinkFrameKind::ProposeInTerm
+                    | LinkFrameKind::Request
+            )
         )
     }
 

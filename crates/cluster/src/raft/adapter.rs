@@ -114,10 +114,21 @@ impl<M: SnapshotMachine> GroupState<M> {
             role.own_term = id.leader_id.term;
         }
         self.update_machine_role(&mut role);
-        let mut proposer = None;
+        let (mut proposer, mut answer) = (None, None);
         if let Some(command) = command {
             proposer = take_proposer::<M>(&command);
-            self.apply_batch(id, command, &role, &mut proposer);
+            if let Some(Proposer::Request(own)) = proposer
+                && own.node == self.replica.node()
+            {
+                proposer = self
+                    .requests
+                    .lock()
+                    .take(own.sequence)
+                    .map(|open| open.batch.into());
+            }
+            let request = M::request_id(&command.payload);
+            let result = self.apply_batch(id, command, &role, &mut proposer);
+            answer = request.and_then(|own| Some((own, self.record_applied(id, own, result)?)));
         }
         drop(role);
         applied.send_replace(Some(id));
@@ -125,16 +136,20 @@ impl<M: SnapshotMachine> GroupState<M> {
         if let Some(Proposer::Local { .. }) = proposer {
             self.in_flight.fetch_sub(1, Ordering::AcqRel);
             self.notify_observer();
+            self.send_requests();
+        } else if let Some((request, outcome)) = answer {
+            self.answer(request, outcome);
         }
     }
 
+    /// Returns the result if this member has appended the batch as another node's request.
     fn apply_batch(
         &self,
         log_id: LogId,
         command: Command,
         role: &MachineRole,
         proposer: &mut Option<Proposer<M::Context>>,
-    ) {
+    ) -> Option<Bytes> {
         let contexts = match proposer {
             Some(Proposer::Local { contexts, .. }) => std::mem::take(contexts),
             _ => Vec::new(),
@@ -144,13 +159,17 @@ impl<M: SnapshotMachine> GroupState<M> {
             payload: command.payload,
             at: self.replica.log.position(log_id.index),
             leading: role.leading && log_id.leader_id.term == role.own_term,
-            forwarded: matches!(proposer, Some(Proposer::Remote { .. })),
+            forwarded: matches!(
+                proposer,
+                Some(Proposer::Remote { .. } | Proposer::Request(_))
+            ),
         };
         let result = self.machine.apply(entry, contexts);
         if let Some(Proposer::Remote { node, number }) = proposer {
-            let outcome = ProposalOutcome::Committed(result);
+            let outcome = ProposalOutcome::Committed(result.clone());
             self.send_outcome(*node, *number, &outcome);
         }
+        matches!(proposer, Some(Proposer::Request(_))).then_some(result)
     }
 }
 

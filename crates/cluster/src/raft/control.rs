@@ -8,11 +8,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::encoding;
+use super::sessions::CommittedRequests;
 use super::types::{LeaderId, LogId, Membership, StoredMembership, Vote};
 
 /// The version byte of control records and checkpoints.
-const VERSION: u8 = 3;
-/// Release 0.1.0 wrote this version, which differs only in having no `ControlRecord::Committed`.
+const VERSION: u8 = 4;
+/// Version 3 has no requests. Version 2, of release 0.1.0, has no `ControlRecord::Committed` either.
 const VERSION_MIN: u8 = 2;
 
 /// A record of the control stream.
@@ -51,6 +52,8 @@ pub(crate) enum ControlRecord {
     Behind(bool),
     /// Entries up to this one are committed. See `divergence`.
     Committed(#[serde(with = "encoding")] LogId),
+    /// These requests came with a snapshot.
+    Requests(CommittedRequests),
 }
 
 /// The Raft state that must survive the recycling of journal files.
@@ -69,9 +72,18 @@ pub(crate) struct GroupCheckpoint {
     pub(crate) leaders: Vec<(u64, LeaderId)>,
     /// As in `ControlRecord::Behind`.
     pub(crate) behind: bool,
+    pub(crate) requests: CommittedRequests,
 }
 
 impl GroupCheckpoint {
+    pub(crate) fn read(bytes: &[u8]) -> Result<Self, ControlError> {
+        match bytes.first() {
+            // The zero is an empty table of requests.
+            Some(VERSION_MIN..VERSION) => read(&[bytes, &[0]].concat()),
+            _ => read(bytes),
+        }
+    }
+
     /// Returns the leader of a batch whose `ControlRecord::Leader` this checkpoint covers.
     pub(crate) fn leader_at(&self, index: u64) -> Option<LeaderId> {
         let saved = self.leaders.iter().rfind(|(from, _)| *from <= index);
@@ -106,7 +118,7 @@ pub(crate) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Control
 
 /// Returns the voters that a group's saved state names, if it can be read.
 pub fn voters_in_state(saved: &[u8]) -> Option<Vec<u64>> {
-    let saved: GroupCheckpoint = read(saved).ok()?;
+    let saved = GroupCheckpoint::read(saved).ok()?;
     Some(saved.membership.voter_ids().collect())
 }
 

@@ -1,4 +1,5 @@
-//! Gets each batch to the leader, in order. A batch is proposed locally if this node leads,
+//! Gets each batch without an id to the leader, in order: those of the metadata, and all while a node
+//! runs release 0.3.0. The others are `requests`. A batch is proposed locally if this node leads,
 //! *forwarded* if another node does, and *held* while neither is possible.
 //!
 //! Batches are numbered in the order of submission. All forwarded batches that await an outcome
@@ -65,9 +66,12 @@ impl<M: SnapshotMachine> GroupState<M> {
     pub(super) fn submit(&self, batch: Batch<M::Context>) {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
         self.pacing.on_submitted();
+        if self.machine.has_request_ids() {
+            return self.submit_request(batch);
+        }
         let mut held = self.held.lock();
         let number = self.replica.links.next_call_id();
-        let routed = if held.is_empty() {
+        let routed = if held.is_empty() && self.machine.is_wanted(&batch.contexts) {
             self.route(number, batch)
         } else {
             Err(batch)
@@ -139,15 +143,22 @@ impl<M: SnapshotMachine> GroupState<M> {
         Ok(())
     }
 
-    /// Routes the held batches in order, until one cannot be routed.
+    /// Routes the held batches in order, until one cannot be routed, and then the requests.
     pub(super) fn release_held(&self) {
-        let mut held = self.held.lock();
+        let (mut held, mut unwanted) = (self.held.lock(), Vec::new());
         while let Some(HeldBatch { number, batch }) = held.pop_front() {
-            if let Err(batch) = self.route(number, batch) {
+            if !self.machine.is_wanted(&batch.contexts) {
+                unwanted.push(batch);
+            } else if let Err(batch) = self.route(number, batch) {
                 held.push_front(HeldBatch { number, batch });
-                return;
+                break;
             }
         }
+        drop(held);
+        for batch in unwanted {
+            self.refuse(batch.into(), Abandoned::LeadershipLost);
+        }
+        self.send_requests();
     }
 
     /// Holds a batch again, at its old position, after a node that is no longer the leader rejected
@@ -222,6 +233,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         let expired = self.former_leaders.lock().take_expired(Instant::now());
         for node in expired {
             self.abandon_forwarded(Some(node));
+            self.stop_awaiting(node);
         }
     }
 
@@ -237,6 +249,9 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Proposes another node's batch, or replies that this node is not the leader.
     pub(super) fn propose_for(&self, from: NodeId, frame: &Frame) {
+        if frame.kind == LinkFrameKind::Request {
+            return self.on_request(from, frame);
+        }
         let number = frame.number;
         let (mut batch, leading) = (&frame.body[..], self.replica.leading_term());
         // A batch for an earlier term may have been abandoned, and later batches may have been
@@ -272,6 +287,7 @@ impl<M: SnapshotMachine> GroupState<M> {
                 self.machine.abandon(payload, contexts, why);
                 self.notify_observer();
             }
+            Proposer::Request(id) => self.answer(id, ProposalOutcome::NotLeader),
             Proposer::Remote { node, number } => {
                 self.send_outcome(node, number, &ProposalOutcome::Refused)
             }

@@ -18,6 +18,7 @@ use super::latest::Latest;
 use super::log::{LogDisk, LogObserver, RaftLog};
 use super::log_retention::LogRetention;
 use super::membership::MemberChanges;
+use super::open_requests::OpenRequests;
 use super::options::{RaftTimeouts, StartMode};
 use super::pacing::Pacing;
 use super::pending::HeldBatch;
@@ -125,6 +126,8 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             in_flight: AtomicUsize::new(0),
             held: Mutex::default(),
             forwarded: Mutex::default(),
+            requests: Mutex::new(OpenRequests::new(links.node())),
+            sessions: Mutex::default(),
             pacing: Pacing::default(),
             former_leaders: Mutex::default(),
             incoming_snapshots: IncomingSnapshots::default(),
@@ -310,6 +313,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             tracing::warn!(stream = %self.replica().stream, %error, "failed to stop a replica group cleanly");
         }
         self.shared.abandon_forwarded(None);
+        self.shared.abandon_requests();
         let held: Vec<_> = self.shared.held.lock().drain(..).collect();
         for HeldBatch { batch, .. } in held {
             self.shared.refuse(batch.into(), Abandoned::Closed);
@@ -344,7 +348,9 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
     }
 
     fn has_capacity(&self) -> bool {
-        self.replica().log.disk().has_capacity() && self.shared.held.lock().is_empty()
+        self.replica().log.disk().has_capacity()
+            && self.shared.held.lock().is_empty()
+            && !self.shared.requests.lock().has_unsent()
     }
 
     fn status(&self) -> GroupStatus {

@@ -38,7 +38,7 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
             },
             LinkFrameKind::Vote => this.on_vote(from, frame),
             LinkFrameKind::Snapshot => this.on_snapshot(from, frame),
-            LinkFrameKind::ProposeInTerm => this.on_propose(from, frame),
+            LinkFrameKind::ProposeInTerm | LinkFrameKind::Request => this.on_propose(from, frame),
             LinkFrameKind::Outcome => this.on_outcome(from, &frame),
             LinkFrameKind::TimeoutNow => this.on_timeout_now(from, &frame),
             LinkFrameKind::PreVote => this.on_pre_vote(from, frame),
@@ -63,6 +63,7 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
     fn down(&self, node: NodeId) {
         self.incoming_snapshots.forget(node);
         self.abandon_forwarded(Some(node));
+        self.stop_awaiting(node);
         self.release_held();
     }
 }
@@ -107,11 +108,21 @@ impl<M: SnapshotMachine> GroupState<M> {
         let stored = match postcard::from_bytes(&frame.body) {
             Ok(SnapshotPiece::Begin { vote, meta }) => self.machine.scratch().map(|scratch| {
                 let chunks = Spool::new(scratch);
-                self.incoming_snapshots
-                    .begin(key, ReceivedSnapshot { vote, meta, chunks });
+                self.incoming_snapshots.begin(
+                    key,
+                    ReceivedSnapshot {
+                        vote,
+                        meta,
+                        chunks,
+                        requests: Default::default(),
+                    },
+                );
             }),
             Ok(SnapshotPiece::Chunk { number, bytes }) => {
                 self.incoming_snapshots.chunk(key, number, &bytes)
+            }
+            Ok(SnapshotPiece::Requests(requests)) => {
+                return self.incoming_snapshots.set_requests(key, requests);
             }
             Ok(SnapshotPiece::End { chunks }) => {
                 return self.on_snapshot_end(from, frame.number, chunks);
@@ -140,7 +151,12 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Installs a snapshot. Returns this member's vote, or `None` if it refuses the snapshot.
     async fn install(&self, from: NodeId, received: ReceivedSnapshot) -> Option<Vote> {
-        let ReceivedSnapshot { vote, meta, chunks } = received;
+        let ReceivedSnapshot {
+            vote,
+            meta,
+            chunks,
+            requests,
+        } = received;
         let raft = self.replica.raft()?;
         if let Err(error) = validation::check_snapshot(vote, &meta, self.replica.node()) {
             validation::log_invalid(self.replica.stream, from, error);
@@ -176,6 +192,9 @@ impl<M: SnapshotMachine> GroupState<M> {
             let heartbeat = empty_append(vote, Some(end), None);
             raft.append_entries(heartbeat).await.map(drop).ok()?;
         }
+        if !requests.is_empty() {
+            self.replica.log.add_requests(requests).await.ok()?;
+        }
         // The reply vouches for the log, and no checkpoint of the snapshot may precede a truncation.
         self.replica.log.writes().wait_for_all().await.ok()?;
         tracing::info!(stream = %self.replica.stream, chunks = chunks.len(), from = from.0,
@@ -198,6 +217,9 @@ impl<M: SnapshotMachine> GroupState<M> {
         let now = Instant::now();
         self.former_leaders.lock().on_outcome(from, now);
         let outcome = ProposalOutcome::read(&frame.body);
+        if self.requests.lock().all.contains_key(&frame.number) {
+            return self.on_request_outcome(from, frame.number, outcome);
+        }
         if let ProposalOutcome::NotLeader = outcome {
             return self.hold_again(frame.number);
         }
@@ -219,7 +241,9 @@ impl<M: SnapshotMachine> GroupState<M> {
                 self.machine.committed_remotely(payload, contexts, result);
                 self.notify_observer();
             }
-            ProposalOutcome::Refused | ProposalOutcome::NotLeader => {
+            ProposalOutcome::Refused
+            | ProposalOutcome::NotLeader
+            | ProposalOutcome::CommittedEarlier => {
                 self.refuse(forwarded.into(), Abandoned::LeadershipLost);
             }
         }

@@ -27,7 +27,9 @@ use self::pending_writes::PendingWrites;
 use self::state::LoggedEntry;
 pub(crate) use self::state::RaftLogState;
 use super::control::{self, ControlRecord};
+use super::sessions::CommittedRequests;
 use super::types::{Entry, LogId, StoredMembership, Vote};
+use crate::machine::RequestId;
 
 /// A handle to the log, shared by openraft's components.
 #[derive(Clone)]
@@ -150,6 +152,18 @@ impl RaftLog {
         drop(void);
         let record = ControlRecord::Installed { log_id, membership };
         self.write_control(&record, None).await
+    }
+
+    /// Records an applied request. Its entry stands for that until the next checkpoint.
+    pub(super) fn record_request(&self, entry: LogId, id: RequestId) {
+        self.0.state.lock().requests.record(entry, id);
+    }
+
+    /// Logs the requests of a snapshot, and waits until that is durable.
+    pub(super) async fn add_requests(&self, requests: CommittedRequests) -> io::Result<()> {
+        self.0.state.lock().requests.merge(&requests);
+        self.write_control(&ControlRecord::Requests(requests), None)
+            .await
     }
 
     /// Logs whether this member is behind, and waits until that is durable.

@@ -80,6 +80,8 @@ pub(super) enum SnapshotPiece {
     End {
         chunks: u64,
     },
+    /// Follows `Begin`.
+    Requests(super::sessions::CommittedRequests),
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -157,6 +159,12 @@ impl MemberClient {
             .map_err(unreachable)?;
         self.send_piece(call.0, &SnapshotPiece::Begin { vote, meta })
             .await?;
+        let requests = self.replica.log.inspect(|state| state.requests.clone());
+        // There are none while a node runs release 0.3.0.
+        if !requests.is_empty() {
+            self.send_piece(call.0, &SnapshotPiece::Requests(requests))
+                .await?;
+        }
         let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
         let receiver = self.to;
         let reading = tokio::task::spawn_blocking(move || {

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::types::Command;
 use crate::group::{Batch, NodeId};
 use crate::links::OUTCOME_NOT_LEADER;
+use crate::machine::RequestId;
 
 /// Who awaits the outcome of a proposal.
 pub(super) enum Proposer<C> {
@@ -14,6 +15,8 @@ pub(super) enum Proposer<C> {
     Local { payload: Bytes, contexts: Vec<C> },
     /// Another node, which identifies the batch by this number.
     Remote { node: NodeId, number: u64 },
+    /// The sender of a request, which may be this node.
+    Request(RequestId),
 }
 
 /// A batch that waits for a leader.
@@ -66,14 +69,20 @@ pub(super) enum ProposerRequest {
 /// outcome = 0                  refused
 ///         | 1 · answer         committed
 ///         | 2                  not appended: the receiver does not lead in that term
+///         | 3                  a request was committed under another leader
 /// ```
 pub(super) enum ProposalOutcome {
     Refused,
     Committed(Bytes),
     NotLeader,
+    CommittedEarlier,
 }
 
 impl ProposalOutcome {
+    pub(super) fn committed(result: Option<Bytes>) -> Self {
+        result.map_or(Self::CommittedEarlier, Self::Committed)
+    }
+
     pub(super) fn write(&self) -> Vec<u8> {
         match self {
             Self::Refused => vec![0],
@@ -84,6 +93,7 @@ impl ProposalOutcome {
                 out
             }
             Self::NotLeader => vec![OUTCOME_NOT_LEADER],
+            Self::CommittedEarlier => vec![3],
         }
     }
 
@@ -91,6 +101,7 @@ impl ProposalOutcome {
         match body.first() {
             Some(1) => Self::Committed(body.slice(1..)),
             Some(&OUTCOME_NOT_LEADER) => Self::NotLeader,
+            Some(3) => Self::CommittedEarlier,
             _ => Self::Refused,
         }
     }

@@ -47,7 +47,7 @@ impl ReplayedLog {
     /// Starts from the group's checkpoint, if there is one.
     pub fn new(stream: LogStreamId, saved: Option<&[u8]>) -> Result<Self, LogError> {
         let saved: GroupCheckpoint = match saved {
-            Some(bytes) => control::read(bytes).map_err(|error| LogError::Unreadable {
+            Some(bytes) => GroupCheckpoint::read(bytes).map_err(|error| LogError::Unreadable {
                 stream,
                 why: error.to_string(),
             })?,
@@ -59,6 +59,7 @@ impl ReplayedLog {
             membership: saved.membership,
             entries: VecDeque::new(),
             behind: saved.behind,
+            requests: saved.requests,
             committed: saved.covered,
             control_index: 0,
             written_leader: None,
@@ -129,6 +130,7 @@ impl ReplayedLog {
                 return Ok(Some(log_id.index + 1));
             }
             ControlRecord::Truncate { from } => self.state.truncate(from),
+            ControlRecord::Requests(requests) => self.state.requests.merge(&requests),
             ControlRecord::Behind(behind) => self.state.behind = behind,
             ControlRecord::Committed(log_id) => {
                 self.state.committed = self.state.committed.max(Some(log_id))

@@ -50,7 +50,9 @@ impl SalvagedLog {
         has_all_checkpoints: bool,
         journal: &[JournalPart],
     ) -> Result<Self, LogError> {
-        let state = saved.map(|saved| control::read(&saved.blob)).transpose();
+        let state = saved
+            .map(|saved| GroupCheckpoint::read(&saved.blob))
+            .transpose();
         let state = state.map_err(|error| LogError::Unreadable {
             stream,
             why: error.to_string(),
@@ -223,6 +225,7 @@ impl SalvagedLog {
         let mut head = vec![
             ControlRecord::Behind(is_behind),
             ControlRecord::Truncate { from: 0 },
+            ControlRecord::Requests(self.state.requests.clone()),
         ];
         // Whoever has an entry has heard of its leader. The replay keeps the higher vote.
         let leader = whole

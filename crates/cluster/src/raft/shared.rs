@@ -17,14 +17,16 @@ use super::inbox::Inbox;
 use super::latest::Latest;
 use super::log_retention::LogRetention;
 use super::membership::MemberChanges;
+use super::open_requests::OpenRequests;
 use super::options::RaftTimeouts;
 use super::pacing::Pacing;
 use super::pending::{ForwardedBatch, HeldBatch, ProposerRequest};
 use super::replica::Replica;
+use super::sessions::LeaderSession;
 use super::snapshot_receive::IncomingSnapshots;
 use super::transfer_state::TransferState;
 use super::types::LogId;
-use crate::group::AppliedObserver;
+use crate::group::{AppliedObserver, NodeId};
 use crate::machine::SnapshotMachine;
 
 /// How long a task waits for the machine's role before its thread hands its other tasks over.
@@ -56,6 +58,9 @@ pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) held: Mutex<VecDeque<HeldBatch<M::Context>>>,
     /// Batches that were forwarded to the leader, by number.
     pub(super) forwarded: Mutex<BTreeMap<u64, ForwardedBatch<M::Context>>>,
+    pub(super) requests: Mutex<OpenRequests<M::Context>>,
+    /// Locked after `requests`, and before the log.
+    pub(super) sessions: Mutex<BTreeMap<NodeId, LeaderSession>>,
     pub(super) pacing: Pacing,
     pub(super) former_leaders: Mutex<FormerLeaders>,
     pub(super) incoming_snapshots: IncomingSnapshots,

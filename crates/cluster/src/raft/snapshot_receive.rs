@@ -6,6 +6,7 @@ use std::io;
 
 use parking_lot::Mutex;
 
+use super::sessions::CommittedRequests;
 use super::spool::Spool;
 use super::types::{SnapshotMeta, Vote};
 use crate::group::NodeId;
@@ -20,6 +21,7 @@ pub(super) struct ReceivedSnapshot {
     pub(super) vote: Vote,
     pub(super) meta: SnapshotMeta,
     pub(super) chunks: Spool,
+    pub(super) requests: CommittedRequests,
 }
 
 /// The state of a snapshot when its end arrives.
@@ -48,6 +50,12 @@ impl IncomingSnapshots {
         let mut state = self.0.lock();
         if state.receiving.len() < INCOMING_SNAPSHOTS_MAX {
             state.receiving.insert(key, snapshot);
+        }
+    }
+
+    pub(super) fn set_requests(&self, key: SnapshotKey, requests: CommittedRequests) {
+        if let Some(snapshot) = self.0.lock().receiving.get_mut(&key) {
+            snapshot.requests = requests;
         }
     }
 

@@ -122,6 +122,7 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
         shared.abandon_at_former_leaders();
         // The outcome may have been lost in transit.
         shared.abandon_where(|batch| batch.since.elapsed() > OUTCOME_TIMEOUT);
+        shared.repeat_requests_after(OUTCOME_TIMEOUT);
         shared.release_held();
         // The timer also catches links that come up later.
         let next = shared.replica.links.next_tick(POLL_EVERY);

@@ -116,6 +116,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         let (taken, all_taken) = oneshot::channel();
         // Wait for threads that saw no transfer in progress and are still proposing.
         drop(self.held.lock());
+        drop(self.requests.lock());
         self.transfer.wait_for_proposer();
         self.send_to_raft(ProposerRequest::Barrier(taken));
         if !matches!(timeout(lease, all_taken).await, Ok(Ok(()))) {

@@ -1,4 +1,4 @@
-//! Measures how long publishers wait for confirms.
+//! Measures how long publishers wait for confirms, and checks that a failover nacks nothing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,6 +18,7 @@ pub(crate) struct Stall {
     time: Range<Duration>,
     /// Whether it lasts until the end of the history.
     pub(crate) is_open: bool,
+    has_nack: bool,
 }
 
 impl Stall {
@@ -29,6 +30,7 @@ impl Stall {
 struct Publisher {
     node: u64,
     unanswered: usize,
+    has_nack: bool,
     waits_since: Option<Duration>,
 }
 
@@ -42,6 +44,7 @@ pub(crate) fn stalls(records: &[Record], end: Duration) -> Vec<Stall> {
             node: own.node,
             time: since..at,
             is_open,
+            has_nack: std::mem::take(&mut own.has_nack),
         }));
     };
     for Record { at, event } in records {
@@ -52,6 +55,7 @@ pub(crate) fn stalls(records: &[Record], end: Duration) -> Vec<Stall> {
                 let own = Publisher {
                     node,
                     unanswered: 0,
+                    has_nack: false,
                     waits_since: None,
                 };
                 publishers.insert(connection, own);
@@ -75,7 +79,10 @@ pub(crate) fn stalls(records: &[Record], end: Duration) -> Vec<Stall> {
                 };
                 match step {
                     Step::Published => own.unanswered += 1,
-                    Step::Nacked => own.unanswered -= 1,
+                    Step::Nacked => {
+                        own.unanswered -= 1;
+                        own.has_nack = true;
+                    }
                     Step::Confirmed => {
                         own.unanswered -= 1;
                         end_stall(connection, own, *at, false);
@@ -113,17 +120,21 @@ pub(super) fn check(
             continue;
         }
         longest = longest.max(stall.length());
-        if stall.length() > FAILOVER_TIME_MAX {
-            let (connection, node) = (stall.connection, stall.node);
-            let text = format!(
-                "c{connection} on node {node} got no confirm for {:.2?}",
-                stall.length()
-            );
-            violations.push(Violation {
-                connection: Some(connection),
-                ..Violation::of_run(Check::FailoverTime, stall.time.end, text)
-            });
-        }
+        let (check, what) = if stall.length() > FAILOVER_TIME_MAX {
+            (
+                Check::FailoverTime,
+                format!("no confirm for {:.2?}", stall.length()),
+            )
+        } else if stall.has_nack {
+            (Check::FailoverNack, "a nack".to_owned())
+        } else {
+            continue;
+        };
+        let text = format!("c{} on node {} got {what}", stall.connection, stall.node);
+        violations.push(Violation {
+            connection: Some(stall.connection),
+            ..Violation::of_run(check, stall.time.end, text)
+        });
     }
     longest
 }

@@ -153,6 +153,11 @@ impl MetadataLease {
         until(&self.changed, || !self.is_catching_up()).await;
     }
 
+    /// Returns whether this node has applied every change that was committed at this time.
+    pub(crate) fn was_renewed_after(&self, time: Instant) -> bool {
+        self.state.lock().lease_start >= Some(time)
+    }
+
     /// Returns whether the node serves although it may have missed changes.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.is_cut_off.load(Ordering::Acquire)

@@ -3,6 +3,8 @@
 //! Every node that can link with this one knows those of 0.3.0. One that has not linked may run an
 //! older release, and still receive the log from a node of a release in between.
 
+use std::sync::atomic::Ordering;
+
 use broker_core::metadata::{Feature, MetadataChange};
 use cluster::Capability;
 
@@ -65,6 +67,7 @@ impl Replication {
     pub(in crate::replication) fn require_enabled_features(&self) {
         if self.has_feature(Feature::CompatibleDeclarations) {
             self.identity().require(Capability::CompatibleDeclarations);
+            self.has_request_ids.store(true, Ordering::Release);
         }
     }
 }

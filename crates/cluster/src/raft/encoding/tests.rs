@@ -145,18 +145,32 @@ fn control_records_and_checkpoints_keep_their_bytes() {
     ] {
         check_serde(&record, expected);
     }
-    check_serde(&GroupCheckpoint::default(), "00000000000000");
+    check_serde(&GroupCheckpoint::default(), "0000000000000000");
     let checkpoint = GroupCheckpoint {
         vote: Some(leader()),
         covered: Some(id(9)),
         membership: stored_members(),
         leaders: vec![(10, leader().leader_id)],
         behind: true,
+        ..GroupCheckpoint::default()
     };
     check_serde(
         &checkpoint,
-        "01ad02030101ac02020901ac020207020301020303020304050102030405010aad020301",
+        "01ad02030101ac02020901ac020207020301020303020304050102030405010aad02030100",
     );
+    let mut version_3 = postcard::to_extend(&checkpoint, vec![3]).unwrap();
+    version_3.pop();
+    assert_eq!(GroupCheckpoint::read(&version_3).unwrap(), checkpoint);
+    let mut requests = checkpoint.requests;
+    requests.record(
+        id(9),
+        crate::RequestId {
+            node: crate::NodeId(2),
+            epoch: 3,
+            sequence: 4,
+        },
+    );
+    check_serde(&ControlRecord::Requests(requests), "080102ac02090304");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use storage::Position;
 
 use crate::group::NodeId;
 use crate::raft::control::GroupCheckpoint;
+use crate::raft::sessions::CommittedRequests;
 use crate::raft::types::{Entry, LeaderId, LogId, Membership, StoredMembership, Vote};
 
 /// The in-memory state of a Raft log.
@@ -20,6 +21,7 @@ pub(crate) struct RaftLogState {
     pub(crate) entries: VecDeque<LoggedEntry>,
     /// See `ControlRecord::Behind`.
     pub(crate) behind: bool,
+    pub(crate) requests: CommittedRequests,
     /// The last entry that is logged as committed.
     pub(crate) committed: Option<LogId>,
     /// The index of the last control record.
@@ -146,6 +148,7 @@ impl RaftLogState {
             membership,
             leaders,
             behind: self.behind,
+            requests: self.requests.clone(),
         }
     }
 }

@@ -96,6 +96,7 @@ impl Replay {
                 self.state.vote = Some(vote)
             }
             ControlRecord::Vote(_) => {}
+            ControlRecord::Requests(requests) => self.state.requests.merge(&requests),
             ControlRecord::Behind(behind) => self.state.behind = behind,
             ControlRecord::Leader { leader, .. } => self.set_leader(leader),
             ControlRecord::Blank { log_id } | ControlRecord::Members { log_id, .. } => {

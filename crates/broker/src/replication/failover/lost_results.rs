@@ -1,0 +1,144 @@
+//! Decides the outcomes of a committed batch whose result was lost with the leader that applied it.
+//!
+//! That leader may have refused messages at a length limit, and may remove them even now. So a
+//! message is confirmed only if it cannot have been refused: its queue has no limit that rejects, or
+//! was within it here after the batch. A follower has at least the messages that its leader had.
+//!
+//! The decision waits for a new metadata lease, so that this node knows every limit that the leader
+//! can have known.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use broker_core::metadata::{GroupId, QueueId};
+use bytes::Bytes;
+use cluster::RequestId;
+use parking_lot::Mutex;
+
+use crate::format::batch::{BatchCommand, BatchCommands, request_id};
+use crate::format::outcome::{LOST, QUEUE_DELETED};
+use crate::log::completion::Completion;
+use crate::queue::Queue;
+use crate::queue::context::QueueContext;
+use crate::replication::Replication;
+
+/// How long a decision waits for this member to apply the batch.
+const APPLY_WAIT_MAX: Duration = Duration::from_millis(500);
+/// For how long after a change of a limit a leader is assumed to use the old one.
+const LIMIT_LAG_MAX: Duration = Duration::from_secs(60);
+/// Several times the batches that a node has in flight for one group.
+const REMEMBERED_MAX: usize = 256;
+
+/// The state of one group.
+#[derive(Default)]
+pub(in crate::replication) struct LostResults {
+    undecided: Mutex<VecDeque<UndecidedBatch>>,
+    /// This node's latest batches, each with its queues that have a limit and were within it.
+    within_limits: Mutex<VecDeque<(RequestId, Vec<QueueId>)>>,
+}
+
+struct UndecidedBatch {
+    payload: Bytes,
+    completions: Vec<Completion>,
+    proposed_at: Instant,
+    committed_by: Instant,
+}
+
+impl LostResults {
+    pub(in crate::replication) fn add(
+        &self,
+        payload: Bytes,
+        completions: Vec<Completion>,
+        proposed_at: Instant,
+    ) {
+        self.undecided.lock().push_back(UndecidedBatch {
+            payload,
+            completions,
+            proposed_at,
+            committed_by: Instant::now(),
+        });
+    }
+
+    /// Called when this node has applied one of its own batches to these queues as a follower.
+    pub(in crate::replication) fn record_applied(
+        &self,
+        context: &QueueContext,
+        group: GroupId,
+        id: RequestId,
+        queues: &[Arc<Queue>],
+    ) {
+        let within = queues.iter().filter(|queue| {
+            queue.rejecting_limits().is_some()
+                && queue.with_state(|state| state.machine.may_have_refused_newest()) == Some(false)
+        });
+        let within = Vec::from_iter(within.map(|queue| queue.id));
+        // A former leader lacks messages that its successor still has.
+        if !within.is_empty() && !context.groups.has_pending_removals(group) {
+            let mut latest = self.within_limits.lock();
+            latest.truncate(REMEMBERED_MAX);
+            latest.push_front((id, within));
+        }
+    }
+
+    /// Reports the outcomes that can be decided now. Called on each tick.
+    pub(in crate::replication) fn tick(&self, replication: &Replication) {
+        loop {
+            let mut undecided = self.undecided.lock();
+            let Some(answer) = undecided
+                .front()
+                .and_then(|batch| self.decide(replication, batch))
+            else {
+                return;
+            };
+            let batch = undecided.pop_front();
+            drop(undecided);
+            if let Some(batch) = batch {
+                replication.report_remote_outcomes(&batch.completions, &answer);
+            }
+        }
+    }
+
+    /// Returns the answer that stands for the leader's (`format::outcome`), or `None` to wait.
+    fn decide(&self, replication: &Replication, batch: &UndecidedBatch) -> Option<Vec<u32>> {
+        let lease = &replication.metadata_lease;
+        let has_lease = lease.was_renewed_after(batch.committed_by.into());
+        if !has_lease && !lease.is_cut_off() && !replication.is_stopping() {
+            return None;
+        }
+        let changed_at = *replication.engine.rejecting_limit_changed_at.lock();
+        let knows_limits =
+            has_lease && changed_at.is_none_or(|at| at + LIMIT_LAG_MAX < batch.proposed_at);
+        let id = request_id(&batch.payload);
+        let latest = self
+            .within_limits
+            .lock()
+            .iter()
+            .find(|(own, _)| Some(*own) == id)
+            .cloned();
+        let within = latest.map_or_else(Vec::new, |(_, queues)| queues);
+        let commands = BatchCommands::of(&batch.payload)
+            .into_iter()
+            .flatten()
+            .flatten();
+        let publishes = commands.filter_map(|command| match command {
+            BatchCommand::Publish { targets, .. } => Some(targets),
+            _ => None,
+        });
+        let mut answer = Vec::new();
+        for (position, targets) in (0..).zip(publishes) {
+            for target in targets.iter().map(QueueId) {
+                match replication.context().queue(target) {
+                    None => answer.push(position | QUEUE_DELETED),
+                    Some(queue)
+                        if knows_limits
+                            && (queue.rejecting_limits().is_none() || within.contains(&target)) => {
+                    }
+                    Some(_) if batch.committed_by.elapsed() < APPLY_WAIT_MAX => return None,
+                    Some(_) => answer.push(position | LOST),
+                }
+            }
+        }
+        Some(answer)
+    }
+}

@@ -1,0 +1,81 @@
+//! Publishers on other nodes notice the loss of a quorum queue's leader only as a delay.
+
+use std::ops::Range;
+
+use integration_tests::{Publication, QueueSpec, expect_soon};
+
+use crate::local_cluster::TestCluster;
+
+const MESSAGES: usize = 600;
+const LEADER: u64 = 3;
+
+fn texts(numbers: Range<usize>) -> Vec<String> {
+    numbers.map(|number| number.to_string()).collect()
+}
+
+fn rejecting(name: &str, limit: i64) -> QueueSpec {
+    QueueSpec::quorum(name)
+        .argument("x-overflow", "reject-publish")
+        .argument("x-max-length", limit)
+}
+
+/// Pauses the leader with publishes in flight, and then lets `end` kill or resume it.
+fn publish_through(end: fn(&mut TestCluster)) {
+    let mut cluster = TestCluster::of_nodes(3, &["quorum.groups=1"]);
+    let queues = [("plain", 1), ("confirmed", 2), ("roomy", 1), ("full", 2)];
+    let channels = queues.map(|(_, node)| cluster.channel(node));
+    let [plain, confirmed, roomy, full] = &channels;
+    plain.declare(&QueueSpec::quorum("plain"));
+    confirmed.declare(&QueueSpec::quorum("confirmed"));
+    roomy.declare(&rejecting("roomy", 10_000));
+    full.declare(&rejecting("full", 100));
+    channels[1..]
+        .iter()
+        .for_each(|channel| channel.confirm_select());
+    cluster.expect_voters(["plain".to_owned()].into_iter());
+    cluster.move_leader("plain", LEADER, LEADER);
+    expect_soon("the leader", &LEADER, || cluster.leader("plain", 1));
+    let publish = |numbers| {
+        for text in texts(numbers) {
+            for (channel, (queue, _)) in channels.iter().zip(queues) {
+                channel.publish(&Publication::to_queue(queue, &text));
+            }
+        }
+    };
+    publish(0..MESSAGES / 3);
+    cluster.node(LEADER).pause();
+    publish(MESSAGES / 3..MESSAGES / 2);
+    end(&mut cluster);
+    publish(MESSAGES / 2..MESSAGES);
+
+    plain.close();
+    for channel in [confirmed, roomy] {
+        assert!(channel.outcomes().iter().all(|(_, is_ack)| *is_ack));
+    }
+    for queue in ["plain", "confirmed", "roomy"] {
+        assert_eq!(confirmed.take_all(queue), texts(0..MESSAGES), "{queue}");
+    }
+    let (outcomes, stored) = (full.outcomes(), full.take_all("full"));
+    assert!(outcomes.iter().any(|(_, is_ack)| !is_ack));
+    for (tag, is_ack) in outcomes {
+        assert!(
+            !is_ack || stored.contains(&(tag - 1).to_string()),
+            "{tag} is lost"
+        );
+    }
+}
+
+#[test]
+fn a_dead_leader_causes_no_nack_loss_duplicate_or_reordering() {
+    publish_through(|cluster| cluster.kill(LEADER));
+}
+
+#[test]
+fn neither_does_a_leader_that_returns_after_an_election() {
+    publish_through(|cluster| {
+        expect_soon("another leader", &true, || {
+            cluster.leader("plain", 1) != LEADER
+        });
+        cluster.node(LEADER).resume();
+    });
+}
