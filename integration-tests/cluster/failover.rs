@@ -1,8 +1,8 @@
-//! Publishers on other nodes notice the loss of a quorum queue's leader only as a delay.
+//! Clients on other nodes notice the loss of a node only as a delay.
 
 use std::ops::Range;
 
-use integration_tests::{Publication, QueueSpec, expect_soon};
+use integration_tests::{ExchangeSpec, Publication, QueueSpec, expect_soon};
 
 use crate::local_cluster::TestCluster;
 
@@ -78,4 +78,21 @@ fn neither_does_a_leader_that_returns_after_an_election() {
         });
         cluster.node(LEADER).resume();
     });
+}
+
+#[test]
+fn a_client_that_recovers_its_exclusive_queue_keeps_its_auto_delete_exchange() {
+    let mut cluster = TestCluster::start();
+    let declare = |channel: &integration_tests::Channel| {
+        channel.declare_exchange(&ExchangeSpec::new("events", "fanout").auto_delete());
+        channel.declare(&QueueSpec::transient("mine").exclusive());
+        channel.bind("mine", "events", "");
+    };
+    let (first, second) = (cluster.channel(3), cluster.channel(1));
+    declare(&first);
+    cluster.kill(3);
+    cluster.expect_missed(1);
+    declare(&second);
+    assert!(second.publish_confirmed(&Publication::new("events", "", "event")));
+    assert_eq!(second.take_all("mine"), ["event"]);
 }

@@ -320,6 +320,14 @@ impl MetadataStore {
             }
         }
     }
+
+    /// Returns whether a proposal still waits for this change.
+    pub(crate) fn is_pending(&self, waiter: &ProposalWaiter) -> bool {
+        match (waiter, &self.proposer) {
+            (ProposalWaiter::Ticket(ticket), Some(proposer)) => proposer.is_pending(*ticket),
+            _ => true,
+        }
+    }
 }
 
 fn log_step_limit(text: &str, name: &str) {

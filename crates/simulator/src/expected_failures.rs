@@ -43,11 +43,6 @@ const STAGE: Queue = Queue::Stage(0);
 /// The check, the run that shows it, the faults and the queues.
 #[rustfmt::skip]
 const ALL: &[(Check, &str, &[AimedFault], &[Queue])] = &[
-    // A metadata change that has failed is sent later, and names its object only by name.
-    (Check::LateRequest, "delete/start/isolate-sender", ISOLATION, &[Purged, STAGE]),
-    (Check::LateRequest, "delete-classic/start/isolate-sender", ISOLATION, &[PurgedClassic]),
-    (Check::Topology, "unbind/start/isolate-sender", ISOLATION, &[]),
-    (Check::Topology, "bind/start/isolate-sender", ISOLATION, &[]),
     // `if-empty` is decided before the deletion is logged.
     (Check::DeletedNonempty, "delete-if-empty/PrepareDelete.2-1/pause-sender", SILENCE, &[PurgedClassic]),
     // A new leader purges before it knows the unacknowledged messages, and applies the purge of a

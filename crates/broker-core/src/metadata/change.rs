@@ -325,6 +325,10 @@ pub struct QueueDeletion {
     /// The number of ready messages at the time of the request.
     #[serde(default)]
     pub ready: u64,
+    /// The queue that had the name at the time of the request. A later one is not deleted. Needs
+    /// `Metadata::has_request_ids`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<QueueId>,
 }
 
 /// The reason why a queue was deleted.
@@ -345,6 +349,9 @@ pub enum QueueDeleteReason {
     Restarted,
     /// Its vhost was deleted.
     VhostDeleted,
+    /// Its node is gone, and a client declares its name again. That client has just declared its
+    /// auto-delete exchanges, so they stay.
+    Replaced,
 }
 
 /// A policy from a policy file.

@@ -244,15 +244,25 @@ impl Metadata {
         gone: Vec<Arc<Binding>>,
         events: &mut Vec<MetadataEvent>,
     ) {
-        self.binding_count -= gone.len();
         let emptied = match self.vhosts.get(vhost) {
             Some(found) => emptied_sources(found, &gone),
             None => Vec::new(),
         };
-        push_unbound_events(vhost, gone, events);
+        self.record_unbinding(vhost, gone, events);
         for exchange in emptied {
             self.remove_exchange(vhost, &exchange, true, events);
         }
+    }
+
+    /// As `after_unbinding`, but deletes no exchange.
+    pub(super) fn record_unbinding(
+        &mut self,
+        vhost: &VhostName,
+        gone: Vec<Arc<Binding>>,
+        events: &mut Vec<MetadataEvent>,
+    ) {
+        self.binding_count -= gone.len();
+        push_unbound_events(vhost, gone, events);
     }
 }
 

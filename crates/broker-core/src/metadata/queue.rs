@@ -275,7 +275,10 @@ impl Metadata {
         wanted: &QueueDeletion,
     ) -> Result<Option<Arc<QueueRecord>>> {
         let vhost = self.vhost(&wanted.vhost)?;
-        let Some(record) = vhost.queue(wanted.queue.as_str()) else {
+        let Some(record) = vhost
+            .queue(wanted.queue.as_str())
+            .filter(|own| wanted.id.is_none_or(|id| id == own.id))
+        else {
             return Ok(None);
         };
         let (queue, vhost) = (&record.name, &record.vhost);
@@ -369,7 +372,11 @@ impl Metadata {
             return;
         };
         let gone = vhost.remove_queue(record.name.as_str());
-        self.after_unbinding(&record.vhost, gone, events);
+        if why == QueueDeleteReason::Replaced {
+            self.record_unbinding(&record.vhost, gone, events);
+        } else {
+            self.after_unbinding(&record.vhost, gone, events);
+        }
         events.push(MetadataEvent::QueueDeleted {
             record: record.clone(),
             why,

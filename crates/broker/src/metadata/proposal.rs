@@ -7,6 +7,8 @@
 //! that has no effect. If the probe is applied and the attempt has not been, the attempt never will
 //! be, and it is safe to retry.
 //!
+//! A batch is not sent once one of its proposals has ended. Its other changes are then retried.
+//!
 //! The exception is a snapshot that is installed in the meantime, which may contain the change
 //! without this node having applied it. The change is then retried anyway, unless it deletes a
 //! queue or a virtual host. In that case the caller is told that the outcome is unknown.
@@ -132,6 +134,10 @@ impl MetadataProposer {
         }
     }
 
+    pub(super) fn is_pending(&self, ticket: u64) -> bool {
+        self.attempts.lock().contains_key(&ticket)
+    }
+
     pub(super) fn take_origin(&self, ticket: u64) -> Option<ChangeOrigin> {
         self.origins.lock().remove(&ticket)
     }
@@ -155,8 +161,7 @@ impl Proposal {
     /// Stages the change until it is applied. Returns `None` if its outcome cannot be determined.
     async fn run(&mut self, has_majority: bool) -> Option<ProposalResult> {
         if !has_majority {
-            // Probe first. A staged change waits for a leader, so it could be applied long after
-            // the caller was told that it failed.
+            // Probe first, so that a caller whose time runs out can be told that nothing was applied.
             self.probe().await?;
         }
         self.was_sent = true;

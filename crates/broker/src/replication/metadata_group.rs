@@ -92,6 +92,14 @@ impl StateMachine for ReplicatedMetadata {
         Bytes::new()
     }
 
+    fn is_wanted(&self, waiting: &[ProposalWaiter]) -> bool {
+        self.replication().is_some_and(|own| {
+            waiting
+                .iter()
+                .all(|waiter| own.engine.metadata.is_pending(waiter))
+        })
+    }
+
     fn fail(&self, why: &str) {
         self.local.fail(why);
     }

@@ -407,7 +407,11 @@ impl Channel {
         let Some(record) = record.filter(|record| self.node.is_unreachable(record.home)) else {
             return false;
         };
-        let why = QueueDeleteReason::OwnerGone;
+        let why = if self.node.engine.metadata.read().has_request_ids() {
+            QueueDeleteReason::Replaced
+        } else {
+            QueueDeleteReason::OwnerGone
+        };
         let queue = record.id;
         let removal = MetadataChange::RemoveQueue { queue, why };
         self.apply_change(removal).await.is_ok()
@@ -611,6 +615,7 @@ impl Channel {
             return Ok(0);
         };
         let deletion = QueueDeletion {
+            id: None,
             vhost: self.vhost(),
             queue,
             connection: self.connection(),
