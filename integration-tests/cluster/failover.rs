@@ -84,7 +84,7 @@ fn neither_does_a_leader_that_returns_after_an_election() {
 fn a_client_that_recovers_its_exclusive_queue_keeps_its_auto_delete_exchange() {
     let mut cluster = TestCluster::start();
     let declare = |channel: &integration_tests::Channel| {
-        channel.declare_exchange(&ExchangeSpec::new("events", "fanout").auto_delete());
+        channel.declare_exchange(&ExchangeSpec::transient("events", "fanout").auto_delete());
         channel.declare(&QueueSpec::transient("mine").exclusive());
         channel.bind("mine", "events", "");
     };

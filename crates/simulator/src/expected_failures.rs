@@ -69,8 +69,6 @@ const ALL: &[(Check, &str, &[AimedFault], &[Queue])] = &[
     (Check::PlainLoss, "publish-plain-classic/Publish.2-1/reset", BROKEN_LINK, &[PlainClassic]),
     (Check::AutoAckLoss, "deliver-auto-ack/Deliver.1-2/reset", BROKEN_LINK, &[AutoAcked]),
     (Check::ReplyLoss, "direct-reply/DirectReplyTo.1-2/reset", BROKEN_LINK, &[Replies]),
-    // Deleting a queue confirms and drops the messages that wait for it. This needs no fault.
-    (Check::DeletedWaiting, "delete-blocking", ANY, &[Purged, PurgedClassic, AutoDelete, Expiring, Exclusive, STAGE]),
 ];
 
 /// Returns the aimed runs that must fail, each with its check.
@@ -88,20 +86,18 @@ pub(crate) fn covers(plan: &Plan, violation: &Violation) -> bool {
         }
     });
     let mut entries = ALL.iter().filter(|(check, ..)| *check == violation.check);
-    entries.any(|(_, run, faults, queues)| {
-        let needs_fault = run.contains('/');
-        match &plan.aimed {
-            Some(aimed) => {
-                run.split('/').next() == Some(aimed.operation.name)
-                    && aimed
-                        .aim
-                        .as_ref()
-                        .map_or(!needs_fault, |(_, fault)| faults.contains(fault))
-            }
-            None => {
-                queue.is_some_and(|queue| queues.contains(&queue))
-                    && (!needs_fault || plan.machines > 1 && violation.is_near_fault)
-            }
+    entries.any(|(_, run, faults, queues)| match &plan.aimed {
+        Some(aimed) => {
+            run.split('/').next() == Some(aimed.operation.name)
+                && aimed
+                    .aim
+                    .as_ref()
+                    .is_some_and(|(_, fault)| faults.contains(fault))
+        }
+        None => {
+            queue.is_some_and(|queue| queues.contains(&queue))
+                && plan.machines > 1
+                && violation.is_near_fault
         }
     })
 }

@@ -135,7 +135,7 @@ impl Engine {
             self.context.redeliveries.forget_queue(id);
         }
         for parked in queue.admission.close(&self.context, &queue) {
-            complete_for_deleted_queue(self, parked);
+            complete_for_deleted_queue(self, &queue, parked);
         }
         match queue.driver {
             QueueDriver::Transient => self.context.storage.paged().drop_store(queue.store()),

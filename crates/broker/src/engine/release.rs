@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use broker_core::channel::PublishOutcome;
 use broker_core::queue::RemovalReason;
-use broker_core::{Millis, Timestamp};
+use broker_core::{Millis, Refusal, Timestamp};
 
 use super::route::Route;
 use super::transient::TransientBatch;
@@ -142,10 +142,30 @@ impl Engine {
     }
 }
 
-/// Completes what was parked for a queue that has been deleted. Its messages are confirmed, like
-/// those that are routed to a queue that has just been deleted, and its commits continue.
-pub(crate) fn complete_for_deleted_queue(engine: &Engine, parked: Vec<ParkedPublish>) {
-    complete_parked(engine, parked, (PublishOutcome::Stored, TurnState::Granted));
+/// Completes what was parked for a queue that has been deleted. Its commits continue. Its messages are
+/// rejected, because the deletion did not count them and a successor may be waiting for them.
+pub(crate) fn complete_for_deleted_queue(
+    engine: &Engine,
+    queue: &Queue,
+    parked: Vec<ParkedPublish>,
+) {
+    for parked in &parked {
+        if let ParkedContent::Message { completion, .. } = &parked.content
+            && let Some(channel) = completion.plain_publisher()
+        {
+            channel
+                .plain_publishes
+                .record_loss(|| Refusal::QueueNotFound {
+                    queue: queue.name.clone(),
+                    vhost: queue.vhost.clone(),
+                });
+        }
+    }
+    complete_parked(
+        engine,
+        parked,
+        (PublishOutcome::Rejected, TurnState::Granted),
+    );
 }
 
 /// Reports one outcome for the parked messages that will not be enqueued, and one for the commits.

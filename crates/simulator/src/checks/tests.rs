@@ -460,7 +460,7 @@ fn confirms_resume_soon_after_a_fault_of_another_node() {
             .confirmed(2)
     };
     stalled(2, 3_000).violates(&[Check::FailoverTime]);
-    stalled(2, 2_000).violates(&[]);
+    stalled(2, 2_000).violates(&[Check::FailoverNack]);
     stalled(1, 3_000).violates(&[]);
 }
 
@@ -478,6 +478,7 @@ fn overload_excuses_no_nack_and_no_election() {
     };
     overloaded().then(elected(2)).violates(&[Check::Overload]);
     overloaded()
+        .fault(1)
         .steps(PUBLISHER, 1, &[Published, Step::Nacked])
         .violates(&[Check::Overload]);
     overloaded()

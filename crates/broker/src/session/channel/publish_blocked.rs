@@ -108,17 +108,17 @@ impl Channel {
                 .park(node.context(), &queue, channel, parked)
             {
                 None => node.engine.release_parked(&queue),
-                Some(parked) => self.complete_unparked(parked),
+                Some(parked) => self.complete_unparked(&queue, parked),
             }
         }
     }
 
     /// Completes a message that was not parked because its queue was deleted or the broker is
-    /// closing the channel. In the second case it must not count as stored.
-    fn complete_unparked(&self, parked: ParkedPublish) {
+    /// closing the channel.
+    fn complete_unparked(&self, queue: &Queue, parked: ParkedPublish) {
         let is_closed = self.state.flow.lock().is_closed;
         if !is_closed {
-            complete_for_deleted_queue(&self.node.engine, vec![parked]);
+            complete_for_deleted_queue(&self.node.engine, queue, vec![parked]);
         } else if let ParkedContent::Message { completion, .. } = parked.content {
             self.complete_as_rejected(completion);
         }

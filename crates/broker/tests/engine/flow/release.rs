@@ -8,7 +8,7 @@ use broker_core::policy::PolicyScope;
 use test_kit::wait::until;
 
 use super::{KINDS, bodies, declare, flow_of, numbers, publish};
-use crate::client::{Client, id_of, start_with_client};
+use crate::client::{Client, Sent, id_of, start_with_client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purge_lets_the_waiting_messages_in() {
@@ -29,7 +29,7 @@ async fn a_purge_lets_the_waiting_messages_in() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn deleting_the_queue_unblocks_its_channels() {
+async fn deleting_the_queue_nacks_what_waits_and_unblocks_its_channels() {
     for kind in KINDS {
         let (_dir, broker, mut client) = start_with_client().await;
         declare(&mut client, "q", kind, 1, 0).await;
@@ -41,7 +41,14 @@ async fn deleting_the_queue_unblocks_its_channels() {
             .remove_queue(id, QueueDeleteReason::Expired)
             .await
             .unwrap();
-        client.confirmed(5).await;
+        assert_eq!(
+            client.take_sent(1).await,
+            [Sent::Nack {
+                tag: 5,
+                multiple: true
+            }],
+            "{kind}"
+        );
         assert!(broker.held_channels().is_empty(), "{kind}");
         assert_eq!(broker.parked_bytes(), (0, 0), "{kind}");
     }
