@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use openraft::{ChangeMembers, EmptyNode};
+use openraft::{ChangeMembers, EmptyNode, EntryPayload, Precondition};
 use tokio::time::{Instant, sleep};
 
 use super::replica::{self, Replica};
-use super::types::Raft;
+use super::types::{Membership, Raft};
 use crate::group::NodeId;
 
 /// How long a new member may take to catch up before the change is given up.
@@ -28,6 +28,27 @@ pub(super) fn unfinished_change(raft: &Raft) -> Option<BTreeSet<u64>> {
         [_, next] => Some(next.clone()),
         _ => None,
     }
+}
+
+/// Commits the joint consensus that leads to these voters, unless the group is in one. openraft would
+/// skip it for a change of one node. The log of a removed member would then still name it as a voter,
+/// and `survey` would take its old replica for a current one.
+async fn enter_joint_consensus(raft: &Raft, members: &BTreeSet<u64>) -> Result<(), String> {
+    let current = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));
+    let current = current.await.map_err(|error| error.to_string())?;
+    if let [voters] = &current.membership().get_joint_config()[..]
+        && voters != members
+    {
+        let nodes = current.membership().nodes().map(|(node, _)| *node);
+        let joint = Membership::new_with_defaults(vec![voters.clone(), members.clone()], nodes);
+        let unchanged = Precondition::LastMembershipLogId {
+            last_membership_log_id: *current.log_id(),
+        };
+        raft.append_membership(joint, EntryPayload::Blank, [unchanged])
+            .await
+            .map_err(|error| error.to_string())?;
+    }
+    Ok(())
 }
 
 /// Runs the membership changes of a group.
@@ -122,6 +143,7 @@ impl MemberChanges {
             }
         }
         self.check_change(raft, &members).await?;
+        enter_joint_consensus(raft, &members).await?;
         change(ChangeMembers::ReplaceAllVoters(members)).await
     }
 
