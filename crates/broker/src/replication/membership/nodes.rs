@@ -289,7 +289,9 @@ impl Replication {
         self.address_book
             .update(self.nodes.all(), self.context().is_starting());
         self.adopt_cluster_id();
-        let waiting = !status.members.contains(&self.me());
+        // The first part of a log can name this node, and none of those that must send the rest.
+        let is_catching_up = !status.votes && self.context().is_starting();
+        let waiting = is_catching_up || !status.members.contains(&self.me());
         if self.nodes.is_joining.swap(waiting, Ordering::AcqRel) && !waiting {
             // This node has joined, so the metadata replaces the addresses that it learned before.
             self.refresh_nodes();
