@@ -108,6 +108,8 @@ pub(crate) struct Replication {
     pub(crate) attachments: registry::Attachments,
     pending_calls: rpc::PendingCalls,
     repairs: repair::Repairs,
+    /// See `cluster::LogReport::set_recovered_end`.
+    pub(crate) recovered_ends: OnceLock<salvage::LogEnds>,
     replayed_batches: snapshot::replayed::ReplayedBatches,
     running_comparison: comparison::RunningComparison,
     disputes: comparison::disputes::Disputes,
@@ -184,6 +186,7 @@ impl Replication {
             attachments: registry::Attachments::default(),
             pending_calls: rpc::PendingCalls::default(),
             repairs: repair::Repairs::default(),
+            recovered_ends: OnceLock::new(),
             replayed_batches: Default::default(),
             running_comparison: Default::default(),
             failover_cleanup: cleanup::FailoverCleanup::default(),

@@ -43,7 +43,7 @@ use crate::replication::ClusterOptions;
 use crate::replication::membership::address_book::AddressBook;
 use crate::replication::membership::identity;
 use crate::replication::rpc::wait_for;
-use crate::replication::salvage::SalvageLinks;
+use crate::replication::salvage::{LogEnds, SalvageLinks};
 use crate::stats::incidents::{Incident, IncidentKind};
 
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
@@ -55,14 +55,21 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 /// How many indexes the log of the classic queues skips, so that it reuses none of a lost record.
 const LOST_INDEXES_MAX: u64 = 1 << 28;
 
-/// Makes the directory open again, and returns the incidents to report. Blocks until then, or until
+/// What the node needs of its recovery once it is open.
+#[derive(Default)]
+pub(crate) struct Recovered {
+    pub(crate) incidents: Vec<Incident>,
+    pub(crate) ends: LogEnds,
+}
+
+/// Makes the directory open again. Blocks until then, or until
 /// `caller` is dropped. Returns `cause` if there is no other node to recover from.
 pub(crate) fn recover(
     options: &BrokerOptions,
     cause: OpenError,
     startup: &Startup,
     caller: &Weak<()>,
-) -> Result<Vec<Incident>, OpenError> {
+) -> Result<Recovered, OpenError> {
     let Some(cluster) = &options.cluster else {
         return Err(cause);
     };
@@ -85,7 +92,7 @@ pub(crate) fn recover(
             "rewrote a file that had a flipped bit or a read error; check the disk");
     }
     if dir.findings.is_empty() {
-        return Ok(Vec::new());
+        return Ok(Recovered::default());
     }
     let remains = Arc::new(Remains::take(&mut dir, options)?);
     let metadata = remains.metadata(options)?;
@@ -105,6 +112,7 @@ pub(crate) fn recover(
         refills: BTreeMap::new(),
         refilled: BTreeSet::new(),
         dropped: Vec::new(),
+        ends: LogEnds::new(),
     };
     if !recovery.is_member(&data_dir)
         || !is_loss_accepted && recovery.peers(&metadata.read()).is_empty()
@@ -173,6 +181,7 @@ struct MemberRecovery<'a> {
     is_loss_accepted: bool,
     refills: BTreeMap<StoreId, Refill>,
     refilled: BTreeSet<StoreId>,
+    ends: LogEnds,
     /// The queues that a leader of release 0.3.0 has to send again, with their groups' streams.
     dropped: Vec<(StoreId, LogStreamId)>,
 }
@@ -266,6 +275,7 @@ impl MemberRecovery<'_> {
             let what = describe_queues("the replicated logs", queues.map(|queue| &**queue));
             return Ok(Some(self.describe(&obstacle, &what)));
         }
+        self.ends = round.known_ends();
         for store in self.damaged_stores().into_keys() {
             if let Some(obstacle) = self.refill(&round, &metadata, store)? {
                 return Ok(Some(
@@ -334,7 +344,7 @@ impl MemberRecovery<'_> {
         format!("this node has damaged files, keeps them all, and waits to recover {what}: {step}")
     }
 
-    fn commit(self) -> Result<Vec<Incident>, OpenError> {
+    fn commit(self) -> Result<Recovered, OpenError> {
         let (remains, classic) = (&self.remains, stream_of(LOCAL_GROUP));
         let incidents = self.incidents(&remains.metadata(self.options)?.read());
         let mut repair = Repair::default();
@@ -367,7 +377,10 @@ impl MemberRecovery<'_> {
             files = set_aside.len(),
             "recovered from damaged files; delete those named `*.set-aside-N` once this node has caught up"
         );
-        Ok(incidents)
+        Ok(Recovered {
+            incidents,
+            ends: self.ends,
+        })
     }
 
     /// Names the queues that were repaired, and the classic queues that may have lost messages.

@@ -94,11 +94,15 @@ impl SalvageSource for Replication {
     fn log_reports(&self) -> Option<BTreeMap<u32, LogReport>> {
         let groups = (1..).map(GroupId).zip(self.queue_groups.get()?);
         let reports = groups.map(|(id, group)| (stream_of(id).0, group.log_report()));
-        Some(
-            reports
-                .chain([(METADATA_STREAM.0, self.metadata_group()?.log_report())])
-                .collect(),
-        )
+        let mut reports = BTreeMap::from_iter(
+            reports.chain([(METADATA_STREAM.0, self.metadata_group()?.log_report())]),
+        );
+        for (stream, end) in self.recovered_ends.get().into_iter().flatten() {
+            if let Some(report) = reports.get_mut(stream) {
+                report.set_recovered_end(*end);
+            }
+        }
+        Some(reports)
     }
 
     fn log_copies(
@@ -124,7 +128,7 @@ impl SalvageSource for Replication {
 }
 
 /// The last entry of each group's log, by stream.
-type LogEnds = BTreeMap<u32, Option<LogPosition>>;
+pub(crate) type LogEnds = BTreeMap<u32, Option<LogPosition>>;
 
 impl Replication {
     /// Stores where the logs end, so that this is known even if the journal is lost while the node

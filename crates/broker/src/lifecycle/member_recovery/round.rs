@@ -9,7 +9,7 @@ use storage::{LogStreamId, StoreId};
 use super::remains::{Remains, record_of, replicated_stream};
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM};
 use crate::replication::protocol_salvage::{SalvageCall, SalvageReply};
-use crate::replication::salvage::SalvageLinks;
+use crate::replication::salvage::{LogEnds, SalvageLinks};
 
 /// Why a log or a queue is not recovered yet.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +82,24 @@ impl Round<'_> {
                 .chain([(self.me, Some(self.own_report(stream)))])
                 .collect(),
         )
+    }
+
+    /// Returns, where that is known, an entry after which this member has helped to commit nothing.
+    pub(super) fn known_ends(&self) -> LogEnds {
+        let ends = self.remains.logs.keys().filter_map(|&stream| {
+            let (own, reports) = (self.own_report(stream), self.reports(stream));
+            if own.is_whole() && !own.is_behind {
+                return Some((stream.0, own.whole));
+            }
+            Some((
+                stream.0,
+                reports
+                    .best()
+                    .filter(|_| reports.has_all_committed())?
+                    .whole,
+            ))
+        });
+        ends.collect()
     }
 
     /// Returns whether all other voters are intact, and some run release 0.3.0. That release does

@@ -120,7 +120,7 @@ async fn write_link(
             let arrived = peer.frame_queued.notified();
             let round_bytes = peer.take(&mut out);
             if out.is_empty() {
-                if time::timeout(HEARTBEAT_EVERY, arrived).await.is_ok() {
+                if time::timeout(HEARTBEAT_EVERY, arrived).await.is_ok() && !peer.is_closed() {
                     continue;
                 }
                 // An empty frame is a heartbeat.

@@ -110,6 +110,14 @@ impl LogReport {
         !self.may_lack_end && self.whole >= self.last
     }
 
+    /// Adds what the node has found out when it recovered: it had helped to commit nothing after `end`.
+    /// It can then vouch for another member although it is behind.
+    pub fn set_recovered_end(&mut self, end: Option<LogPosition>) {
+        if std::mem::take(&mut self.is_behind) {
+            self.last = self.last.max(end);
+        }
+    }
+
     /// Returns whether the log names this node as a voter.
     pub fn has_voter(&self, node: u64) -> bool {
         self.voter_sets.iter().any(|voters| voters.contains(&node))

@@ -144,6 +144,11 @@ fn a_log_is_cut_only_if_half_of_the_voters_had_no_newer_one() {
         is_behind: true,
         ..LogReport::default()
     });
+    let recovered = |end: &Option<LogReport>| {
+        let mut own = blank.clone()?;
+        own.set_recovered_end(end.as_ref()?.whole);
+        Some(own)
+    };
     for (reports, expected) in [
         ([&holed, &intact, &None], true),
         ([&truncated, &intact, &lagging], true),
@@ -152,6 +157,8 @@ fn a_log_is_cut_only_if_half_of_the_voters_had_no_newer_one() {
         ([&truncated, &truncated, &lagging], false),
         ([&holed, &holed, &lagging], false),
         ([&holed, &blank, &lagging], false),
+        ([&holed, &recovered(&lagging), &lagging], true),
+        ([&holed, &recovered(&intact), &lagging], false),
     ] {
         let reports = LogReports((1..).zip(reports.map(Clone::clone)).collect());
         assert_eq!(reports.has_all_committed(), expected, "{reports:?}");
