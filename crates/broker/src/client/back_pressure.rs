@@ -9,6 +9,8 @@ use crate::base::clock;
 
 /// How long a client has to react to a refused publish, by requeuing or by closing.
 const REACTION_TIME: Millis = Millis(2_000);
+/// A connection whose publishes get no outcome during this many checks waits for a disk or a leader.
+const STALLED_CHECKS: u32 = 4;
 
 #[derive(Default)]
 pub(crate) struct BackPressure {
@@ -18,6 +20,8 @@ pub(crate) struct BackPressure {
     refused_at: AtomicU64,
     /// Whether no requeue of the connection counts any more.
     is_exempt: AtomicBool,
+    /// The checks that have found publishes in flight since the last outcome.
+    waiting_checks: AtomicU32,
 }
 
 impl BackPressure {
@@ -42,6 +46,15 @@ impl BackPressure {
 
     pub(crate) fn is_exempt(&self) -> bool {
         self.is_exempt.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_outcome(&self) {
+        self.waiting_checks.store(0, Ordering::Relaxed);
+    }
+
+    /// Counts a periodic check that has found publishes in flight, and returns whether they are stalled.
+    pub(crate) fn check_stalled(&self) -> bool {
+        self.waiting_checks.fetch_add(1, Ordering::Relaxed) >= STALLED_CHECKS - 1
     }
 
     pub(super) fn applies(&self) -> bool {

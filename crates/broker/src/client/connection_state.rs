@@ -263,6 +263,7 @@ impl ConnectionState {
     }
 
     pub(crate) fn complete(&self, messages: u64) {
+        self.back_pressure.record_outcome();
         if self.in_flight.fetch_sub(messages, Ordering::AcqRel) == messages {
             self.all_completed.notify_waiters();
         }

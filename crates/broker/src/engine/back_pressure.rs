@@ -32,10 +32,13 @@ impl Engine {
         }
     }
 
-    /// Tells the queues which of their deliveries are held by clients under back-pressure.
+    /// Tells the queues which of their deliveries are held by clients under back-pressure, or by
+    /// clients whose publishes are stalled.
     pub(crate) fn mark_blocked_consumers(&self) {
         let connections = self.context.connections.iter();
-        let blocked = connections.filter(|own| own.is_under_back_pressure());
+        let blocked = connections.filter(|own| {
+            own.has_in_flight() && own.back_pressure.check_stalled() || own.is_under_back_pressure()
+        });
         for connection in Vec::from_iter(blocked.map(|own| own.value().clone())) {
             let channels = connection.channels.lock().clone();
             for channel in channels {
