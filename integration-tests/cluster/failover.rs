@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use integration_tests::{ExchangeSpec, Publication, QueueSpec, expect_soon};
+use integration_tests::{ConsumerSpec, ExchangeSpec, Publication, QueueSpec, expect_soon};
 
 use crate::local_cluster::TestCluster;
 
@@ -95,4 +95,24 @@ fn a_client_that_recovers_its_exclusive_queue_keeps_its_auto_delete_exchange() {
     declare(&second);
     assert!(second.publish_confirmed(&Publication::new("events", "", "event")));
     assert_eq!(second.take_all("mine"), ["event"]);
+}
+
+#[test]
+fn a_purge_during_a_change_of_leader_spares_unacknowledged_messages() {
+    let (cluster, proxies) = TestCluster::behind_proxies();
+    let (consumer, purger) = (cluster.channel(1), cluster.channel(2));
+    consumer.declare(&QueueSpec::quorum("q"));
+    consumer.put_all("q", texts(0..40));
+    consumer.consume(&ConsumerSpec::of("q"));
+    consumer.expect_deliveries(40);
+    cluster.expect_voters(["q".to_owned()].into_iter());
+    proxies.iter().for_each(|proxy| proxy.set_delay_ms(20));
+    std::thread::scope(|scope| {
+        let moving = scope.spawn(|| [2, 3, 2].map(|node| cluster.move_leader("q", node, node)));
+        while !moving.is_finished() {
+            assert_eq!(purger.purge("q"), 0);
+        }
+    });
+    consumer.close();
+    purger.expect_ready("q", 40);
 }

@@ -256,13 +256,12 @@ impl Replication {
         call: Call,
     ) -> Result<Option<(NodeId, CallResponse)>, CallError> {
         let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
-        let is_get = matches!(call, Call::Get { .. });
+        let takes_ready = matches!(call, Call::Get { .. } | Call::Purge);
         let mut pause = RETRY_DELAY_MIN;
         loop {
             match self.queue_leader(queue) {
-                // Wait while the group is fenced: `basic.get` could return a message that another
-                // client holds.
-                Leader::Local if is_get && self.context().is_fenced(queue.driver) => {}
+                // Wait while the group is fenced: a message that a client holds may count as ready.
+                Leader::Local if takes_ready && self.context().is_fenced(queue.driver) => {}
                 Leader::Local => return Ok(None),
                 Leader::Remote(node) => match self.call_while_leader(node, queue, &call).await {
                     Some(CallResponse::Error(WireError::Unavailable)) | None => {}

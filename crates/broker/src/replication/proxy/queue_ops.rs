@@ -204,7 +204,8 @@ impl Replication {
         queue: &Arc<Queue>,
     ) -> Option<Result<u64, Refusal>> {
         let leads = || !self.context().is_remote(queue);
-        let messages = leads()
+        // Until the resync has ended, the messages that consumers hold count as ready.
+        let messages = (leads() && !self.context().is_fenced(queue.driver))
             .then(|| self.engine.purge_local(queue))
             .filter(|_| leads())?;
         let committed = commit_removals(self.context(), queue).await;
