@@ -30,6 +30,9 @@ use crate::staging::BATCH_BYTES;
 /// No further request is sent while this many bytes or requests are unanswered.
 pub(super) const WINDOW_BYTES: usize = 4 << 20;
 const WINDOW_REQUESTS: usize = 64;
+/// A slow reply means a busy member, whose next entries come later. The delay of a notice grows with
+/// the time of the last reply, to at most this multiple.
+const NOTICE_DELAY_FACTOR_MAX: u32 = 5;
 /// The interval between queries while no reply arrives.
 const QUERY_EVERY: Duration = Duration::from_millis(200);
 /// How long to wait before retrying when the link is full.
@@ -40,6 +43,7 @@ pub(super) struct AppendStream<'a, S> {
     retention: &'a LogRetention,
     to: NodeId,
     notice_delay: Duration,
+    reply_time: Duration,
     requests: Fuse<S>,
     unanswered: VecDeque<AppendCall>,
     query: Option<AppendCall>,
@@ -61,6 +65,7 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
             retention,
             to,
             notice_delay,
+            reply_time: Duration::ZERO,
             requests: requests.fuse(),
             unanswered: VecDeque::new(),
             query: None,
@@ -130,7 +135,11 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
 
     fn hold(&mut self, notice: Append) {
         let earlier = self.notice.take().map(|(_, at)| at);
-        let at = earlier.unwrap_or_else(|| Instant::now() + self.notice_delay);
+        let delay = (2 * self.reply_time).clamp(
+            self.notice_delay,
+            self.notice_delay * NOTICE_DELAY_FACTOR_MAX,
+        );
+        let at = earlier.unwrap_or_else(|| Instant::now() + delay);
         self.notice = Some((notice, at));
     }
 
@@ -207,6 +216,9 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
     fn on_reply(&mut self, call: Option<AppendCall>, reply: AppendResult) -> AppendResult {
         (self.query, self.query_at) = (None, Instant::now() + QUERY_EVERY);
         if let (Some(call), Ok(matched)) = (call, &reply) {
+            if call.has_entries() {
+                self.reply_time = call.since.elapsed();
+            }
             self.retention
                 .on_acknowledged(self.to, *matched, call.commit);
         }

@@ -12,7 +12,7 @@ pub struct RaftTimeouts {
     pub election_ms_min: u64,
     /// The upper bound of the randomized election timeout, and the length of the leader lease.
     pub election_ms_max: u64,
-    /// How long a leader waits for further entries, which carry its commit index, before it sends
+    /// The least time that a leader waits for further entries, which carry its commit index, before it sends
     /// that index by itself. Followers apply entries that much later.
     pub commit_notice_delay_ms: u64,
 }
