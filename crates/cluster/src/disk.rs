@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use storage::{AppendError, Journal, LogStreamId, Position};
+use storage::{AppendError, Journal, LogStreamId, Payload, Position};
 
 use crate::commit::{CommitShards, CommitTarget, Tag};
 use crate::machine::Abandoned;
@@ -19,6 +19,7 @@ use crate::raft::{LogDisk, LogDone, control_stream};
 pub struct JournalDisk {
     journal: Journal<Tag>,
     shard: usize,
+    checksum: fn(&[u8]) -> Option<u32>,
     /// The callbacks, in append order. Bounded by what openraft has in flight.
     waiting: Mutex<VecDeque<PendingCallback>>,
     /// For the group's own stream and its control stream, the highest index whose callback has run.
@@ -38,14 +39,20 @@ struct PendingCallback {
 
 impl JournalDisk {
     /// Registers the group's streams with the commit threads. Call it for every group before the
-    /// owner is attached to the storage.
-    pub fn open(stream: LogStreamId, journal: Journal<Tag>, commits: &CommitShards) -> Arc<Self> {
+    /// owner is attached to the storage. `checksum` is `StateMachine::checksum`.
+    pub fn open(
+        stream: LogStreamId,
+        journal: Journal<Tag>,
+        commits: &CommitShards,
+        checksum: fn(&[u8]) -> Option<u32>,
+    ) -> Arc<Self> {
         // Replayed records count as completed.
         let completed = [stream, control_stream(stream)]
             .map(|stream| (stream, AtomicU64::new(journal.last_index(stream))));
         let disk = Arc::new_cyclic(|this: &Weak<Self>| Self {
             journal,
             shard: commits.shard_of(stream),
+            checksum,
             waiting: Mutex::default(),
             completed,
             replacing: AtomicU64::new(0),
@@ -109,6 +116,10 @@ impl JournalDisk {
 
 impl LogDisk for JournalDisk {
     fn append(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone) {
+        let payload = match (self.checksum)(&payload).filter(|_| stream != control_stream(stream)) {
+            Some(crc) => Payload::WithChecksum(payload, crc),
+            None => Payload::One(payload),
+        };
         self.enqueue(stream, index, done, |tag| {
             self.journal.append(stream, index, payload, tag)
         });

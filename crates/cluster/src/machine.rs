@@ -112,6 +112,11 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
+    /// Returns the CRC-32C that all bytes of a batch had when it was built, if the batch tells that.
+    fn checksum(_payload: &[u8]) -> Option<u32> {
+        None
+    }
+
     /// Returns whether a batch without an id is still wanted. If not, it is abandoned instead of being
     /// passed to a leader. This must not propose.
     fn is_wanted(&self, _contexts: &[Self::Context]) -> bool {

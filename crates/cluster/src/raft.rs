@@ -12,6 +12,7 @@
 //! | `forwarding`, `divergence` | Getting batches to the leader in order; protection against diverged histories |
 //! | `shared` | `GroupState`: the state machine, the batches in flight, and the parts below |
 //! | `requests`, `open_requests`, `sessions` | Batches with an id, which are repeated until they are committed once |
+//! | `checksums` | Batches that were damaged after they were built |
 //! | `network`, `snapshot_receive` | Sending Raft messages; receiving snapshots |
 //! | `append_stream`, `heartbeats`, `append_call` | A leader's requests to one member |
 //! | `previous_release`, `options` | Peers of release 0.3.0; timeouts and start modes |
@@ -33,6 +34,7 @@ mod announcement;
 mod append_call;
 mod append_stream;
 mod bootstrap;
+mod checksums;
 mod control;
 mod conversion;
 mod divergence;

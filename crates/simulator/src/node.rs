@@ -95,9 +95,6 @@ impl Node {
         };
         if is(|phase| matches!(phase, Phase::Exited)) {
             self.kill();
-        } else if is(|phase| matches!(phase, Phase::Damaged)) {
-            // Its operator lets it copy everything from the others.
-            self.replace_disk(DiskImage::new());
         }
         if self.process.is_some() || self.outages > 0 {
             return;

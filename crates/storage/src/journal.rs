@@ -45,6 +45,8 @@ pub enum Payload {
     One(Bytes),
     /// Several parts.
     Many(Vec<Bytes>),
+    /// One part with its CRC-32C. If the bytes have changed since that was computed, the record is damaged.
+    WithChecksum(Bytes, u32),
 }
 
 impl From<Bytes> for Payload {
@@ -62,7 +64,7 @@ impl From<Vec<Bytes>> for Payload {
 impl Payload {
     fn parts(&self) -> &[Bytes] {
         match self {
-            Self::One(bytes) => std::slice::from_ref(bytes),
+            Self::One(bytes) | Self::WithChecksum(bytes, _) => std::slice::from_ref(bytes),
             Self::Many(parts) => parts,
         }
     }
@@ -72,6 +74,9 @@ impl Payload {
     }
 
     fn crc(&self) -> u32 {
+        if let Self::WithChecksum(_, crc) = self {
+            return *crc;
+        }
         let parts = self.parts().iter();
         parts.fold(0, |crc, part| crc32c::crc32c_append(crc, part))
     }

@@ -7,8 +7,8 @@
 //! parses a message.
 //!
 //! ```text
-//! batch     = version u8 · command* · request id, in version 5
-//! request id = node u64 · epoch u64 · sequence number u64
+//! batch     = version u8 · command* · trailer, in version 5
+//! trailer   = node u64 · epoch u64 · sequence number u64 · CRC-32C of all that precedes u32
 //! publish   = 1 · meta · targets u16 · queue id u64 * targets · blob length u32 · blob
 //! meta      = flags u8 · priority u8 · published_at u64 · expires_at u64
 //!           · delivery_count u32 · acquired_count u32
@@ -29,7 +29,7 @@
 //! ```
 //!
 //! Version 2 adds the delivery state *unacked*. Version 3 adds the commands 6 to 8. Version 4 adds
-//! command 9 and the delivery state *maybe delivered*. Version 5 adds the request id. A batch has the
+//! command 9 and the delivery state *maybe delivered*. Version 5 adds the trailer. A batch has the
 //! lowest version that covers its contents.
 
 use std::ops::Range;
@@ -56,7 +56,9 @@ const BATCH_VERSION_WITH_STREAMS: u8 = 3;
 const BATCH_VERSION_WITH_WORK_QUEUES: u8 = 4;
 /// The first byte of a batch that ends with a [`RequestId`].
 const BATCH_VERSION_WITH_ID: u8 = 5;
-const REQUEST_ID_BYTES: usize = 24;
+const TRAILER_BYTES: usize = 28;
+/// The CRC-32C of any bytes that end with their own.
+const CRC_RESIDUE: u32 = 0x4867_4BC7;
 
 const PUBLISH: u8 = 1;
 const REMOVE: u8 = 2;
@@ -321,23 +323,29 @@ pub(crate) fn put_keys(out: &mut Vec<u8>, queue: u64, decisions: &KeyDecisions) 
     out.extend(decisions.forgotten.iter().flat_map(|id| id.0.to_le_bytes()));
 }
 
-/// Ends a batch with its id.
+/// Ends a batch with its id and its checksum.
 pub(crate) fn with_request_id(batch: Bytes, id: RequestId) -> Bytes {
     let mut batch = Vec::from(batch);
     raise_version(&mut batch, BATCH_VERSION_WITH_ID);
-    batch.reserve_exact(REQUEST_ID_BYTES);
+    batch.reserve_exact(TRAILER_BYTES);
     batch.extend(
         [id.node.0, id.epoch, id.sequence]
             .map(u64::to_le_bytes)
             .as_flattened(),
     );
+    batch.put_u32_le(crc32c::crc32c(&batch));
     batch.into()
+}
+
+/// Returns the CRC-32C that the whole batch must have, if it has a trailer.
+pub(crate) fn checksum(batch: &[u8]) -> Option<u32> {
+    (batch.first() == Some(&BATCH_VERSION_WITH_ID)).then_some(CRC_RESIDUE)
 }
 
 pub(crate) fn request_id(batch: &[u8]) -> Option<RequestId> {
     let mut id = &batch
         .strip_prefix(&[BATCH_VERSION_WITH_ID])?
-        .last_chunk::<REQUEST_ID_BYTES>()?[..];
+        .last_chunk::<TRAILER_BYTES>()?[..];
     Some(RequestId {
         node: NodeId(id.get_u64_le()),
         epoch: id.get_u64_le(),
@@ -475,8 +483,8 @@ impl<'a> BatchCommands<'a> {
     pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
         let batch = match batch.first() {
             Some(&(BATCH_VERSION..=BATCH_VERSION_WITH_WORK_QUEUES)) => batch,
-            Some(&BATCH_VERSION_WITH_ID) if batch.len() > REQUEST_ID_BYTES => {
-                &batch[..batch.len() - REQUEST_ID_BYTES]
+            Some(&BATCH_VERSION_WITH_ID) if batch.len() > TRAILER_BYTES => {
+                &batch[..batch.len() - TRAILER_BYTES]
             }
             Some(&BATCH_VERSION_WITH_ID) | None => return Err(BatchError::Truncated(batch.len())),
             Some(&version) => return Err(BatchError::Version(version)),
@@ -1004,6 +1012,28 @@ mod tests {
         assert_eq!(
             BatchCommands::of(&batch).unwrap().last(),
             Some(Ok(expected))
+        );
+    }
+
+    #[test]
+    fn a_trailer_has_the_id_and_a_checksum_and_changes_no_command() {
+        let id = RequestId {
+            node: NodeId(2),
+            epoch: 3,
+            sequence: 4,
+        };
+        let (plain, sealed) = (batch(), with_request_id(batch().into(), id));
+        assert_eq!((request_id(&plain), checksum(&plain)), (None, None));
+        assert_eq!((sealed[0], request_id(&sealed)), (5, Some(id)));
+        assert_eq!(checksum(&sealed), Some(crc32c::crc32c(&sealed)));
+        assert!(
+            BatchCommands::of(&sealed)
+                .unwrap()
+                .eq(BatchCommands::of(&plain).unwrap())
+        );
+        assert_eq!(
+            BatchCommands::of(&sealed[..9]).err(),
+            Some(BatchError::Truncated(9))
         );
     }
 

@@ -245,6 +245,10 @@ impl StateMachine for ReplicatedGroup {
         batch::with_request_id(payload, id)
     }
 
+    fn checksum(payload: &[u8]) -> Option<u32> {
+        batch::checksum(payload)
+    }
+
     fn request_id(payload: &[u8]) -> Option<RequestId> {
         batch::request_id(payload)
     }

@@ -147,7 +147,7 @@ impl Replication {
             None => ReplayedLog::new(stream, None)?,
         };
         log.continue_control(journal.last_index(cluster::control_stream(stream)));
-        let disk = JournalDisk::open(stream, journal.clone(), commits);
+        let disk = JournalDisk::open(stream, journal.clone(), commits, M::checksum);
         let notes = Arc::new(JournalIndexer {
             engine: self.engine.weak_engine.clone(),
             stream,

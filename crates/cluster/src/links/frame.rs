@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn frame_round_trips() {
-        for byte in (1..=4).chain(6..=17) {
+        for byte in (1..=4).chain(6..=18) {
             let kind = LinkFrameKind::of(byte).unwrap();
             let written = Frame::write(kind, LogStreamId(7), u64::MAX, b"body");
             let read = Frame::parse(written).unwrap();

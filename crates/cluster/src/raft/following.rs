@@ -9,6 +9,7 @@ use std::sync::Arc;
 use openraft::raft::AppendError;
 
 use super::bootstrap;
+use super::checksums::batch_of;
 use super::encoding::{AppendReply, GroupStopped};
 use super::inbox::Admission;
 use super::shared::GroupState;
@@ -24,6 +25,14 @@ impl<M: SnapshotMachine> GroupState<M> {
         let bytes_max = log.disk().record_bytes_max();
         if let Err(error) = validation::check_append(&request, self.replica.node(), bytes_max) {
             return validation::log_invalid(self.replica.stream, from, error);
+        }
+        if request
+            .entries
+            .iter()
+            .filter_map(batch_of)
+            .any(|batch| self.has_arrived_damaged(from, batch))
+        {
+            return;
         }
         let is_heartbeat = request.entries.is_empty()
             && request

@@ -393,7 +393,7 @@ impl RaftLog {
     }
 
     /// Returns those entries of the range that the log has, until they reach `bytes_max`.
-    fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> Vec<Entry> {
+    pub(super) fn read(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> Vec<Entry> {
         let state = self.0.state.lock();
         let first = state.first_index();
         let from = match range.start_bound() {

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use openraft::EntryPayload;
 
+use super::checksums::batch_of;
 use super::forwarding::PendingProposal;
 use super::open_requests::OpenRequest;
 use super::pending::{ProposalOutcome, Proposer, ProposerRequest};
@@ -144,6 +144,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     pub(super) fn on_request(&self, from: NodeId, frame: &Frame) {
         let mut batch = &frame.body[..];
         let outcome = match (batch.try_get_u64_le(), batch.try_get_u64_le()) {
+            _ if self.has_arrived_damaged(from, batch) => Some(ProposalOutcome::NotLeader),
             (Ok(term), Ok(first_open)) => {
                 self.admit(from, (term, first_open), batch, || frame.keep(batch))
             }
@@ -203,10 +204,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             let entries = state.entries.iter().rev().map(|logged| &logged.entry);
             let mut ids = entries
                 .take_while(|entry| entry.log_id.index >= applied)
-                .filter_map(|entry| match &entry.payload {
-                    EntryPayload::Normal(command) => M::request_id(&command.payload),
-                    EntryPayload::Blank | EntryPayload::Membership(_) => None,
-                });
+                .filter_map(|entry| M::request_id(batch_of(entry)?));
             ids.find(|own| (own.node, own.epoch) == (id.node, id.epoch))
                 .map_or(0, |own| own.sequence)
         })

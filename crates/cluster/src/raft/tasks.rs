@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::adapter::Adapter;
+use super::checksums::STALL_TIME;
 use super::membership;
 use super::network::Network;
 use super::non_member;
@@ -93,6 +94,7 @@ impl<M: SnapshotMachine> GroupState<M> {
 /// Reacts to leader changes and runs the group's periodic work, until the group stops.
 async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft) {
     let mut last_leader = None;
+    let (mut verified_at, mut applied) = (Instant::now(), 0);
     loop {
         let change = replica::next_change(&raft);
         let Some(shared) = group.upgrade() else {
@@ -119,6 +121,10 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
         }
         shared.pacing.set_round_trip(shared.replica.round_trip());
         shared.retention.release_overflow(&shared.replica);
+        if verified_at.elapsed() >= STALL_TIME {
+            shared.verify_stalled_batches(applied);
+            (verified_at, applied) = (Instant::now(), shared.replica.applied_index());
+        }
         shared.abandon_at_former_leaders();
         // The outcome may have been lost in transit.
         shared.abandon_where(|batch| batch.since.elapsed() > OUTCOME_TIMEOUT);

@@ -16,7 +16,7 @@ use crate::environment::disk::SimulatedDisk;
 use crate::environment::shared::Shared;
 use crate::history::{self, Check, Event, LEADER_POLL_INTERVAL};
 use crate::pipeline::REMOTE_NODE;
-use crate::plan::{Alarm, Plan, Scenario};
+use crate::plan::{Alarm, Plan};
 use crate::{accounting, places};
 
 /// The longest time between binding the cluster port and opening the data directory.
@@ -27,8 +27,6 @@ const CLOSE_TIME: Duration = Duration::from_millis(100);
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// A `storage.store_limit` that a few messages reach.
 const SMALL_STORE_LIMIT: u64 = 4 << 10;
-/// A part of the reason for which a node with a damaged log fails.
-const UNAPPLIED_ENTRY: &str = "cannot be applied";
 
 #[derive(Default)]
 pub(super) enum Phase {
@@ -37,8 +35,6 @@ pub(super) enum Phase {
     Serving(Broker, Handle),
     Stopping,
     Exited,
-    /// It has exited because it has logged a batch that faulty memory had damaged.
-    Damaged,
 }
 
 /// What the director shares with a process.
@@ -87,11 +83,6 @@ impl Process {
             let text = format!("node {} failed: {why}", self.number);
             // A start needs free space, and a stop does not wait for it.
             let lacks_space = why.contains(&std::io::ErrorKind::StorageFull.to_string());
-            if self.plan.scenario == Some(Scenario::DamagedBatch) && why.contains(UNAPPLIED_ENTRY) {
-                history::note(text);
-                self.set_phase(Phase::Damaged);
-                return std::future::pending().await;
-            }
             if opened.is_err() && (was_full || self.disk.is_full())
                 || is_stopping && lacks_space
                 || self.lacks_groups && (why.contains(GROUPS_DIFFER) || opened.is_err())

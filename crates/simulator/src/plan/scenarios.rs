@@ -48,7 +48,7 @@ pub(crate) enum Scenario {
     LossWhileGrowing,
     /// A shovel waits for many consumer timeouts of a source with a low delivery limit.
     SourceTimeout,
-    /// A follower receives a batch that it cannot parse.
+    /// A follower receives a damaged batch, sometimes in a frame with a valid checksum.
     DamagedBatch,
     /// The leader of a queue with a single active consumer can send, but receives nothing.
     UnreachableLeader,
