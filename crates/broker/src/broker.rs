@@ -156,11 +156,17 @@ impl Broker {
             member_recovery::recover(&own, cause, &startup, &caller)
         });
         let recovered = recovering.await;
-        let member_recovery::Recovered { incidents, ends } =
-            recovered.map_err(|error| OpenError::Thread(std::io::Error::other(error)))??;
+        let member_recovery::Recovered {
+            incidents,
+            ends,
+            spare_batches,
+        } = recovered.map_err(|error| OpenError::Thread(std::io::Error::other(error)))??;
         let broker = Self::open_without_timers(options).await?;
         if let Some(replication) = &broker.node.replication {
             replication.recovered_ends.get_or_init(|| ends);
+            for (stream, index, batch) in spare_batches {
+                replication.keep_spare_batch(stream, index, batch);
+            }
         }
         for incident in incidents {
             broker.node.context().stats.report(incident);

@@ -111,6 +111,8 @@ pub(crate) struct Replication {
     /// See `cluster::LogReport::set_recovered_end`.
     pub(crate) recovered_ends: OnceLock<salvage::LogEnds>,
     replayed_batches: snapshot::replayed::ReplayedBatches,
+    /// See `cluster::SalvagedLog::spare_batches`.
+    spare_batches: snapshot::replayed::ReplayedBatches,
     running_comparison: comparison::RunningComparison,
     disputes: comparison::disputes::Disputes,
     failover_cleanup: cleanup::FailoverCleanup,
@@ -188,6 +190,7 @@ impl Replication {
             repairs: repair::Repairs::default(),
             recovered_ends: OnceLock::new(),
             replayed_batches: Default::default(),
+            spare_batches: Default::default(),
             running_comparison: Default::default(),
             failover_cleanup: cleanup::FailoverCleanup::default(),
             unsent_settlements: UnsentSettlements::default(),

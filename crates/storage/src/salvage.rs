@@ -214,7 +214,12 @@ impl DamagedDirectory {
                 Err(error @ (StorageError::Corrupt { .. } | StorageError::Lost(_))) => {
                     let file = LostFile::Segment(store, segment);
                     self.add_finding(&segments.path((store, segment)), file, error.to_string());
-                    segments.index(store, segment)?.into_iter().flatten().max()
+                    segments
+                        .index(store, segment)?
+                        .items
+                        .into_iter()
+                        .flatten()
+                        .max()
                 }
                 ids => ids?.into_iter().max(),
             };

@@ -25,6 +25,7 @@ use std::time::{Duration, Instant};
 
 use broker_core::metadata::{Metadata, QueueId};
 use broker_core::settings::QueueKind;
+use bytes::Bytes;
 use cluster::NodeId;
 use storage::{DamagedDirectory, LogStreamId, LostFile, RealDisk, Repair, StorageError, StoreId};
 
@@ -49,6 +50,8 @@ use crate::stats::incidents::{Incident, IncidentKind};
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// How long an unreachable node is dialed at one address before its other address is tried.
 const DIAL_SECONDS: u64 = 3;
+/// How long a member that could start with a part of its log waits for all other members.
+const PEERS_START_WITHIN: Duration = Duration::from_millis(2_500);
 /// When the log first says what the member waits for, and how often it repeats that.
 const WARN_AFTER: Duration = Duration::from_secs(3);
 const WARN_EVERY: Duration = Duration::from_secs(60);
@@ -60,6 +63,8 @@ const LOST_INDEXES_MAX: u64 = 1 << 28;
 pub(crate) struct Recovered {
     pub(crate) incidents: Vec<Incident>,
     pub(crate) ends: LogEnds,
+    /// By stream and log index.
+    pub(crate) spare_batches: Vec<(LogStreamId, u64, Bytes)>,
 }
 
 /// Makes the directory open again. Blocks until then, or until
@@ -112,7 +117,7 @@ pub(crate) fn recover(
         refills: BTreeMap::new(),
         refilled: BTreeSet::new(),
         dropped: Vec::new(),
-        ends: LogEnds::new(),
+        recovered: Recovered::default(),
     };
     if !recovery.is_member(&data_dir)
         || !is_loss_accepted && recovery.peers(&metadata.read()).is_empty()
@@ -121,7 +126,7 @@ pub(crate) fn recover(
     }
     tracing::error!(error = %cause, "data files are damaged; this node recovers from its peers. Check the disk");
     let (started, mut warn_at) = (Instant::now(), WARN_AFTER);
-    while let Some(why) = recovery.run_round(started.elapsed().as_secs() / DIAL_SECONDS)? {
+    while let Some(why) = recovery.run_round(started.elapsed())? {
         if started.elapsed() >= warn_at {
             warn_at = started.elapsed() + WARN_EVERY;
             tracing::error!("{why}");
@@ -181,7 +186,7 @@ struct MemberRecovery<'a> {
     is_loss_accepted: bool,
     refills: BTreeMap<StoreId, Refill>,
     refilled: BTreeSet<StoreId>,
-    ends: LogEnds,
+    recovered: Recovered,
     /// The queues that a leader of release 0.3.0 has to send again, with their groups' streams.
     dropped: Vec<(StoreId, LogStreamId)>,
 }
@@ -234,7 +239,8 @@ impl MemberRecovery<'_> {
     }
 
     /// Returns what the member waits for, or `None` if it can start.
-    fn run_round(&mut self, dial_turn: u64) -> Result<Option<String>, OpenError> {
+    fn run_round(&mut self, elapsed: Duration) -> Result<Option<String>, OpenError> {
+        let dial_turn = elapsed.as_secs() / DIAL_SECONDS;
         let (remains, links) = (Arc::clone(&self.remains), Arc::clone(&self.links));
         let mut round = Round {
             me: self.cluster.node,
@@ -242,6 +248,7 @@ impl MemberRecovery<'_> {
             links: &links,
             replies: BTreeMap::new(),
             is_loss_accepted: self.is_loss_accepted,
+            is_early: elapsed < PEERS_START_WITHIN,
         };
         let metadata = remains.metadata(self.options)?;
         for (node, addresses) in self.peers(&metadata.read()) {
@@ -275,13 +282,24 @@ impl MemberRecovery<'_> {
             let what = describe_queues("the replicated logs", queues.map(|queue| &**queue));
             return Ok(Some(self.describe(&obstacle, &what)));
         }
-        self.ends = round.known_ends();
         for store in self.damaged_stores().into_keys() {
             if let Some(obstacle) = self.refill(&round, &metadata, store)? {
                 return Ok(Some(
                     self.describe(&obstacle, &describe_store(&metadata, store)),
                 ));
             }
+        }
+        self.recovered.ends = round.known_ends();
+        for (&stream, log) in remains
+            .logs
+            .iter()
+            .filter(|(stream, _)| **stream != METADATA_STREAM)
+        {
+            let reports = round.reports(stream);
+            let spare = log.lock().spare_batches(&reports).into_iter();
+            self.recovered
+                .spare_batches
+                .extend(spare.map(|(index, batch)| (stream, index, batch)));
         }
         Ok(None)
     }
@@ -379,7 +397,7 @@ impl MemberRecovery<'_> {
         );
         Ok(Recovered {
             incidents,
-            ends: self.ends,
+            ..self.recovered
         })
     }
 

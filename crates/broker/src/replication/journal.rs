@@ -81,11 +81,31 @@ impl Replication {
         Ok(true)
     }
 
+    /// Keeps a committed batch that this member's recovered log no longer has, until a snapshot covers it.
+    pub(crate) fn keep_spare_batch(&self, stream: LogStreamId, index: u64, batch: bytes::Bytes) {
+        self.spare_batches.put(stream, index, batch);
+    }
+
+    /// Returns a message of a committed batch that this member has not applied.
+    pub(super) fn unapplied_blob(
+        &self,
+        stream: LogStreamId,
+        id: broker_core::queue::EntryId,
+    ) -> Option<bytes::Bytes> {
+        self.replayed_batches
+            .blob(stream, id)
+            .or_else(|| self.spare_batches.blob(stream, id))
+    }
+
     /// Frees the replayed batches that have been applied.
     pub(super) fn release_replayed_batches(&self) {
         for group in self.queue_groups() {
             self.replayed_batches
                 .release(group.machine().stream(), |index| group.has_applied(index));
+            self.spare_batches
+                .release(group.machine().stream(), |index| {
+                    index <= cluster::ReplicaGroup::status(&**group).applied_index
+                });
         }
     }
 

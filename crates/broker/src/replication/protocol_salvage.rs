@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use cluster::{EntryCopy, LogPosition, LogReport};
 use serde::{Deserialize, Serialize};
-use storage::{SegmentIndex, StoredItem};
+use storage::StoredItem;
 
 /// A request for stored data. The last three concern the queue that the call names.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -36,6 +36,7 @@ pub(crate) enum SalvageReply {
     Reports(BTreeMap<u32, LogReport>),
     Entries(Vec<EntryCopy>),
     Checkpoint(Option<Bytes>),
-    Index(Option<(u32, SegmentIndex)>),
+    /// A segment, and the fields of its `SegmentIndex`.
+    Index(Option<(u32, Vec<Option<u64>>, Vec<u64>)>),
     Items(Vec<StoredItem>),
 }

@@ -57,7 +57,10 @@ fn answer(source: &dyn SalvageSource, store: StoreId, call: SalvageCall) -> Opti
             let files = source.segment_files()?;
             let next = files.of(store).find(|segment| Some(*segment) > after);
             SalvageReply::Index(match next {
-                Some(segment) => Some((segment, files.index(store, segment).ok()?)),
+                Some(segment) => {
+                    let index = files.index(store, segment).ok()?;
+                    Some((segment, index.items, index.damaged))
+                }
                 None => None,
             })
         }

@@ -159,6 +159,36 @@ impl SalvagedLog {
         batches
     }
 
+    /// Returns the committed batches after the first missing entry, oldest first. The log cannot keep
+    /// them, but they may have the last intact copy of a message.
+    pub fn spare_batches(&self, reports: &LogReports) -> Vec<(u64, Bytes)> {
+        // A leader's entries up to this machine index are committed.
+        let covered = reports
+            .replies()
+            .filter_map(|(_, own)| Some((own.whole?.0.leader_id, own.covered)));
+        let mut committed =
+            Vec::from_iter(covered.chain(self.committed.map(|id| (id.leader_id, id.index + 1))));
+        let (whole, mut spare) = (self.whole(), Vec::new());
+        for entry in self
+            .copies
+            .values()
+            .rev()
+            .take_while(|entry| Some(entry.id) > whole)
+        {
+            let leader = entry.id.0.leader_id;
+            if committed
+                .iter()
+                .any(|(own, end)| *own == leader && entry.id.index() <= *end)
+            {
+                let earlier = entry.previous.filter(|own| own.0.leader_id != leader);
+                committed.extend(earlier.map(|own| (own.0.leader_id, own.index())));
+                spare.extend(entry.batch().map(|batch| (entry.id.index(), batch.clone())));
+            }
+        }
+        spare.reverse();
+        spare
+    }
+
     /// Returns entries for another member, from `last` backwards and above machine index `after`.
     pub fn copies(&self, last: LogPosition, after: u64) -> Vec<EntryCopy> {
         copy::reply(last, after, |id| self.copies.get(&id).cloned())

@@ -17,14 +17,21 @@ use crate::loss::{Loss, LossKind, LostFile};
 use crate::manifest::{self, ListedSegment};
 use crate::repair::rebuild::intact_items;
 use crate::replacement::read_readable;
+use crate::segment::check::ids_of_damaged_items;
 use crate::segment::{self, SegmentKey};
 use crate::verify::segment_loss;
 
 /// An item with its id and attributes.
 pub type StoredItem = (u64, u64, Bytes);
 
-/// The ids in a segment, in file order. `None` stands where any number of items are missing.
-pub type SegmentIndex = Vec<Option<u64>>;
+/// The ids in a segment.
+#[derive(Debug, Clone, Default)]
+pub struct SegmentIndex {
+    /// In file order. `None` stands where any number of unknown items are missing.
+    pub items: Vec<Option<u64>>,
+    /// Further items, of which only the id can be read.
+    pub damaged: Vec<u64>,
+}
 
 /// The segments that a data directory has or should have.
 #[derive(Debug)]
@@ -88,7 +95,8 @@ impl SegmentFiles {
             return Err(StorageError::Lost(vec![Loss { path, file, kind }]));
         }
         if self.suspects.contains(&LostFile::Segment(key.0, key.1))
-            && self.read(key)?.contains(&None)
+            && let (items, damaged) = self.read(key)?
+            && (items.contains(&None) || !damaged.is_empty())
         {
             return Err(StorageError::Corrupt {
                 path,
@@ -104,10 +112,14 @@ impl SegmentFiles {
     pub fn index(&self, store: StoreId, segment: u32) -> Result<SegmentIndex> {
         match self.intact_ids((store, segment)) {
             Err(error) if error.is_lost_data() => {
-                let items = self.read((store, segment))?.into_iter();
-                Ok(items.map(|item| Some(item?.0)).collect())
+                let (items, damaged) = self.read((store, segment))?;
+                let items = items.into_iter().map(|item| Some(item?.0)).collect();
+                Ok(SegmentIndex { items, damaged })
             }
-            ids => Ok(ids?.into_iter().map(Some).collect()),
+            ids => Ok(SegmentIndex {
+                items: ids?.into_iter().map(Some).collect(),
+                damaged: Vec::new(),
+            }),
         }
     }
 
@@ -118,18 +130,20 @@ impl SegmentFiles {
         segment: u32,
         ids: &BTreeSet<u64>,
     ) -> Result<Vec<StoredItem>> {
-        let items = self.read((store, segment))?.into_iter().flatten();
+        let items = self.read((store, segment))?.0.into_iter().flatten();
         Ok(items.filter(|(id, ..)| ids.contains(id)).collect())
     }
 
-    /// Returns what `accept_loss` would keep of a segment, with `None` for each missing range.
-    fn read(&self, key: SegmentKey) -> Result<Vec<Option<StoredItem>>> {
+    /// Returns what `accept_loss` would keep of a segment, in the two parts of a [`SegmentIndex`].
+    fn read(&self, key: SegmentKey) -> Result<(Vec<Option<StoredItem>>, Vec<u64>)> {
         let (path, listed) = (
             &self.path(key),
             self.listed.get(&key).copied().unwrap_or_default(),
         );
         let is_truncated = match segment_loss(&*self.disk, path, listed) {
-            Ok(Some(LossKind::Missing | LossKind::Outdated)) => return Ok(vec![None]),
+            Ok(Some(LossKind::Missing | LossKind::Outdated)) => {
+                return Ok((vec![None], Vec::new()));
+            }
             Err(error) if error.is_lost_data() => false,
             loss => loss?.is_some(),
         };
@@ -143,14 +157,25 @@ impl SegmentFiles {
             key,
             is_truncated,
         )?;
-        let mut by_offset = BTreeMap::from_iter(damage.iter().map(|range| (range.offset, None)));
-        by_offset.extend((is_truncated || items.is_empty()).then_some((u64::MAX, None)));
+        let (mut by_offset, mut damaged) = (BTreeMap::new(), Vec::new());
+        for range in damage {
+            match bytes
+                .get(range.offset as usize..range.until as usize)
+                .and_then(ids_of_damaged_items)
+            {
+                Some(ids) => damaged.extend(ids),
+                None => drop(by_offset.insert(range.offset, None)),
+            }
+        }
+        by_offset.extend(
+            (is_truncated || items.is_empty() && damaged.is_empty()).then_some((u64::MAX, None)),
+        );
         for (entry, item) in items {
             by_offset.insert(
                 entry.offset.into(),
                 Some((entry.id, entry.attributes, item)),
             );
         }
-        Ok(by_offset.into_values().collect())
+        Ok((by_offset.into_values().collect(), damaged))
     }
 }

@@ -8,6 +8,7 @@ use super::reader::{ADOPTED_FOOTER, entry_of};
 use super::records::{self, RecordRanges};
 use crate::damage::FileCheck;
 use crate::error::{Result, StorageError};
+use crate::flipped_bit::{correct_body, correct_header};
 use crate::journal::record;
 use crate::location::FileId;
 
@@ -57,6 +58,30 @@ pub(crate) fn walk(
         at = next;
     }
     Ok(())
+}
+
+/// Returns the ids in a damaged range, if it consists of items that have one flipped bit each.
+pub(crate) fn ids_of_damaged_items(range: &[u8]) -> Option<Vec<u64>> {
+    const BYTES_MAX: usize = 8 << 20;
+    let (mut bytes, mut ids) = (
+        (range.len() <= BYTES_MAX).then(|| range.to_vec())?,
+        Vec::new(),
+    );
+    let (mut rest, header_bytes) = (&mut bytes[..], format::ITEM_HEADER_BYTES as usize);
+    while !rest.is_empty() {
+        if let Some(header) = format::decode_item_header(rest)
+            && let Some(summed) = rest.get_mut(4..header_bytes + header.len as usize)
+        {
+            correct_body(summed, header.crc, BYTES_MAX);
+        }
+        let is_whole = correct_header(rest, 0..header_bytes, |frame| {
+            format::item_range(frame).is_some()
+        });
+        let header = format::decode_item_header(rest).filter(|_| is_whole)?;
+        ids.push(header.id);
+        rest = rest.get_mut(format::item_frame_bytes(header.len.into()) as usize..)?;
+    }
+    Some(ids).filter(|ids| !ids.is_empty())
 }
 
 /// Returns whether this file was a journal file.

@@ -18,7 +18,7 @@ use broker_core::metadata::QueueRecord;
 use broker_core::queue::QueueMachine;
 use broker_core::work_queue::delivery_time;
 use bytes::Bytes;
-use storage::{DamagedDirectory, LogStreamId, SegmentIndex, StorageError, StoreId, StoredItem};
+use storage::{DamagedDirectory, LogStreamId, StorageError, StoreId, StoredItem};
 
 use super::remains::Remains;
 use super::round::{Obstacle, Round};
@@ -34,6 +34,8 @@ use crate::replication::protocol_salvage::{SalvageCall, SalvageReply};
 #[derive(Default)]
 struct Holes {
     ranges: Vec<Range<u64>>,
+    /// The damaged messages whose ids are known.
+    damaged: Vec<u64>,
     /// The id after the last one that was listed.
     next: u64,
     is_unordered: bool,
@@ -41,7 +43,8 @@ struct Holes {
 
 impl Holes {
     /// Adds the index of the next segment.
-    fn add(&mut self, index: &SegmentIndex) {
+    fn add(&mut self, index: &[Option<u64>], damaged: &[u64]) {
+        self.damaged.extend(damaged);
         for item in index {
             let open = self.ranges.last_mut().filter(|range| range.end == u64::MAX);
             match (*item, open) {
@@ -63,6 +66,7 @@ impl Holes {
             .ranges
             .iter()
             .cloned()
+            .chain(self.damaged.iter().map(|id| *id..id.saturating_add(1)))
             .chain(std::iter::once(end..u64::MAX));
         let common = lacking.flat_map(|own| {
             unknown
@@ -107,8 +111,8 @@ impl Refill {
         let (store, mut spans, mut holes) = (StoreId(queue.id.0), Vec::new(), Holes::default());
         for segment in remains.segments.of(store) {
             let index = remains.segments.index(store, segment)?;
-            holes.add(&index);
-            let ids = index.iter().flatten();
+            holes.add(&index.items, &index.damaged);
+            let ids = index.items.iter().flatten();
             spans.extend(
                 ids.clone()
                     .min()
@@ -189,7 +193,7 @@ impl Refill {
                 continue;
             };
             holes.narrow(&mut search.unknown, first_id_after(covered));
-            is_listed |= is_current && holes.ranges.is_empty();
+            is_listed |= is_current && holes.ranges.is_empty() && holes.damaged.is_empty();
             if is_listed && search.unreadable.is_empty() {
                 return Ok(None);
             }
@@ -230,14 +234,14 @@ impl Refill {
         while let Some(SalvageReply::Index(next)) =
             round.call(node, store, SalvageCall::Index { after })
         {
-            let Some((segment, index)) = next else {
+            let Some((segment, index, damaged)) = next else {
                 search
                     .unreadable
                     .retain(|id| !self.fetched.contains(id) && !theirs.is_removed(*id));
                 return Ok(Some(holes));
             };
             after = Some(segment);
-            holes.add(&index);
+            holes.add(&index, &damaged);
             let is_wanted = |id: &u64| {
                 !theirs.is_removed(*id) && (!is_listed || search.unreadable.contains(id))
             };
@@ -274,7 +278,13 @@ impl Refill {
         );
         for (segment, span) in &self.spans {
             if ids.range(span.clone()).next().is_some() {
-                for id in dir.segments.index(self.store(), *segment)?.iter().flatten() {
+                for id in dir
+                    .segments
+                    .index(self.store(), *segment)?
+                    .items
+                    .iter()
+                    .flatten()
+                {
                     ids.remove(id);
                 }
             }
@@ -366,7 +376,8 @@ mod tests {
             holes.add(
                 &ids.iter()
                     .map(|id| Some(*id).filter(|id| *id > 0))
-                    .collect(),
+                    .collect::<Vec<_>>(),
+                &[],
             );
             holes.narrow(&mut unknown, 100);
         }
@@ -383,6 +394,17 @@ mod tests {
             []
         );
         assert_eq!(lacking_everywhere(&[&[10, 0, 0, 30], &[10, 0]]), [(11, 30)]);
+    }
+
+    #[test]
+    fn damaged_neighbours_with_known_ids_do_not_overlap() {
+        let mut unknown = Vec::from_iter(Some(0..100));
+        for (intact, damaged, left) in [(20, 10, 1), (10, 20, 0)] {
+            let mut holes = Holes::default();
+            holes.add(&[Some(intact)], &[damaged]);
+            holes.narrow(&mut unknown, 100);
+            assert_eq!(unknown.len(), left);
+        }
     }
 
     #[test]

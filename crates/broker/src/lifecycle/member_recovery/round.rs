@@ -45,6 +45,8 @@ pub(super) struct Round<'a> {
     /// What each other node has of each log, if it has replied.
     pub(super) replies: BTreeMap<u64, Option<BTreeMap<u32, LogReport>>>,
     pub(super) is_loss_accepted: bool,
+    /// Whether the other members may still be starting.
+    pub(super) is_early: bool,
 }
 
 impl Round<'_> {
@@ -175,10 +177,11 @@ impl Round<'_> {
             }
         }
         let reports = self.reports(stream);
-        if self.own_report(stream).is_whole()
-            || reports.has_all_committed()
-            || self.must_rely_on_leader(stream)
-        {
+        if self.own_report(stream).is_whole() || self.must_rely_on_leader(stream) {
+            return Ok(());
+        }
+        // A silent member may have the missing entry, and need those that a cut would give up.
+        if reports.has_all_committed() && (!self.is_early || reports.silent_voters().is_empty()) {
             return Ok(());
         }
         Obstacle::require_voters(&reports)?;

@@ -136,6 +136,14 @@ impl AdmissionControl {
         }
     }
 
+    /// Counts nothing as in flight any more. Messages that come with a snapshot never arrive by themselves.
+    pub(crate) fn forget_in_flight(&self) {
+        if let Some(state) = self.state.lock().as_mut() {
+            let all = state.estimate.in_flight();
+            state.estimate.remove_in_flight(all);
+        }
+    }
+
     /// Releases the capacity that was reserved when a commit's turn was granted.
     pub(crate) fn release_reservation(&self, context: &QueueContext, queue: &Queue, load: Load) {
         let mut state = self.state();

@@ -274,6 +274,7 @@ fn install_queue(
     }
     queue.set_rules(&engine.settings_of(queue));
     queue.limit_first_deliveries(context);
+    queue.admission.forget_in_flight();
     engine.refresh_size(queue);
     Ok(())
 }
@@ -347,8 +348,7 @@ impl QueueBuilder<'_> {
                 }
                 _ => self
                     .replication
-                    .replayed_batches
-                    .blob(stream, id)
+                    .unapplied_blob(stream, id)
                     .unwrap_or_default(),
             };
             message.priority = own

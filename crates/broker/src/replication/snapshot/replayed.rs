@@ -64,7 +64,7 @@ impl ReplayedBatches {
         }
     }
 
-    pub(super) fn blob(&self, stream: LogStreamId, id: EntryId) -> Option<Bytes> {
+    pub(in crate::replication) fn blob(&self, stream: LogStreamId, id: EntryId) -> Option<Bytes> {
         let mut streams = self.0.lock();
         let Batch { payload, blobs } = streams.get_mut(&stream)?.get_mut(&index_of(id))?;
         let blobs = blobs.get_or_insert_with(|| {

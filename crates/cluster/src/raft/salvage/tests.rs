@@ -124,6 +124,19 @@ fn a_damaged_member_supplies_another_which_then_votes_as_before() {
 }
 
 #[test]
+fn committed_batches_behind_a_missing_entry_are_kept_as_spares() {
+    let peer = LogReport {
+        covered: 8,
+        ..read(&journal()).report()
+    };
+    let spare = without_batch(1).spare_batches(&LogReports([(2, Some(peer))].into()));
+    assert_eq!(
+        Vec::from_iter(spare.into_iter().map(|(_, batch)| batch)),
+        ALL[1..]
+    );
+}
+
+#[test]
 fn an_accepted_loss_costs_only_the_missing_entries() {
     let mut log = without_batch(5);
     log.fill(LogPosition(id(2, 7)), 10);
