@@ -1,6 +1,7 @@
 //! A rolling upgrade from the previous release under load, by the steps of `docs/upgrading.md`.
 //! `integration-tests/upgrade/run` builds that release and runs the test.
 
+mod snapshots;
 mod work_queues;
 
 use std::collections::BTreeSet;
@@ -121,18 +122,19 @@ struct Cluster {
 
 impl Cluster {
     /// Starts three nodes of the previous release, which keep their AMQP ports across restarts.
-    fn start(previous_binary: &Path) -> Cluster {
+    fn start(previous_binary: &Path, further: &[&str]) -> Cluster {
         let (links, amqp) = (free_addresses(NODES), free_addresses(NODES));
         let members = format!("1@{},2@{},3@{}", links[0], links[1], links[2]);
         let nodes: Vec<Node> = std::thread::scope(|scope| {
             let starting = [0_usize, 1, 2].map(|index| {
-                let settings = [
+                let mut settings = vec![
                     format!("cluster.node={}", index + 1),
                     format!("cluster.nodes={members}"),
                     "cluster.secret=known to all three nodes".to_owned(),
                     format!("listeners.cluster={}", links[index]),
                     format!("listeners.amqp={}", amqp[index]),
                 ];
+                settings.extend(further.iter().map(|own| (*own).to_owned()));
                 scope.spawn(move || Node::start(previous_binary, &settings))
             });
             Vec::from(starting.map(|node| node.join().expect("The node must start.")))
@@ -355,14 +357,21 @@ fn expect_in_order(expected: &[String], next: impl Fn() -> String) {
     assert_eq!(texts, expected);
 }
 
+fn previous_binary() -> Option<PathBuf> {
+    let path = env::var_os(PREVIOUS_BINARY);
+    if path.is_none() {
+        integration_tests::say(&format!("SKIPPED: {PREVIOUS_BINARY} is not set"));
+    }
+    Some(std::fs::canonicalize(path?).expect("It exists."))
+}
+
 #[test]
 #[ignore = "needs the previous release; run integration-tests/upgrade/run"]
 fn three_nodes_are_upgraded_one_by_one_under_load() {
-    let Some(previous_binary) = env::var_os(PREVIOUS_BINARY) else {
-        return integration_tests::say(&format!("SKIPPED: {PREVIOUS_BINARY} is not set"));
+    let Some(previous_binary) = previous_binary() else {
+        return;
     };
-    let previous_binary = std::fs::canonicalize(previous_binary).expect("It exists.");
-    let mut cluster = Cluster::start(&previous_binary);
+    let mut cluster = Cluster::start(&previous_binary, &[]);
     cluster.declare();
     let addresses = ALL.map(|number| (number, cluster.node(number).process.address()));
     let clients = Clients::start(&addresses, &cluster.history);
