@@ -316,3 +316,22 @@ fn the_only_copy_of_a_message_is_kept_and_reported() {
     assert_eq!(lead(&cluster, 3).take_all(QUEUE), [text(100)]);
     expect_soon("no problem", &0, || problems(&cluster).len());
 }
+
+#[test]
+fn damage_just_after_a_snapshot_is_not_taken_for_a_torn_write() {
+    let mut cluster = start(MESSAGES);
+    lead(&cluster, 1);
+    cluster.lose_disk(3);
+    cluster.restart(&[3]);
+    cluster.expect_equal_members(names());
+    cluster.kill(3);
+    edit(&cluster, 3, SEGMENT, |segment| {
+        item(segment, 20)[HEADER_BYTES] ^= 1
+    });
+    cluster.restart(&[3]);
+    assert_eq!(
+        lead(&cluster, 3).take_all(QUEUE),
+        Vec::from_iter((10..MESSAGES).map(text))
+    );
+    assert_eq!(incidents(&cluster, 3, "replica-differs"), 0);
+}

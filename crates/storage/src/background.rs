@@ -97,6 +97,7 @@ impl Background {
             // already relies on it.
             self.disk.sync_tree(&self.dir).during("sync", &self.dir)?;
         }
+        self.manifest.may_save.store(true, Ordering::Release);
         self.manifest.save()?;
         let mut kept = None;
         while !self.stopping() {

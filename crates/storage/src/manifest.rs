@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 use std::io::{ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -83,6 +83,8 @@ pub(crate) struct Manifest {
     /// When the next save is due, if anything has changed.
     due: Mutex<Option<Instant>>,
     delay_ms: AtomicU64,
+    /// Whether the segments that a killed process left in the page cache have been synced.
+    pub(crate) may_save: AtomicBool,
     /// Held for the whole of a save.
     copies: Mutex<Copies>,
     /// Kept only in memory.
@@ -190,6 +192,7 @@ impl Manifest {
             segments: Mutex::new(listing.segments),
             due: Mutex::new(None),
             delay_ms: AtomicU64::new(SAVE_DELAY_MS),
+            may_save: AtomicBool::new(false),
             copies: Mutex::new(copies),
             damaged: Arc::default(),
         })

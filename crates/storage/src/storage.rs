@@ -447,6 +447,15 @@ impl Storage {
             .filter(|_| !self.is_disk_full())
     }
 
+    /// Lists all synced data in the manifest, so that no start can take its damage for a torn write.
+    /// Call it for items that no journal file has. Just after a start, this is left to the first save.
+    pub fn save_manifest(&self) -> Result<()> {
+        if self.manifest.may_save.load(Ordering::Acquire) {
+            self.manifest.save()?;
+        }
+        Ok(())
+    }
+
     /// Returns the durations of the journal's syncs; empty before it is started.
     pub fn sync_times(&self) -> SyncTimes {
         let running = self.running.lock();

@@ -117,6 +117,7 @@ impl Queue {
         let appendix = state.save_records(None, &[]);
         drop(state);
         checkpoints.put_with_appendix((self.store(), covered, &blob), appendix)?;
+        context.storage.save_manifest()?;
         Ok(true)
     }
 }

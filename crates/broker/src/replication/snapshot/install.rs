@@ -188,7 +188,8 @@ pub(super) fn install_group(
     others.retain(|queue| !installed.contains(&queue.id));
     others
         .iter()
-        .try_for_each(|queue| install_queue(replication, queue, index, iter::empty()))
+        .try_for_each(|queue| install_queue(replication, queue, index, iter::empty()))?;
+    Ok(replication.context().storage.save_manifest()?)
 }
 
 /// Decodes a chunk and splits it by queue. No run is empty.
