@@ -9,7 +9,8 @@
 //!
 //! 1. The live items are copied to segments, or the file is adopted as one, and the segments are
 //!    synced.
-//! 2. The owner gets the new locations.
+//! 2. The owner gets the new locations, and the manifest lists them. Otherwise a start could take
+//!    their damage for a torn write, while the checkpoint makes it skip their records.
 //! 3. A checkpoint of every store that the file touched is synced. It preserves the effects of the
 //!    other records, such as acks and purges. The highest index of each stream and the file's id
 //!    are saved with it, so that neither is used again.
@@ -185,6 +186,7 @@ impl Background {
         let adopted = adopt(file, &path, &touched, &self.segments, &*self.owner)?;
         let copied = self.move_live_items(file.id, &touched)?;
         drop(copying);
+        self.manifest.save_segments()?;
         self.checkpoint(file.id, &touched)?;
         self.manifest.forget_journal(file.id);
         self.manifest.save()?;

@@ -308,6 +308,12 @@ impl Manifest {
         copies.write(listing)
     }
 
+    /// Saves the manifest unless it lists all that is durable of the segments.
+    pub(crate) fn save_segments(&self) -> Result<()> {
+        let is_listed = self.copies.lock().stored.listing.segments == *self.segments.lock();
+        if is_listed { Ok(()) } else { self.save() }
+    }
+
     /// Runs `work` while no listed file can be removed, since a save precedes each removal.
     pub(crate) fn without_removals<T>(&self, work: impl FnOnce() -> T) -> T {
         let _copies = self.copies.lock();
