@@ -69,7 +69,7 @@ const SOURCES: [&str; 5] = [
 ];
 
 /// The commands of the findings that [`SETUP`] does not cause, with arguments and the exit code.
-const OTHERS: [(&str, &str, i32); 17] = [
+const OTHERS: [(&str, &str, i32); 19] = [
     ("sluicectl cluster nodes", "", 0),
     ("sluicectl federation status", "--vhost /", 0),
     ("sluicectl list queues", "", 0),
@@ -78,6 +78,7 @@ const OTHERS: [(&str, &str, i32); 17] = [
     ("sluicectl queue disk", "orders", 0),
     ("sluicectl queue settings", "orders", 0),
     ("sluicectl revive", "", 0),
+    ("sluicectl scrub status", "", 0),
     ("sluicectl shovel status", "--vhost /", 0),
     ("sluicectl top --once --by bytes", "", 0),
     ("sluicemq check-config", "", 0),
@@ -86,6 +87,7 @@ const OTHERS: [(&str, &str, i32); 17] = [
     ("sluicectl auth test", "", 64),
     ("sluicectl federation restart", "", 64),
     ("sluicectl shovel resume", "", 64),
+    ("sluicectl transfer_leadership", "", 64),
     ("sluicemq accept-loss", "", 64),
     ("sluicemq check-data", "", 64),
 ];
