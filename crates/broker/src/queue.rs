@@ -205,6 +205,7 @@ pub(crate) struct Queue {
     /// The home node of a classic queue.
     pub(crate) home: broker_core::metadata::NodeId,
     pub(crate) auto_delete: bool,
+    pub(crate) is_exclusive: bool,
     pub(crate) is_default_dead_letter_queue: bool,
     /// Whether an ignored argument of a redeclaration or a consumer has been logged.
     pub(crate) has_logged_ignored_arguments: AtomicBool,
@@ -320,6 +321,7 @@ impl Queue {
             driver,
             home: record.home,
             auto_delete: record.auto_delete,
+            is_exclusive: record.exclusive_owner.is_some(),
             is_default_dead_letter_queue: record.is_default_dead_letter_queue,
             has_logged_ignored_arguments: AtomicBool::new(false),
             admission: AdmissionControl::new(&record.settings),

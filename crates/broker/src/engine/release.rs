@@ -149,7 +149,9 @@ pub(crate) fn complete_for_deleted_queue(
     queue: &Queue,
     parked: Vec<ParkedPublish>,
 ) {
-    for parked in &parked {
+    // A queue that ends with its own clients is no reason to fail the close of a publisher.
+    let is_loss = !queue.is_exclusive && !queue.auto_delete;
+    for parked in parked.iter().filter(|_| is_loss) {
         if let ParkedContent::Message { completion, .. } = &parked.content
             && let Some(channel) = completion.plain_publisher()
         {
