@@ -9,7 +9,6 @@ use crate::history::Check;
 use crate::plan::Plan;
 use crate::plan::aimed::AimedFault::{
     self, IsolateReceiver, IsolateSender, LeaderLoss, Lost, PauseReceiver, PauseSender, Reset,
-    Transfer,
 };
 use crate::queues::Queue::{
     self, AutoAcked, AutoDelete, Exclusive, Expiring, Fetched, PlainClassic, Purged, PurgedClassic,
@@ -27,16 +26,6 @@ const BROKEN_LINK: &[AimedFault] = &[
     Reset,
     LeaderLoss,
 ];
-const ANY: &[AimedFault] = &[
-    IsolateSender,
-    IsolateReceiver,
-    PauseSender,
-    PauseReceiver,
-    Lost,
-    Reset,
-    LeaderLoss,
-    Transfer,
-];
 /// Stands for every stage of a pipeline.
 const STAGE: Queue = Queue::Stage(0);
 
@@ -45,10 +34,8 @@ const STAGE: Queue = Queue::Stage(0);
 const ALL: &[(Check, &str, &[AimedFault], &[Queue])] = &[
     // `if-empty` is decided before the deletion is logged.
     (Check::DeletedNonempty, "delete-if-empty/PrepareDelete.2-1/pause-sender", SILENCE, &[PurgedClassic]),
-    // A new leader purges before it knows the unacknowledged messages, and applies the purge of a
-    // deposed leader as acks.
-    (Check::PurgedUnacked, "purge/start/isolate-receiver", ANY, &[Purged, STAGE]),
-    (Check::PurgedUnacked, "purge-on-leader/start/isolate-sender", ISOLATION, &[]),
+    // A new leader applies the purge of a deposed leader as acks.
+    (Check::PurgedUnacked, "purge-on-leader/start/isolate-sender", ISOLATION, &[Purged, STAGE]),
     (Check::PurgedUnacked, "purge-blocking/start/isolate-sender", ISOLATION, &[]),
     // A call without a response is repeated, and a deposed leader answers a purge from its old state.
     (Check::RequestOnce, "purge/Response.1-2/reset", BROKEN_LINK, &[Purged, STAGE]),
