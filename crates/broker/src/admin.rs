@@ -63,6 +63,7 @@ pub use crate::client::connection_state::{INTERNAL_MECHANISM, OPERATOR_MECHANISM
 pub use crate::lifecycle::scrub::ScrubView;
 pub use crate::queue::resident::ResidentCounts;
 pub use crate::replication::comparison::disputes::ReplicaDifference;
+pub use crate::replication::gossip::AnnouncedValues;
 pub use crate::replication::gossip::shared_settings::{SettingDifference, SettingValues};
 pub use crate::replication::gossip::slowness::{SlowPart, Slowness};
 pub use crate::replication::membership::replicas::ReplicaStatus;

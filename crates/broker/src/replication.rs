@@ -18,7 +18,9 @@
 //! | `failover` | What happens when a group changes its leader |
 //! | `lease` | When a node may serve from its own copy of the metadata |
 //! | `membership` | The nodes of the cluster, and the members and leaders of each group |
-//! | `gossip`, `peer_query`, `backup` | State that nodes push to, or request from, each other |
+//! | `gossip`, `gossip_host` | State that nodes push to each other |
+//! | `peer_query`, `backup` | State that nodes request from each other |
+//! | `inherited_links` | Whether a new node got its shovels and federation links from the cluster |
 
 mod backup;
 pub(crate) mod comparison;
@@ -27,8 +29,10 @@ pub(crate) mod failover;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub(crate) mod gossip;
+mod gossip_host;
 mod hooks;
 mod inbound;
+mod inherited_links;
 pub(crate) mod inspect;
 mod journal;
 mod lease;
@@ -65,11 +69,8 @@ use storage::{LogStreamId, Storage};
 
 use self::early_batches::EarlyBatches;
 use self::failover::{cleanup, lost_log, resync, settle_replay};
-use self::gossip::latency::LatencyMonitor;
-use self::gossip::link_runners::LinkRunners;
-use self::gossip::shared_settings::SharedSettings;
-use self::gossip::tenant_usage::RemoteUsage;
-use self::gossip::{alarms, disk_holds, queue_balance, queue_depth, queue_stats};
+use self::gossip::Gossip;
+use self::inherited_links::InheritedLinks;
 use self::lease::{barrier, grant, renew};
 use self::membership::{address_book, group_count, group_recovery, nodes, rebalance};
 use self::metadata_group::ReplicatedMetadata;
@@ -79,6 +80,7 @@ use self::proxy::{publish, registry};
 use self::queue_group::ReplicatedGroup;
 use crate::engine::hooks::ClusterHandles;
 use crate::engine::{Engine, EngineOptions};
+use crate::queue::QueueDriver;
 use crate::queue::context::QueueContext;
 
 pub use self::options::{ClusterMember, ClusterOptions, NODES_MAX};
@@ -104,7 +106,6 @@ pub(crate) struct Replication {
     pub(crate) group_counts: group_count::GroupCounts,
     pub(crate) survey_findings: group_recovery::SurveyFindings,
     recovering_groups: lost_log::RecoveringGroups,
-    pub(crate) remote_usage: RemoteUsage,
     pub(crate) attachments: registry::Attachments,
     pending_calls: rpc::PendingCalls,
     repairs: repair::Repairs,
@@ -120,22 +121,13 @@ pub(crate) struct Replication {
     remote_channels: RemoteChannels,
     remote_batches: publish::RemoteBatches,
     leader_balancer: rebalance::LeaderBalancer,
-    pub(crate) latency_monitor: LatencyMonitor,
     settlement_buffer: settle_replay::SettlementBuffer,
 
-    sent_depths: queue_depth::SentDepths,
     apply_barrier: barrier::ApplyBarrier,
     granted_leases: grant::GrantedLeases,
     pub(crate) metadata_lease: renew::MetadataLease,
-    sent_alarms: alarms::SentAlarms,
-    pub(crate) shared_settings: SharedSettings,
-    pub(crate) link_runners: LinkRunners,
-    sent_disk_holds: disk_holds::SentDiskHolds,
-    /// The other nodes that are in maintenance mode and must not lead.
-    drained_nodes: Mutex<BTreeSet<NodeId>>,
-    pub(crate) remote_stats: queue_stats::RemoteStats,
-    remote_balances: queue_balance::RemoteBalances,
-    stream_report_rounds: gossip::stream_activity::StreamReportRounds,
+    pub(crate) gossip: Arc<Gossip>,
+    pub(crate) inherited_links: InheritedLinks,
     pending_resyncs: resync::PendingResyncs,
     pub(crate) nodes: nodes::ClusterNodes,
     address_book: address_book::AddressBook,
@@ -184,7 +176,6 @@ impl Replication {
             group_counts: group_count::GroupCounts::default(),
             survey_findings: group_recovery::SurveyFindings::default(),
             recovering_groups: lost_log::RecoveringGroups::default(),
-            remote_usage: RemoteUsage::default(),
             attachments: registry::Attachments::default(),
             pending_calls: rpc::PendingCalls::default(),
             repairs: repair::Repairs::default(),
@@ -197,21 +188,13 @@ impl Replication {
             remote_channels: RemoteChannels::default(),
             remote_batches: publish::RemoteBatches::default(),
             leader_balancer: rebalance::LeaderBalancer::default(),
-            latency_monitor: LatencyMonitor::default(),
             settlement_buffer: settle_replay::SettlementBuffer::default(),
 
-            sent_depths: queue_depth::SentDepths::default(),
             apply_barrier: barrier::ApplyBarrier::default(),
             granted_leases: grant::GrantedLeases::default(),
             metadata_lease: renew::MetadataLease::default(),
-            sent_alarms: alarms::SentAlarms::default(),
-            shared_settings: SharedSettings::default(),
-            link_runners: LinkRunners::default(),
-            sent_disk_holds: disk_holds::SentDiskHolds::default(),
-            drained_nodes: Mutex::default(),
-            remote_stats: queue_stats::RemoteStats::default(),
-            remote_balances: queue_balance::RemoteBalances::default(),
-            stream_report_rounds: Default::default(),
+            gossip: Arc::default(),
+            inherited_links: InheritedLinks::default(),
             pending_resyncs: resync::PendingResyncs::default(),
         }
     }
@@ -273,6 +256,20 @@ impl Replication {
     /// Returns the queue groups that the cluster has in use.
     pub(crate) fn used_groups(&self) -> impl Iterator<Item = &Arc<RaftGroup<ReplicatedGroup>>> {
         self.queue_groups().take(self.used_group_count() as usize)
+    }
+
+    /// Returns whether `node` has its own replica of the queues with this driver, and so knows
+    /// their depth.
+    pub(crate) fn has_replica(&self, node: NodeId, driver: QueueDriver) -> bool {
+        match driver {
+            QueueDriver::Replicated(group) => self
+                .context()
+                .groups
+                .status(group)
+                .is_some_and(|status| status.members.contains(&node)),
+            QueueDriver::Remote(_) => false,
+            QueueDriver::Logged(_) | QueueDriver::Transient => node.0 == self.engine.node_id().0,
+        }
     }
 
     /// Makes this node ignore what other nodes ask of the queues that it still leads.

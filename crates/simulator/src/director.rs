@@ -3,6 +3,7 @@
 //! members, and lets consumers empty all queues.
 
 mod aimed;
+mod announcements;
 mod contents;
 mod finale;
 mod health;

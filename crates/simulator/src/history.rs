@@ -37,6 +37,8 @@ pub(crate) enum Check {
     StuckDelivery,
     /// In the end, all members have the same messages and metadata
     MembersEqual,
+    /// After the faults, every node knows what each other node has announced
+    Announced,
     /// Every confirmed message is consumed or dead-lettered
     Lost,
     /// A message or a queue is removed only by a rule that applies to it at that time

@@ -29,7 +29,7 @@ impl Broker {
     /// parameters from its cluster.
     pub fn has_inherited_links(&self) -> bool {
         let replication = self.node().replication.as_ref();
-        replication.is_some_and(|replication| replication.link_runners.has_inherited_links())
+        replication.is_some_and(|replication| replication.inherited_links.has_any())
     }
 
     /// Records that the links of a restored node have been paused.
@@ -65,8 +65,9 @@ impl Broker {
             return Vec::new();
         }
         let others = replication.other_nodes().into_iter();
-        let able =
-            others.filter(|node| replication.can_lead(*node) && replication.peer_runs_links(*node));
+        let able = others.filter(|node| {
+            replication.can_lead(*node) && replication.gossip.peer_runs_links(*node)
+        });
         nodes.extend(able.map(|node| node.0));
         nodes
     }

@@ -65,9 +65,7 @@ impl Broker {
     fn set_drained(&self, is_drained: bool) {
         self.node().engine.maintenance.set_drained(is_drained);
         if let Some(replication) = &self.node().replication {
-            for node in replication.other_nodes() {
-                replication.send_maintenance(node);
-            }
+            replication.announce_maintenance();
         }
     }
 }

@@ -269,7 +269,9 @@ impl Broker {
         if !source.is_available {
             return None;
         }
-        if let Some((counts, traffic, _)) = replication.stats_from(source.leader, queue) {
+        if let Some((counts, traffic, _)) =
+            replication.gossip.stats.reported_by(source.leader, queue)
+        {
             return Some((counts, traffic));
         }
         if source.is_report_awaited {
@@ -292,7 +294,7 @@ impl Broker {
                 let is_reachable = !own.is_unreachable(node);
                 (
                     is_reachable,
-                    is_reachable && own.remote_stats.awaits_stats_from(node),
+                    is_reachable && own.gossip.stats.awaits_stats_from(node),
                 )
             }
             _ => (leader == Leader::Local, false),

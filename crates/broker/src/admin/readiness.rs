@@ -63,7 +63,7 @@ impl Broker {
         if self.is_cut_off() || metadata.is_some_and(|group| !group.has_majority()) {
             return Err(NotReady::NoMajority);
         }
-        for (node, groups) in replication.group_counts.conflicts(&replication.engine) {
+        for (node, groups) in replication.group_conflicts() {
             if groups < replication.engine.group_count {
                 let node = node.0;
                 return Err(NotReady::GroupsDiffer { node, groups });

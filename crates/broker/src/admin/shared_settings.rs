@@ -1,6 +1,7 @@
 //! What all nodes of a cluster should have in common.
 
 use crate::broker::Broker;
+use crate::replication::gossip::AnnouncedValues;
 use crate::replication::gossip::shared_settings::{SettingDifference, SettingValues};
 
 impl Broker {
@@ -28,6 +29,15 @@ impl Broker {
     /// Returns the shared settings in which this node deviates from the reachable nodes.
     pub fn setting_differences(&self) -> Vec<SettingDifference> {
         let replication = self.node().replication.as_ref();
-        replication.map_or_else(Vec::new, |own| own.shared_settings.differences())
+        replication.map_or_else(Vec::new, |own| own.gossip.setting_differences())
+    }
+
+    /// Returns what this node has announced to its peers, and what it has received from them, so
+    /// that a simulation can compare the nodes.
+    pub fn announced_values(&self) -> AnnouncedValues {
+        match &self.node().replication {
+            Some(replication) => replication.gossip.announced_values(replication.me()),
+            None => AnnouncedValues::new(),
+        }
     }
 }

@@ -12,6 +12,6 @@ impl Broker {
 
     /// Returns why this node counts as slow and avoids leading replica groups, if it does.
     pub fn slowness(&self) -> Option<Slowness> {
-        self.node().replication.as_ref()?.latency_monitor.slowness()
+        self.node().replication.as_ref()?.gossip.latency.slowness()
     }
 }

@@ -6,7 +6,7 @@
 //! measured.
 //!
 //! Each node decides about the messages that it stores. A queue's publishers are held on all nodes
-//! while any node holds the queue (`replication::gossip::disk_holds`).
+//! while any node holds the queue (`replication::gossip`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -138,11 +138,11 @@ impl ClusterHooks for Replication {
 
 impl PeerEvents for Replication {
     fn stats_changed(&self, queue: QueueId) {
-        self.remote_stats.mark_changed(queue);
+        self.gossip.stats.mark_changed(queue);
     }
 
     fn limits_changed(&self, queue: &Queue) {
-        self.sent_depths.track_limits(queue);
+        self.gossip.depths.track_limits(queue);
     }
 
     fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId) {

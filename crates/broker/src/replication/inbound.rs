@@ -12,13 +12,10 @@ use super::protocol_delivery::Delivery;
 use crate::client::outbox;
 use crate::queue::Queue;
 use crate::replication::failover::resync::{apply_replayed_requeues, apply_replayed_settlements};
-use crate::replication::gossip::alarms::on_peer_alarms;
-use crate::replication::gossip::stream_activity::{forget_stream_consumers, on_stream_reports};
 use crate::replication::proxy::queue_ops::{close_timed_out_channel, on_deliveries_withdrawn};
 use crate::replication::proxy::remote_channel::{
     detach_remote_channel, resume_remote_channel_consumer,
 };
-use crate::resources::disk_limits::DiskHolds;
 
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
@@ -52,35 +49,17 @@ impl Service for Replication {
 
     fn up(&self, node: NodeId) {
         self.announce_address();
-        self.remote_stats.record_link_up(node);
-        self.remote_stats.resend_all();
-        self.remote_usage.resend_all();
         self.invalidate_attachments(node);
         self.send_to(node, &Wire::Reattach);
         self.request_resyncs_from(node);
         self.on_link_reset(node);
-        self.send_alarms(node);
-        self.send_maintenance(node);
     }
 
     fn down(&self, node: NodeId) {
         self.invalidate_attachments(node);
         self.settlement_buffer.on_link_change(node);
-        self.remote_usage.forget(node);
-        self.group_counts.forget_report(node);
-        self.shared_settings.forget(node);
-        self.link_runners.set_peer_runs_links(node, false);
         self.reject_remote_batches(node);
-        self.sent_depths.forget(node);
-        self.context().flow.alarms.set_remote(node.0, false, false);
-        self.context()
-            .flow
-            .disk
-            .set_remote(node.0, DiskHolds::default());
-        self.remote_stats.forget(node);
-        self.context().changes.invalidate();
-        self.remote_balances.forget(node);
-        forget_stream_consumers(&self.engine, node);
+        self.gossip.peer_down(&self.engine, node);
         self.remote_channels.detach_all(&self.engine, node);
     }
 }
@@ -170,7 +149,6 @@ impl Replication {
                 number,
                 rejected: refused,
             } => self.on_publish_result(number, &refused),
-            Wire::TenantUsage(open) => self.remote_usage.receive(from, open),
             Wire::ResyncRequest { group } => self.on_resync_request(from, group),
             Wire::ResyncDone { group } => self.on_resync_done(from, group),
             Wire::ReplaySettlements {
@@ -209,20 +187,11 @@ impl Replication {
                 group,
                 barrier: mark,
             } => self.settlement_buffer.on_barrier_committed(group, mark),
-            Wire::QueueDepth {
-                queue,
-                messages,
-                bytes,
-            } => self.on_queue_depth(queue, messages, bytes),
-            Wire::ExtendedQueueStats(stats) => self.on_queue_stats(from, &stats),
-            Wire::QueueBalances(rows) => self.remote_balances.receive(from, rows),
             Wire::ChannelBlocked { queue, channel_id } => {
                 if let Some(queue) = self.context().queue(queue) {
                     queue.mark_blocked(channel_id);
                 }
             }
-            Wire::StreamReports(reports) => on_stream_reports(self.context(), from, reports),
-            Wire::TimeAtPrefetch(rows) => self.remote_stats.receive_time_at_prefetch(from, rows),
             Wire::ChannelClient {
                 channel_id,
                 channel_number,
@@ -242,16 +211,20 @@ impl Replication {
                 &name,
                 &message.as_new_message(),
             ),
-            Wire::Alarms { memory, disk } => on_peer_alarms(&self.engine, from, memory, disk),
-            Wire::DiskHolds(holds) => self.context().flow.disk.set_remote(from.0, holds),
-            Wire::Maintenance { is_drained } => self.on_peer_maintenance(from, is_drained),
-            Wire::LatencyProbe { sent_ms } => self.on_latency_probe(from, sent_ms),
-            Wire::LatencyReport { sent_ms, report } => {
-                self.on_latency_report(from, sent_ms, report)
-            }
-            Wire::Groups(report) => self.group_counts.on_report(&self.engine, from, report),
-            Wire::SharedSettings(values) => self.shared_settings.receive(from, values),
-            Wire::RunsLinks(runs_links) => self.link_runners.set_peer_runs_links(from, runs_links),
+            Wire::Alarms { .. }
+            | Wire::DiskHolds(_)
+            | Wire::Maintenance { .. }
+            | Wire::RunsLinks(_)
+            | Wire::SharedSettings(_)
+            | Wire::Groups(_)
+            | Wire::TenantUsage(_)
+            | Wire::ExtendedQueueStats(_)
+            | Wire::TimeAtPrefetch(_)
+            | Wire::QueueBalances(_)
+            | Wire::QueueDepth { .. }
+            | Wire::StreamReports(_)
+            | Wire::LatencyProbe { .. }
+            | Wire::LatencyReport { .. } => self.gossip.receive(self, from, message),
             Wire::Rebalance => self.rebalance_now(),
         }
     }
@@ -341,11 +314,7 @@ impl Replication {
     /// Resets what this node assumes `node` has received. Called when either direction of their
     /// link is re-established, because earlier messages may have been lost.
     fn on_link_reset(&self, node: NodeId) {
-        self.sent_depths.forget(node);
-        self.resend_disk_holds(node);
-        self.resend_group_report(node);
-        self.send_shared_settings(node);
-        self.resend_runs_links(node);
+        self.gossip.link_reset(self, node);
         self.settlement_buffer.on_link_change(node);
         self.resync_after_reconnect(node);
         self.failover_cleanup.restart_dead_letter_retries();

@@ -7,7 +7,6 @@ pub(super) mod group_recovery;
 pub(crate) mod group_size;
 pub(crate) mod identity;
 pub(super) mod json_file;
-mod maintenance;
 pub(crate) mod nodes;
 pub(crate) mod rebalance;
 mod reconcile;

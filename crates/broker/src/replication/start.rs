@@ -75,7 +75,8 @@ impl Replication {
             .get(&METADATA_STREAM)
             .map(ReplayedLog::last_index);
         self.identity().set_blank(last_index == Some(0));
-        self.link_runners.set_started_blank(last_index == Some(0));
+        self.inherited_links
+            .set_started_blank(last_index == Some(0));
         self.require_enabled_features();
         self.group_counts.adopt(&self.engine);
         runtime.block_on(async {
@@ -193,7 +194,7 @@ impl Replication {
     /// been applied, because all earlier changes have then been applied too.
     pub(crate) fn mark_started(&self) {
         self.identity().set_blank(false);
-        self.link_runners.record_inherited_links(&self.engine);
+        self.inherited_links.record(&self.engine);
         self.context().finish_start();
     }
 

@@ -16,15 +16,14 @@ impl Replication {
         self.tick_settlements();
         self.tick_comparisons();
         self.release_replayed_batches();
-        self.tick_depths();
-        self.tick_queue_stats();
-        self.tick_alarms();
-        self.tick_disk_holds();
+        self.gossip.tick(self);
         self.tick_lease();
         for group in self.queue_groups() {
             group.machine().lost_results.tick(self);
         }
-        self.tick_latencies();
+        if let Some((attempt, faster)) = self.gossip.latency.next_transfer_attempt() {
+            self.transfer_groups_to(&faster, attempt);
+        }
         self.tick_metadata_compaction();
         if self.engine.maintenance.is_drained() {
             // A drained node can still win an election.
@@ -32,6 +31,5 @@ impl Replication {
         } else {
             self.tick_rebalance()
         }
-        self.tick_tenant_usage();
     }
 }

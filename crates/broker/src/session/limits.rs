@@ -85,7 +85,7 @@ impl Node {
         thing: impl Fn(TenantUsage) -> u64,
     ) -> TenantCounts {
         match &self.replication {
-            Some(replication) => replication.remote_usage.counts(user, vhost, thing),
+            Some(replication) => replication.gossip.usage.counts(user, vhost, thing),
             None => TenantCounts::default(),
         }
     }

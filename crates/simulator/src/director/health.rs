@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::announcements::compare_announcements;
 use super::{Unmet, not_live};
 use crate::checks::stalls;
 use crate::cluster::{Cluster, Status};
@@ -74,6 +75,7 @@ pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {
     if !cluster.network.is_full_mesh(&numbers) {
         return Err(not_live("some links are missing or relayed".to_owned()));
     }
+    compare_announcements(cluster)?;
     let mut stalls = history::read(|records| stalls(records, now()));
     // A scripted publisher does not publish again after a nack.
     stalls.retain(|_| cluster.plan.aimed.is_none());

@@ -214,7 +214,7 @@ impl Replication {
 
     /// Starts the resync of a group that this node has just begun to lead.
     pub(crate) fn start_resync(&self, group: GroupId, resync: &Resync) {
-        self.remote_stats.request_full_scan();
+        self.gossip.stats.request_full_scan();
         let others = self.other_nodes().into_iter();
         let others: BTreeSet<NodeId> = others.filter(|node| self.links.is_up(*node)).collect();
         let me = self.me();

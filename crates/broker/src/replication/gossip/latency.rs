@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::NodeId;
+use cluster::{Links, NodeId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use storage::SyncTimes;
 use tokio::time::Instant;
 
+use super::Host;
 use super::slowness::{Latencies, SLOW_MS_MIN, Slowness, SlownessDetector, majority_round_trip};
-use crate::replication::Replication;
 use crate::replication::protocol::{self, Wire};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -76,6 +76,61 @@ impl LatencyMonitor {
     /// Returns why this node counts as slow, if it does.
     pub(crate) fn slowness(&self) -> Option<Slowness> {
         self.state.lock().detector.slowness()
+    }
+
+    /// Returns whether another node was slow at its last report.
+    pub(in crate::replication) fn is_peer_slow(&self, node: NodeId) -> bool {
+        let state = self.state.lock();
+        let received = state.received.get(&node);
+        received.is_some_and(|received| received.report.is_slow)
+    }
+
+    /// See [`MonitorState::next_transfer_attempt`].
+    pub(in crate::replication) fn next_transfer_attempt(&self) -> Option<(usize, Vec<NodeId>)> {
+        self.state.lock().next_transfer_attempt(Instant::now())
+    }
+
+    /// Runs a round if one is due.
+    pub(super) fn tick(&self, host: &impl Host) {
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        if state.round_at.is_some_and(|at| now < at + ROUND_INTERVAL) {
+            return;
+        }
+        let before = state.detector.slowness();
+        state.received.retain(|node, _| host.links().is_up(*node));
+        let storage = &host.engine().context.storage;
+        state.run_round(now, storage.sync_times(), storage.saturation().is_some());
+        let after = state.detector.slowness();
+        drop(state);
+        log_change(before, after);
+        let sent_ms = self.now_ms();
+        for node in host.peers() {
+            send_urgent(host.links(), node, &Wire::LatencyProbe { sent_ms });
+        }
+    }
+
+    pub(super) fn on_probe(&self, links: &Links, from: NodeId, sent_ms: u64) {
+        let report = self.state.lock().own_report;
+        send_urgent(links, from, &Wire::LatencyReport { sent_ms, report });
+    }
+
+    pub(super) fn on_report(
+        &self,
+        links: &Links,
+        from: NodeId,
+        sent_ms: u64,
+        report: LatencyReport,
+    ) {
+        // The probe may be from before a restart of this node, and so of its clock.
+        let round_trip_ms = self.now_ms().saturating_sub(sent_ms).max(1);
+        links.record_round_trip(from, Duration::from_millis(round_trip_ms));
+        let received = ReceivedReport {
+            report,
+            round_trip_ms,
+            at: Instant::now(),
+        };
+        self.state.lock().received.insert(from, received);
     }
 }
 
@@ -162,73 +217,9 @@ fn log_change(before: Option<Slowness>, after: Option<Slowness>) {
     }
 }
 
-impl Replication {
-    /// Runs a round if one is due, and transfers this node's groups if it is slow. Called on each
-    /// tick.
-    pub(in crate::replication) fn tick_latencies(&self) {
-        let now = Instant::now();
-        let mut state = self.latency_monitor.state.lock();
-        if state.round_at.is_some_and(|at| now < at + ROUND_INTERVAL) {
-            return;
-        }
-        let before = state.detector.slowness();
-        state.received.retain(|node, _| self.links.is_up(*node));
-        let storage = &self.context().storage;
-        state.run_round(now, storage.sync_times(), storage.saturation().is_some());
-        let after = state.detector.slowness();
-        let attempt = state.next_transfer_attempt(now);
-        drop(state);
-        log_change(before, after);
-        let sent_ms = self.latency_monitor.now_ms();
-        for node in self.other_nodes() {
-            self.send_latency_message(node, &Wire::LatencyProbe { sent_ms });
-        }
-        if let Some((attempt, faster)) = attempt {
-            self.transfer_groups_to(&faster, attempt);
-        }
-    }
-
-    /// The message is urgent, so that a round trip does not include the backlog of a busy link.
-    fn send_latency_message(&self, to: NodeId, message: &Wire) {
-        if let Some(bytes) = protocol::encode(message) {
-            self.links.urgent_message(to, &bytes);
-        }
-    }
-
-    pub(in crate::replication) fn on_latency_probe(&self, from: NodeId, sent_ms: u64) {
-        let report = self.latency_monitor.state.lock().own_report;
-        self.send_latency_message(from, &Wire::LatencyReport { sent_ms, report });
-    }
-
-    pub(in crate::replication) fn on_latency_report(
-        &self,
-        from: NodeId,
-        sent_ms: u64,
-        report: LatencyReport,
-    ) {
-        // The probe may be from before a restart of this node, and so of its clock.
-        let round_trip_ms = self.latency_monitor.now_ms().saturating_sub(sent_ms).max(1);
-        self.links
-            .record_round_trip(from, Duration::from_millis(round_trip_ms));
-        let received = ReceivedReport {
-            report,
-            round_trip_ms,
-            at: Instant::now(),
-        };
-        self.latency_monitor
-            .state
-            .lock()
-            .received
-            .insert(from, received);
-    }
-
-    /// Returns whether a node, which may be this one, was slow at its last report.
-    pub(in crate::replication) fn is_slow(&self, node: NodeId) -> bool {
-        if node == self.me() {
-            return self.latency_monitor.slowness().is_some();
-        }
-        let state = self.latency_monitor.state.lock();
-        let received = state.received.get(&node);
-        received.is_some_and(|received| received.report.is_slow)
+/// The message is urgent, so that a round trip does not include the backlog of a busy link.
+fn send_urgent(links: &Links, to: NodeId, message: &Wire) {
+    if let Some(bytes) = protocol::encode(message) {
+        links.urgent_message(to, &bytes);
     }
 }

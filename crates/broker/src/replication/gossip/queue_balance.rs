@@ -13,9 +13,9 @@ use cluster::NodeId;
 use dashmap::DashMap;
 use serde::{Deserialize, Serialize};
 
+use super::Host;
 use crate::base::clock;
 use crate::queue::Queue;
-use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::replication::rpc::Leader;
 
@@ -54,24 +54,23 @@ pub(in crate::replication) struct WireBalance {
 pub(in crate::replication) struct RemoteBalances(DashMap<(QueueId, NodeId), WireBalance>);
 
 impl RemoteBalances {
-    pub(in crate::replication) fn receive(&self, from: NodeId, rows: Vec<WireBalance>) {
+    pub(super) fn receive(&self, from: NodeId, rows: Vec<WireBalance>) {
         for row in rows {
             self.0.insert((row.queue, from), row);
         }
     }
 
-    pub(in crate::replication) fn forget(&self, node: NodeId) {
+    pub(super) fn forget(&self, node: NodeId) {
         self.0.retain(|(_, from), _| *from != node);
     }
-}
 
-impl Replication {
-    /// Returns the balance that a queue's leader has reported, if that is another node.
-    pub(crate) fn balance_from_leader(&self, queue: &Queue) -> Option<MessageBalance> {
-        let Leader::Remote(node) = self.queue_leader(queue) else {
-            return None;
-        };
-        let row = self.remote_balances.0.get(&(queue.id, node))?;
+    /// Returns the balance that a queue's leader has reported.
+    pub(in crate::replication) fn reported_by(
+        &self,
+        leader: NodeId,
+        queue: QueueId,
+    ) -> Option<MessageBalance> {
+        let row = self.0.get(&(queue, leader))?;
         let (entered, present, removed) = row.led.as_ref()?;
         let mut balance = MessageBalance {
             entered: *entered,
@@ -82,10 +81,14 @@ impl Replication {
         Some(balance)
     }
 
-    /// Replaces the counts that only a queue's leader knows, if that is another node.
-    pub(crate) fn use_work_counts_of_leader(&self, queue: &Queue, counts: &mut WorkCounts) {
-        if let Leader::Remote(node) = self.queue_leader(queue)
-            && let Some(row) = self.remote_balances.0.get(&(queue.id, node))
+    /// Replaces the counts that only a queue's leader knows with those that it has reported.
+    pub(in crate::replication) fn use_work_counts(
+        &self,
+        leader: NodeId,
+        queue: QueueId,
+        counts: &mut WorkCounts,
+    ) {
+        if let Some(row) = self.0.get(&(queue, leader))
             && let Some(&[keys, groups, blocked_groups, throttled_ms]) = row.work.as_deref()
         {
             let throttled = Stopwatch::showing(Timestamp::default(), Millis(throttled_ms), false);
@@ -99,55 +102,54 @@ impl Replication {
         }
     }
 
-    /// Adds the messages that other nodes have parked for a queue and not enqueued.
-    pub(crate) fn add_parked_elsewhere(&self, queue: QueueId, balance: &mut MessageBalance) {
-        for node in self.other_nodes() {
-            if let Some(row) = self.remote_balances.0.get(&(queue, node)) {
-                decode(&row.parked)
-                    .for_each(|(reason, count)| balance.add_never_enqueued(reason, count));
-            }
+    /// Adds the messages that another node has parked for a queue and not enqueued.
+    pub(in crate::replication) fn add_parked(
+        &self,
+        node: NodeId,
+        queue: QueueId,
+        balance: &mut MessageBalance,
+    ) {
+        if let Some(row) = self.0.get(&(queue, node)) {
+            decode(&row.parked)
+                .for_each(|(reason, count)| balance.add_never_enqueued(reason, count));
         }
     }
 
     /// Sends what this node has counted for these queues. If they are all, it also drops the reports
     /// about deleted ones.
-    pub(super) fn send_balances(&self, queues: &[Arc<Queue>], are_all: bool) {
+    pub(super) fn send(&self, host: &impl Host, queues: &[Arc<Queue>], are_all: bool) {
         if are_all {
-            let reports = &self.remote_balances.0;
-            reports.retain(|(queue, _), _| self.context().has_queue(*queue));
+            let context = &host.engine().context;
+            self.0.retain(|(queue, _), _| context.has_queue(*queue));
         }
-        let rows = Vec::from_iter(queues.iter().filter_map(|queue| self.local_balance(queue)));
-        let nodes = self.other_nodes();
+        let rows = Vec::from_iter(queues.iter().filter_map(|queue| local_balance(host, queue)));
         for some in rows.chunks(QUEUES_PER_MESSAGE) {
-            let message = Wire::QueueBalances(some.to_vec());
-            for node in &nodes {
-                self.send_to(*node, &message);
-            }
+            host.broadcast(&Wire::QueueBalances(some.to_vec()));
         }
     }
+}
 
-    fn local_balance(&self, queue: &Queue) -> Option<WireBalance> {
-        let (mut led, mut work) = (None, None);
-        if self.queue_leader(queue) == Leader::Local {
-            queue.with_state_unloaded(|state| {
-                led = state.removals.is_some().then(|| state.balance());
-                work = state.machine.work_settings().map(|_| {
-                    let own = state.machine.work_counts();
-                    Box::new([
-                        own.keys,
-                        own.groups,
-                        own.blocked_groups,
-                        own.throttled.total(clock::now()).0,
-                    ])
-                });
+fn local_balance(host: &impl Host, queue: &Queue) -> Option<WireBalance> {
+    let (mut led, mut work) = (None, None);
+    if host.queue_leader(queue) == Leader::Local {
+        queue.with_state_unloaded(|state| {
+            led = state.removals.is_some().then(|| state.balance());
+            work = state.machine.work_settings().map(|_| {
+                let own = state.machine.work_counts();
+                Box::new([
+                    own.keys,
+                    own.groups,
+                    own.blocked_groups,
+                    own.throttled.total(clock::now()).0,
+                ])
             });
-        }
-        let parked = self.context().stats.removals.parked_for(queue.id);
-        (led.is_some() || parked.is_some() || work.is_some()).then(|| WireBalance {
-            work,
-            queue: queue.id,
-            led: led.map(|own| (own.entered, own.present, encode(&own.removed))),
-            parked: encode(&parked.unwrap_or_default()),
-        })
+        });
     }
+    let parked = host.engine().context.stats.removals.parked_for(queue.id);
+    (led.is_some() || parked.is_some() || work.is_some()).then(|| WireBalance {
+        work,
+        queue: queue.id,
+        led: led.map(|own| (own.entered, own.present, encode(&own.removed))),
+        parked: encode(&parked.unwrap_or_default()),
+    })
 }

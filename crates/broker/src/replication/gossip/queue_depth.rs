@@ -10,12 +10,12 @@ use broker_core::metadata::QueueId;
 use cluster::NodeId;
 use parking_lot::Mutex;
 
+use super::Host;
 use crate::base::clock;
 use crate::engine::Engine;
 use crate::format::batch::{BatchCommand, BatchCommands, Blob};
+use crate::queue::Queue;
 use crate::queue::admission::Load;
-use crate::queue::{Queue, QueueDriver};
-use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub(in crate::replication) struct SentDepths {
 }
 
 impl SentDepths {
-    pub(in crate::replication) fn forget(&self, node: NodeId) {
+    pub(super) fn forget(&self, node: NodeId) {
         self.depths.lock().retain(|(_, to), _| *to != node);
     }
 
@@ -38,6 +38,67 @@ impl SentDepths {
     pub(crate) fn track_limits(&self, queue: &Queue) {
         if !queue.admission.is_unrestricted() {
             self.limited.lock().insert(queue.id);
+        }
+    }
+
+    /// Sends a queue's depth to all nodes without a replica, if the queue has a capacity and this
+    /// node leads it.
+    pub(in crate::replication) fn broadcast(&self, host: &impl Host, queue: &Queue) {
+        if queue.admission.is_unrestricted() || host.engine().context.is_remote(queue) {
+            return;
+        }
+        for node in host.peers() {
+            if host.links().is_up(node) && !host.has_replica(node, queue.driver) {
+                self.send_if_changed(host, node, queue);
+            }
+        }
+    }
+
+    /// Sends the depth of every queue with a capacity to the nodes that lack it because a link, a
+    /// leader or a limit is new. Called once a second.
+    pub(in crate::replication) fn broadcast_all(&self, host: &impl Host) {
+        let context = &host.engine().context;
+        let limited = std::mem::take(&mut *self.limited.lock());
+        for queue in limited.into_iter().filter_map(|id| context.queue(id)) {
+            self.track_limits(&queue);
+            self.broadcast(host, &queue);
+        }
+    }
+
+    /// Sends a queue's depth to a node that may publish to it, unless that node already has the
+    /// current value.
+    pub(in crate::replication) fn send_if_changed(
+        &self,
+        host: &impl Host,
+        to: NodeId,
+        queue: &Queue,
+    ) {
+        if queue.admission.is_unrestricted() {
+            return;
+        }
+        // Read and send under the lock, so that an older depth cannot overtake a newer one.
+        let mut last_sent = self.depths.lock();
+        let size = queue_depth(queue);
+        if last_sent.insert((queue.id, to), size) != Some(size) {
+            let (messages, bytes) = size;
+            let message = Wire::QueueDepth {
+                queue: queue.id,
+                messages,
+                bytes,
+            };
+            host.send(to, &message);
+        }
+    }
+
+    /// Sends the depths that have changed since they were last sent.
+    pub(super) fn tick(&self, host: &impl Host) {
+        let context = &host.engine().context;
+        let last_sent = Vec::from_iter(self.depths.lock().keys().copied());
+        for (id, to) in last_sent {
+            match context.queue(id).filter(|queue| !context.is_remote(queue)) {
+                Some(queue) => self.send_if_changed(host, to, &queue),
+                None => drop(self.depths.lock().remove(&(id, to))),
+            }
         }
     }
 }
@@ -81,102 +142,19 @@ pub(crate) fn on_remote_batch_completed(engine: &Engine, payload: &[u8]) {
     }
 }
 
-impl Replication {
-    /// Returns whether `node` has its own replica of the queues with this driver, and so knows
-    /// their depth.
-    pub(crate) fn has_replica(&self, node: NodeId, driver: QueueDriver) -> bool {
-        match driver {
-            QueueDriver::Replicated(group) => self
-                .context()
-                .groups
-                .status(group)
-                .is_some_and(|status| status.members.contains(&node)),
-            QueueDriver::Remote(_) => false,
-            QueueDriver::Logged(_) | QueueDriver::Transient => node.0 == self.engine.node_id().0,
-        }
-    }
-
-    /// Sends a queue's depth to all nodes without a replica, if the queue has a capacity and this
-    /// node leads it.
-    pub(crate) fn broadcast_depth(&self, queue: &Queue) {
-        if queue.admission.is_unrestricted() || self.context().is_remote(queue) {
-            return;
-        }
-        for node in self.other_nodes() {
-            if !self.is_unreachable(node) && !self.has_replica(node, queue.driver) {
-                self.send_depth_if_changed(node, queue);
-            }
-        }
-    }
-
-    /// Sends the depth of every queue with a capacity to the nodes that lack it because a link, a
-    /// leader or a limit is new. Called once a second.
-    pub(in crate::replication) fn broadcast_depths(&self) {
-        let limited = std::mem::take(&mut *self.sent_depths.limited.lock());
-        for queue in limited
-            .into_iter()
-            .filter_map(|id| self.context().queue(id))
-        {
-            self.sent_depths.track_limits(&queue);
-            self.broadcast_depth(&queue);
-        }
-    }
-
-    /// Sends a queue's depth to a node that may publish to it, unless that node already has the
-    /// current value.
-    pub(in crate::replication) fn send_depth_if_changed(&self, to: NodeId, queue: &Queue) {
-        if queue.admission.is_unrestricted() {
-            return;
-        }
-        // Read and send under the lock, so that an older depth cannot overtake a newer one.
-        let mut last_sent = self.sent_depths.depths.lock();
-        let size = queue_depth(queue);
-        if last_sent.insert((queue.id, to), size) != Some(size) {
-            self.send_depth(to, queue.id, size);
-        }
-    }
-
-    fn send_depth(&self, to: NodeId, queue: QueueId, (messages, bytes): (u64, u64)) {
-        self.send_to(
-            to,
-            &Wire::QueueDepth {
-                queue,
-                messages,
-                bytes,
-            },
+/// Handles the depth that the leader of a remote queue has reported.
+pub(super) fn on_queue_depth(host: &impl Host, queue: QueueId, messages: u64, bytes: u64) {
+    let engine = host.engine();
+    let queue = engine.context.queue(queue);
+    if let Some(queue) = queue.filter(|queue| !host.has_replica(engine.node_id(), queue.driver)) {
+        let size = Some((messages, bytes));
+        queue.admission.remote_size_changed(
+            &engine.context,
+            &queue,
+            clock::now(),
+            size,
+            Load::default(),
         );
-    }
-
-    /// Sends the depths that have changed since they were last sent. Called on each tick.
-    pub(in crate::replication) fn tick_depths(&self) {
-        let last_sent = Vec::from_iter(self.sent_depths.depths.lock().keys().copied());
-        for (id, to) in last_sent {
-            match self
-                .context()
-                .queue(id)
-                .filter(|queue| !self.context().is_remote(queue))
-            {
-                Some(queue) => self.send_depth_if_changed(to, &queue),
-                None => drop(self.sent_depths.depths.lock().remove(&(id, to))),
-            }
-        }
-    }
-
-    /// Handles the depth that the leader of a remote queue has reported.
-    pub(in crate::replication) fn on_queue_depth(&self, queue: QueueId, messages: u64, bytes: u64) {
-        let queue = self.context().queue(queue);
-        if let Some(queue) =
-            queue.filter(|queue| !self.has_replica(self.engine.node_id(), queue.driver))
-        {
-            let size = Some((messages, bytes));
-            queue.admission.remote_size_changed(
-                self.context(),
-                &queue,
-                clock::now(),
-                size,
-                Load::default(),
-            );
-            self.engine.release_parked(&queue);
-        }
+        engine.release_parked(&queue);
     }
 }

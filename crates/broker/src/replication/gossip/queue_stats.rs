@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use super::{Gossip, Host};
 use crate::base::{clock, offload};
 use crate::queue::Queue;
 use crate::queue::resident::ResidentCounts;
-use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::replication::rpc::Leader;
 use crate::stats::traffic::QueueTraffic;
@@ -257,8 +257,8 @@ impl ScanSchedule {
 }
 
 impl RemoteStats {
-    /// Makes the next scan send all statistics, for a node that has just connected.
-    pub(in crate::replication) fn resend_all(&self) {
+    /// Makes the next scan send all statistics, for a node that may have missed or forgotten them.
+    pub(super) fn resend_all(&self) {
         self.schedule.lock().resends = true;
     }
 
@@ -267,16 +267,16 @@ impl RemoteStats {
         self.schedule.lock().scans_until_full = 0;
     }
 
-    pub(in crate::replication) fn record_link_up(&self, node: NodeId) {
+    pub(super) fn record_link_up(&self, node: NodeId) {
         self.linked_at.insert(node, Instant::now());
     }
 
-    pub(in crate::replication) fn forget(&self, node: NodeId) {
+    pub(super) fn forget(&self, node: NodeId) {
         self.linked_at.remove(&node);
         self.received.retain(|_, (from, _)| *from != node);
     }
 
-    fn receive(&self, from: NodeId, rows: &[ExtendedRow]) {
+    pub(super) fn receive(&self, from: NodeId, rows: &[ExtendedRow]) {
         for &(queue, stats, resident) in rows {
             // The time at prefetch follows in its own message. Until then the last one is kept.
             let at_prefetch = self.time_at_prefetch(queue, from);
@@ -291,11 +291,7 @@ impl RemoteStats {
 
     /// Stores the times at prefetch. One that is still growing continues on this node's clock,
     /// because the leader sends nothing while its queue does not change.
-    pub(in crate::replication) fn receive_time_at_prefetch(
-        &self,
-        from: NodeId,
-        rows: Vec<(QueueId, u64, bool)>,
-    ) {
+    pub(super) fn receive_time_at_prefetch(&self, from: NodeId, rows: Vec<(QueueId, u64, bool)>) {
         let now = clock::now();
         for (queue, total_ms, is_running) in rows {
             if let Some(mut received) = self.received.get_mut(&queue)
@@ -307,10 +303,34 @@ impl RemoteStats {
         }
     }
 
-    fn time_at_prefetch(&self, queue: QueueId, leader: NodeId) -> Option<Stopwatch> {
+    pub(in crate::replication) fn time_at_prefetch(
+        &self,
+        queue: QueueId,
+        leader: NodeId,
+    ) -> Option<Stopwatch> {
         let received = self.received.get(&queue)?;
         let (from, stats) = &*received;
         (*from == leader).then(|| stats.at_prefetch())
+    }
+
+    /// Returns the statistics that a queue's leader has reported. Returns `None` if this node leads
+    /// the queue or the leader has reported nothing. For a stream, every node reports a part, and
+    /// the result is their sum.
+    pub(crate) fn reported_by(
+        &self,
+        leader: Leader,
+        queue: &Queue,
+    ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
+        if let Some(stream) = queue.as_stream() {
+            let (counts, traffic) = stream.cluster_stats();
+            return Some((counts, traffic, ResidentCounts::default()));
+        }
+        let Leader::Remote(node) = leader else {
+            return None;
+        };
+        let received = self.received.get(&queue.id)?;
+        let stats = (received.0 == node).then(|| received.1.unpack())?;
+        Some((stats.counts(), stats.traffic(), stats.resident))
     }
 
     /// Returns those of the scanned statistics that have to be sent, and records them as sent.
@@ -370,113 +390,68 @@ fn prefetch_rows(now: Timestamp, stats: &[(QueueId, PackedStats)]) -> Vec<(Queue
         .collect()
 }
 
-impl Replication {
-    /// Stores what a leader has reported.
-    pub(in crate::replication) fn on_queue_stats(&self, from: NodeId, rows: &[ExtendedRow]) {
-        self.remote_stats.receive(from, rows);
-        let queues = rows.iter().map(|(queue, ..)| *queue);
-        self.context().changes.record(queues);
+/// Returns the queues that this node leads or has parked messages for. It touches no other queue.
+fn queues_with_local_counts(host: &impl Host) -> Vec<Arc<Queue>> {
+    let context = &host.engine().context;
+    let mut led = FxHashSet::default();
+    for queue in context.queues.one_of_each_driver() {
+        led.extend((host.queue_leader(&queue) == Leader::Local).then_some(queue.driver));
     }
+    let parked = context.stats.removals.queues_with_parked().into_iter();
+    let parked = parked.filter_map(|id| context.queue(id));
+    let others = parked.filter(|queue| !led.contains(&queue.driver));
+    let led = context.queues.iter_where(|driver| led.contains(&driver));
+    led.chain(others).collect()
+}
 
-    /// Returns the statistics that a queue's leader has reported. Returns `None` if this node leads
-    /// the queue or the current leader has reported nothing. For a stream, every node reports a
-    /// part, and the result is their sum.
-    pub(crate) fn stats_from_leader(
-        &self,
-        queue: &Queue,
-    ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
-        self.stats_from(self.queue_leader(queue), queue)
-    }
-
-    /// Like `stats_from_leader`, for a caller that knows the leader.
-    pub(crate) fn stats_from(
-        &self,
-        leader: Leader,
-        queue: &Queue,
-    ) -> Option<(QueueCounts, QueueTraffic, ResidentCounts)> {
-        if let Some(stream) = queue.as_stream() {
-            let (counts, traffic) = stream.cluster_stats();
-            return Some((counts, traffic, ResidentCounts::default()));
-        }
-        let Leader::Remote(node) = leader else {
-            return None;
-        };
-        let received = self.remote_stats.received.get(&queue.id)?;
-        let stats = (received.0 == node).then(|| received.1.unpack())?;
-        Some((stats.counts(), stats.traffic(), stats.resident))
-    }
-
-    /// Like `stats_from_leader`, for the time with every consumer at its prefetch.
-    pub(crate) fn time_at_prefetch_from_leader(&self, queue: &Queue) -> Option<Stopwatch> {
-        let Leader::Remote(node) = self.queue_leader(queue) else {
-            return None;
-        };
-        self.remote_stats.time_at_prefetch(queue.id, node)
-    }
-
+impl Gossip {
     /// Sends the changed statistics to the other nodes, at most once a second. Called on each tick.
-    pub(in crate::replication) fn tick_queue_stats(self: &Arc<Self>) {
-        if self.remote_stats.is_scanning.load(Ordering::Acquire) {
+    pub(super) fn tick_queue_stats<H: Host>(self: &Arc<Self>, host: &Arc<H>) {
+        if self.stats.is_scanning.load(Ordering::Acquire) {
             return;
         }
         let began = Instant::now();
-        let Some(scan) = self.remote_stats.schedule.lock().take_due(began) else {
+        let Some(scan) = self.stats.schedule.lock().take_due(began) else {
             return;
         };
-        let changed = std::mem::take(&mut *self.remote_stats.changed.lock());
+        let changed = std::mem::take(&mut *self.stats.changed.lock());
         let count = if scan != Scan::Changed {
-            self.context().queues.len()
+            host.engine().context.queues.len()
         } else {
             changed.len()
         };
-        self.remote_stats.is_scanning.store(true, Ordering::Release);
-        let this = Arc::clone(self);
+        self.stats.is_scanning.store(true, Ordering::Release);
+        let (this, host) = (Arc::clone(self), Arc::clone(host));
         offload::in_background(Some(&Handle::current()), count as u64, move || {
-            this.send_queue_stats(&changed, scan);
-            this.remote_stats.schedule.lock().end_scan(began);
-            this.remote_stats
-                .is_scanning
-                .store(false, Ordering::Release);
+            this.send_queue_stats(&*host, &changed, scan);
+            this.stats.schedule.lock().end_scan(began);
+            this.stats.is_scanning.store(false, Ordering::Release);
         });
     }
 
-    /// Returns the queues that this node leads or has parked messages for. It touches no other queue.
-    fn queues_with_local_counts(&self) -> Vec<Arc<Queue>> {
-        let context = self.context();
-        let mut led = FxHashSet::default();
-        for queue in context.queues.one_of_each_driver() {
-            led.extend((self.queue_leader(&queue) == Leader::Local).then_some(queue.driver));
-        }
-        let parked = context.stats.removals.queues_with_parked().into_iter();
-        let parked = parked.filter_map(|id| context.queue(id));
-        let others = parked.filter(|queue| !led.contains(&queue.driver));
-        let led = context.queues.iter_where(|driver| led.contains(&driver));
-        led.chain(others).collect()
-    }
-
     /// Sends the statistics of the queues that this node leads, among the `changed` ones or all.
-    fn send_queue_stats(&self, changed: &[QueueId], scan: Scan) {
+    fn send_queue_stats(&self, host: &impl Host, changed: &[QueueId], scan: Scan) {
         let are_all = scan != Scan::Changed;
         // A node that refuses parked messages lists their queue each time.
         let changed = BTreeSet::from_iter(changed.iter().copied());
         let queues: Vec<Arc<Queue>> = if are_all {
-            self.queues_with_local_counts()
+            queues_with_local_counts(host)
         } else {
             changed
                 .iter()
-                .filter_map(|id| self.context().queue(*id))
+                .filter_map(|id| host.engine().context.queue(*id))
                 .collect()
         };
         // Any other queue stays marked as changed until the full scan that follows an election.
         let led = queues
             .iter()
-            .filter(|queue| self.queue_leader(queue) == Leader::Local);
+            .filter(|queue| host.queue_leader(queue) == Leader::Local);
         let stats = led.filter_map(|queue| {
             let stats = queue.with_state_unloaded(|state| {
                 // A queue that has not been loaded yet is scanned again next time.
                 state.stats_dirty = state.is_unloaded();
                 if state.stats_dirty {
-                    self.remote_stats.mark_changed(queue.id);
+                    self.stats.mark_changed(queue.id);
                 }
                 let counts = state.machine.counts();
                 (!state.is_unloaded()).then(|| WireQueueStats {
@@ -487,17 +462,15 @@ impl Replication {
             });
             Some((queue.id, stats??))
         });
-        let to_send = self.remote_stats.take_changed(stats, scan);
+        let to_send = self.stats.take_changed(stats, scan);
         // After the queues are marked as unchanged, so that no later removal is missed.
-        self.send_balances(&queues, are_all);
+        self.balances.send(host, &queues, are_all);
         for some in to_send.chunks(QUEUES_PER_MESSAGE) {
             let message = Wire::ExtendedQueueStats(some.iter().map(extended_row).collect());
             let times = prefetch_rows(clock::now(), some);
-            for node in self.other_nodes() {
-                self.send_to(node, &message);
-                if !times.is_empty() {
-                    self.send_to(node, &Wire::TimeAtPrefetch(times.clone()));
-                }
+            host.broadcast(&message);
+            if !times.is_empty() {
+                host.broadcast(&Wire::TimeAtPrefetch(times));
             }
         }
     }

@@ -1,15 +1,12 @@
 //! Compares the settings that all nodes should share.
 //!
-//! The server chooses the settings and formats their values. A node sends its own when they change
-//! and when a link comes up.
+//! The server chooses the settings and formats their values.
 
 use std::collections::BTreeMap;
 
 use cluster::NodeId;
-use parking_lot::Mutex;
 
-use crate::replication::Replication;
-use crate::replication::protocol::Wire;
+use super::Gossip;
 
 /// The values of settings, by key.
 pub type SettingValues = BTreeMap<String, String>;
@@ -25,14 +22,6 @@ pub struct SettingDifference {
     pub other_value: String,
     /// The numbers of the nodes that have that value.
     pub other_nodes: Vec<u64>,
-}
-
-#[derive(Default)]
-pub(crate) struct SharedSettings {
-    /// Locked while they are sent, so that changes leave in order.
-    own: Mutex<SettingValues>,
-    /// The settings of the nodes whose links are up.
-    received: Mutex<BTreeMap<NodeId, SettingValues>>,
 }
 
 /// Returns the settings for which another value is at least as common as the own one, so that only
@@ -67,34 +56,11 @@ fn differences(
     found
 }
 
-impl SharedSettings {
-    pub(in crate::replication) fn receive(&self, from: NodeId, values: SettingValues) {
-        self.received.lock().insert(from, values);
-    }
-
-    pub(in crate::replication) fn forget(&self, node: NodeId) {
-        self.received.lock().remove(&node);
-    }
-
+impl Gossip {
     /// Returns the shared settings in which this node deviates from the reachable nodes.
-    pub(crate) fn differences(&self) -> Vec<SettingDifference> {
-        let own = self.own.lock().clone();
-        differences(&own, &self.received.lock())
-    }
-}
-
-impl Replication {
-    /// Replaces this node's shared settings, and sends them to the other nodes.
-    pub(crate) fn set_shared_settings(&self, values: SettingValues) {
-        *self.shared_settings.own.lock() = values;
-        for node in self.other_nodes() {
-            self.send_shared_settings(node);
-        }
-    }
-
-    pub(in crate::replication) fn send_shared_settings(&self, to: NodeId) {
-        let own = self.shared_settings.own.lock();
-        self.send_to(to, &Wire::SharedSettings(own.clone()));
+    pub(crate) fn setting_differences(&self) -> Vec<SettingDifference> {
+        let own = self.shared_settings.own();
+        differences(&own, &self.shared_settings.peers())
     }
 }
 

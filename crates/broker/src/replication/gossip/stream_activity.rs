@@ -8,9 +8,9 @@ use broker_core::metadata::QueueId;
 use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::Host;
 use crate::engine::Engine;
 use crate::queue::context::QueueContext;
-use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::stream::activity::{NodeActivity, StreamSummary};
 
@@ -39,15 +39,13 @@ impl StreamReport {
     }
 }
 
-/// The number of rounds of reports so far.
+/// Sends this node's reports in rounds.
 #[derive(Default)]
-pub(in crate::replication) struct StreamReportRounds(AtomicU32);
+pub(in crate::replication) struct StreamReporter {
+    next_round: AtomicU32,
+}
 
-pub(in crate::replication) fn on_stream_reports(
-    context: &QueueContext,
-    from: NodeId,
-    reports: Vec<StreamReport>,
-) {
+pub(super) fn on_stream_reports(context: &QueueContext, from: NodeId, reports: Vec<StreamReport>) {
     for report in reports {
         if let Some(queue) = context.queue(report.queue)
             && let Some(stream) = queue.as_stream()
@@ -61,26 +59,31 @@ pub(in crate::replication) fn on_stream_reports(
 }
 
 /// Stops counting the stream consumers of a node whose link is down.
-pub(in crate::replication) fn forget_stream_consumers(engine: &Engine, node: NodeId) {
+pub(super) fn forget_stream_consumers(engine: &Engine, node: NodeId) {
     for (_, stream) in engine.all_streams() {
         stream.on_node_down(node.0);
     }
 }
 
-impl Replication {
+impl StreamReporter {
+    /// Makes the next round send the unchanged reports too.
+    pub(super) fn resend_all(&self) {
+        self.next_round.store(0, Ordering::Relaxed);
+    }
+
     /// Sends the reports that are due. Called once a second.
-    pub(crate) fn send_stream_reports(&self) {
-        let round = self.stream_report_rounds.0.fetch_add(1, Ordering::Relaxed);
+    pub(in crate::replication) fn send_reports(&self, host: &impl Host) {
+        let round = self.next_round.fetch_add(1, Ordering::Relaxed);
         let repeat = round.is_multiple_of(ROUNDS_BETWEEN_REPEATS);
-        let nodes = self.other_nodes();
+        let (engine, nodes) = (host.engine(), host.peers());
         let mut reports: BTreeMap<NodeId, Vec<StreamReport>> = BTreeMap::new();
-        for (queue, stream) in self.engine.all_streams() {
+        for (queue, stream) in engine.all_streams() {
             let Some(activity) = stream.take_report(repeat) else {
                 continue;
             };
             for node in &nodes {
                 let needs_summary =
-                    self.context().leads(queue.driver) && !self.has_replica(*node, queue.driver);
+                    engine.context.leads(queue.driver) && !host.has_replica(*node, queue.driver);
                 reports.entry(*node).or_default().push(StreamReport {
                     queue: queue.id,
                     activity,
@@ -90,7 +93,7 @@ impl Replication {
         }
         for (node, reports) in reports {
             for some in reports.chunks(REPORTS_PER_MESSAGE) {
-                self.send_to(node, &Wire::StreamReports(some.to_vec()));
+                host.send(node, &Wire::StreamReports(some.to_vec()));
             }
         }
     }

@@ -6,20 +6,17 @@
 //! once all nodes run them. A node that runs too few stops. `docs/internals/replication.md` explains
 //! why this is safe.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use broker_core::metadata::{Feature, GroupChange, GroupId, MetadataChange};
 use cluster::{NodeId, ReplicaGroup};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::base::error::{GROUPS_DIFFER, OpenError, too_few_groups};
 use crate::engine::Engine;
 use crate::replication::Replication;
-use crate::replication::protocol::Wire;
 
 /// How long a starting node waits for the first number to be recorded.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,18 +31,13 @@ pub(in crate::replication) struct GroupReport {
     initialized: u32,
     /// The number that its metadata requires of every node. It stops a joining node that runs too
     /// few before that node becomes a voter.
-    required: u32,
+    pub(in crate::replication) required: u32,
 }
 
 #[derive(Default)]
 pub(crate) struct GroupCounts {
     /// The number of groups in use, copied from the metadata; 0 until it is recorded.
     in_use: AtomicU32,
-    /// This node's report as it was last sent to all nodes. Locked while one is made and sent, so
-    /// that reports leave in order.
-    sent: Mutex<GroupReport>,
-    /// The reports of the nodes whose links are up.
-    received: Mutex<BTreeMap<NodeId, GroupReport>>,
     has_logged_difference: AtomicBool,
     /// The highest group that has records in the replayed journal.
     replayed: AtomicU32,
@@ -106,37 +98,23 @@ impl GroupCounts {
         }
         Ok(())
     }
-
-    pub(in crate::replication) fn on_report(
-        &self,
-        engine: &Engine,
-        from: NodeId,
-        report: GroupReport,
-    ) {
-        self.received.lock().insert(from, report);
-        engine.require_groups(report.required);
-    }
-
-    pub(in crate::replication) fn forget_report(&self, node: NodeId) {
-        self.received.lock().remove(&node);
-    }
-
-    /// Returns the nodes whose other `quorum.groups` keeps the first number from being recorded,
-    /// each with its value.
-    pub(crate) fn conflicts(&self, engine: &Engine) -> Vec<(NodeId, u32)> {
-        if self.recorded().is_some() {
-            return Vec::new();
-        }
-        let received = self.received.lock();
-        received
-            .iter()
-            .filter(|(_, report)| report.running != engine.group_count)
-            .map(|(node, report)| (*node, report.running))
-            .collect()
-    }
 }
 
 impl Replication {
+    /// Returns the nodes whose other `quorum.groups` keeps the first number from being recorded,
+    /// each with its value.
+    pub(crate) fn group_conflicts(&self) -> Vec<(NodeId, u32)> {
+        if self.group_counts.recorded().is_some() {
+            return Vec::new();
+        }
+        let received = self.gossip.group_reports.peers();
+        received
+            .iter()
+            .filter(|(_, report)| report.running != self.engine.group_count)
+            .map(|(node, report)| (*node, report.running))
+            .collect()
+    }
+
     /// Returns the number of groups in use. Until it is recorded, that is all that this node runs.
     pub(crate) fn used_group_count(&self) -> u32 {
         self.group_counts
@@ -144,7 +122,7 @@ impl Replication {
             .unwrap_or(self.engine.group_count)
     }
 
-    fn own_group_report(&self) -> GroupReport {
+    pub(in crate::replication) fn own_group_report(&self) -> GroupReport {
         let required = self.engine.metadata.read().replica_groups().required();
         let initialized = self
             .queue_groups()
@@ -156,26 +134,10 @@ impl Replication {
         }
     }
 
-    /// Sends this node's report to a node that may have missed it.
-    pub(in crate::replication) fn resend_group_report(&self, node: NodeId) {
-        let _sending = self.group_counts.sent.lock();
-        self.send_to(node, &Wire::Groups(self.own_group_report()));
-    }
-
-    fn send_changed_group_report(&self) {
-        let mut sent = self.group_counts.sent.lock();
-        let report = self.own_group_report();
-        if std::mem::replace(&mut *sent, report) != report {
-            for node in self.other_nodes() {
-                self.send_to(node, &Wire::Groups(report));
-            }
-        }
-    }
-
     /// Returns the reports of all nodes, or `None` if one is missing.
     fn all_group_reports(&self) -> Option<Vec<GroupReport>> {
         let (own, others) = (self.own_group_report(), self.other_nodes());
-        let received = self.group_counts.received.lock();
+        let received = self.gossip.group_reports.peers();
         let reports = others.iter().map(|node| received.get(node).copied());
         reports.chain([Some(own)]).collect()
     }
@@ -199,8 +161,8 @@ impl Replication {
         let end = Instant::now() + RECORD_TIMEOUT;
         loop {
             self.group_counts.check(&self.engine)?;
-            self.send_changed_group_report();
-            let conflicts = self.group_counts.conflicts(&self.engine);
+            self.gossip.announce_groups(self);
+            let conflicts = self.group_conflicts();
             if let Some((node, groups)) = conflicts.iter().copied().max_by_key(|other| other.1) {
                 if groups > self.engine.group_count {
                     return Err(OpenError::Failed(self.describe_conflict(node, groups)));
@@ -219,11 +181,11 @@ impl Replication {
     /// Runs the periodic work of every node: sends its report, and founds the planned groups that
     /// are assigned to it.
     pub(super) async fn tick_group_count(&self) {
-        self.send_changed_group_report();
+        self.gossip.announce_groups(self);
         if self.context().is_starting() {
             return;
         }
-        if let Some((node, groups)) = self.group_counts.conflicts(&self.engine).pop()
+        if let Some((node, groups)) = self.group_conflicts().pop()
             && !self
                 .group_counts
                 .has_logged_difference

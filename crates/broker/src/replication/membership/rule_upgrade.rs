@@ -32,7 +32,7 @@ impl Replication {
         if self.has_linked_with_all()
             && self.enable_compatible_declarations().await
             && !self.has_feature(Feature::MessageAccounting)
-            && self.group_counts.conflicts(&self.engine).is_empty()
+            && self.group_conflicts().is_empty()
         {
             self.enable(Feature::MessageAccounting).await;
         }

@@ -68,7 +68,7 @@ impl Replication {
 
     /// Returns whether another node is reachable and not in maintenance mode.
     pub(crate) fn can_lead(&self, node: NodeId) -> bool {
-        self.links.is_up(node) && !self.drained_nodes.lock().contains(&node)
+        self.links.is_up(node) && !self.gossip.is_peer_drained(node)
     }
 
     /// Returns how many groups this node leads, not counting queue groups that have no other
