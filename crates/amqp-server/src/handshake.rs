@@ -335,7 +335,7 @@ impl AwaitOpen {
                 let user = login.session_user();
                 context.broker.open_external_session(options, user).await
             }
-            None => context.broker.open_session(options),
+            None => context.broker.open_client_session(options).await,
         };
         let session = session.map_err(|refusal| refused(&refusal, tuned.heartbeat_s))?;
         // Sent through the outbox, so that it precedes everything else that the session sends.

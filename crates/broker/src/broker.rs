@@ -38,6 +38,7 @@ use crate::lifecycle::{data_loss, member_recovery, recovery};
 use crate::log::completion::Completion;
 use crate::metadata::ProposalWaiter;
 use crate::options::BrokerOptions;
+use crate::replication::connection_limits::PendingConnection;
 use crate::resources::disk_space::RESERVE_FOR_ACKS_BYTES;
 use crate::session::default_dead_letters::DefaultQueueCreator;
 use crate::session::external::{ExternalPermissions, ExternalUser};
@@ -358,16 +359,27 @@ impl Broker {
         self.node.engine.metadata.read()
     }
 
-    /// Opens a session for an authenticated client.
+    /// Opens a session for an authenticated client without waiting. In a cluster, connection limits
+    /// are checked against the counts that the other nodes have last announced.
     ///
     /// # Errors
     /// The vhost does not exist or the user has no access to it, a connection limit is reached, or
     /// memory is exhausted.
     pub fn open_session(&self, options: SessionOptions) -> Result<Session, Refusal> {
-        self.admit_session(options, false)
+        self.admit_session(options, false, None)
     }
 
-    /// Like [`Broker::open_session`], for a user of an external back end.
+    /// Like [`Broker::open_session`], but if a connection limit applies, asks the other nodes for
+    /// their current counts.
+    ///
+    /// # Errors
+    /// The same as for [`Broker::open_session`].
+    pub async fn open_client_session(&self, options: SessionOptions) -> Result<Session, Refusal> {
+        let pending = self.node.count_for_connection(&options).await;
+        self.admit_session(options, false, pending)
+    }
+
+    /// Like [`Broker::open_client_session`], for a user of an external back end.
     ///
     /// # Errors
     /// The same as for [`Broker::open_session`].
@@ -381,7 +393,8 @@ impl Broker {
             let permissions = ExternalPermissions::new(source);
             authorize_vhost(&permissions, &options.user, &options.vhost).await?;
         }
-        let session = self.admit_session(options, user.permissions.is_some())?;
+        let pending = self.node.count_for_connection(&options).await;
+        let session = self.admit_session(options, user.permissions.is_some(), pending)?;
         session.set_external_user(user);
         Ok(session)
     }
@@ -391,12 +404,16 @@ impl Broker {
         &self,
         options: SessionOptions,
         is_authorized: bool,
+        pending: Option<PendingConnection<'_>>,
     ) -> Result<Session, Refusal> {
         let context = self.node.context();
         if let Some(limit_bytes) = context.flow.memory.exhausted_limit() {
             return Err(Refusal::MemoryExhausted { limit_bytes });
         }
-        let open = self.node.connection_counts(&options);
+        let open = match &pending {
+            Some(pending) => pending.others,
+            None => self.node.connection_counts(&options),
+        };
         let metadata = self.node.engine.metadata.read();
         match options.is_operator() {
             true => metadata.vhost(&options.vhost).map(|_| ())?,
@@ -406,7 +423,10 @@ impl Broker {
             false => metadata.check_connection(&options.user, &options.vhost, open)?,
         }
         drop(metadata);
-        let id = ConnectionId(self.node.engine.next_id());
+        let id = match &pending {
+            Some(pending) => pending.id,
+            None => ConnectionId(self.node.engine.next_id()),
+        };
         let client = ClientFlow::of(
             &options.client_properties,
             &context.flow.policy.read(),
@@ -417,6 +437,7 @@ impl Broker {
         let opened = clock::now().0;
         let shared = Arc::new(ConnectionState::new(id, options, opened, client, memory));
         context.connections.insert(id, shared.clone());
+        drop(pending);
         shared.record_open(&context.stats);
         Ok(Session::new(self.node.clone(), shared))
     }

@@ -19,11 +19,12 @@
 //! | `lease` | When a node may serve from its own copy of the metadata |
 //! | `membership` | The nodes of the cluster, and the members and leaders of each group |
 //! | `gossip`, `gossip_host` | State that nodes push to each other |
-//! | `peer_query`, `backup` | State that nodes request from each other |
+//! | `peer_query`, `backup`, `connection_limits` | State that nodes request from each other |
 //! | `inherited_links` | Whether a new node got its shovels and federation links from the cluster |
 
 mod backup;
 pub(crate) mod comparison;
+pub(crate) mod connection_limits;
 mod early_batches;
 pub(crate) mod failover;
 #[cfg(any(test, fuzzing))]
@@ -108,6 +109,7 @@ pub(crate) struct Replication {
     recovering_groups: lost_log::RecoveringGroups,
     pub(crate) attachments: registry::Attachments,
     pending_calls: rpc::PendingCalls,
+    pending_connections: connection_limits::PendingConnections,
     repairs: repair::Repairs,
     /// See `cluster::LogReport::set_recovered_end`.
     pub(crate) recovered_ends: OnceLock<salvage::LogEnds>,
@@ -178,6 +180,7 @@ impl Replication {
             recovering_groups: lost_log::RecoveringGroups::default(),
             attachments: registry::Attachments::default(),
             pending_calls: rpc::PendingCalls::default(),
+            pending_connections: Default::default(),
             repairs: repair::Repairs::default(),
             recovered_ends: OnceLock::new(),
             replayed_batches: Default::default(),

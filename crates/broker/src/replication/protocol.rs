@@ -19,6 +19,7 @@ use bytes::Bytes;
 use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::connection_limits::{ConnectionCounts, CountRequest};
 use super::gossip::latency::LatencyReport;
 use super::gossip::queue_balance::WireBalance;
 use super::gossip::queue_stats::WireQueueStats;
@@ -142,6 +143,7 @@ pub(crate) enum CallResponse {
     /// `None` if the node cannot answer now.
     Salvage(Option<SalvageReply>),
     Replica(ReplicaResponse),
+    Connections(ConnectionCounts),
 }
 
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
@@ -196,6 +198,9 @@ pub(crate) enum Call {
     Salvage(SalvageCall),
     /// A call about the messages of a group. Needs `Capability::MessageRepair`.
     Replica(GroupId, ReplicaCall),
+    /// Counts the connections that share a limit with a new one. It concerns no queue, and needs
+    /// link protocol 16.
+    CountConnections(CountRequest),
 }
 
 /// A message between nodes.

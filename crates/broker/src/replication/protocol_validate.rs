@@ -13,6 +13,8 @@ use crate::format::message_view::MessageView;
 const QUEUE_COUNT_MAX: u64 = 1 << 52;
 /// The most connections, channels or consumers that a peer may report for one tenant.
 const TENANT_COUNT_MAX: u64 = 1 << 32;
+/// The highest ticket of a pending connection. The receiver counts on from it.
+const TICKET_MAX: u64 = 1 << 62;
 
 /// Returns whether all values of the message are within their limits.
 pub(super) fn is_valid(message: &Wire) -> bool {
@@ -47,6 +49,17 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         Wire::TenantUsage(tenants) => tenants.iter().all(|(_, open)| {
             open.connections.max(open.channels).max(open.consumers) <= TENANT_COUNT_MAX
         }),
+        Wire::Call {
+            call: Call::CountConnections(request),
+            ..
+        } => request.ticket <= TICKET_MAX,
+        Wire::Response {
+            response: CallResponse::Connections(counts),
+            ..
+        } => {
+            let mut all = counts.open.iter().chain(&counts.pending);
+            all.all(|count| *count <= TENANT_COUNT_MAX)
+        }
         Wire::WithoutLease { nodes, .. } => nodes.iter().all(|node| node.0 <= NODES_MAX),
         _ => true,
     }
@@ -66,15 +79,16 @@ fn has_short_names(message: &MessageView<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use broker_core::VhostName;
     use broker_core::metadata::QueueId;
     use broker_core::queue::ChannelId;
     use broker_core::refusal::Tenant;
+    use broker_core::{UserName, VhostName};
     use bytes::Bytes;
     use cluster::NodeId;
 
     use super::*;
     use crate::format::routing_key::RoutingKey;
+    use crate::replication::connection_limits::{ConnectionCounts, CountRequest};
     use crate::replication::gossip::tenant_usage::TenantUsage;
     use crate::replication::protocol::{self, WireMessage, WireSettlement};
     use crate::replication::protocol_key::WireKey;
@@ -82,7 +96,23 @@ mod tests {
     #[test]
     fn a_message_is_read_only_if_its_values_are_within_their_limits() {
         type Case = (u64, fn(u64) -> Wire);
-        let cases: [Case; 7] = [
+        let cases: [Case; 9] = [
+            (TICKET_MAX, |ticket| Wire::Call {
+                number: 1,
+                queue: QueueId(0),
+                call: Call::CountConnections(CountRequest {
+                    user: UserName::new("u"),
+                    vhost: VhostName::new("/"),
+                    ticket,
+                }),
+            }),
+            (TENANT_COUNT_MAX, |count| Wire::Response {
+                number: 1,
+                response: CallResponse::Connections(ConnectionCounts {
+                    open: [1, 1],
+                    pending: [1, count],
+                }),
+            }),
             (QUEUE_COUNT_MAX, |ms| {
                 Wire::TimeAtPrefetch(vec![(QueueId(1), ms, true)])
             }),

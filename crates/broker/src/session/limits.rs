@@ -11,11 +11,32 @@ use broker_core::{Refusal, UserName, VhostName};
 use super::node::Node;
 use crate::client::connection_state::{ConnectionState, SessionOptions};
 use crate::client::rate_limit::PublishLimit;
+use crate::replication::connection_limits::PendingConnection;
 use crate::replication::gossip::tenant_usage::TenantUsage;
 
 impl Node {
-    /// Counts the open connections of the user and of the vhost. Returns zeros if neither has a
-    /// limit, because counting scans all connections.
+    /// Asks all nodes for the connections of the user and of the vhost. Returns `None` at once on a
+    /// standalone node, or if no limit applies.
+    pub(crate) async fn count_for_connection(
+        &self,
+        options: &SessionOptions,
+    ) -> Option<PendingConnection<'_>> {
+        let (user, vhost) = (&options.user, &options.vhost);
+        let replication = self.replication.as_ref()?;
+        let has_limit = self
+            .engine
+            .metadata
+            .read()
+            .has_connection_limit(user, vhost);
+        if !has_limit || options.is_operator() {
+            return None;
+        }
+        // Boxed, so that the future of every other handshake stays small.
+        Some(Box::pin(replication.count_for_connection(user, vhost)).await)
+    }
+
+    /// Counts the open connections of the user and of the vhost, with the announced counts for other
+    /// nodes. Returns zeros if neither has a limit, because counting scans all connections.
     pub(crate) fn connection_counts(&self, options: &SessionOptions) -> TenantCounts {
         let (user, vhost) = (&options.user, &options.vhost);
         if !self

@@ -200,6 +200,23 @@ pub(super) struct Connection {
     is_closing: bool,
 }
 
+fn session_options(vhost: &str, inbox: &Arc<Inbox>) -> SessionOptions {
+    let capabilities = Table::from_iter([("consumer_cancel_notify", Value::Bool(true))]);
+    SessionOptions {
+        user: UserName::new(USER),
+        vhost: VhostName::new(vhost),
+        peer: address_of(0),
+        local: address_of(current_node()),
+        client_properties: Table::from_iter([("capabilities", Value::Table(capabilities))]),
+        outbox: inbox.clone(),
+        channel_max: 2047,
+        frame_max: 131_072,
+        heartbeat_s: 0,
+        mechanism: "PLAIN".into(),
+        tls: None,
+    }
+}
+
 impl Connection {
     pub(super) fn open(broker: &Broker, workload: &Workload, role: Role) -> Result<Self, Refusal> {
         let (id, queue, node) = (workload.next_id(), role.queue(), current_node());
@@ -218,20 +235,8 @@ impl Connection {
                 Some((queue, pipeline.stage(queue)?))
             }
         });
-        let capabilities = Table::from_iter([("consumer_cancel_notify", Value::Bool(true))]);
-        let session = broker.open_session(SessionOptions {
-            user: UserName::new(USER),
-            vhost: VhostName::new(role.site(&workload.plan).map_or(VHOST, Site::vhost)),
-            peer: address_of(0),
-            local: address_of(node),
-            client_properties: Table::from_iter([("capabilities", Value::Table(capabilities))]),
-            outbox: inbox.clone(),
-            channel_max: 2047,
-            frame_max: 131_072,
-            heartbeat_s: 0,
-            mechanism: "PLAIN".into(),
-            tls: None,
-        })?;
+        let vhost = role.site(&workload.plan).map_or(VHOST, Site::vhost);
+        let session = broker.open_session(session_options(vhost, &inbox))?;
         history::record(Event::Connected {
             connection: id,
             node,
@@ -284,6 +289,14 @@ impl Connection {
         let record = vhost.and_then(|vhost| vhost.queue(queue.name()));
         let id = record.map_or(0, |record| record.id.0);
         Incarnation { queue, id }
+    }
+
+    /// Opens a second session as the AMQP listener does, and closes it.
+    pub(super) async fn open_and_close_another(&mut self) -> Result<(), Refusal> {
+        let options = session_options(VHOST, &self.inbox);
+        let session = self.broker.open_client_session(options).await?;
+        session.close().await;
+        Ok(())
     }
 
     pub(super) fn set_routing_key(&mut self, key: String) {

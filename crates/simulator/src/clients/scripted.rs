@@ -163,6 +163,7 @@ async fn perform(
                 .apply(&MetadataChange::SetVhostLimit { vhost, name, value })
                 .await?;
         }
+        Act::Connect => connection.open_and_close_another().await?,
         Act::Inspect => {
             broker
                 .members_of(QueueId(connection.resolve(queue).id))

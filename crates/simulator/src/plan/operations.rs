@@ -42,6 +42,8 @@ pub(crate) enum Act {
     Unbind,
     /// Gives the virtual host a limit that all nodes enforce together.
     SetLimit,
+    /// Opens and closes another connection, which counts towards that limit.
+    Connect,
     /// Asks the other nodes for their state.
     Inspect,
     /// Makes [`OTHER`] the leader of the queue's group.
@@ -213,6 +215,7 @@ fn cluster() -> Vec<Operation> {
         operation("idle", Act::Idle).consumed(),
         operation("inspect", Act::Inspect),
         operation("set-limit", Act::SetLimit),
+        operation("connect-limited", Act::Connect).after(LEADER, Act::SetLimit),
         operation("rebalance", Act::Rebalance),
         operation("backup", Act::Backup),
         event("alarm", Fault::Alarm(CLIENT, Alarm::Memory)),

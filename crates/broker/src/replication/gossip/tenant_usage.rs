@@ -2,14 +2,16 @@
 //! user or a virtual host.
 //!
 //! Limits on these numbers apply to the whole cluster. Each node sends the usage of the tenants
-//! that have such a limit when it has changed, at most four times a second. A tenant that connects
-//! to two nodes at the same moment may therefore exceed its limit by one, as in RabbitMQ.
+//! that have such a limit when it has changed, at most four times a second. A tenant that uses
+//! several nodes within that time can exceed its limits on channels and consumers. For connections,
+//! `connection_limits` asks the other nodes, and uses these numbers only if one does not answer.
 
 use std::time::Duration;
 
 use broker_core::metadata::TenantCounts;
 use broker_core::refusal::Tenant;
 use broker_core::{UserName, VhostName};
+use cluster::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -84,6 +86,25 @@ impl ClusterUsage {
         }
     }
 
+    /// Returns the connections of a user and of a virtual host on one other node.
+    pub(in crate::replication) fn connections_on(
+        &self,
+        node: NodeId,
+        user: &UserName,
+        vhost: &VhostName,
+    ) -> TenantCounts {
+        let mut counts = TenantCounts::default();
+        let peers = self.announced.peers();
+        for (tenant, open) in peers.get(&node).into_iter().flatten() {
+            match tenant {
+                Tenant::User(name) if name == user => counts.by_user = open.connections,
+                Tenant::Vhost(name) if name == vhost => counts.in_vhost = open.connections,
+                _ => {}
+            }
+        }
+        counts
+    }
+
     /// Announces this node's usage, at most once per [`SEND_INTERVAL`].
     pub(super) fn tick(&self, host: &impl Host) {
         let now = Instant::now();
@@ -134,8 +155,6 @@ fn count_session(engine: &Engine, session: &ConnectionState, open: &mut UsageByT
 
 #[cfg(test)]
 mod tests {
-    use cluster::NodeId;
-
     use super::*;
     use crate::replication::gossip::announced::AnyAnnounced;
 
@@ -159,5 +178,24 @@ mod tests {
         assert_eq!(channels().by_user, 4);
         elsewhere.announced.peer_down(NodeId(2));
         assert_eq!((channels().by_user, channels().in_vhost), (1, 0));
+    }
+
+    #[test]
+    fn the_connections_on_one_node_are_those_that_it_has_announced() {
+        let usage = ClusterUsage::default();
+        let (user, vhost) = (UserName::new("u"), VhostName::new("v"));
+        let has = |connections| TenantUsage {
+            connections,
+            ..TenantUsage::default()
+        };
+        let open = vec![
+            (Tenant::User(user.clone()), has(3)),
+            (Tenant::User(UserName::new("other")), has(4)),
+            (Tenant::Vhost(vhost.clone()), has(5)),
+        ];
+        usage.announced.receive(NodeId(2), open);
+        let on = |node| usage.connections_on(NodeId(node), &user, &vhost);
+        assert_eq!((on(2).by_user, on(2).in_vhost), (3, 5));
+        assert_eq!(on(3), TenantCounts::default());
     }
 }

@@ -38,6 +38,7 @@ impl Replication {
     ) {
         match call {
             Call::Query(question) => self.on_query(from, number, question),
+            Call::CountConnections(request) => self.on_count_connections(from, number, request),
             Call::Backup { id, step } => self.on_backup_step(from, number, id, step),
             Call::Stream(call) => self.on_stream_call(from, number, queue, call),
             Call::ReadCopies(ids) => self.on_read_copies(from, number, queue, ids),
@@ -101,6 +102,7 @@ impl Replication {
             Call::ReplicaStatus
             | Call::CommittedMembers { .. }
             | Call::Query(_)
+            | Call::CountConnections(_)
             | Call::Purge
             | Call::Stream(_)
             | Call::ReadCopies(_)
