@@ -61,6 +61,7 @@ mod small_journal;
 mod snapshots;
 mod soak;
 mod streams;
+mod tenant_limits;
 mod tenants;
 mod unacked;
 mod upgrade;

@@ -26,10 +26,6 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// The delay before a count that depends on pending connections is repeated.
 const RECOUNT_DELAY: Duration = Duration::from_millis(5);
 
-/// `Call::CountConnections` has the same protocol version as this capability. Delete the check when
-/// 0.3.0 can no longer be a peer.
-const COUNTS_CONNECTIONS: Capability = Capability::MessageRepair;
-
 /// The pending connection that a node is to count for. Part of the link protocol.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct CountRequest {
@@ -166,7 +162,7 @@ impl Replication {
 
     /// Asks another node for its counts. If it cannot answer, returns those that it last announced.
     async fn count_on_peer(&self, node: NodeId, request: &CountRequest) -> ConnectionCounts {
-        if self.links.is_responsive(node) && self.links.supports(node, COUNTS_CONNECTIONS) {
+        if self.links.is_responsive(node) && self.links.supports(node, Capability::Sessions) {
             let call = Call::CountConnections(request.clone());
             let response = self
                 .call_with_timeout(node, QueueId(0), call, WAIT_MAX)

@@ -223,6 +223,7 @@ impl Replication {
             | Wire::QueueBalances(_)
             | Wire::QueueDepth { .. }
             | Wire::StreamReports(_)
+            | Wire::ClockReport { .. }
             | Wire::LatencyProbe { .. }
             | Wire::LatencyReport { .. } => self.gossip.receive(self, from, message),
             Wire::Rebalance => self.rebalance_now(),

@@ -199,7 +199,7 @@ pub(crate) enum Call {
     /// A call about the messages of a group. Needs `Capability::MessageRepair`.
     Replica(GroupId, ReplicaCall),
     /// Counts the connections that share a limit with a new one. It concerns no queue, and needs
-    /// link protocol 16.
+    /// `Capability::Sessions`.
     CountConnections(CountRequest),
 }
 
@@ -449,6 +449,12 @@ pub(super) enum Wire {
     },
     /// Whether the sender runs shovels and federation links.
     RunsLinks(bool),
+    /// The sender's wall clock when it answered the `LatencyProbe` with this `sent_ms`. Needs
+    /// `Capability::Sessions`, as do the variants that follow.
+    ClockReport {
+        sent_ms: u64,
+        now_ms: u64,
+    },
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

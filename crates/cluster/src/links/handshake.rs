@@ -40,6 +40,9 @@ pub enum Capability {
     /// The node handles a leader's requests in order. Added in 0.4.0; delete when 0.3.0 can no
     /// longer be a peer.
     PipelinedAppends,
+    /// The node has sessions that outlive a link, and knows the messages and calls between brokers
+    /// that came with them. Added in 0.4.0; delete when 0.3.0 can no longer be a peer.
+    Sessions,
 }
 
 impl Capability {
@@ -49,7 +52,8 @@ impl Capability {
             Self::CompatibleDeclarations
             | Self::MessageRepair
             | Self::Checksums
-            | Self::PipelinedAppends => 16,
+            | Self::PipelinedAppends
+            | Self::Sessions => 16,
         }
     }
 }
