@@ -2,7 +2,8 @@
 //!
 //! A *link* is the connection to one other node. It carries *frames* for all replica groups and for
 //! the broker. A *call* is a frame that expects a reply with the same id. A *message* is a one-way
-//! frame for the other node's [`Service`], which is the broker.
+//! frame for the other node's [`Service`], which is the broker. It can be lost with its link, unless
+//! it is sent in the nodes' *session* (`session`).
 //!
 //! [`Links`] dispatches incoming frames and matches replies to calls. A [`Transport`] moves the
 //! frames, over the connections that a [`Network`] provides.
@@ -21,6 +22,7 @@ mod peer;
 mod relay;
 mod security;
 mod send_queue;
+mod session;
 mod tcp;
 
 use std::collections::HashMap;
@@ -76,6 +78,11 @@ pub trait Transport: Send + Sync {
         let _ = to;
         false
     }
+    /// Returns for how long every attempt to connect to the node has been refused, if the last one was.
+    fn refused_for(&self, to: NodeId) -> Option<Duration> {
+        let _ = to;
+        None
+    }
     /// Returns whether this process has completed a handshake with the node at its current address.
     fn has_linked(&self, to: NodeId) -> bool {
         self.is_up(to)
@@ -108,8 +115,18 @@ pub trait Service: Send + Sync {
     }
     /// Called when the link to the node comes up.
     fn up(&self, node: NodeId);
-    /// Called when the link to the node breaks. Messages may have been lost in both directions.
+    /// Called when the link to the node breaks. Messages outside the session may have been lost in both
+    /// directions.
     fn down(&self, node: NodeId);
+    /// Called when a session with the node begins.
+    fn session_began(&self, node: NodeId) {
+        let _ = node;
+    }
+    /// Called when the session with the node ends. Its messages may have been lost in both directions.
+    /// `has_restarted` says that the node is known to be another process now.
+    fn session_ended(&self, node: NodeId, has_restarted: bool) {
+        let _ = (node, has_restarted);
+    }
     /// Called after a large backlog of a link has been written.
     fn drained(&self) {}
     /// Returns whether the node belongs to the cluster. All frames of other nodes are ignored,
@@ -150,6 +167,7 @@ pub struct Links {
     calls: Mutex<HashMap<u64, oneshot::Sender<Bytes>>>,
     service: OnceLock<Weak<dyn Service>>,
     call_ids: CallIds,
+    sessions: session::Sessions,
     /// The fastest round trip to each node since its link came up.
     round_trips: Mutex<HashMap<NodeId, Duration>>,
     runtime: Handle,
@@ -180,6 +198,7 @@ impl Links {
             calls: Mutex::default(),
             service: OnceLock::new(),
             call_ids: CallIds::default(),
+            sessions: session::Sessions::default(),
             round_trips: Mutex::default(),
             runtime: Handle::current(),
             started_at: Instant::now(),
@@ -231,28 +250,14 @@ impl Links {
         self.transport.get().is_some_and(|to| to.is_relayed(node))
     }
 
-    /// Returns the bytes that are queued for the node.
-    pub fn waiting_bytes(&self, node: NodeId) -> usize {
-        let transport = self.transport.get();
-        transport.map_or(0, |transport| transport.waiting_bytes(node))
+    /// See [`Transport::refused_for`].
+    pub fn refused_for(&self, node: NodeId) -> Option<Duration> {
+        self.transport.get()?.refused_for(node)
     }
 
     /// Sends a message to the service of another node. Returns false if it cannot be queued.
     pub fn message(&self, to: NodeId, message: &[u8]) -> bool {
         self.send(to, LinkFrameKind::Message, LogStreamId(0), 0, message)
-    }
-
-    /// Like [`Links::message`], for a message of about `bytes` bytes that `write` appends directly
-    /// to its frame.
-    pub fn write_message(
-        &self,
-        to: NodeId,
-        bytes: usize,
-        write: impl FnOnce(&mut Vec<u8>),
-    ) -> bool {
-        let mut frame = Frame::begin(LinkFrameKind::Message, LogStreamId(0), 0, bytes);
-        write(&mut frame);
-        self.send_frame(to, frame.into())
     }
 
     /// Like [`Links::message`], for a small message that may overtake earlier ones.
@@ -276,11 +281,9 @@ impl Links {
                     let _ = call.send(frame.body);
                 }
             }
-            LinkFrameKind::Message => {
-                if let Some(service) = self.service.get().and_then(Weak::upgrade) {
-                    service.message(from, frame.body);
-                }
-            }
+            LinkFrameKind::Message => self.notify(|service| service.message(from, frame.body)),
+            LinkFrameKind::SessionMessage => self.on_session_message(from, frame),
+            LinkFrameKind::SessionStatus => self.on_session_status(from, &frame.body),
             LinkFrameKind::Join => self.on_join(from, &frame.body),
             _ => {
                 let group = self.groups.read().get(&frame.group).and_then(Weak::upgrade);
@@ -368,16 +371,13 @@ impl Links {
 
     /// Reports that the link to a node has come up.
     pub fn went_up(&self, node: NodeId) {
-        if let Some(service) = self.service.get().and_then(Weak::upgrade) {
-            service.up(node);
-        }
+        self.resume_session(node);
+        self.notify(|service| service.up(node));
     }
 
     /// See [`Service::drained`].
     pub(crate) fn drained(&self) {
-        if let Some(service) = self.service.get().and_then(Weak::upgrade) {
-            service.drained();
-        }
+        self.notify(|service| service.drained());
     }
 
     /// Records the time from an urgent message to a node until its immediate reply.
@@ -397,17 +397,21 @@ impl Links {
     pub fn went_down(&self, node: NodeId) {
         self.round_trips.lock().remove(&node);
         self.fail_pending_calls(node);
-        if let Some(service) = self.service.get().and_then(Weak::upgrade) {
-            service.down(node);
-        }
+        self.end_link_bound_session(node);
+        self.notify(|service| service.down(node));
     }
 
     /// Reports that the incoming stream from a node has ended. Its last frames may be lost, and the
     /// state that this node keeps for it is invalid.
     pub(crate) fn incoming_ended(&self, node: NodeId) {
+        self.set_has_incoming_stream(node, false);
         self.went_down(node);
         if self.is_up(node) {
-            self.went_up(node);
+            // The outgoing link has lost nothing, so an open session has nothing to repeat.
+            if !self.has_session(node) {
+                self.resume_session(node);
+            }
+            self.notify(|service| service.up(node));
         }
     }
 
@@ -415,6 +419,7 @@ impl Links {
     /// the outgoing link was up are lost. The service learns the same from the node's first
     /// message.
     pub(crate) fn incoming_began(&self, node: NodeId) {
+        self.set_has_incoming_stream(node, true);
         self.fail_pending_calls(node);
     }
 

@@ -97,14 +97,20 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 
     /// Returns whether this node's batches get an id, so that a change of leader abandons none. Once
-    /// this is true, it must stay so, and the next two methods must be implemented.
+    /// this is true, it must stay so, and `with_request_id` and `request_id` must be implemented.
     fn has_request_ids(&self) -> bool {
         false
     }
 
-    /// Adds an id to a batch.
-    fn with_request_id(payload: Bytes, _id: RequestId) -> Bytes {
+    /// Adds an id to a batch. `term` is the term in which this node leads the group, or 0.
+    fn with_request_id(payload: Bytes, _id: RequestId, _term: u64) -> Bytes {
         payload
+    }
+
+    /// Returns the entry that the leader of `term` appends for a batch with an id, unless that is the
+    /// batch itself. Its id and its checksum must stay valid.
+    fn stamp(_payload: &[u8], _term: u64) -> Option<Bytes> {
+        None
     }
 
     /// Returns the id of a batch, if it has one.

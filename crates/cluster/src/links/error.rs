@@ -84,3 +84,12 @@ pub enum LinkError {
     #[error("no other node can relay the link")]
     NoRelay,
 }
+
+impl LinkError {
+    /// Returns whether no node listens at the address. A proxy accepts such a connection and closes it.
+    pub(super) fn is_refusal(&self) -> bool {
+        use io::ErrorKind::{ConnectionRefused, ConnectionReset, UnexpectedEof};
+        matches!(self, Self::Io(error)
+            if matches!(error.kind(), ConnectionRefused | ConnectionReset | UnexpectedEof))
+    }
+}

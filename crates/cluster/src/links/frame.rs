@@ -56,6 +56,10 @@ pub(crate) enum LinkFrameKind {
     ProposeInTerm = 17,
     /// A forwarded batch with an id (`raft::requests`).
     Request = 18,
+    /// The state of the sender's half of a session, which acknowledges its messages (`session`).
+    SessionStatus = 19,
+    /// A message in a session, with its sequence number.
+    SessionMessage = 20,
 }
 
 impl LinkFrameKind {
@@ -92,6 +96,8 @@ impl LinkFrameKind {
             16 => Self::TransferNotice,
             17 => Self::ProposeInTerm,
             18 => Self::Request,
+            19 => Self::SessionStatus,
+            20 => Self::SessionMessage,
             _ => return None,
         })
     }
@@ -146,6 +152,11 @@ impl Frame {
         header
     }
 
+    /// Replaces the number of an encoded frame.
+    pub(super) fn set_number(frame: &mut [u8], number: u64) {
+        frame[HEADER_BYTES - 8..HEADER_BYTES].copy_from_slice(&number.to_le_bytes());
+    }
+
     /// Returns whether the sender of this encoded frame keeps its content and retries if the link
     /// is full.
     pub(crate) fn is_retried(frame: &[u8]) -> bool {
@@ -198,7 +209,7 @@ mod tests {
 
     #[test]
     fn frame_round_trips() {
-        for byte in (1..=4).chain(6..=18) {
+        for byte in (1..=4).chain(6..=20) {
             let kind = LinkFrameKind::of(byte).unwrap();
             let written = Frame::write(kind, LogStreamId(7), u64::MAX, b"body");
             let read = Frame::parse(written).unwrap();

@@ -68,6 +68,8 @@ pub(super) struct Peer {
     pub(super) up: AtomicBool,
     /// When the link came up or the node last replied on it.
     pub(super) echoed_at: Mutex<Instant>,
+    /// The first and the last of the attempts to connect that have been refused in a row.
+    pub(super) refusals: Mutex<Option<(Instant, Instant)>>,
     /// Whether the link goes through another node.
     pub(super) is_relayed: AtomicBool,
     /// The address at which the node was found, among those that its name resolves to.
@@ -88,6 +90,7 @@ impl Peer {
             flooded: Notify::new(),
             up: AtomicBool::new(false),
             echoed_at: Mutex::new(Instant::now()),
+            refusals: Mutex::default(),
             is_relayed: AtomicBool::new(false),
             resolved_address: Mutex::default(),
             version: AtomicU16::new(0),
@@ -139,6 +142,12 @@ impl Peer {
         *waiting = SendQueue::default();
         *self.echoed_at.lock() = Instant::now();
         self.up.store(up, Ordering::Release);
+    }
+
+    /// Records the result of an attempt to connect, directly and through all relays.
+    pub(super) fn record_attempt(&self, was_refused: bool) {
+        let (mut refusals, now) = (self.refusals.lock(), Instant::now());
+        *refusals = was_refused.then(|| (refusals.map_or(now, |(first, _)| first), now));
     }
 
     fn prefix_bytes(&self) -> usize {

@@ -68,7 +68,7 @@ pub(super) async fn connect(
 ) -> Result<LinkPath, LinkError> {
     let path = first_connection(peer, config, others).await?;
     // The node may have started since the direct attempt. Replacing a relayed link later would
-    // requeue the deliveries that depend on it.
+    // break it once more.
     if path.relay_node().is_some()
         && let Ok(Ok(stream)) = timeout(DIRECT_LAST_TRY, peer.dial(config)).await
     {

@@ -160,6 +160,11 @@ impl Transport for TcpTransport {
         })
     }
 
+    fn refused_for(&self, to: NodeId) -> Option<Duration> {
+        let (first, last) = (*self.peers.get(to)?.refusals.lock())?;
+        Some(last - first)
+    }
+
     fn has_linked(&self, to: NodeId) -> bool {
         self.peers.get(to).is_some_and(|peer| peer.has_linked())
     }

@@ -22,7 +22,7 @@ impl InspectedFrame {
     pub fn of(frame: &[u8]) -> Option<Self> {
         let frame = Frame::parse(Bytes::copy_from_slice(frame))?;
         Some(match frame.kind {
-            LinkFrameKind::Message => Self::Message(frame.body),
+            LinkFrameKind::Message | LinkFrameKind::SessionMessage => Self::Message(frame.body),
             LinkFrameKind::Reply => Self::Reply(frame.number),
             LinkFrameKind::Append if encoding::decode_append(&frame).ok()?.entries.is_empty() => {
                 Self::Other("Heartbeat".to_owned(), frame.number)

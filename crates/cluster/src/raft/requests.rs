@@ -25,8 +25,9 @@ use crate::machine::{Abandoned, RequestId, SnapshotMachine};
 
 impl<M: SnapshotMachine> GroupState<M> {
     pub(super) fn submit_request(&self, batch: Batch<M::Context>) {
+        let term = self.replica.leading_term().unwrap_or(0);
         self.requests.lock().add(|id| Batch {
-            payload: M::with_request_id(batch.payload, id),
+            payload: M::with_request_id(batch.payload, id, term),
             ..batch
         });
         self.send_requests();
@@ -185,7 +186,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             Decision::Append => {
                 let pending = PendingProposal::new(self.this.clone(), Proposer::Request(id));
                 let command = Command {
-                    payload: keep(),
+                    payload: M::stamp(batch, term).unwrap_or_else(keep),
                     proposal: Some(Arc::new(pending)),
                 };
                 self.send_to_raft(ProposerRequest::Propose(term, command));

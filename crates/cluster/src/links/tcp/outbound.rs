@@ -12,7 +12,7 @@ use super::{ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILEN
 use crate::links::peer::{LinkConfig, Peer, Peers};
 use crate::links::relay::{self, LinkPath};
 use crate::links::security::LinkStream;
-use crate::links::{Chunks, Links};
+use crate::links::{Chunks, LinkError, Links};
 
 /// After a round of this size the service is notified, because a sender may have paused for the
 /// backlog.
@@ -33,6 +33,7 @@ pub(super) async fn maintain_link(
             Some(stream) => Ok(LinkPath::Direct(stream)),
             None => relay::connect(&peer, &config, &others).await,
         };
+        peer.record_attempt(path.as_ref().is_err_and(LinkError::is_refusal));
         match path {
             // The first frame on this stream would end the link of the `Peer` that replaced this
             // one.
