@@ -593,6 +593,10 @@ cluster:
   # loss of one node, five the loss of two. Other nodes reach the queues over the cluster links.
   # Scope: shared.
   group_size: 3
+  # How long a node may be silent, 3s to 1h, before the others requeue its clients' deliveries and
+  # delete its exclusive and transient queues. Leaders are elected sooner, and a node that has
+  # stopped is given up at once. Scope: shared.
+  node_timeout: 30s
   # Number of nodes that the cluster should have, or 0 for any. A node that finds fewer, such as a
   # standalone one, fails the health check reached-target-cluster-size. It does not look for
   # peers because of this key. Scope: local.

@@ -68,6 +68,7 @@ fn binding(source: &str, queue: &str, key: &str) -> MetadataChange {
 
 fn deletion(queue: &str) -> MetadataChange {
     MetadataChange::DeleteQueue(QueueDeletion {
+        round: None,
         id: None,
         vhost: vhost(),
         queue: QueueName::new(queue),

@@ -5,6 +5,7 @@
 //! know exchanges, frames or the client's identity.
 
 mod confirms;
+mod delivery_times;
 mod mode;
 mod transaction;
 mod unacked;
@@ -15,6 +16,7 @@ mod confirms_tests;
 mod unacked_tests;
 
 pub use confirms::{Confirm, ConfirmRun, Confirms, PublishOutcome};
+pub use delivery_times::DeliveryTimes;
 pub use mode::{ChannelMode, Prefetch};
 pub use transaction::{Transaction, TransactionParts};
 pub use unacked::{DeliveryTag, SettledTags, Unacked, Unsettled};

@@ -19,6 +19,7 @@ mod binding;
 mod change;
 mod default_dead_letters;
 mod earlier_shovels;
+mod epochs;
 mod event;
 mod event_exchange;
 mod exchange;
@@ -57,6 +58,7 @@ pub use change::{
     FileDefaults, FilePolicy, MetadataChange, QueueDeclaration, QueueDeleteReason, QueueDeletion,
 };
 pub(crate) use earlier_shovels::has_changed_default;
+pub use epochs::{Epoch, EpochChange};
 pub use event::{MetadataEvent, MetadataOutcome};
 pub use event_exchange::EVENT_EXCHANGE;
 pub use exchange::CONTROL_EXCHANGE_NAMES;
@@ -152,6 +154,7 @@ pub struct Metadata {
     /// `None` while the rules of release 0.1.0 apply.
     upgraded_rules: Option<UpgradedRules>,
     features: BTreeSet<Feature>,
+    epochs: epochs::Epochs,
     default_dead_letter_queues: BTreeSet<QueueId>,
 }
 

@@ -29,6 +29,7 @@
 //! Recovery and followers use [`QueueMachine::restore`] and related methods, which apply no rules.
 //! The module `work` describes scheduled messages, deduplication, groups and delivery rates.
 
+mod absent;
 mod ack_latency;
 mod batch_delivery;
 mod consumer;
@@ -84,6 +85,7 @@ mod scenarios;
 #[cfg(test)]
 mod script;
 
+pub use absent::ABSENT;
 pub use consumer::{Consumer, ConsumerState, ConsumerView, Pause};
 pub use counts::QueueCounts;
 pub use delivery_history::HISTORIES_KEPT_MAX;

@@ -367,6 +367,9 @@ pub enum Refusal {
     /// The user does not exist.
     #[error("user '{user}' not found")]
     UserNotFound { user: UserName },
+    /// The cluster has given up on the connection's node, or that node has lacked a majority as long.
+    #[error("this node was cut off from its cluster for too long; connect to another node")]
+    NodeOutOfService,
     /// The connection's vhost was deleted.
     #[error("vhost '{vhost}' is deleted")]
     VhostDeleted { vhost: VhostName },

@@ -5,6 +5,8 @@
 pub enum Settlement {
     /// The client acknowledged the message.
     Ack,
+    /// The node of a client that sends no acks has received the message from the queue's node.
+    AutoAck,
     /// The client rejected the message without requeue. It is dead-lettered or dropped.
     Discard(DiscardCause),
     /// The message goes back to its queue.

@@ -502,6 +502,7 @@ impl Broker {
         let streams = Vec::from_iter(streams.map(|(queue, _)| queue));
         self.node.commit_named_offsets(&streams).await;
         if let Some(replication) = &self.node.replication {
+            replication.leave().await;
             replication.transfer_all_groups().await;
             // Wait for the pending removals to commit, or the messages acknowledged last would be
             // redelivered. A panic in this task has already been reported.

@@ -32,7 +32,8 @@ use self::completion::Completion;
 use self::pending_removals::PendingRemovals;
 use crate::client::channel_state::ChannelState;
 use crate::format::batch::{
-    self, BATCH_VERSION, BatchCommand, BatchCommands, EntryMeta, NewMessage, StreamCommand,
+    self, BATCH_VERSION, BatchCommand, BatchCommands, EntryMeta, NewMessage, RemovalRequest,
+    StreamCommand,
 };
 use crate::format::delivery_state::DeliveryState;
 use crate::resources::write_backlog::{SharedWindow, WriteBacklog};
@@ -254,6 +255,9 @@ impl GroupLogs {
         driver: GroupId,
         staging: impl FnOnce() -> Arc<Staging<Completion>>,
     ) {
+        if self.remote.contains_key(&driver) {
+            return;
+        }
         self.remote.entry(driver).or_insert_with(|| GroupLog {
             staging: staging(),
             window: SharedWindow::default(),
@@ -298,6 +302,12 @@ impl GroupLogs {
             self.is_open(),
             "a message before the logs are open would be lost"
         );
+        if group != LOCAL_GROUP
+            && let Completion::Channel { channel, .. } | Completion::Commit { channel, .. } =
+                &completion
+        {
+            channel.connection.depend_on_cluster();
+        }
         self.with_group(group, |group| {
             if let Some(position) = backlog.stage(&group.window, message.blob_len())
                 && let Completion::Channel { channel, .. } | Completion::Commit { channel, .. } =
@@ -321,6 +331,9 @@ impl GroupLogs {
         run: EncodedPublishes,
         completions: impl Iterator<Item = Completion>,
     ) {
+        if run.group != LOCAL_GROUP {
+            channel.connection.depend_on_cluster();
+        }
         self.with_group(run.group, |group| {
             if let Some(position) = backlog.stage(&group.window, run.blob_bytes) {
                 channel.connection.write_holds.add(&group.window, position);
@@ -397,7 +410,11 @@ impl GroupLogs {
                 .for_each(|removal_batch| open_ends.reopen(removal_batch));
             for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
                 match command {
-                    BatchCommand::Remove { queue, entries } => {
+                    BatchCommand::Remove {
+                        queue,
+                        entries,
+                        request: None,
+                    } => {
                         settles.push_removal(
                             QueueId(queue),
                             &Vec::from_iter(entries.iter().map(EntryId)),
@@ -417,6 +434,7 @@ impl GroupLogs {
                         })
                     }
                     BatchCommand::Publish { .. }
+                    | BatchCommand::Remove { .. }
                     | BatchCommand::Returned { .. }
                     | BatchCommand::Stream { .. } => {}
                 }
@@ -592,14 +610,28 @@ impl GroupLogs {
         completion: Completion,
     ) {
         self.with_group(group, |group| {
-            let barrier = &NewMessage::EMPTY;
-            backlog.stage(&group.window, barrier.blob_len());
-            group.staging.stage(true, Some(completion), |batch| {
-                begin_batch(batch);
+            group.stage_with_barrier(backlog, completion, |batch| {
                 for command in commands {
                     batch::put_stream_command(batch, stream.0, *command);
                 }
-                batch::put_publish(batch, &EntryMeta::default(), std::iter::empty(), barrier);
+            });
+        });
+    }
+
+    /// Stages the buffered commands and then a removal that is valid only in this term, with a barrier
+    /// in the same batch.
+    pub(crate) fn stage_removal(
+        &self,
+        group: GroupId,
+        backlog: &WriteBacklog,
+        (queue, term): (QueueId, u64),
+        (request, entries): (RemovalRequest, &[EntryId]),
+        completion: Completion,
+    ) {
+        self.with_group(group, |group| {
+            group.flush();
+            group.stage_with_barrier(backlog, completion, |batch| {
+                batch::put_requested_removal(batch, (queue.0, term), request, entries);
             });
         });
     }
@@ -640,6 +672,21 @@ impl GroupLog {
         if full {
             self.flush();
         }
+    }
+
+    fn stage_with_barrier(
+        &self,
+        backlog: &WriteBacklog,
+        completion: Completion,
+        put_commands: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let barrier = &NewMessage::EMPTY;
+        backlog.stage(&self.window, barrier.blob_len());
+        self.staging.stage(true, Some(completion), |batch| {
+            begin_batch(batch);
+            put_commands(batch);
+            batch::put_publish(batch, &EntryMeta::default(), std::iter::empty(), barrier);
+        });
     }
 
     fn push_barrier(&self, backlog: &WriteBacklog, completion: Completion) {

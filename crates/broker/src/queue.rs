@@ -15,7 +15,7 @@
 //! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
 //! | Transactions | `commit_turn`, `readers` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
-//! | Removing | `effects`, `removal`, `dead_letter`, `purge` |
+//! | Removing | `effects`, `removal`, `dead_letter`, `purge`, `logged_removal`, `deletion` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `repair`, `repair_schedule`, `disk_usage` |
 //! | Replication | `leadership`, `amend`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
 //! | Work queues | `work`, `late_deliveries` |
@@ -28,6 +28,7 @@ pub(crate) mod commit_turn;
 mod consumers;
 pub(crate) mod context;
 pub(crate) mod dead_letter;
+mod deletion;
 pub(crate) mod deliver;
 mod delivery_records;
 mod delivery_watermark;
@@ -41,6 +42,7 @@ mod late_deliveries;
 mod lazy_load;
 mod leadership;
 pub(crate) mod log_throttle;
+pub(crate) mod logged_removal;
 mod lost_deliveries;
 mod map;
 mod memory_limit;
@@ -91,7 +93,7 @@ use self::log_throttle::LogThrottles;
 use self::removal::QueueRemovals;
 use self::scratch::ScratchLists;
 use crate::base::clock;
-use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES, METADATA_MS_MAX};
+use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES};
 use crate::client::channel_state::ChannelState;
 use crate::client::delivery_memory::Reservation;
 use crate::client::trace::TraceCopy;
@@ -187,6 +189,7 @@ fn empty_state(record: &QueueRecord, memory: &MemoryTree) -> StateLock {
         deleted: false,
         deleting_until: Timestamp::default(),
         is_deleting_if_empty: false,
+        awaits_removal: false,
         stats_dirty: false,
         changed_in: RecordedIn::default(),
         has_marked: false,
@@ -204,6 +207,7 @@ pub(crate) struct Queue {
     pub(crate) driver: QueueDriver,
     /// The home node of a classic queue.
     pub(crate) home: broker_core::metadata::NodeId,
+    pub(crate) is_durable: bool,
     pub(crate) auto_delete: bool,
     pub(crate) is_exclusive: bool,
     pub(crate) is_default_dead_letter_queue: bool,
@@ -247,6 +251,8 @@ pub(crate) struct QueueState {
     /// Whether the deletion has the `if-empty` condition. Publishes are then refused, because they
     /// would be lost.
     is_deleting_if_empty: bool,
+    /// Whether a purge or a discard has been logged and has no outcome yet.
+    awaits_removal: bool,
     /// Whether the queue is already marked as having statistics that other nodes have not received.
     pub(crate) stats_dirty: bool,
     /// When the queue was last recorded in `QueueContext::changes`.
@@ -303,9 +309,6 @@ pub(crate) struct Deferred {
     pub(crate) damaged: Option<EntryId>,
 }
 
-/// A pending deletion completes within this time, or else the metadata change has failed.
-const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
-
 const NO_DEADLINE: Timestamp = Timestamp(u64::MAX);
 
 /// How long a queue yields its lock before it continues dispatching.
@@ -320,6 +323,7 @@ impl Queue {
             kind: record.kind,
             driver,
             home: record.home,
+            is_durable: record.durable,
             auto_delete: record.auto_delete,
             is_exclusive: record.exclusive_owner.is_some(),
             is_default_dead_letter_queue: record.is_default_dead_letter_queue,
@@ -724,22 +728,6 @@ impl QueueState {
     /// Returns whether the queue was deleted while the caller still had a reference to it.
     pub(crate) fn is_deleted(&self) -> bool {
         self.deleted
-    }
-
-    /// Returns whether the queue is deleted, or about to be, with the `if-empty` condition.
-    pub(crate) fn is_deleting_if_empty(&self) -> bool {
-        self.is_deleting_if_empty
-    }
-
-    /// Returns whether the queue is deleted or about to be. A deletion that has not completed
-    /// within its timeout never will.
-    pub(crate) fn is_deleting(&self, now: Timestamp) -> bool {
-        self.deleted || now < self.deleting_until
-    }
-
-    /// Records that the queue's deletion has been decided.
-    fn mark_deleting(&mut self, now: Timestamp) {
-        self.deleting_until = now + DELETION_TIMEOUT;
     }
 
     /// Returns whether the queue's segments have yet to be loaded.

@@ -15,6 +15,8 @@
 //! | `comparison`, `replica_call` | Finds and corrects differences between the members' replicas |
 //! | `protocol`, `rpc`, `inbound` | The messages between nodes; sending and receiving them |
 //! | `proxy` | Client access to queues that another node leads |
+//! | `epochs` | When the cluster gives up on a node's clients |
+//! | `deletion` | Deletions of a queue under a condition |
 //! | `failover` | What happens when a group changes its leader |
 //! | `lease` | When a node may serve from its own copy of the metadata |
 //! | `membership` | The nodes of the cluster, and the members and leaders of each group |
@@ -25,7 +27,9 @@
 mod backup;
 pub(crate) mod comparison;
 pub(crate) mod connection_limits;
+mod deletion;
 mod early_batches;
+mod epochs;
 pub(crate) mod failover;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
@@ -42,7 +46,7 @@ mod metadata_compaction;
 mod metadata_group;
 pub(crate) mod options;
 pub(crate) mod peer_query;
-mod protocol;
+pub(crate) mod protocol;
 mod protocol_convert;
 mod protocol_delivery;
 mod protocol_key;
@@ -69,7 +73,7 @@ use parking_lot::Mutex;
 use storage::{LogStreamId, Storage};
 
 use self::early_batches::EarlyBatches;
-use self::failover::{cleanup, lost_log, resync, settle_replay};
+use self::failover::{cleanup, lost_log, resync, settle_replay, silent_nodes};
 use self::gossip::Gossip;
 use self::inherited_links::InheritedLinks;
 use self::lease::{barrier, grant, renew};
@@ -77,7 +81,7 @@ use self::membership::{address_book, group_count, group_recovery, nodes, rebalan
 use self::metadata_group::ReplicatedMetadata;
 use self::proxy::remote_channel::RemoteChannels;
 use self::proxy::settle::UnsentSettlements;
-use self::proxy::{publish, registry};
+use self::proxy::{publish, receipts, registry};
 use self::queue_group::ReplicatedGroup;
 use crate::engine::hooks::ClusterHandles;
 use crate::engine::{Engine, EngineOptions};
@@ -119,6 +123,10 @@ pub(crate) struct Replication {
     running_comparison: comparison::RunningComparison,
     disputes: comparison::disputes::Disputes,
     failover_cleanup: cleanup::FailoverCleanup,
+    epochs: epochs::Epochs,
+    silent_nodes: silent_nodes::SilentNodes,
+    deletions: deletion::Deletions,
+    receipts: receipts::Receipts,
     unsent_settlements: UnsentSettlements,
     remote_channels: RemoteChannels,
     remote_batches: publish::RemoteBatches,
@@ -187,6 +195,10 @@ impl Replication {
             spare_batches: Default::default(),
             running_comparison: Default::default(),
             failover_cleanup: cleanup::FailoverCleanup::default(),
+            epochs: Default::default(),
+            silent_nodes: Default::default(),
+            deletions: Default::default(),
+            receipts: Default::default(),
             unsent_settlements: UnsentSettlements::default(),
             remote_channels: RemoteChannels::default(),
             remote_batches: publish::RemoteBatches::default(),

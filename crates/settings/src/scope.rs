@@ -96,6 +96,7 @@ const SHARED: &[&str] = &[
     "cluster.secret",
     "cluster.tls",
     "cluster.group_size",
+    "cluster.node_timeout",
     "audit.event_exchange",
     "audit.event_exchange_for_all_users",
     "audit.event_vhost",

@@ -211,6 +211,8 @@ pub struct Cluster {
     pub tls: bool,
     /// The number of members of a replica group.
     pub group_size: u32,
+    /// How long a node may be silent before the others give up on its clients.
+    pub node_timeout: TimeSpan,
     /// The number of nodes that the cluster should have; 0 if that is not stated.
     pub target_size: u16,
 }
@@ -223,6 +225,7 @@ impl Default for Cluster {
             secret: Secret::default(),
             tls: false,
             group_size: 3,
+            node_timeout: TimeSpan::seconds(30),
             target_size: 0,
         }
     }

@@ -480,6 +480,11 @@ fn cluster(settings: &Settings, violations: &mut Violations) {
         "cluster.group_size",
         "it must be from 1 to 9",
     );
+    violations.require(
+        (3..=3_600).contains(&cluster.node_timeout.duration().as_secs()),
+        "cluster.node_timeout",
+        "it must be from 3s to 1h",
+    );
 }
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];

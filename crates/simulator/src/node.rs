@@ -170,6 +170,7 @@ impl Node {
             network: self.network.interface(self.number),
             force_new_cluster: false,
             group_size: self.plan.group_size,
+            node_timeout: NODE_TIMEOUT,
         });
         options
     }

@@ -145,7 +145,9 @@ fn reason_name(why: QueueDeleteReason) -> &'static str {
         QueueDeleteReason::AutoDeleted => "auto_deleted",
         QueueDeleteReason::Deleted => "deleted",
         QueueDeleteReason::Expired => "expired",
-        QueueDeleteReason::OwnerGone | QueueDeleteReason::Replaced => "owner_gone",
+        QueueDeleteReason::OwnerGone
+        | QueueDeleteReason::Replaced
+        | QueueDeleteReason::EpochEnded => "owner_gone",
         QueueDeleteReason::NodeForgotten => "node_forgotten",
         QueueDeleteReason::Restarted => "restarted",
         QueueDeleteReason::VhostDeleted => "vhost_deleted",

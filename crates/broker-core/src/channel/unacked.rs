@@ -99,6 +99,11 @@ impl<K: Copy + Ord> Unacked<K> {
         tag
     }
 
+    /// Returns the latest tag.
+    pub fn last_tag(&self) -> DeliveryTag {
+        DeliveryTag(self.last_tag)
+    }
+
     /// Allocates a tag without tracking it, for a no-ack delivery. Settling that tag is an error.
     pub fn next_tag(&mut self) -> DeliveryTag {
         self.last_tag += 1;

@@ -145,8 +145,10 @@ impl Metadata {
             C::DeclareQueue(declaration) => self.check_declare_queue(declaration).map(|_| ()),
             C::DeleteQueue(deletion) => self.check_delete_queue(deletion).map(|_| ()),
             C::RemoveQueue { .. }
+            | C::RemoveUnusedQueue { .. }
             | C::SetQueuePaused { .. }
             | C::EndConnection { .. }
+            | C::ChangeEpochs { .. }
             | C::DropTransient { .. } => Ok(()),
             C::Bind {
                 vhost,
@@ -229,6 +231,8 @@ impl Metadata {
             | C::RemoveQueue { .. }
             | C::SetQueuePaused { .. }
             | C::EndConnection { .. }
+            | C::RemoveUnusedQueue { .. }
+            | C::ChangeEpochs { .. }
             | C::DropTransient { .. }
             | C::Bind { .. }
             | C::Unbind { .. } => self.apply_topology_change(change, author, events),
@@ -412,7 +416,9 @@ impl Metadata {
                     internal: *internal,
                     arguments,
                 };
-                self.declare_exchange(vhost, &wanted, author, events)
+                self.declare_exchange(vhost, &wanted, author, events)?;
+                self.epochs.on_exchange_declared(vhost, exchange);
+                Ok(())
             }
             C::CreateEventExchange { vhost } => self.create_event_exchange(vhost, events),
             C::DeleteExchange {
@@ -438,7 +444,18 @@ impl Metadata {
                 Ok(())
             }
             C::DropTransient { node } => {
-                self.drop_transient(*node, events);
+                self.drop_transient(*node, super::QueueDeleteReason::Restarted, events);
+                node.iter().for_each(|node| self.on_node_started(*node));
+                Ok(())
+            }
+            C::ChangeEpochs { step } => {
+                self.change_epochs(*step, events);
+                Ok(())
+            }
+            C::RemoveUnusedQueue { queue, why, round } => {
+                if *round == self.deletion_round() {
+                    self.remove_queue(*queue, *why, events);
+                }
                 Ok(())
             }
             C::Bind {

@@ -8,7 +8,7 @@ use amqp::Table;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Destination, ParameterAuthor, PauseCause, VhostRecord};
-use super::{ClusterDefaults, Feature, GroupChange, RecoveryStep};
+use super::{ClusterDefaults, EpochChange, Feature, GroupChange, RecoveryStep};
 use crate::ids::{ConnectionId, GroupId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
@@ -188,13 +188,23 @@ pub enum MetadataChange {
         queue: QueueId,
         why: QueueDeleteReason,
     },
+    /// Like `RemoveQueue`, for a queue that was found to be unused in this round. Does nothing in a
+    /// later one; see [`Metadata::deletion_round`](super::Metadata::deletion_round).
+    RemoveUnusedQueue {
+        queue: QueueId,
+        why: QueueDeleteReason,
+        round: u64,
+    },
     /// Pauses or resumes the deliveries of a queue. Does nothing if it does not exist. Must not be
     /// proposed while any node runs a release without it.
     SetQueuePaused { queue: QueueId, paused: bool },
     /// Deletes the exclusive queues of a closed connection.
     EndConnection { connection: ConnectionId },
-    /// Deletes the queues that do not survive a restart, on one node or, with `None`, on all.
+    /// Deletes the queues that do not survive a restart, on one node or, with `None`, on all. That
+    /// one node begins a new epoch.
     DropTransient { node: Option<NodeId> },
+    /// Ends or begins the epoch of a node, or does what follows from that.
+    ChangeEpochs { step: EpochChange },
 
     /// Creates a binding. Does nothing if it exists already.
     Bind {
@@ -329,6 +339,10 @@ pub struct QueueDeletion {
     /// `Metadata::has_request_ids`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<QueueId>,
+    /// The round in which the conditions were checked. In a later one, nothing is deleted. Needs
+    /// `Metadata::has_request_ids`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round: Option<u64>,
 }
 
 /// The reason why a queue was deleted.
@@ -352,6 +366,8 @@ pub enum QueueDeleteReason {
     /// Its node is gone, and a client declares its name again. That client has just declared its
     /// auto-delete exchanges, so they stay.
     Replaced,
+    /// It was transient, and the majority has ended the epoch of its node.
+    EpochEnded,
 }
 
 /// A policy from a policy file.

@@ -268,7 +268,7 @@ impl Metadata {
 
 /// Returns the auto-delete exchanges that were the source of one of these bindings and have no
 /// binding left.
-fn emptied_sources(vhost: &Vhost, gone: &[Arc<Binding>]) -> Vec<ExchangeName> {
+pub(super) fn emptied_sources(vhost: &Vhost, gone: &[Arc<Binding>]) -> Vec<ExchangeName> {
     let mut emptied: Vec<ExchangeName> = Vec::new();
     for binding in gone {
         let is_empty = vhost

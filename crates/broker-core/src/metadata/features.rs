@@ -29,7 +29,7 @@ impl Metadata {
         self.features.contains(&feature)
     }
 
-    /// Returns whether all nodes read the ids of batches and of deletions, and `QueueDeleteReason::Replaced`.
+    /// Returns whether all nodes know the ids of batches and of deletions, sessions and epochs.
     pub fn has_request_ids(&self) -> bool {
         self.has_feature(Feature::CompatibleDeclarations)
     }

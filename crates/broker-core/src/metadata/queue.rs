@@ -278,6 +278,11 @@ impl Metadata {
         let Some(record) = vhost
             .queue(wanted.queue.as_str())
             .filter(|own| wanted.id.is_none_or(|id| id == own.id))
+            .filter(|_| {
+                wanted
+                    .round
+                    .is_none_or(|round| round == self.deletion_round())
+            })
         else {
             return Ok(None);
         };
@@ -372,7 +377,12 @@ impl Metadata {
             return;
         };
         let gone = vhost.remove_queue(record.name.as_str());
-        if why == QueueDeleteReason::Replaced {
+        if matches!(
+            why,
+            QueueDeleteReason::Replaced | QueueDeleteReason::EpochEnded
+        ) {
+            let unbound = super::exchange::emptied_sources(vhost, &gone);
+            self.epochs.add_unbound(&record.vhost, unbound);
             self.record_unbinding(&record.vhost, gone, events);
         } else {
             self.after_unbinding(&record.vhost, gone, events);
@@ -427,7 +437,12 @@ impl Metadata {
     /// Deletes the transient and exclusive queues of one node, or of all nodes. They do not survive
     /// a restart.
     // rabbitmq: non-durable exchanges survive, as do their bindings to surviving destinations
-    pub(super) fn drop_transient(&mut self, node: Option<NodeId>, events: &mut Vec<MetadataEvent>) {
+    pub(super) fn drop_transient(
+        &mut self,
+        node: Option<NodeId>,
+        why: QueueDeleteReason,
+        events: &mut Vec<MetadataEvent>,
+    ) {
         let mut queues: Vec<QueueId> = self
             .queues
             .values()
@@ -436,7 +451,7 @@ impl Metadata {
             .collect();
         queues.sort_unstable();
         for queue in queues {
-            self.remove_queue(queue, QueueDeleteReason::Restarted, events);
+            self.remove_queue(queue, why, events);
         }
     }
 }

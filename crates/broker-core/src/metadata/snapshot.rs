@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Feature;
+use super::epochs::Epochs;
 use super::record::{
     Binding, ExchangeRecord, Limits, Parameter, QueueRecord, UserRecord, VhostRecord,
 };
@@ -45,6 +46,8 @@ pub struct MetadataSnapshot {
     upgraded_rules: Option<UpgradedRules>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     features: BTreeSet<Feature>,
+    #[serde(skip_serializing_if = "Epochs::is_unused")]
+    epochs: Epochs,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -176,6 +179,7 @@ impl Metadata {
             last_user_deleted: self.last_user_deleted,
             upgraded_rules: self.upgraded_rules.clone(),
             features: self.features.clone(),
+            epochs: self.epochs.clone(),
         })
     }
 
@@ -188,6 +192,7 @@ impl Metadata {
             defaults: snapshot.defaults,
             default_settings: DefaultQueueSettings::of(&snapshot.defaults, &snapshot.features),
             features: snapshot.features,
+            epochs: snapshot.epochs,
             membership: snapshot.roster,
             replica_groups: snapshot.replica_groups,
             next_queue_id: snapshot.next_queue,

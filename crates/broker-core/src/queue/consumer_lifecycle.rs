@@ -132,6 +132,24 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
+    /// Keeps each delivery of a consumer without acks unacked, and without a timeout, until it is settled
+    /// with [`Settlement::AutoAck`]. That consumer is on another node, which may never get it.
+    pub fn require_receipts(&mut self, consumer: ConsumerId) {
+        if let Some(at) = self.slots.find(consumer)
+            && let slot = self.slots.get_mut(at)
+            && std::mem::take(&mut slot.no_ack)
+        {
+            (slot.is_reservation, slot.timeout_ms) = (true, NO_LIMIT);
+        }
+    }
+
+    /// Returns whether the client of a consumer sends no acks.
+    pub fn sends_no_acks(&self, consumer: ConsumerId) -> bool {
+        let slot = self.slots.find(consumer).map(|at| self.slots.get(at));
+        slot.and_then(ConsumerSlot::consumer)
+            .is_some_and(|own| own.no_ack)
+    }
+
     /// Stops deliveries to the consumer until these reasons are cleared with [`Self::resume`].
     pub fn pause(&mut self, consumer: ConsumerId, why: Pause) {
         if let Some(at) = self.slots.find(consumer) {

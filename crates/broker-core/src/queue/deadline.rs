@@ -4,6 +4,8 @@
 //! The machine has no timers. The driver reads `next_deadline` and calls `on_deadline` at that
 //! time.
 
+use std::collections::BTreeMap;
+
 use super::consumer_slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::dispatch::no_quota;
 use super::effect::{CancelCause, Effect, Effects, TimedOut, TimeoutAction};
@@ -57,6 +59,16 @@ impl<C: ContentHandle> QueueMachine<C> {
             self.expiry_reported = true;
             out.push(Effect::QueueExpired);
         }
+    }
+
+    /// Returns whether the queue is deleted when it has been unused for some time.
+    pub fn can_expire(&self) -> bool {
+        self.rules.expires_after().is_some()
+    }
+
+    /// Lets the queue report its expiry again, because it was not deleted.
+    pub fn forget_expiry_report(&mut self) {
+        self.expiry_reported = false;
     }
 
     /// Returns when the queue expires for being unused.
@@ -185,6 +197,39 @@ impl<C: ContentHandle> QueueMachine<C> {
             message.state = State::Unacked(hold);
         }
         true
+    }
+
+    /// Gives a channel's deliveries the start times that they had under an earlier leader. Their
+    /// timeouts do not count towards the delivery limit, because the client has waited for the failover.
+    pub fn restore_delivery_times(
+        &mut self,
+        now: Timestamp,
+        channel: ChannelId,
+        ages: &BTreeMap<EntryId, Millis>,
+    ) {
+        for at in self.slots.of_channel(channel) {
+            let mut deliveries = Vec::new();
+            while let Some(first) = self.slots.get(at).unacked.first() {
+                let own = *self.unacked_slab.get(first);
+                let age = self.table.id_at(own.position).and_then(|id| ages.get(&id));
+                let since = age.map_or(own.since, |age| Timestamp(now.0.saturating_sub(age.0)));
+                deliveries.push((since.min(own.since), own.position, own.bytes()));
+                self.unacked_slab
+                    .remove(&mut self.slots.get_mut(at).unacked, first);
+            }
+            deliveries.sort_by_key(|(since, ..)| *since);
+            let slot = self.slots.get_mut(at);
+            for (since, place, bytes) in deliveries {
+                let hold = self
+                    .unacked_slab
+                    .push(&mut slot.unacked, at, (place, bytes), since);
+                if let Some(message) = self.table.get_mut(place) {
+                    message.state = State::Unacked(hold);
+                }
+            }
+            slot.blocked_at = now;
+        }
+        self.next_timeout = self.earliest_timeout();
     }
 
     /// Exempts what this channel holds without a consumer from the timeout. A message that an

@@ -141,17 +141,21 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
+    /// Returns the greatest id that a purge concerns now, be it for its message or for its key.
+    pub fn purge_bound(&self) -> Option<EntryId> {
+        // A queue that was empty at its last start has seen no id, but may remember keys.
+        let remembered = self
+            .keys()
+            .into_iter()
+            .flat_map(|keys| keys.remembered.since(0));
+        let last_origin = remembered.map(|(_, key)| key.origin).max();
+        last_origin.max(self.table.last_id())
+    }
+
     /// Forgets the keys of all messages that have left, for a purge.
     pub(super) fn forget_remembered_keys(&mut self) {
-        // A queue that was empty at its last start has seen no id, but may remember keys.
-        let last_id = self.table.last_id();
-        if let Some(keys) = self.keys_mut()
-            && let Some(last) = keys
-                .remembered
-                .since(0)
-                .map(|(_, key)| key.origin)
-                .max()
-                .max(last_id)
+        if let Some(last) = self.purge_bound()
+            && let Some(keys) = self.keys_mut()
         {
             keys.forget_up_to(last);
             keys.decisions.purged_up_to = last;

@@ -117,8 +117,10 @@ impl<C: ContentHandle> QueueMachine<C> {
             // The end of a delay is not logged, so a message that was delivered can be delayed here.
             // `mark_maybe_delivered` raises the acquired count without a requeue.
             if let Some(place) = self.table.find(id)
+                && let is_unclaimed = self.is_held_for_absent(place)
                 && let Some(message) = self.table.get_mut(place)
                 && (message.state.is_ready()
+                    || is_unclaimed
                     || matches!(message.state, State::Delayed | State::Scheduled))
                 && (message.acquired_count <= acquired_count
                     || counts && message.delivery_count == 0)

@@ -71,6 +71,8 @@ pub struct QueueMachine<C: ContentHandle> {
     pub(super) holds_back: bool,
     /// The first id that is held back, if `holds_back` is set.
     pub(super) held_from: EntryId,
+    /// Whether the single active consumer is on a node that has not reported yet (`absent`).
+    pub(super) awaits_active: bool,
     pub(super) expiry_reported: bool,
     pub(super) had_consumers: bool,
     /// The first dead letter from another queue that has arrived since the last complete dispatch,
@@ -108,6 +110,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             is_suspended: false,
             holds_back: false,
             held_from: EntryId(u64::MAX),
+            awaits_active: false,
             expiry_reported: false,
             had_consumers: false,
             first_new_dead_letter: NO_DEAD_LETTER,

@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 
+use super::absent::ABSENT;
 use super::entry::{ChannelId, ConsumerId, Entry, EntryId, EntryState, EntryView};
 use super::handle::ContentHandle;
 use super::machine::{QueueMachine, take_history};
@@ -66,26 +67,32 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Removes messages in any state and appends their content to `gone`. Unknown ids are skipped.
     pub fn remove_entries(&mut self, ids: &[EntryId], gone: &mut Vec<C>) {
-        for id in ids {
-            self.remember_absent(*id);
-            let Some(place) = self.table.find(*id) else {
-                continue;
-            };
-            let lease = self.slot_of(place);
-            self.unlink(place);
-            if self.work.is_some() {
-                self.on_removed(place, self.durable_id(place));
-            }
-            take_history(&mut self.histories, place);
-            if let Some((_, message)) = self.table.remove(place) {
-                self.entered -= 1;
-                gone.push(message.content);
-            }
-            if let Some(at) = lease {
-                self.refresh_slot(at);
-            }
+        gone.extend(ids.iter().filter_map(|id| self.remove_entry(*id)));
+    }
+
+    /// Removes a message in any state, and returns its content.
+    pub fn remove_entry(&mut self, id: EntryId) -> Option<C> {
+        self.remember_absent(id);
+        let place = self.table.find(id)?;
+        let lease = self.slot_of(place);
+        self.unlink(place);
+        if self.work.is_some() {
+            self.on_removed(place, self.durable_id(place));
         }
-        self.compact_unacked();
+        take_history(&mut self.histories, place);
+        let removed = self.table.remove(place);
+        self.entered -= u64::from(removed.is_some());
+        if let Some(at) = lease {
+            self.refresh_slot(at);
+            self.compact_unacked();
+        }
+        removed.map(|(_, message)| message.content)
+    }
+
+    /// Keeps in [`Self::entered`] so many messages that `remove_entries` has removed, because the
+    /// driver counts their removal.
+    pub fn count_as_removed(&mut self, messages: u64) {
+        self.entered += messages;
     }
 
     /// Replays a return: sets the message's counts and makes it ready, or delays it until `until`.
@@ -194,7 +201,10 @@ impl<C: ContentHandle> QueueMachine<C> {
             };
             // The end of a delay is not logged, so a delayed message that is due counts as ready.
             // Neither is the end of a schedule, which the earlier leader's clock decided.
-            if self.is_ready_or_scheduled(place) || self.due_of(*id).is_some_and(|due| due <= now) {
+            if self.is_ready_or_scheduled(place)
+                || self.due_of(*id).is_some_and(|due| due <= now)
+                || channel != ABSENT && self.is_held_for_absent(place)
+            {
                 self.unlink_and_update(place, |_| {});
                 self.mark_unacked(place, lease, now);
                 held += 1;

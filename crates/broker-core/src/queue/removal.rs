@@ -54,11 +54,14 @@ pub enum RemovalReason {
     Replaced,
     /// An operator chose it for removal.
     DiscardedByOperator,
+    /// The node of its queue could not be reached, and its publisher uses neither confirms nor
+    /// transactions.
+    QueueUnreachable,
 }
 
 impl RemovalReason {
     /// Every reason, in declaration order.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Acked,
         Self::AutoAcked,
         Self::Discarded,
@@ -82,6 +85,7 @@ impl RemovalReason {
         Self::Duplicate,
         Self::Replaced,
         Self::DiscardedByOperator,
+        Self::QueueUnreachable,
     ];
 
     /// Returns the reason of a message that dies and is not dead-lettered.
@@ -120,6 +124,7 @@ impl RemovalReason {
             Self::Duplicate => "duplicate",
             Self::Replaced => "replaced",
             Self::DiscardedByOperator => "discarded",
+            Self::QueueUnreachable => "queue_unreachable",
         }
     }
 
@@ -134,6 +139,7 @@ impl RemovalReason {
                 | Self::DeadLetterDropped
                 | Self::Unreadable
                 | Self::DroppedWhileBlocked
+                | Self::QueueUnreachable
         )
     }
 }

@@ -44,6 +44,12 @@ impl<C: ContentHandle> QueueMachine<C> {
                     self.ack_one(now, channel, *id, out)
                 }
                 Settlement::Ack => self.ack(now, channel, rest, out),
+                Settlement::AutoAck => self.find_unacked(channel, *id).map(|(place, hold)| {
+                    let slot = self.unacked_slab.get(hold).slot;
+                    self.remove_at(place, RemovalReason::AutoAcked, out);
+                    self.refresh_slot(slot);
+                    1
+                }),
                 Settlement::Discard(cause) => self.find_unacked(channel, *id).map(|(place, _)| {
                     self.discard(now, place, cause, out);
                     1
@@ -80,6 +86,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         is_other_client: impl Fn(ChannelId) -> bool,
         out: &mut Effects<C>,
     ) {
+        let is_other_client = |channel| channel != super::ABSENT && is_other_client(channel);
         for id in ids {
             self.end_superseded(*id, |holder| !is_other_client(holder));
             let Some(place) = self.table.find(*id) else {
@@ -90,16 +97,21 @@ impl<C: ContentHandle> QueueMachine<C> {
                 Some(State::Dead(_))
             );
             match how {
-                Settlement::Ack => {
-                    self.supersede((*id, place), &is_other_client);
+                Settlement::Ack | Settlement::AutoAck => {
+                    self.supersede((*id, place), is_other_client);
                     let lease = self.slot_of(place);
-                    self.remove_at(place, RemovalReason::Acked, out);
+                    let why = if how == Settlement::Ack {
+                        RemovalReason::Acked
+                    } else {
+                        RemovalReason::AutoAcked
+                    };
+                    self.remove_at(place, why, out);
                     if let Some(at) = lease {
                         self.refresh_slot(at);
                     }
                 }
                 Settlement::Discard(cause) if !is_dead => {
-                    self.supersede((*id, place), &is_other_client);
+                    self.supersede((*id, place), is_other_client);
                     self.discard(now, place, cause, out);
                 }
                 Settlement::Discard(_) | Settlement::Requeue(_) => {}

@@ -61,6 +61,9 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Chooses the single active consumer.
     // rabbitmq: queues, single active consumer
     pub(super) fn elect(&mut self, out: &mut Effects<C>) {
+        if self.awaits_active {
+            return;
+        }
         let current = self.active.filter(|at| self.slots.is_consumer(*at));
         let Some(at) = current else {
             let best = self.best_candidate(None);
@@ -109,6 +112,10 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Makes a consumer active because it had unacked deliveries before this member became the
     /// leader. It was the active one then, whichever consumer attached to the new leader first.
     pub(super) fn restore_active(&mut self, at: u32) {
+        if self.awaits_active && self.slots.is_consumer(at) {
+            self.awaits_active = false;
+            return self.activate(Some(at), &mut Vec::new());
+        }
         let Some(other) = self.active.filter(|other| *other != at) else {
             return;
         };
@@ -117,6 +124,23 @@ impl<C: ContentHandle> QueueMachine<C> {
             self.set_inactive(other, true);
             self.activate(Some(at), &mut Vec::new());
         }
+    }
+
+    /// Deactivates the consumer that was chosen provisionally, unless it has deliveries.
+    pub(super) fn await_active_consumer(&mut self) {
+        let current = self.active.filter(|at| self.slots.is_consumer(*at));
+        let is_idle = |at: u32| self.slots.get(at).unacked.len() == 0;
+        if self.rules.single_active && current.is_none_or(is_idle) {
+            if let Some(at) = current {
+                self.set_inactive(at, true);
+            }
+            (self.active, self.awaits_active) = (None, true);
+        }
+    }
+
+    /// Returns whether the single active consumer is awaited from another node.
+    pub fn awaits_active_consumer(&self) -> bool {
+        self.awaits_active
     }
 
     fn activate(&mut self, at: Option<u32>, out: &mut Effects<C>) {

@@ -73,6 +73,7 @@ impl Refusal {
             }
             R::ClosedByOperator { .. }
             | R::CredentialExpired
+            | R::NodeOutOfService
             | R::Shutdown
             | R::UserDeleted { .. }
             | R::VhostDeleted { .. } => RefusalCode::ConnectionForced,

@@ -48,6 +48,7 @@ fn declare_queue() -> impl Strategy<Value = MetadataChange> {
 fn delete_queue() -> impl Strategy<Value = MetadataChange> {
     prop::sample::select(&QUEUES[..]).prop_map(|queue| {
         MetadataChange::DeleteQueue(QueueDeletion {
+            round: None,
             id: None,
             vhost: vhost(),
             queue: QueueName::new(queue),

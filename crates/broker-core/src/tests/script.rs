@@ -227,6 +227,7 @@ impl MetadataScriptRunner {
             },
             "queue" => Self::declare_queue(words),
             "delete-queue" => MetadataChange::DeleteQueue(QueueDeletion {
+                round: None,
                 id: None,
                 connection: words.connection(),
                 if_unused: words.take_flag("if-unused"),

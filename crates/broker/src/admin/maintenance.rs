@@ -29,6 +29,13 @@ impl Broker {
         self.node().engine.maintenance.is_drained()
     }
 
+    /// Returns whether the cluster has given up on this node, or has been out of its reach for
+    /// `ClusterOptions::node_timeout`.
+    pub fn is_out_of_service(&self) -> bool {
+        let replication = self.node().replication.as_ref();
+        replication.is_some_and(|own| own.is_out_of_service())
+    }
+
     /// Puts the node into maintenance mode: closes client connections, stops accepting new ones,
     /// and transfers the leadership of its groups to other members. Returns when the transfers are
     /// complete, or after a few seconds.

@@ -14,6 +14,7 @@ use super::Broker;
 use crate::options::BrokerOptions;
 use crate::queue::Queue;
 use crate::replication::failover::settle_replay::LastSettlements;
+use crate::replication::protocol::{Call, CallResponse};
 use crate::replication::{ClusterMember, ClusterOptions};
 
 /// Starts a cluster in which every node is a member of group 1, and declares a quorum queue.
@@ -34,6 +35,7 @@ async fn cluster_with_a_queue(size: usize) -> (TempDir, Vec<Broker>) {
             network: Arc::new(TcpNetwork::new(listener, None)),
             force_new_cluster: false,
             group_size: size,
+            node_timeout: Duration::from_secs(30),
         });
         Broker::open(options)
     });
@@ -137,7 +139,12 @@ async fn a_node_that_no_longer_leads_does_not_pass_on_the_purge_of_another_node(
     let mut purged = Vec::new();
     for broker in &brokers {
         let (replication, queue) = (broker.node().replication.clone(), queue_of(broker));
-        purged.extend(replication.unwrap().purge_if_leading(&queue.unwrap()).await);
+        let call = Call::LoggedPurge {
+            request: 1,
+            unanswered_ms: None,
+        };
+        let response = replication.unwrap().serve_purge(queue.unwrap(), call).await;
+        purged.extend(matches!(response, CallResponse::Purged { .. }).then_some(()));
     }
     assert!(purged.len() < brokers.len(), "a follower has passed it on");
     for broker in brokers {

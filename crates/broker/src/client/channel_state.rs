@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use broker_core::channel::{
-    Confirm, ConfirmRun, Confirms, PublishOutcome, SettledTags, Unacked, Unsettled,
+    Confirm, ConfirmRun, Confirms, DeliveryTimes, PublishOutcome, SettledTags, Unacked, Unsettled,
 };
 use broker_core::flow::{ChannelHold, HoldBounds};
 use broker_core::metadata::QueueId;
@@ -67,6 +67,8 @@ pub(crate) struct ChannelDeliveries {
     pub(crate) uncommitted: Vec<Unsettled<QueueId>>,
     /// The queues that have delivered on this channel. They are notified when it closes.
     pub(crate) queues: UsedQueues,
+    /// When the unacked deliveries began. Used only in a cluster.
+    pub(crate) times: Option<Box<DeliveryTimes>>,
     pub(crate) open: bool,
     pub(crate) stats: ConsumeTraffic,
     /// The channel's share of the unacked quotas of its user and vhost, if they have any.
@@ -136,6 +138,7 @@ impl ChannelState {
                 settling: Vec::new(),
                 uncommitted: Vec::new(),
                 queues: UsedQueues::default(),
+                times: None,
                 open: true,
                 stats: ConsumeTraffic::default(),
                 quota_share: QuotaShare::default(),
@@ -172,6 +175,19 @@ impl ChannelState {
     /// number.
     pub(crate) fn register_publishes(&self, count: u32) -> u64 {
         self.confirms.lock().confirms.publish_run(count.into(), 1)
+    }
+
+    /// Closes the channel, because one of its publishes without confirms has been given up.
+    pub(crate) fn close_for_loss(&self) {
+        // A new channel may be using the number of a closed one, whose close has failed instead.
+        if let Some(refusal) = self.plain_publishes.take_unreported_loss()
+            && !self.flow.lock().is_closed
+        {
+            let number = self.number;
+            self.connection
+                .signals
+                .send(Signal::CloseChannel { number, refusal });
+        }
     }
 
     /// Returns the channel's message counters.

@@ -108,6 +108,8 @@ pub(crate) struct ConnectionState {
     paused_consumers: Mutex<VecDeque<(QueueId, ConsumerId)>>,
     /// Whether the connection ever declared an exclusive queue.
     pub(crate) owns_exclusive: AtomicBool,
+    /// Whether it has used something that ends with this node's epoch, or that needs other nodes.
+    depends_on_cluster: AtomicBool,
     /// Whether the connection's vhost was deleted. Its counters must then not be added to a new
     /// vhost of the same name.
     pub(crate) is_vhost_deleted: AtomicBool,
@@ -182,6 +184,7 @@ impl ConnectionState {
             all_completed: Notify::new(),
             paused_consumers: Mutex::default(),
             owns_exclusive: AtomicBool::new(false),
+            depends_on_cluster: AtomicBool::new(false),
             is_vhost_deleted: AtomicBool::new(false),
             channels: Mutex::default(),
             flow: ConnectionFlow::new(client),
@@ -196,10 +199,24 @@ impl ConnectionState {
         }
     }
 
+    /// Notes that the connection cannot be served while this node is out of service.
+    #[inline]
+    pub(crate) fn depend_on_cluster(&self) {
+        self.depends_on_cluster.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether `depend_on_cluster` was called since the last time.
+    pub(crate) fn take_cluster_dependency(&self) -> bool {
+        self.depends_on_cluster.swap(false, Ordering::Relaxed)
+    }
+
     /// Asks the connection's task to close it with this reason.
     pub(crate) fn request_close(&self, refusal: Refusal) {
         self.patterns.mark_closed_by_broker();
-        if matches!(refusal, Refusal::Shutdown | Refusal::MemoryExhausted { .. }) {
+        if matches!(
+            refusal,
+            Refusal::Shutdown | Refusal::NodeOutOfService | Refusal::MemoryExhausted { .. }
+        ) {
             self.back_pressure.exempt();
         }
         self.signals.send(Signal::CloseConnection { refusal });

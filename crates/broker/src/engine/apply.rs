@@ -5,8 +5,8 @@
 //! batch's log index form the message's entry id.
 //!
 //! The same code runs for publishes on this node and for those that another member proposed. Only
-//! the completions differ. The message removals in a batch took effect when they were staged, so
-//! the leader only records that they are committed.
+//! the completions differ. Except for purges and discards, the message removals in a batch took effect
+//! when they were staged, so the leader only records that they are committed.
 //!
 //! A batch is applied whole or not at all. One that cannot be parsed fails the node.
 
@@ -28,7 +28,8 @@ use super::streams::StreamBatch;
 use super::{Engine, complete};
 use crate::base::clock;
 use crate::format::batch::{
-    BatchCommand, BatchCommands, BatchError, BlobSpan, EntryMeta, IdList, message_bytes,
+    BatchCommand, BatchCommands, BatchError, BlobSpan, EntryMeta, IdList, RemovalRequest,
+    message_bytes,
 };
 use crate::format::delivery_state::{DeliveryState, RequeueState};
 use crate::format::ids::{entry_id, group_of, ordinal};
@@ -69,6 +70,8 @@ struct BatchContents<'a> {
     delivery_states: Vec<(QueueId, EntryId, DeliveryState)>,
     /// The streams that have commands other than publishes.
     commanded_streams: Vec<QueueId>,
+    /// The purges and discards that take effect with this batch.
+    removals: Vec<(QueueId, RemovalRequest, IdList<'a>)>,
 }
 
 impl<'a> BatchContents<'a> {
@@ -168,6 +171,7 @@ impl Engine {
     ) -> Arc<Staging<Completion>> {
         let engine = self.weak_engine.clone();
         let is_remote = number.0 > broker_core::metadata::GROUPS_MAX;
+        let home = is_remote.then(|| group.status().leader).flatten();
         Staging::new(group, move |batch, why| {
             let waiting = completion::message_count(&batch.contexts);
             if is_remote {
@@ -189,7 +193,12 @@ impl Engine {
                     .context
                     .groups
                     .retry_abandoned(number, &batch.payload, &batch.contexts);
-                complete::report_lost(&engine, &batch.contexts);
+                match engine.cluster().zip(home) {
+                    Some((cluster, home)) => {
+                        cluster.give_up_unsent(home, &batch.payload, &batch.contexts)
+                    }
+                    None => complete::report_lost(&engine, &batch.contexts),
+                }
             }
         })
     }
@@ -240,7 +249,15 @@ impl Engine {
             delivery_watermarks: marks,
             delivery_states,
             commanded_streams,
+            removals,
         } = contents;
+        for (queue, request, entries) in removals {
+            if let Some(queue) = self.context.queue(queue)
+                && let Err(error) = self.apply_removal(&queue, &entry.payload, request, entries)
+            {
+                self.fail_to_apply(entry.index, &error);
+            }
+        }
         for (queue, up_to_index) in marks {
             if let Some(queue) = self.context.queue(queue) {
                 self.with_queue(&queue, |deferred| {
@@ -471,6 +488,7 @@ impl Engine {
             delivery_watermarks: Vec::new(),
             delivery_states: Vec::new(),
             commanded_streams: Vec::new(),
+            removals: Vec::new(),
         };
         let mut commands = BatchCommands::of(&entry.payload)?;
         let is_replicated = group_of(stream).is_some_and(|group| self.replicates(group));
@@ -511,6 +529,15 @@ impl Engine {
                     self.journal_index
                         .record(entry.at, stream, entry.index, QueueId(queue));
                     contents.commanded_streams.push(QueueId(queue));
+                }
+                BatchCommand::Remove {
+                    queue,
+                    entries,
+                    request: Some(request),
+                } => {
+                    self.journal_index
+                        .record(entry.at, stream, entry.index, QueueId(queue));
+                    contents.removals.push((QueueId(queue), request, entries));
                 }
                 BatchCommand::Remove { queue, .. } | BatchCommand::Keys { queue, .. } => {
                     self.journal_index

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use broker_core::metadata::{MetadataChange, QueueDeleteReason, QueueId};
+use broker_core::metadata::{MetadataChange, QueueDeleteReason};
 use broker_core::queue::{ReturnCause, TimedOut, TimeoutAction};
 
 use super::{Engine, PendingDeletion, dead_letter, firehose};
@@ -46,11 +46,18 @@ impl Engine {
         self.wake_quotas(&deferred.exhausted_quotas);
         deferred
             .delete_reason
-            .map(|why| self.delete_by_broker(queue.id, why))
+            .and_then(|why| self.delete_unused(queue, why))
     }
 
-    fn delete_by_broker(&self, queue: QueueId, why: QueueDeleteReason) -> PendingDeletion {
-        self.propose(&MetadataChange::RemoveQueue { queue, why })
+    fn delete_unused(&self, queue: &Queue, why: QueueDeleteReason) -> Option<PendingDeletion> {
+        let removal = match self.cluster() {
+            Some(cluster) => cluster.unused_queue_removal(queue, why)?,
+            None => MetadataChange::RemoveQueue {
+                queue: queue.id,
+                why,
+            },
+        };
+        Some(self.propose(&removal))
     }
 
     /// Handles a consumer's ack timeout by closing its channel, if that is the configured action.

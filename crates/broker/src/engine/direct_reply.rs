@@ -88,7 +88,18 @@ impl DirectReplies {
     /// Returns whether a requester with this name exists. A requester on another reachable node is
     /// assumed to exist.
     pub(crate) fn has_requester(&self, engine: &Engine, name: &str) -> bool {
-        self.requesters.contains_key(name) || remote_requester_node(engine, name).is_some()
+        self.has_local_requester(name) || remote_requester_node(engine, name).is_some()
+    }
+
+    pub(crate) fn has_local_requester(&self, name: &str) -> bool {
+        self.requesters.contains_key(name)
+    }
+
+    /// Delivers a reply to the requester on this node that its routing key names.
+    pub(crate) fn deliver_by_routing_key(&self, engine: &Engine, reply: &NewMessage<'_>) {
+        if let Ok(name) = str::from_utf8(reply.routing_key.stored) {
+            self.deliver_local(engine, name, reply);
+        }
     }
 
     /// Delivers a reply to those of the named requesters that still exist, on any node.
@@ -149,9 +160,12 @@ impl DirectReplies {
     }
 }
 
-/// Returns the cluster hooks and the node that generated the name, if that is another node and it
-/// is reachable.
-fn remote_requester_node(engine: &Engine, name: &str) -> Option<(Arc<dyn ClusterHooks>, NodeId)> {
+/// Returns the cluster hooks and the node that generated the name, if that is another node and has a
+/// session with this one.
+pub(crate) fn remote_requester_node(
+    engine: &Engine,
+    name: &str,
+) -> Option<(Arc<dyn ClusterHooks>, NodeId)> {
     let cluster = engine.cluster()?;
     let home = NodeId(generated_name::node_of_suffix(
         name.strip_prefix(REPLY_PREFIX)?,

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
-use broker_core::metadata::{ConnectionId, QueueId};
+use broker_core::metadata::{ConnectionId, MetadataChange, QueueDeleteReason, QueueId};
 use broker_core::queue::{
     ChannelId, ConsumerId, EntryId, Pause, QueueCounts, ReturnCause, Settlement,
 };
@@ -84,8 +84,18 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Sends capacity grants. Each is paired with the id of the node that it is for.
     fn distribute_grants(&self, queue: &Queue, grants: Vec<(u64, CapacityGrant)>);
 
-    /// Returns whether `node` is another node whose link to this one is up.
+    /// Returns whether `node` is another node that has a session with this one.
     fn is_linked_peer(&self, node: NodeId) -> bool;
+
+    /// Returns whether all nodes have sessions and epochs, which release 0.3.0 lacks.
+    fn has_epochs(&self) -> bool;
+
+    /// Reports the outcomes of a batch for a node that has no session with this one.
+    fn give_up_unsent(&self, to: NodeId, payload: &[u8], completions: &[Completion]);
+
+    /// Returns the change that deletes a queue which has found itself unused, unless that must wait.
+    fn unused_queue_removal(&self, queue: &Queue, why: QueueDeleteReason)
+    -> Option<MetadataChange>;
 
     /// Returns the other nodes that have recently read from their links. A node that falls silent
     /// leaves this list before its groups elect other leaders.

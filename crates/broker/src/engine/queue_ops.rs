@@ -6,10 +6,12 @@ use std::sync::Arc;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause, Settlement};
 use broker_core::settings::QueueSettings;
+use storage::StorageError;
 
 use super::Engine;
 use crate::base::offload;
 use crate::client::connection_state::ConnectionState;
+use crate::format::batch::{self, IdList, RemovalRequest};
 use crate::queue::{Deferred, Queue, QueueRole};
 
 impl Engine {
@@ -145,6 +147,25 @@ impl Engine {
         offload::in_place(queue.counts().messages(), || {
             self.with_queue(queue, |deferred| queue.purge(&self.context, deferred))
         })
+    }
+
+    /// Applies a committed purge or discard of this batch, on any member.
+    pub(crate) fn apply_removal(
+        &self,
+        queue: &Queue,
+        batch: &[u8],
+        request: RemovalRequest,
+        entries: IdList<'_>,
+    ) -> Result<(), StorageError> {
+        let entries = Vec::from_iter(entries.iter().map(EntryId));
+        let messages = entries.len() as u64;
+        let is_own = !self.context.is_starting()
+            && batch::request_id(batch).is_some_and(|id| id.node == self.node_id());
+        offload::in_place(messages, || {
+            queue.apply_removal(&self.context, request, entries, is_own)
+        })?;
+        self.context.removal_results.record(request, messages);
+        Ok(())
     }
 
     /// Applies new settings to a queue.

@@ -11,8 +11,10 @@ use broker_core::ExchangeName;
 use broker_core::metadata::{Feature, GroupId, QueueId, QueueRecord};
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::work_queue::DELIVERY_TIME_HEADER;
+use cluster::NodeId;
 use storage::{LogStreamId, StoreId};
 
+use super::hooks::ClusterHooks;
 use super::release::complete_for_deleted_queue;
 use super::{Engine, delayed};
 use crate::base::error::too_few_groups;
@@ -82,11 +84,18 @@ impl Engine {
         if record.kind.is_replicated() || here || record.home.0 == 0 {
             return None;
         }
-        let driver = remote_group_id(record.home);
-        self.context.groups.open_remote(driver, || {
-            self.new_staging(driver, hooks.remote_group(record.home))
-        });
-        Some(QueueDriver::Remote(driver))
+        Some(QueueDriver::Remote(
+            self.open_remote_group(&*hooks, record.home),
+        ))
+    }
+
+    /// Returns the group that forwards to another node.
+    pub(super) fn open_remote_group(&self, hooks: &dyn ClusterHooks, node: NodeId) -> GroupId {
+        let group = remote_group_id(node);
+        self.context
+            .groups
+            .open_remote(group, || self.new_staging(group, hooks.remote_group(node)));
+        group
     }
 
     /// Inserts a queue into the node's queue map.

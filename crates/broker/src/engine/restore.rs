@@ -160,11 +160,20 @@ pub(crate) fn restore_batch(
                     streams.add(&queue);
                 }
             }
-            BatchCommand::Remove { queue, entries } => {
+            BatchCommand::Remove {
+                queue,
+                entries,
+                request,
+            } => {
                 let Some(queue) = live(queue) else {
                     continue;
                 };
-                restore_removals(engine, &queue, entries.iter())?;
+                match request {
+                    Some(request) => {
+                        engine.apply_removal(&queue, &record.payload, request, entries)?
+                    }
+                    None => restore_removals(engine, &queue, entries.iter())?,
+                }
             }
             BatchCommand::Keys { queue, keys } => {
                 if let Some(queue) = live(queue) {
@@ -214,25 +223,11 @@ pub(crate) fn restore_removals(
     queue: &Queue,
     entries: impl Iterator<Item = u64>,
 ) -> Result<(), StorageError> {
-    queue
-        .with_state_unloaded(|state| {
-            let mut gone = Vec::new();
-            for id in entries.map(EntryId) {
-                state.load_below(id.0.saturating_add(1))?;
-                state.machine.remove_entries(&[id], &mut gone);
-                let Some(content) = gone.pop() else { continue };
-                state.memory.remove(&content);
-                let stored = matches!(content, MessageRef::Stored(_));
-                state.checkpoint.record_removal(id, stored);
-                if let Some((tier, location)) = content.segment_location() {
-                    engine
-                        .context
-                        .storage
-                        .tier(tier)
-                        .release(queue.store(), &[*location]);
-                }
-            }
-            Ok(())
-        })
-        .unwrap_or(Ok(()))
+    let restored = queue.with_state_unloaded(|state| {
+        for id in entries {
+            queue.remove_committed(&engine.context, state, EntryId(id))?;
+        }
+        Ok(())
+    });
+    restored.unwrap_or(Ok(()))
 }

@@ -15,6 +15,7 @@ use broker_core::{QueueName, VhostName};
 use smallvec::SmallVec;
 
 use super::Engine;
+use super::direct_reply::remote_requester_node;
 use super::transient::TransientBatch;
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::log::completion::Completion;
@@ -112,6 +113,19 @@ impl Route {
                 .direct_replies
                 .deliver(engine, &self.replies, message);
         }
+    }
+
+    /// Returns the group that forwards the message, if it is only a direct reply for another node. It
+    /// then waits and is confirmed like a message for a classic queue there.
+    pub(crate) fn reply_group(&self, engine: &Engine, message: &NewMessage<'_>) -> Option<GroupId> {
+        let [name] = &self.replies[..] else {
+            return None;
+        };
+        let is_plain_reply = self.is_empty()
+            && !message.has_bcc
+            && name.as_str().as_bytes() == message.routing_key.stored;
+        let (cluster, node) = remote_requester_node(engine, name.as_str())?;
+        (is_plain_reply && cluster.has_epochs()).then(|| engine.open_remote_group(&*cluster, node))
     }
 
     /// Like [`Route::send_replies`], unless an earlier attempt has already sent them.

@@ -7,7 +7,8 @@
 //! parses a message.
 //!
 //! ```text
-//! batch     = version u8 · command* · trailer, in version 5
+//! batch     = version u8 · command* · stamp, from version 6 · trailer, from version 5
+//! stamp     = time of building u64 · term of the leader u64 · leader's time minus that time i64
 //! trailer   = node u64 · epoch u64 · sequence number u64 · CRC-32C of all that precedes u32
 //! publish   = 1 · meta · targets u16 · queue id u64 * targets · blob length u32 · blob
 //! meta      = flags u8 · priority u8 · published_at u64 · expires_at u64
@@ -24,13 +25,19 @@
 //!           = 8 · stream id u64 · name (u8 length)
 //! keys      = 9 · queue id u64 · decided from id u64 · decided up to id u64 · purged up to id u64
 //!           · count u32 · forgotten entry id u64 * count
+//! requested removal
+//!           = 10 · queue id u64 · term u64 · request id u64 · flags u8 · last id of a purge u64
+//!           · count u32 · entry id u64 * count
 //! blob      = flags u8 · exchange (u8 length) · routing key (u8 length)
 //!           · properties (u32 length) · body
 //! ```
 //!
 //! Version 2 adds the delivery state *unacked*. Version 3 adds the commands 6 to 8. Version 4 adds
-//! command 9 and the delivery state *maybe delivered*. Version 5 adds the trailer. A batch has the
-//! lowest version that covers its contents.
+//! command 9 and the delivery state *maybe delivered*. Version 5 adds the trailer. Version 6 adds the
+//! stamp and command 10. A batch has the lowest version that covers its contents.
+//!
+//! The leader that appends a batch *stamps* it. Readers move the times of its messages onto that
+//! leader's clock, and ignore a requested removal of another term.
 
 use std::ops::Range;
 
@@ -56,6 +63,9 @@ const BATCH_VERSION_WITH_STREAMS: u8 = 3;
 const BATCH_VERSION_WITH_WORK_QUEUES: u8 = 4;
 /// The first byte of a batch that ends with a [`RequestId`].
 const BATCH_VERSION_WITH_ID: u8 = 5;
+/// The first byte of a batch that has a stamp before its id.
+const BATCH_VERSION_WITH_STAMP: u8 = 6;
+const STAMP_BYTES: usize = 24;
 const TRAILER_BYTES: usize = 28;
 /// The CRC-32C of any bytes that end with their own.
 const CRC_RESIDUE: u32 = 0x4867_4BC7;
@@ -69,6 +79,10 @@ const TRIM: u8 = 6;
 const STORE_OFFSET: u8 = 7;
 const DELETE_OFFSET: u8 = 8;
 const KEYS: u8 = 9;
+const REQUESTED_REMOVAL: u8 = 10;
+
+const IS_PURGE: u8 = 1;
+const IS_LAST_STEP: u8 = 2;
 
 /// The size of a publish command's `meta` and its number of targets.
 const PUBLISH_HEAD_BYTES: usize = 28;
@@ -107,6 +121,33 @@ pub(crate) struct EntryMeta {
     pub(crate) has_delivery_time: bool,
     /// Whether it is a dead letter or was moved by an operator, and so is never a duplicate.
     pub(crate) is_moved: bool,
+}
+
+impl EntryMeta {
+    /// Returns this with its times on a clock that is so many milliseconds ahead.
+    #[inline]
+    pub(crate) fn on_clock_ahead_by(mut self, offset_ms: i64) -> Self {
+        if offset_ms != 0 {
+            // A time of 0 stands for none.
+            let shift = |at: Timestamp| match at.0 {
+                0 => at,
+                ms => Timestamp(ms.saturating_add_signed(offset_ms).max(1)),
+            };
+            self.published_at = shift(self.published_at);
+            self.expires_at = self.expires_at.map(shift);
+        }
+        self
+    }
+}
+
+/// The purge or the discard for which messages are removed (`queue::logged_removal`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RemovalRequest {
+    pub(crate) id: u64,
+    /// The last message that a purge concerns. `None` for a discard.
+    pub(crate) bound: Option<EntryId>,
+    /// Whether no more removals follow for this request.
+    pub(crate) is_last: bool,
 }
 
 /// A message about to be stored.
@@ -274,6 +315,27 @@ pub(crate) fn put_remove(out: &mut Vec<u8>, queue: u64, entries: &[u64]) {
     out.extend(entries.iter().flat_map(|entry| entry.to_le_bytes()));
 }
 
+/// Appends a removal that takes effect only if the leader of `term` stamps the batch.
+pub(crate) fn put_requested_removal(
+    out: &mut Vec<u8>,
+    (queue, term): (u64, u64),
+    request: RemovalRequest,
+    entries: &[EntryId],
+) {
+    out.push(REQUESTED_REMOVAL);
+    out.extend(
+        [queue, term, request.id]
+            .map(u64::to_le_bytes)
+            .as_flattened(),
+    );
+    out.push(
+        (IS_PURGE * u8::from(request.bound.is_some())) | (IS_LAST_STEP * u8::from(request.is_last)),
+    );
+    out.put_u64_le(request.bound.unwrap_or_default().0);
+    out.put_u32_le(entries.len() as u32);
+    out.extend(entries.iter().flat_map(|entry| entry.0.to_le_bytes()));
+}
+
 /// Appends a returned command: the entry has this delivery state. `out` is the whole batch, whose
 /// version is raised if the state needs that.
 pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &DeliveryState) {
@@ -323,13 +385,14 @@ pub(crate) fn put_keys(out: &mut Vec<u8>, queue: u64, decisions: &KeyDecisions) 
     out.extend(decisions.forgotten.iter().flat_map(|id| id.0.to_le_bytes()));
 }
 
-/// Ends a batch with its id and its checksum.
-pub(crate) fn with_request_id(batch: Bytes, id: RequestId) -> Bytes {
+/// Ends a batch with its stamp, its id and its checksum. `term` is the term in which this node leads the
+/// batch's group, or 0.
+pub(crate) fn with_request_id(batch: Bytes, id: RequestId, term: u64, now: Timestamp) -> Bytes {
     let mut batch = Vec::from(batch);
-    raise_version(&mut batch, BATCH_VERSION_WITH_ID);
-    batch.reserve_exact(TRAILER_BYTES);
+    raise_version(&mut batch, BATCH_VERSION_WITH_STAMP);
+    batch.reserve_exact(STAMP_BYTES + TRAILER_BYTES);
     batch.extend(
-        [id.node.0, id.epoch, id.sequence]
+        [now.0, term, 0, id.node.0, id.epoch, id.sequence]
             .map(u64::to_le_bytes)
             .as_flattened(),
     );
@@ -337,15 +400,45 @@ pub(crate) fn with_request_id(batch: Bytes, id: RequestId) -> Bytes {
     batch.into()
 }
 
+/// Returns the time of building, the term and the clock offset.
+fn stamp_of(batch: &[u8]) -> Option<[u64; 3]> {
+    let mut end = &batch
+        .strip_prefix(&[BATCH_VERSION_WITH_STAMP])?
+        .last_chunk::<{ STAMP_BYTES + TRAILER_BYTES }>()?[..];
+    Some([(); 3].map(|()| end.get_u64_le()))
+}
+
+/// Returns a copy of the batch with the stamp of the leader of `term`, unless that leader has built it.
+pub(crate) fn stamp(batch: &[u8], term: u64, now: Timestamp) -> Option<Bytes> {
+    let [built_at, ..] = stamp_of(batch).filter(|[_, own, _]| *own != term)?;
+    let mut stamped = batch.to_vec();
+    let (rest, checksum) = stamped.split_last_chunk_mut::<4>()?;
+    let end = rest.last_chunk_mut::<{ STAMP_BYTES + TRAILER_BYTES - 4 }>()?;
+    let before = crc32c::crc32c(end);
+    let mut fields = &mut end[8..];
+    fields.put_u64_le(term);
+    fields.put_u64_le(now.0.wrapping_sub(built_at));
+    // A CRC is linear, so the builder's is corrected for these bytes and still covers all others.
+    let corrected = u32::from_le_bytes(*checksum) ^ before ^ crc32c::crc32c(end);
+    *checksum = corrected.to_le_bytes();
+    Some(stamped.into())
+}
+
+fn has_trailer(batch: &[u8]) -> bool {
+    matches!(
+        batch.first(),
+        Some(&(BATCH_VERSION_WITH_ID | BATCH_VERSION_WITH_STAMP))
+    )
+}
+
 /// Returns the CRC-32C that the whole batch must have, if it has a trailer.
 pub(crate) fn checksum(batch: &[u8]) -> Option<u32> {
-    (batch.first() == Some(&BATCH_VERSION_WITH_ID)).then_some(CRC_RESIDUE)
+    has_trailer(batch).then_some(CRC_RESIDUE)
 }
 
 pub(crate) fn request_id(batch: &[u8]) -> Option<RequestId> {
-    let mut id = &batch
-        .strip_prefix(&[BATCH_VERSION_WITH_ID])?
-        .last_chunk::<TRAILER_BYTES>()?[..];
+    let trailer = batch.get(1..)?.last_chunk::<TRAILER_BYTES>();
+    let mut id = &trailer.filter(|_| has_trailer(batch))?[..];
     Some(RequestId {
         node: NodeId(id.get_u64_le()),
         epoch: id.get_u64_le(),
@@ -420,6 +513,8 @@ pub(crate) enum BatchCommand<'a> {
     Remove {
         queue: u64,
         entries: IdList<'a>,
+        /// `None` if the leader has removed the messages before it logged that.
+        request: Option<RemovalRequest>,
     },
     Returned {
         queue: u64,
@@ -477,22 +572,29 @@ pub(crate) struct BatchCommands<'a> {
     at: usize,
     /// The bytes of the last publish command, up to but excluding its blob length.
     publish_head: &'a [u8],
+    /// The term of the leader that has stamped the batch, or 0.
+    term: u64,
+    clock_offset_ms: i64,
 }
 
 impl<'a> BatchCommands<'a> {
     pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
-        let batch = match batch.first() {
-            Some(&(BATCH_VERSION..=BATCH_VERSION_WITH_WORK_QUEUES)) => batch,
-            Some(&BATCH_VERSION_WITH_ID) if batch.len() > TRAILER_BYTES => {
-                &batch[..batch.len() - TRAILER_BYTES]
-            }
-            Some(&BATCH_VERSION_WITH_ID) | None => return Err(BatchError::Truncated(batch.len())),
+        let end_bytes = match batch.first() {
+            Some(&(BATCH_VERSION..=BATCH_VERSION_WITH_WORK_QUEUES)) | None => 0,
+            Some(&BATCH_VERSION_WITH_ID) => TRAILER_BYTES,
+            Some(&BATCH_VERSION_WITH_STAMP) => STAMP_BYTES + TRAILER_BYTES,
             Some(&version) => return Err(BatchError::Version(version)),
         };
+        if batch.len() <= end_bytes {
+            return Err(BatchError::Truncated(batch.len()));
+        }
+        let [_, term, clock_offset_ms] = stamp_of(batch).unwrap_or_default();
         Ok(Self {
-            batch,
+            batch: &batch[..batch.len() - end_bytes],
             at: 1,
             publish_head: &[],
+            term,
+            clock_offset_ms: clock_offset_ms.cast_signed(),
         })
     }
 
@@ -546,7 +648,8 @@ impl<'a> BatchCommands<'a> {
             acquired_count: head.get_u32_le(),
             has_delivery_time: flags & HAS_DELIVERY_TIME != 0,
             is_moved: flags & IS_MOVED != 0,
-        };
+        }
+        .on_clock_ahead_by(self.clock_offset_ms);
         let targets = usize::from(head.get_u16_le());
         let targets = IdList(self.take(8 * targets)?);
         self.publish_head = &self.batch[began_at..self.at];
@@ -569,7 +672,9 @@ impl<'a> BatchCommands<'a> {
             REMOVE => Ok(BatchCommand::Remove {
                 queue: self.u64()?,
                 entries: self.ids()?,
+                request: None,
             }),
+            REQUESTED_REMOVAL => self.requested_removal(),
             KEYS => Ok(BatchCommand::Keys {
                 queue: self.u64()?,
                 keys: LoggedKeys {
@@ -601,6 +706,23 @@ impl<'a> BatchCommands<'a> {
             code @ (TRIM | STORE_OFFSET | DELETE_OFFSET) => self.stream_command(code),
             command => Err(BatchError::UnknownCommand { command, at }),
         }
+    }
+
+    /// Reads a requested removal. One that is void removes nothing.
+    #[inline(never)]
+    fn requested_removal(&mut self) -> Result<BatchCommand<'a>, BatchError> {
+        let (queue, term, id) = (self.u64()?, self.u64()?, self.u64()?);
+        let (flags, bound, entries) = (self.u8()?, EntryId(self.u64()?), self.ids()?);
+        let request = (term == self.term).then_some(RemovalRequest {
+            id,
+            bound: (flags & IS_PURGE != 0).then_some(bound),
+            is_last: flags & IS_LAST_STEP != 0,
+        });
+        Ok(BatchCommand::Remove {
+            queue,
+            entries: request.map_or(IdList::NONE, |_| entries),
+            request,
+        })
     }
 
     #[inline(never)]
@@ -935,7 +1057,12 @@ mod tests {
             (blob.properties, blob.body),
             (&[0x10, 0, 2][..], &b"hello"[..])
         );
-        let BatchCommand::Remove { queue: 7, entries } = commands[1] else {
+        let BatchCommand::Remove {
+            queue: 7,
+            entries,
+            request: None,
+        } = commands[1]
+        else {
             panic!("expected a forget, got {:?}", commands[1]);
         };
         assert_eq!(entries.iter().collect::<Vec<_>>(), [1, 2, 3]);
@@ -1022,9 +1149,12 @@ mod tests {
             epoch: 3,
             sequence: 4,
         };
-        let (plain, sealed) = (batch(), with_request_id(batch().into(), id));
+        let (plain, sealed) = (
+            batch(),
+            with_request_id(batch().into(), id, 1, Timestamp(5)),
+        );
         assert_eq!((request_id(&plain), checksum(&plain)), (None, None));
-        assert_eq!((sealed[0], request_id(&sealed)), (5, Some(id)));
+        assert_eq!((sealed[0], request_id(&sealed)), (6, Some(id)));
         assert_eq!(checksum(&sealed), Some(crc32c::crc32c(&sealed)));
         assert!(
             BatchCommands::of(&sealed)
@@ -1035,6 +1165,64 @@ mod tests {
             BatchCommands::of(&sealed[..9]).err(),
             Some(BatchError::Truncated(9))
         );
+        let mut without_stamp = plain.clone();
+        without_stamp[0] = BATCH_VERSION_WITH_ID;
+        without_stamp.extend(sealed.last_chunk::<TRAILER_BYTES>().unwrap());
+        assert_eq!(request_id(&without_stamp), Some(id));
+        assert!(
+            BatchCommands::of(&without_stamp)
+                .unwrap()
+                .eq(BatchCommands::of(&plain).unwrap())
+        );
+    }
+
+    #[test]
+    fn another_leader_moves_the_times_voids_a_removal_and_keeps_damage_visible() {
+        let mut batch = vec![BATCH_VERSION];
+        let meta = EntryMeta {
+            published_at: Timestamp(900),
+            expires_at: Some(Timestamp(1_900)),
+            ..EntryMeta::default()
+        };
+        put_publish(&mut batch, &meta, [7].into_iter(), &NewMessage::EMPTY);
+        let request = RemovalRequest {
+            id: 8,
+            bound: Some(EntryId(9)),
+            is_last: true,
+        };
+        put_requested_removal(&mut batch, (7, 3), request, &[EntryId(4)]);
+        let id = RequestId {
+            node: NodeId(2),
+            epoch: 3,
+            sequence: 4,
+        };
+        let built = with_request_id(batch.into(), id, 3, Timestamp(1_000));
+        let read =
+            |batch: &[u8]| match Vec::from_iter(BatchCommands::of(batch).unwrap().flatten())[..] {
+                [
+                    BatchCommand::Publish { meta, .. },
+                    BatchCommand::Remove {
+                        entries, request, ..
+                    },
+                ] => (
+                    meta.published_at.0,
+                    meta.expires_at.unwrap().0,
+                    entries.iter().len(),
+                    request,
+                ),
+                ref other => panic!("{other:?}"),
+            };
+        assert_eq!(stamp(&built, 3, Timestamp(50_000)), None);
+        assert_eq!(read(&built), (900, 1_900, 1, Some(request)));
+
+        let stamped = stamp(&built, 4, Timestamp(400)).unwrap();
+        assert_eq!(read(&stamped), (300, 1_300, 0, None));
+        assert_eq!(request_id(&stamped), Some(id));
+        assert_eq!(checksum(&stamped), Some(crc32c::crc32c(&stamped)));
+        let mut damaged = built.to_vec();
+        damaged[3] ^= 1;
+        let stamped = stamp(&damaged, 4, Timestamp(400)).unwrap();
+        assert_ne!(checksum(&stamped), Some(crc32c::crc32c(&stamped)));
     }
 
     #[test]

@@ -155,7 +155,7 @@ impl StoredState {
                 }
                 for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
                     match command {
-                        BatchCommand::Remove { queue, entries } => {
+                        BatchCommand::Remove { queue, entries, .. } => {
                             self.removed
                                 .extend(entries.iter().map(|entry| (queue, entry)));
                         }

@@ -7,8 +7,9 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, LazyLock};
 
 use amqp::Table;
-use broker_core::metadata::QueueDeleteReason;
-use broker_core::queue::{ChannelId, Consumer, ConsumerId, Pause, QueueError, ReturnCause};
+use broker_core::queue::{
+    ChannelId, Consumer, ConsumerId, Pause, QueueError, ReturnCause, Settlement,
+};
 use broker_core::time::Stopwatch;
 use broker_core::{ConsumerTag, Timestamp};
 use rustc_hash::FxHashMap;
@@ -245,12 +246,19 @@ impl Queue {
             return;
         };
         let (machine, effects) = state.machine_and_effects();
+        // Deliveries without a receipt have not reached the consumer, and no client will settle them.
+        let unreceived = Some(consumer)
+            .filter(|own| machine.sends_no_acks(*own))
+            .and_then(|own| machine.unacked_of(own).zip(machine.channel_of(own)));
         let removed = machine.remove_consumer(now, consumer, effects);
+        if let Some((entries, channel)) = unreceived.filter(|(entries, _)| !entries.is_empty()) {
+            let back = Settlement::Requeue(ReturnCause::Broker);
+            machine.settle(now, channel, &entries, back, effects);
+        }
         state.clients.remove_consumer(consumer);
         self.run(context, now, &mut state, deferred);
-        if removed && self.should_auto_delete(&state) {
-            state.mark_deleting(now);
-            deferred.delete_reason = Some(QueueDeleteReason::AutoDeleted);
+        if removed {
+            self.auto_delete_if_unused(&mut state, deferred);
         }
     }
 
@@ -277,9 +285,8 @@ impl Queue {
         for consumer in &consumers {
             state.clients.remove_consumer(*consumer);
         }
-        if !consumers.is_empty() && self.should_auto_delete(&state) {
-            state.mark_deleting(now);
-            deferred.delete_reason = Some(QueueDeleteReason::AutoDeleted);
+        if !consumers.is_empty() {
+            self.auto_delete_if_unused(&mut state, deferred);
         }
     }
 
@@ -297,7 +304,29 @@ impl Queue {
         }
     }
 
-    fn should_auto_delete(&self, state: &QueueState) -> bool {
-        self.auto_delete && !state.deleted && state.machine.counts().consumers == 0
+    /// Returns the queue's channels that `which` selects.
+    pub(crate) fn channels_where(&self, which: impl Fn(ChannelId) -> bool) -> Vec<ChannelId> {
+        let found = self.with_state_unloaded(|state| {
+            let channels = state.clients.channels.keys().copied();
+            Vec::from_iter(channels.filter(|channel| which(*channel)))
+        });
+        let mut found = found.unwrap_or_default();
+        found.sort_unstable();
+        found
+    }
+
+    /// Pauses the consumers of another node's channel, as if the link to that node were full.
+    pub(crate) fn pause_for_link(&self, channel: ChannelId) {
+        self.with_state(|state| {
+            let Some(remote) = state.clients.channels.get(&channel).cloned() else {
+                return;
+            };
+            for consumer in Vec::from_iter(state.machine.consumers_of(channel)) {
+                state
+                    .machine
+                    .pause(consumer, remote.connection.outbox_pause());
+                remote.connection.wait_for_outbox(self.id, consumer);
+            }
+        });
     }
 }

@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 
 use super::changes::QueueChanges;
 use super::dead_letter::DeadLettersInFlight;
+use super::logged_removal::RemovalResults;
 use super::map::QueueMap;
 use super::observer::QueueObserver;
 use super::peer_events::PeerEvents;
@@ -29,6 +30,7 @@ use super::{Queue, QueueDriver};
 use crate::base::data_dir::DataDir;
 use crate::base::fatal::NodeFailure;
 use crate::base::offload;
+use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::ConnectionState;
 use crate::client::flow::FlowControl;
 use crate::client::trace::Firehose;
@@ -54,6 +56,7 @@ pub(crate) struct QueueContext {
     pub(crate) connections: DashMap<ConnectionId, Arc<ConnectionState>>,
     pub(crate) unacked_quotas: UnackedQuotas,
     pub(crate) redeliveries: Redeliveries,
+    pub(crate) removal_results: RemovalResults,
     pub(crate) write_backlog: WriteBacklog,
     pub(crate) flow: FlowControl,
     pub(crate) timers: Arc<Timers>,
@@ -98,6 +101,7 @@ impl QueueContext {
             connections: DashMap::new(),
             unacked_quotas: UnackedQuotas::default(),
             redeliveries: Redeliveries::default(),
+            removal_results: RemovalResults::default(),
             write_backlog: WriteBacklog::new(flow.options.memory_limit_bytes),
             flow,
             timers: Arc::default(),
@@ -176,6 +180,15 @@ impl QueueContext {
     #[inline]
     pub(crate) fn is_fenced(&self, driver: QueueDriver) -> bool {
         matches!(driver, QueueDriver::Replicated(group) if self.leaders.is_fenced(group))
+    }
+
+    /// Returns whether the channel is on another node, which reports the receipt of each delivery
+    /// without an ack.
+    pub(super) fn expects_receipts(&self, channel: &ChannelState) -> bool {
+        channel.connection.is_remote()
+            && self
+                .peers()
+                .is_some_and(|peers| peers.sends_receipts(channel.id))
     }
 
     pub(crate) fn has_queue(&self, id: QueueId) -> bool {

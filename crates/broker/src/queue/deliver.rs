@@ -94,7 +94,8 @@ pub(crate) fn deliver(
                     .filter_map(|one| trace(context, channel, queue, one)),
             );
         }
-        let waiting = push_to_channel(context, queue, channel, run, out, &mut clients.traffic);
+        let source = (&**queue, &state.machine);
+        let waiting = push_to_channel(context, source, channel, run, out, &mut clients.traffic);
         channel.connection.after_push(waiting);
         if waiting > OUTBOX_HIGH_WATER {
             pause_until_drained(queue, &mut state.machine, channel, run);
@@ -128,7 +129,7 @@ fn trace(
 }
 
 /// Records no-ack deliveries as settled when they are sent. This includes those for clients of
-/// other nodes, which accept them even if they arrive after a change of leader.
+/// nodes of release 0.3.0, which accept them even if they arrive after a change of leader.
 fn record_no_ack(queue: &Queue, context: &QueueContext, run: &[&Delivery<MessageRef>]) {
     if !queue.driver.is_replicated() {
         return;
@@ -257,7 +258,7 @@ fn edited_properties(
 /// Returns the pending bytes of its outbox.
 fn push_to_channel(
     context: &QueueContext,
-    queue: &Queue,
+    (queue, machine): (&Queue, &QueueMachine<MessageRef>),
     channel: &ChannelState,
     run: &[&Delivery<MessageRef>],
     out: &mut [Outgoing<'_>],
@@ -276,7 +277,11 @@ fn push_to_channel(
         let Outgoing::Deliver { delivery_tag, .. } = out else {
             continue;
         };
-        traffic.delivered(delivery.no_ack, delivery.redelivered);
+        let awaits_receipt = is_remote
+            && delivery
+                .consumer
+                .is_some_and(|own| machine.sends_no_acks(own));
+        traffic.delivered(delivery.no_ack || awaits_receipt, delivery.redelivered);
         let unacked = &mut deliveries.unacked;
         *delivery_tag = if is_remote {
             // The channel's own node assigns and tracks the tag.

@@ -241,8 +241,7 @@ impl Queue {
         if self.kind != QueueKind::Quorum {
             return;
         }
-        let tracks_unacked = state.machine.has_delivery_limit() && state.machine.has_unacked();
-        if tracks_unacked || state.clients.records.is_some() {
+        if self.tracks_unacked(state) || state.clients.records.is_some() {
             let records = state.clients.records.get_or_insert_default();
             records.unacked.on_turn(now, !records.is_listed);
             self.list_for_check(context, records);

@@ -118,15 +118,6 @@ impl QueueState {
         let own = self.uncommitted.as_deref();
         own.is_some_and(|own| own.has_taken_over)
     }
-
-    /// Calls `take_over` unless that was done. Must precede any delivery, because a client can
-    /// reach a queue before the queue is notified that the resync has ended.
-    #[inline]
-    pub(super) fn take_over_once(&mut self) {
-        if !self.has_taken_over() {
-            self.take_over();
-        }
-    }
 }
 
 /// Returns the last log index whose messages an earlier leader may have delivered under this

@@ -17,17 +17,19 @@ use crate::client::unacked_quota;
 use crate::format::message_ref::MessageRef;
 
 impl Queue {
-    /// Suspends the machine while the node is fenced or starting, and otherwise resumes it. Returns
+    /// Suspends the machine while the node is fenced or starting, or a purge is pending, and otherwise resumes it. Returns
     /// whether it is suspended.
     ///
     /// No message may leave the queue until the node knows that it leads, which messages the
     /// clients hold, and where dead letters are routed.
     #[inline]
     pub(super) fn suspend_if_fenced(&self, context: &QueueContext, state: &mut QueueState) -> bool {
-        let is_unsure = context.is_fenced(self.driver) || context.is_starting();
+        let is_unsure =
+            context.is_fenced(self.driver) || context.is_starting() || state.awaits_removal;
         state.machine.set_suspended(is_unsure);
-        if !is_unsure && self.driver.is_replicated() {
-            state.take_over_once();
+        // A client can reach the queue before the queue is notified that the resync has ended.
+        if !is_unsure && self.driver.is_replicated() && !state.has_taken_over() {
+            self.take_over(context, state);
         }
         is_unsure
     }

@@ -174,7 +174,9 @@ impl Queue {
                 }
             }
             Effect::TimedOut(_) => {}
-            Effect::ActiveConsumer { .. } => self.announce_active_consumer(context, state),
+            Effect::ActiveConsumer { .. } => {
+                self.announce_activation(context, state.machine.active_consumer())
+            }
             Effect::QueueExpired => {
                 state.mark_deleting(clock::now());
                 deferred.delete_reason = Some(QueueDeleteReason::Expired);

@@ -39,11 +39,12 @@ impl Queue {
         }
         if self.suspend_if_fenced(context, &mut state)
             && self.driver.is_replicated()
-            && (!state.has_taken_over() || state.machine.has_undecided())
+            && (!state.has_taken_over() || state.awaits_removal || state.machine.has_undecided())
         {
             deferred.must_repeat_get = true;
             return Ok(None);
         }
+        let is_final = no_ack && !context.expects_receipts(channel);
         let mut fetched = None;
         for _ in 0..DISPATCH_SLICE {
             if state.machine.has_groups()
@@ -58,7 +59,7 @@ impl Queue {
                 deferred.damaged = loaded.is_none().then_some(id);
                 deferred.damaged.is_none()
             };
-            let Some(mut got) = machine.get_if(now, channel.id, no_ack, effects, read)? else {
+            let Some(mut got) = machine.get_if(now, channel.id, is_final, effects, read)? else {
                 if self.skip_damaged(context, &mut state, now, deferred) {
                     continue;
                 }

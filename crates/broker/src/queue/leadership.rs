@@ -1,15 +1,15 @@
 //! A replicated queue's part in a change of leader: stepping down on the old leader, and
 //! reattaching consumers on the new one. `replication::failover` drives this.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use broker_core::ConsumerTag;
 use broker_core::queue::{
-    Consumer, ConsumerId, Entry, EntryId, EntryState, EntryView, Pause, QueueError, QueueMachine,
-    ReturnCause, Settlement,
+    ChannelId, Consumer, ConsumerId, Entry, EntryId, EntryState, EntryView, Pause, QueueError,
+    QueueMachine, ReturnCause, Settlement,
 };
 use broker_core::settings::QueueSettings;
+use broker_core::{ConsumerTag, Millis};
 
 use super::context::QueueContext;
 use super::{AttachKind, Deferred, Queue, QueueState};
@@ -140,6 +140,9 @@ impl Queue {
                     machine.check_consumer_limit(context.is_resyncing(self.driver))?;
                 }
                 machine.add_consumer(now, consumer, effects)?;
+                if context.expects_receipts(channel) {
+                    machine.require_receipts(id);
+                }
             }
         }
         machine.restore_unacked(now, channel.id, Some(id), held);
@@ -157,18 +160,71 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         self.with_machine(context, deferred, |machine, _, effects| {
-            if context.is_resyncing(self.driver) {
+            if context.is_resyncing(self.driver) || machine.awaits_active_consumer() {
                 machine.restore_active_consumer(consumer, effects);
             }
         });
         self.with_state(|state| self.announce_active_consumer(context, state));
     }
 
+    /// Prepares the queue for its first deliveries under this leader. Does no harm if repeated.
+    pub(super) fn take_over(&self, context: &QueueContext, state: &mut QueueState) {
+        let is_first = !state.has_taken_over();
+        state.take_over();
+        if let Some(peers) = context.peers().filter(|_| is_first)
+            && let Some(has_active_consumer) = peers.absent_clients(self)
+        {
+            let deliveries = state.recorded_deliveries().into_iter();
+            if state
+                .machine
+                .hold_for_absent(clock::now(), deliveries, has_active_consumer)
+            {
+                peers.holds_for_absent(self.id);
+            }
+        }
+    }
+
+    /// Requeues what was kept for the nodes that were missing from the resync, and that no channel has
+    /// claimed. As for any lost delivery, a transfer counts nothing.
+    pub(crate) fn release_absent(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        deferred: &mut Deferred,
+    ) {
+        let cause = if context.leads_by_transfer(self.driver) {
+            ReturnCause::Broker
+        } else {
+            ReturnCause::ConnectionLost
+        };
+        self.with_machine(context, deferred, |machine, now, effects| {
+            machine.release_absent(now, cause, effects);
+        });
+    }
+
+    /// Gives a channel's deliveries the ages that they had under the previous leader.
+    pub(crate) fn restore_delivery_times(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        channel: ChannelId,
+        ages: &BTreeMap<EntryId, Millis>,
+        deferred: &mut Deferred,
+    ) {
+        self.with_machine(context, deferred, |machine, now, _| {
+            machine.restore_delivery_times(now, channel, ages);
+        });
+    }
+
     /// Tells the nodes which consumer of a replicated queue is the single active one, if any is.
     /// Does nothing during a resync, when the choice is provisional.
     pub(super) fn announce_active_consumer(&self, context: &QueueContext, state: &QueueState) {
-        if let Some(consumer) = state.machine.active_consumer()
-            && self.driver.is_replicated()
+        if let Some(consumer) = state.machine.active_consumer() {
+            self.announce_activation(context, Some(consumer));
+        }
+    }
+
+    /// Like `announce_active_consumer`, for a change, after which there may be none.
+    pub(super) fn announce_activation(&self, context: &QueueContext, consumer: Option<ConsumerId>) {
+        if self.driver.is_replicated()
             && !context.is_resyncing(self.driver)
             && let Some(peers) = context.peers()
         {

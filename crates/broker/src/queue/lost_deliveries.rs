@@ -5,7 +5,8 @@
 //! message that has such a record and that no channel holds is requeued as if its connection had
 //! been lost. Messages without one are not counted, even if they are flagged `redelivered`.
 //!
-//! A cluster writes these records only once all nodes can read them.
+//! A replicated queue has these records even without a limit, because its next leader keeps such
+//! messages for the clients of a silent node (`replication::failover::silent_nodes`).
 //!
 //! An ordinary delivery waits for no record, and has none if it is settled promptly:
 //!
@@ -125,6 +126,7 @@ impl QueueState {
     /// the queue, after the messages that may have been delivered are marked.
     pub(super) fn start_recovery(&mut self) {
         if !self.machine.has_delivery_limit() {
+            self.forget_unused_records();
             return;
         }
         let mut live = self.machine.live_from(EntryId(0));
@@ -145,6 +147,22 @@ impl QueueState {
         }
     }
 
+    /// Has the records of a queue without a delivery limit withdrawn, unless channels claim them.
+    fn forget_unused_records(&mut self) {
+        let recorded = self.recorded_deliveries();
+        if !recorded.is_empty() {
+            let ids = recorded.into_iter().map(|(id, _)| id);
+            self.unacked_records().ahead.extend(ids);
+        }
+    }
+
+    /// Returns the messages that are recorded as unacked, with their acquired counts at the delivery.
+    pub(super) fn recorded_deliveries(&self) -> Vec<(EntryId, u32)> {
+        let records = self.checkpoint.delivery_states();
+        let unacked = records.filter(|(_, record)| is_unacked(record));
+        Vec::from_iter(unacked.map(|(id, record)| (id, record.acquired_count)))
+    }
+
     /// Returns true once if the records from before the recovery have to be dealt with.
     pub(super) fn take_uncounted(&mut self) -> bool {
         std::mem::take(&mut self.unacked_records().has_uncounted)
@@ -152,11 +170,9 @@ impl QueueState {
 
     /// Requeues the messages whose deliveries were lost.
     pub(super) fn count_lost_deliveries(&mut self, now: Timestamp) {
-        let records = self.checkpoint.delivery_states();
-        for (id, record) in records.filter(|(_, record)| is_unacked(record)) {
+        for (id, acquired_count) in self.recorded_deliveries() {
             let effects = self.scratch.effects();
-            self.machine
-                .requeue_lost(now, id, record.acquired_count, effects);
+            self.machine.requeue_lost(now, id, acquired_count, effects);
         }
     }
 
@@ -183,6 +199,13 @@ impl QueueState {
 }
 
 impl Queue {
+    /// Returns whether the queue has deliveries that may need a record.
+    #[inline]
+    pub(super) fn tracks_unacked(&self, state: &QueueState) -> bool {
+        state.machine.has_unacked()
+            && (state.machine.has_delivery_limit() || self.driver.is_replicated())
+    }
+
     /// Logs a message's state with its current counts.
     pub(super) fn record_state(
         &self,
@@ -237,7 +260,7 @@ impl Queue {
     ) -> bool {
         let until = too_recent_from(now);
         let from = std::mem::replace(&mut state.unacked_records().checked_until, until);
-        let tracks_unacked = state.machine.has_delivery_limit() && state.machine.has_unacked();
+        let tracks_unacked = self.tracks_unacked(state);
         if tracks_unacked {
             let ids = state.machine.delivered_between(from, until, now);
             state.unacked_records().due.extend(ids);
@@ -275,9 +298,7 @@ impl Queue {
     /// no channel holds.
     pub(super) fn cancel_recovery(&self, context: &QueueContext, state: &mut QueueState) {
         state.unacked_records().stop_recording_ahead();
-        let records = state.checkpoint.delivery_states();
-        let unacked = records.filter(|(_, record)| is_unacked(record));
-        for id in Vec::from_iter(unacked.map(|(id, _)| id)) {
+        for (id, _) in state.recorded_deliveries() {
             if state.has_unused_record(id) {
                 self.record_state(context, state, id, RequeueState::Ready);
             }

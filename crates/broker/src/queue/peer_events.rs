@@ -1,7 +1,7 @@
 //! The events of a queue that other nodes of a cluster need to know.
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ConsumerId, EntryId, TimedOut};
+use broker_core::queue::{ChannelId, ConsumerId, EntryId, TimedOut};
 
 use super::Queue;
 
@@ -20,7 +20,17 @@ pub(crate) trait PeerEvents: Send + Sync {
     fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId);
 
     /// This is now the single active consumer of a replicated queue that this node leads.
-    fn consumer_activated(&self, queue: QueueId, consumer: ConsumerId);
+    fn consumer_activated(&self, queue: QueueId, consumer: Option<ConsumerId>);
+
+    /// Returns `None` unless nodes are missing from the resync of a queue that this node begins to lead.
+    /// Otherwise returns whether its single active consumer is on one of them.
+    fn absent_clients(&self, queue: &Queue) -> Option<bool>;
+
+    /// A queue keeps something for those nodes, until `Queue::release_absent` is called.
+    fn holds_for_absent(&self, queue: QueueId);
+
+    /// Returns whether the node of this remote channel reports the receipt of deliveries without acks.
+    fn sends_receipts(&self, channel: ChannelId) -> bool;
 
     /// Deliveries have timed out. Called before they are delivered again.
     fn deliveries_timed_out(&self, queue: QueueId, late: &TimedOut);

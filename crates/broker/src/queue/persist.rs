@@ -123,7 +123,7 @@ impl Queue {
             return;
         }
         if self.driver.is_replicated() {
-            state.take_over();
+            self.take_over(context, &mut state);
         } else {
             state.mark_redelivered();
         }

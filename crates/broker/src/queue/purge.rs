@@ -105,27 +105,4 @@ impl Queue {
             state.memory.report(&Default::default());
         });
     }
-
-    /// Starts a deletion if the `if-unused` and `if-empty` conditions are met. The queue then
-    /// accepts no new consumers. Returns the ready messages and the consumers.
-    pub(crate) fn begin_deletion_if(&self, unused: bool, empty: bool) -> (u64, u64) {
-        let Some(mut state) = self.lock() else {
-            return self.declare_ok_counts();
-        };
-        let counts = state.machine.counts();
-        if (!unused || counts.consumers == 0) && (!empty || counts.ready == 0) {
-            state.mark_deleting(clock::now());
-            state.is_deleting_if_empty = empty;
-        }
-        (counts.ready, counts.consumers)
-    }
-
-    /// Cancels a pending deletion, so that the queue accepts consumers again.
-    pub(crate) fn cancel_deletion(&self) {
-        let Some(mut state) = self.lock() else {
-            return;
-        };
-        state.deleting_until = Timestamp::default();
-        state.is_deleting_if_empty = false;
-    }
 }

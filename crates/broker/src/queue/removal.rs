@@ -63,6 +63,19 @@ impl Queue {
         self.count_exit(context, counts, reason, 1);
     }
 
+    /// Counts messages that a committed command has removed.
+    pub(super) fn count_committed_removals(
+        &self,
+        context: &QueueContext,
+        state: &mut QueueState,
+        reason: RemovalReason,
+        messages: u64,
+    ) {
+        state.machine.count_as_removed(messages);
+        let counts = &mut state.removals.get_or_insert_default().counts;
+        self.count_exit(context, counts, reason, messages);
+    }
+
     /// Counts the outcome of a dead letter that was in transit.
     pub(super) fn count_arrival(
         &self,
@@ -81,7 +94,7 @@ impl Queue {
     }
 
     /// Counts messages for the node only, because the queue's own counts do not include them.
-    pub(super) fn count_outside_balance(
+    pub(crate) fn count_outside_balance(
         &self,
         context: &QueueContext,
         reason: RemovalReason,

@@ -19,21 +19,21 @@
 //! replaced. So a leader delivers only while a majority has recently confirmed its leadership
 //! (`fencing`). When it steps down, it drops all consumers and asks the other nodes to attach them
 //! again. A node ignores a delivery that arrives after its consumer has begun to move, because the
-//! new leader will deliver that message again. The exception is a no-ack delivery, which is settled
-//! when it is sent.
+//! new leader will deliver that message again.
 //!
 //! The leader does not wait for nodes that are unreachable, and waits at most a second for the
-//! others. Messages that the clients of such a node held, or settled without a commit, may be
-//! redelivered. None is lost, because a message leaves the replicated state only through a
-//! committed removal.
+//! others. It keeps what the log shows their clients to hold (`silent_nodes`). Messages that those
+//! clients got or settled without a commit may be redelivered. None is lost, because a message leaves
+//! the replicated state only through a committed removal.
 //!
-//! `cleanup` handles the later consequences: it retries dead letters and deletes the transient
-//! queues of a lost node.
+//! `delivery_ages` keeps the acknowledgement deadlines. `cleanup` retries dead letters.
 
 mod active_consumer;
 pub(crate) mod cleanup;
+mod delivery_ages;
 mod fencing;
 pub(super) mod lost_log;
 pub(super) mod lost_results;
 pub(crate) mod resync;
 pub(crate) mod settle_replay;
+pub(super) mod silent_nodes;

@@ -23,7 +23,7 @@ impl Sender for Replication {
     }
 
     fn send(&self, to: NodeId, message: &Wire) {
-        self.send_to(to, message);
+        self.send_unreliably(to, message);
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use broker_core::metadata::{ConnectionId, QueueId};
+use broker_core::metadata::{ConnectionId, MetadataChange, QueueDeleteReason, QueueId};
 use broker_core::queue::{
     ChannelId, ConsumerId, EntryId, Pause, QueueCounts, ReturnCause, Settlement, TimedOut,
 };
@@ -18,6 +18,7 @@ use super::proxy::publish::RemoteGroup;
 use super::rpc::Leader;
 use crate::client::channel_state::ChannelState;
 use crate::engine::hooks::ClusterHooks;
+use crate::engine::node_of_id;
 use crate::format::batch::NewMessage;
 use crate::format::stream_block::StreamBlock;
 use crate::log::completion::Completion;
@@ -95,7 +96,23 @@ impl ClusterHooks for Replication {
     }
 
     fn is_linked_peer(&self, node: NodeId) -> bool {
-        node != self.me() && self.links.is_up(node)
+        node != self.me() && self.nodes.address(node).is_some() && self.links.has_session(node)
+    }
+
+    fn has_epochs(&self) -> bool {
+        Self::has_epochs(self)
+    }
+
+    fn give_up_unsent(&self, to: NodeId, payload: &[u8], completions: &[Completion]) {
+        self.give_up_batch(to, false, payload, completions);
+    }
+
+    fn unused_queue_removal(
+        &self,
+        queue: &Queue,
+        why: QueueDeleteReason,
+    ) -> Option<MetadataChange> {
+        Self::unused_queue_removal(self, queue, why)
     }
 
     fn responsive_peers(&self) -> Vec<NodeId> {
@@ -127,7 +144,7 @@ impl ClusterHooks for Replication {
     fn mark_blocked_remote(&self, queue: &Queue, channel: ChannelId) {
         if let Leader::Remote(node) = self.queue_leader(queue) {
             let (queue, channel_id) = (queue.id, channel);
-            self.send_to(node, &Wire::ChannelBlocked { queue, channel_id });
+            self.send_unreliably(node, &Wire::ChannelBlocked { queue, channel_id });
         }
     }
 
@@ -149,8 +166,20 @@ impl PeerEvents for Replication {
         Self::remove_attachment(self, queue, consumer);
     }
 
-    fn consumer_activated(&self, queue: QueueId, consumer: ConsumerId) {
+    fn consumer_activated(&self, queue: QueueId, consumer: Option<ConsumerId>) {
         Self::broadcast_active_consumer(self, queue, consumer);
+    }
+
+    fn absent_clients(&self, queue: &Queue) -> Option<bool> {
+        Self::absent_clients(self, queue)
+    }
+
+    fn holds_for_absent(&self, queue: QueueId) {
+        self.silent_nodes.record_hold(queue);
+    }
+
+    fn sends_receipts(&self, channel: ChannelId) -> bool {
+        self.uses_receipts(node_of_id(channel.0))
     }
 
     fn deliveries_timed_out(&self, queue: QueueId, late: &TimedOut) {

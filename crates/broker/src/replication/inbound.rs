@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
+use broker_core::Timestamp;
 use broker_core::queue::{ConsumerId, EntryId, Pause};
 use bytes::Bytes;
-use cluster::{NodeId, PeerStatus, Service};
+use cluster::{Capability, NodeId, PeerStatus, Service};
 
 use super::Replication;
-use super::protocol::{self, Wire};
+use super::protocol::{self, CallResponse, Wire, WireError};
 use super::protocol_delivery::Delivery;
+use super::rpc::{Leader, Lifetime};
 use crate::client::outbox;
 use crate::queue::Queue;
 use crate::replication::failover::resync::{apply_replayed_requeues, apply_replayed_settlements};
 use crate::replication::proxy::queue_ops::{close_timed_out_channel, on_deliveries_withdrawn};
-use crate::replication::proxy::remote_channel::{
-    detach_remote_channel, resume_remote_channel_consumer,
-};
+use crate::replication::proxy::remote_channel::resume_remote_channel_consumer;
 
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
@@ -33,6 +33,7 @@ impl Service for Replication {
 
     fn run_turn(&self, work: &mut dyn FnMut()) {
         outbox::turn(work);
+        self.flush_receipts();
     }
 
     fn peer_status(&self, node: NodeId) -> PeerStatus {
@@ -49,18 +50,27 @@ impl Service for Replication {
 
     fn up(&self, node: NodeId) {
         self.announce_address();
-        self.invalidate_attachments(node);
-        self.send_to(node, &Wire::Reattach);
-        self.request_resyncs_from(node);
-        self.on_link_reset(node);
+        self.send_unreliably(node, &Wire::Reattach);
+        self.gossip.link_reset(self, node);
     }
 
     fn down(&self, node: NodeId) {
+        self.pending_calls.fail_calls_to(node, Lifetime::Link);
+        self.gossip.peer_down(&self.engine, node);
+    }
+
+    fn session_began(&self, node: NodeId) {
+        self.record_session_change(node, false);
+        self.request_resyncs_from(node);
+        self.repeat_lost_messages(node);
+    }
+
+    fn session_ended(&self, node: NodeId, has_restarted: bool) {
+        self.record_session_change(node, has_restarted);
         self.invalidate_attachments(node);
         self.settlement_buffer.on_link_change(node);
-        self.reject_remote_batches(node);
-        self.gossip.peer_down(&self.engine, node);
-        self.remote_channels.detach_all(&self.engine, node);
+        self.give_up_remote_batches(node, has_restarted);
+        self.remote_channels.detach_all(self, node);
     }
 }
 
@@ -72,6 +82,19 @@ impl Replication {
                 queue,
                 call,
             } => self.on_call(from, number, queue, call),
+            Wire::TimedCall {
+                deadline_ms,
+                number,
+                queue,
+                call,
+            } => {
+                if self.links.peer_clock_ms(from) > Some(deadline_ms) {
+                    let response = CallResponse::Error(WireError::Unavailable);
+                    self.send_to(from, &Wire::Response { number, response });
+                } else {
+                    self.on_call(from, number, queue, call);
+                }
+            }
             Wire::Response { number, response } => {
                 if let Some(requeue) = self.pending_calls.complete(number, response) {
                     self.send_to(from, &requeue);
@@ -109,7 +132,7 @@ impl Replication {
                 self.on_remote_delivery(from, delivery);
             }
             Wire::Cancelled { consumer } => {
-                self.attachments.on_consumer_cancelled(ConsumerId(consumer))
+                self.attachments.on_cancelled_by(from, ConsumerId(consumer))
             }
             Wire::ActiveConsumer { queue, consumer } => {
                 self.on_active_consumer(from, queue, ConsumerId(consumer))
@@ -123,7 +146,14 @@ impl Replication {
                 channel_id: channel,
                 entries,
             } => {
-                on_deliveries_withdrawn(&self.engine, queue, channel, &entry_ids(entries));
+                // The successor of a replaced leader has been told that the channel holds them.
+                let leader = self
+                    .context()
+                    .queue(queue)
+                    .map(|own| self.queue_leader(&own));
+                if leader == Some(Leader::Remote(from)) {
+                    on_deliveries_withdrawn(&self.engine, queue, channel, &entry_ids(entries));
+                }
             }
             Wire::Granted {
                 queue,
@@ -135,16 +165,28 @@ impl Replication {
                 }
             }
             Wire::Reattach => {
-                self.invalidate_attachments(from);
-                self.on_link_reset(from);
-                // The sender's link has just come up, so the publish results that it sent earlier
-                // were lost.
-                self.reject_remote_batches(from);
+                self.gossip.link_reset(self, from);
+                if !self.links.supports(from, Capability::Sessions) {
+                    self.invalidate_attachments(from);
+                    self.repeat_lost_messages(from);
+                    self.give_up_remote_batches(from, false);
+                }
             }
+            Wire::ReattachQueue { queue } => self.attachments.invalidate_queue(queue, from),
+            Wire::DeliveryAges {
+                queue,
+                channel_id,
+                ages_ms,
+            } => self.on_delivery_ages(queue, channel_id, ages_ms),
             Wire::ReattachGroup { stream } => self
                 .attachments
                 .invalidate_group(storage::LogStreamId(stream), from),
-            Wire::Publish { number, batch } => self.on_remote_publish(from, number, &batch),
+            Wire::Publish { number, batch } => self.on_remote_publish(from, number, &batch, None),
+            Wire::TimedPublish {
+                now_ms,
+                number,
+                batch,
+            } => self.on_remote_publish(from, number, &batch, Some(Timestamp(now_ms))),
             Wire::PublishResult {
                 number,
                 rejected: refused,
@@ -260,7 +302,10 @@ impl Replication {
                 channel_id: channel_state,
                 cause,
                 ..
-            } => detach_remote_channel(&self.engine, queue, channel_state, cause.cause()),
+            } => self.engine.with_queue(queue, |deferred| {
+                self.engine
+                    .detach_from(queue, channel_state, cause.cause(), deferred)
+            }),
             Wire::Pause { consumer, why, .. } => {
                 queue.pause(ConsumerId(consumer), Pause::from_bits(why))
             }
@@ -295,7 +340,7 @@ impl Replication {
                 queue.set_application_reason(channel_state, EntryId(entry), &reason);
             }
             Wire::WasActive { consumer, .. } => self.on_was_active(queue, ConsumerId(consumer)),
-            Wire::CancelDelete { .. } => queue.cancel_deletion(),
+            Wire::CancelDelete { .. } => self.end_deletion(queue),
             Wire::Blocked { reports, .. } => self.on_blocked_channels(queue, from.0, reports),
             Wire::Unacked {
                 channel_id: channel_state,
@@ -312,10 +357,8 @@ impl Replication {
         }
     }
 
-    /// Resets what this node assumes `node` has received. Called when either direction of their
-    /// link is re-established, because earlier messages may have been lost.
-    fn on_link_reset(&self, node: NodeId) {
-        self.gossip.link_reset(self, node);
+    /// Resets what this node assumes `node` has received in an earlier session.
+    fn repeat_lost_messages(&self, node: NodeId) {
         self.settlement_buffer.on_link_change(node);
         self.resync_after_reconnect(node);
         self.failover_cleanup.restart_dead_letter_retries();

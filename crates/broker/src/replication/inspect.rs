@@ -10,7 +10,7 @@ use super::protocol::{self, Call, CallResponse, Wire};
 /// Returns the kind of an encoded message between nodes, such as `Settle` or `Purge`.
 pub fn peer_message_kind(message: &[u8]) -> Option<String> {
     Some(match protocol::decode(message)? {
-        Wire::Call { call, .. } => variant_name(&call),
+        Wire::Call { call, .. } | Wire::TimedCall { call, .. } => variant_name(&call),
         // These are periodic, and must not be counted among the responses to an operation.
         Wire::Response {
             response: CallResponse::Replica(_),

@@ -1,6 +1,7 @@
 //! The configuration of a cluster member.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster::{Network, Secret};
 
@@ -41,4 +42,6 @@ pub struct ClusterOptions {
     pub force_new_cluster: bool,
     /// The default number of members of a replica group: 3, unless there are fewer nodes.
     pub group_size: usize,
+    /// How long a node may be silent before the others give up on its clients.
+    pub node_timeout: Duration,
 }

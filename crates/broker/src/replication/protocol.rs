@@ -61,7 +61,11 @@ pub(super) struct WireConsumer {
 pub(super) enum WireSettlement {
     Ack,
     Requeue(WireCause),
-    Discard { nack: bool },
+    Discard {
+        nack: bool,
+    },
+    /// The receipt of deliveries without acks. Needs `Capability::Sessions`.
+    AutoAck,
 }
 
 /// Why deliveries are requeued.
@@ -97,6 +101,10 @@ pub(crate) enum WireError {
     Unavailable,
     ConsumerLimit(u32),
     ConsumersUnknown,
+    /// A `LoggedPurge` may have run in part, and must be repeated to the next leader.
+    Interrupted,
+    /// The leader cannot tell whether an earlier attempt of a `LoggedPurge` has run.
+    OutcomeUnknown,
 }
 
 /// The response to a [`Call`].
@@ -199,8 +207,17 @@ pub(crate) enum Call {
     /// A call about the messages of a group. Needs `Capability::MessageRepair`.
     Replica(GroupId, ReplicaCall),
     /// Counts the connections that share a limit with a new one. It concerns no queue, and needs
-    /// `Capability::Sessions`.
+    /// `Capability::Sessions`, as do the variants that follow.
     CountConnections(CountRequest),
+    /// Purges a replicated queue once for each `request`. `unanswered_ms` is the time since the first
+    /// attempt that got no answer.
+    LoggedPurge {
+        request: u64,
+        unanswered_ms: Option<u64>,
+    },
+    /// Asks whether a client of the receiver has this direct reply address. The response counts it as a
+    /// consumer.
+    HasRequester(String),
 }
 
 /// A message between nodes.
@@ -257,7 +274,8 @@ pub(super) enum Wire {
         channel_id: ChannelId,
         timeout_ms: u64,
     },
-    /// The sender may have dropped the receiver's consumers, which must be attached again.
+    /// The sender's link has come up, so what it has sent outside a session may be lost. A sender of
+    /// release 0.3.0 may also have dropped the receiver's consumers.
     Reattach,
     /// A batch of publishes for classic queues on the receiver.
     Publish {
@@ -274,7 +292,7 @@ pub(super) enum Wire {
     Rebalance,
     /// The sender's usage for each tenant that has limits.
     TenantUsage(UsageByTenant),
-    /// Like `Reattach`, for the queues of one group.
+    /// The sender has dropped the receiver's consumers of one group's queues.
     ReattachGroup {
         stream: u32,
     },
@@ -406,7 +424,7 @@ pub(super) enum Wire {
     TimeAtPrefetch(Vec<(QueueId, u64, bool)>),
     /// The publishers that the sender's disk limits hold. Replaces its previous report.
     DiskHolds(DiskHolds),
-    /// From the queue's leader: this is now its single active consumer.
+    /// From the queue's leader: this is now its single active consumer, or none if it is 0.
     ActiveConsumer {
         queue: QueueId,
         consumer: u64,
@@ -454,6 +472,29 @@ pub(super) enum Wire {
     ClockReport {
         sent_ms: u64,
         now_ms: u64,
+    },
+    /// Like `Call`. It is not served once the sender's `Links::clock_ms` has passed `deadline_ms`.
+    TimedCall {
+        deadline_ms: u64,
+        number: u64,
+        queue: QueueId,
+        call: Call,
+    },
+    /// Like `Publish`, with the sender's wall clock. A message without targets is a direct reply.
+    TimedPublish {
+        now_ms: u64,
+        number: u64,
+        batch: Bytes,
+    },
+    /// Like `ReattachGroup`, for one queue.
+    ReattachQueue {
+        queue: QueueId,
+    },
+    /// To a new leader: how long ago these deliveries were made.
+    DeliveryAges {
+        queue: QueueId,
+        channel_id: ChannelId,
+        ages_ms: Vec<(u64, u64)>,
     },
 }
 

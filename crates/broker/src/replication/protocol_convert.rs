@@ -28,6 +28,7 @@ impl WireSettlement {
     pub(super) fn of(how: Settlement) -> Self {
         match how {
             Settlement::Ack => Self::Ack,
+            Settlement::AutoAck => Self::AutoAck,
             Settlement::Requeue(cause) => Self::Requeue(WireCause::of(cause)),
             Settlement::Discard(cause) => Self::Discard {
                 nack: cause == DiscardCause::Nack,
@@ -38,6 +39,7 @@ impl WireSettlement {
     pub(super) fn settlement(self) -> Settlement {
         match self {
             Self::Ack => Settlement::Ack,
+            Self::AutoAck => Settlement::AutoAck,
             Self::Requeue(cause) => Settlement::Requeue(cause.cause()),
             Self::Discard { nack: true } => Settlement::Discard(DiscardCause::Nack),
             Self::Discard { nack: false } => Settlement::Discard(DiscardCause::Reject),
@@ -92,7 +94,9 @@ impl WireError {
             Self::TooManyConsumers => QueueError::TooManyConsumers,
             Self::ConsumerLimit(limit) => QueueError::ConsumerLimit(limit),
             Self::ConsumersUnknown => QueueError::ConsumersUnknown,
-            Self::ConsumerExists | Self::Unavailable => QueueError::ConsumerExists,
+            Self::ConsumerExists | Self::Unavailable | Self::Interrupted | Self::OutcomeUnknown => {
+                QueueError::ConsumerExists
+            }
         }
     }
 }

@@ -15,14 +15,17 @@ const QUEUE_COUNT_MAX: u64 = 1 << 52;
 const TENANT_COUNT_MAX: u64 = 1 << 32;
 /// The highest ticket of a pending connection. The receiver counts on from it.
 const TICKET_MAX: u64 = 1 << 62;
+/// The longest duration, and the latest time, in milliseconds.
+const TIME_MS_MAX: u64 = 1 << 52;
 
 /// Returns whether all values of the message are within their limits.
 pub(super) fn is_valid(message: &Wire) -> bool {
     match message {
-        Wire::Call {
-            call: Call::AttachWithTag(attach, _) | Call::AttachNew(attach, _),
-            ..
-        } => are_valid_entry_ids(&attach.unacked),
+        Wire::Call { call, .. } | Wire::TimedCall { call, .. } => is_valid_call(call),
+        Wire::DeliveryAges { ages_ms, .. } => ages_ms
+            .iter()
+            .all(|(entry, ms)| *entry <= ENTRY_ID_MAX && *ms <= TIME_MS_MAX),
+        Wire::TimedPublish { now_ms, .. } => *now_ms <= TIME_MS_MAX,
         Wire::Deliver { entry, message, .. }
         | Wire::Response {
             response: CallResponse::Fetched { entry, message, .. },
@@ -49,10 +52,6 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         Wire::TenantUsage(tenants) => tenants.iter().all(|(_, open)| {
             open.connections.max(open.channels).max(open.consumers) <= TENANT_COUNT_MAX
         }),
-        Wire::Call {
-            call: Call::CountConnections(request),
-            ..
-        } => request.ticket <= TICKET_MAX,
         Wire::Response {
             response: CallResponse::Connections(counts),
             ..
@@ -61,6 +60,17 @@ pub(super) fn is_valid(message: &Wire) -> bool {
             all.all(|count| *count <= TENANT_COUNT_MAX)
         }
         Wire::WithoutLease { nodes, .. } => nodes.iter().all(|node| node.0 <= NODES_MAX),
+        _ => true,
+    }
+}
+
+fn is_valid_call(call: &Call) -> bool {
+    match call {
+        Call::AttachWithTag(attach, _) | Call::AttachNew(attach, _) => {
+            are_valid_entry_ids(&attach.unacked)
+        }
+        Call::CountConnections(request) => request.ticket <= TICKET_MAX,
+        Call::LoggedPurge { unanswered_ms, .. } => *unanswered_ms <= Some(TIME_MS_MAX),
         _ => true,
     }
 }

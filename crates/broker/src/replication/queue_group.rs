@@ -19,6 +19,7 @@ use super::comparison::GroupComparison;
 use super::failover::lost_results::LostResults;
 use super::failover::resync::Resync;
 use super::snapshot::backoff::SnapshotBackoff;
+use crate::base::clock;
 use crate::engine::apply::QueueGroupMachine;
 use crate::engine::complete;
 use crate::engine::restore::restore_batch;
@@ -215,6 +216,9 @@ impl StateMachine for ReplicatedGroup {
                 self.complete_as_non_member(&replication, &payload);
                 replication.failover_cleanup.restart_dead_letter_retries();
             });
+        completions
+            .iter()
+            .for_each(|own| replication.close_for_loss(own));
     }
 
     fn committed_remotely(&self, payload: Bytes, completions: Vec<Completion>, response: Bytes) {
@@ -241,8 +245,12 @@ impl StateMachine for ReplicatedGroup {
             .is_some_and(|own| own.has_request_ids.load(Ordering::Acquire))
     }
 
-    fn with_request_id(payload: Bytes, id: RequestId) -> Bytes {
-        batch::with_request_id(payload, id)
+    fn with_request_id(payload: Bytes, id: RequestId, term: u64) -> Bytes {
+        batch::with_request_id(payload, id, term, clock::now())
+    }
+
+    fn stamp(payload: &[u8], term: u64) -> Option<Bytes> {
+        batch::stamp(payload, term, clock::now())
     }
 
     fn checksum(payload: &[u8]) -> Option<u32> {
@@ -338,7 +346,11 @@ impl Leadership for RaftGroup<ReplicatedGroup> {
 fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
     for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
         match command {
-            BatchCommand::Remove { queue, entries } => {
+            BatchCommand::Remove {
+                queue,
+                entries,
+                request: None,
+            } => {
                 let entries = entries.iter().filter(|entry| *entry <= ENTRY_ID_MAX);
                 let entries = Vec::from_iter(entries.map(EntryId));
                 apply_replayed_settlements(
@@ -372,6 +384,7 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
                 }
             }
             BatchCommand::Publish { .. }
+            | BatchCommand::Remove { .. }
             | BatchCommand::Watermark { .. }
             | BatchCommand::Stream { .. } => {}
         }

@@ -39,6 +39,14 @@ impl Failures {
 }
 
 impl Replication {
+    /// Tells a publisher without confirms at once that its messages were given up. While a node runs
+    /// release 0.3.0, it learns that only when it closes its channel.
+    pub(super) fn close_for_loss(&self, completion: &Completion) {
+        if let Some(channel) = completion.plain_publisher().filter(|_| self.has_epochs()) {
+            channel.close_for_loss();
+        }
+    }
+
     pub(super) fn report_remote_outcomes(&self, completions: &[Completion], answer: &[u32]) {
         let may_be_misrouted = !answer.is_empty() && self.metadata_lease.was_cut_off_recently();
         let Failures { rejected, lost } = Failures::of(answer, may_be_misrouted);
@@ -48,6 +56,7 @@ impl Replication {
             end += completion.message_count() as u32;
             if lost.get(first).is_some_and(|position| *position < end) {
                 complete::record_loss(completion);
+                self.close_for_loss(completion);
             }
         }
         complete::report_outcomes(&self.engine, completions, |position| {

@@ -1,8 +1,11 @@
 //! Sends messages and calls to other nodes, and locates the leader of a queue.
 //!
-//! [`Replication::send_to`] sends a one-way message. `call` waits for a response. `call_leader`
-//! also finds the queue's leader, and retries while there is none. Consumers need lasting state at
-//! the leader, which `proxy::consumer` manages.
+//! [`Replication::send_to`] sends a one-way message in the nodes' session, so it arrives once and in
+//! order unless the session ends. `call` waits for a response. `call_leader` also finds the queue's
+//! leader, and retries while there is none. Consumers need lasting state at the leader, which
+//! `proxy::consumer` manages.
+//!
+//! A call has a deadline on its sender's clock. It is not served after its caller has got an error.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +13,11 @@ use std::time::Duration;
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, QueueError, ReturnCause, Settlement};
-use cluster::{CallIds, NodeId};
+use cluster::{CallIds, Capability, NodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Replication;
 use super::protocol::{self, Call, CallResponse, Wire, WireError, WireSettlement};
@@ -25,6 +28,9 @@ use crate::queue::{Queue, QueueDriver};
 /// is that the leader has not yet applied the declaration of a new queue.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(50);
+/// A call's deadline precedes its time limit by a tenth, but by at most this. It allows for the error
+/// with which the receiver knows the sender's clock.
+const DEADLINE_MARGIN_MAX: Duration = Duration::from_secs(1);
 /// The most failed calls for `basic.get` whose late response is still handled.
 const FAILED_GETS_MAX: usize = 4_096;
 
@@ -57,9 +63,18 @@ struct WaitingCall {
     to: NodeId,
     caller: oneshot::Sender<CallResponse>,
     get: Option<GetRequest>,
+    lifetime: Lifetime,
 }
 
-/// A `basic.get` whose message stays unacknowledged at the leader.
+/// What a call cannot outlast.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lifetime {
+    /// For a caller that has another node to ask, or reports this one as unreachable.
+    Link,
+    Session,
+}
+
+/// A `basic.get`, whose message may stay unacknowledged at the leader.
 #[derive(Clone, Copy)]
 pub(super) struct GetRequest {
     queue: QueueId,
@@ -69,10 +84,7 @@ pub(super) struct GetRequest {
 impl GetRequest {
     pub(super) fn of(queue: QueueId, call: &Call) -> Option<Self> {
         match *call {
-            Call::Get {
-                channel_id,
-                no_ack: false,
-            } => Some(Self { queue, channel_id }),
+            Call::Get { channel_id, .. } => Some(Self { queue, channel_id }),
             _ => None,
         }
     }
@@ -107,9 +119,15 @@ impl PendingCalls {
         &self,
         to: NodeId,
         get: Option<GetRequest>,
+        lifetime: Lifetime,
     ) -> (u64, oneshot::Receiver<CallResponse>) {
         let (number, (caller, response)) = (self.numbers.next_id(), oneshot::channel());
-        let call = WaitingCall { to, caller, get };
+        let call = WaitingCall {
+            to,
+            caller,
+            get,
+            lifetime,
+        };
         self.state.lock().waiting.insert(number, call);
         (number, response)
     }
@@ -126,12 +144,61 @@ impl PendingCalls {
         call.get?.requeue(&unclaimed)
     }
 
-    pub(super) fn fail_calls_to(&self, node: NodeId) {
+    /// Fails the calls to a node whose link or session has ended.
+    pub(super) fn fail_calls_to(&self, node: NodeId, ended: Lifetime) {
         let mut state = self.state.lock();
-        let calls = state.waiting.iter().filter(|(_, call)| call.to == node);
+        let calls = state.waiting.iter();
+        let calls = calls.filter(|(_, call)| call.to == node && call.lifetime <= ended);
         for number in Vec::from_iter(calls.map(|(number, _)| *number)) {
             state.fail(number);
         }
+    }
+}
+
+/// Fails its call when it is dropped, also by a caller that is cancelled.
+struct SentCall<'a> {
+    calls: &'a PendingCalls,
+    number: u64,
+    response: oneshot::Receiver<CallResponse>,
+    end: Instant,
+}
+
+impl SentCall<'_> {
+    async fn response(mut self) -> Option<CallResponse> {
+        timeout_at(self.end, &mut self.response).await.ok()?.ok()
+    }
+}
+
+impl Drop for SentCall<'_> {
+    fn drop(&mut self) {
+        self.calls.state.lock().fail(self.number);
+    }
+}
+
+/// The attempts to have one request served by a queue's leader.
+pub(super) struct Attempts {
+    pub(super) end: Instant,
+    /// When the first attempt began that may have been served without an answer.
+    unanswered_since: Option<Instant>,
+    delay: Duration,
+}
+
+impl Attempts {
+    pub(super) fn unanswered_for(&self) -> Option<Duration> {
+        self.unanswered_since.map(|since| since.elapsed())
+    }
+
+    pub(super) fn on_response(&mut self, started_at: Instant, response: Option<&CallResponse>) {
+        if let None | Some(CallResponse::Error(WireError::Interrupted)) = response {
+            self.unanswered_since.get_or_insert(started_at);
+        }
+    }
+
+    /// Waits before the next attempt. Returns false if no time is left for one.
+    pub(super) async fn pause(&mut self) -> bool {
+        sleep(self.delay).await;
+        self.delay = (self.delay * 2).min(RETRY_DELAY_MAX);
+        Instant::now() < self.end
     }
 }
 
@@ -144,6 +211,15 @@ pub(crate) enum CallError {
 pub(crate) fn no_leader_refusal(queue: &Queue) -> Refusal {
     let Queue { name, vhost, .. } = queue;
     let what = format!("queue '{name}' in vhost '{vhost}' has no reachable leader");
+    Refusal::NoMajority { what: what.into() }
+}
+
+pub(super) fn unknown_outcome(queue: &Queue) -> Refusal {
+    let Queue { name, vhost, .. } = queue;
+    let what = format!(
+        "the leader of queue '{name}' in vhost '{vhost}' was lost during the request, which may have \
+         run; check the queue before you repeat it"
+    );
     Refusal::NoMajority { what: what.into() }
 }
 
@@ -177,16 +253,28 @@ impl Replication {
         }
     }
 
+    /// Sends a message in the session with a node. Returns false if there is none.
     pub(super) fn send_to(&self, to: NodeId, message: &Wire) -> bool {
-        let Some(bytes) = protocol::encode(message) else {
-            return false;
-        };
-        match message {
+        protocol::encode(message).is_some_and(|bytes| self.links.session_message(to, &bytes))
+    }
+
+    /// Sends a message that is lost with its link. It is for state that is repeated anyway, and that
+    /// would mislead if it came late.
+    pub(super) fn send_unreliably(&self, to: NodeId, message: &Wire) -> bool {
+        protocol::encode(message).is_some_and(|bytes| match message {
             // A lease that expires behind a large message would stall all clients of the node.
             Wire::LeaseRequest { .. } | Wire::LeaseGrant { .. } => {
                 self.links.urgent_message(to, &bytes)
             }
             _ => self.links.message(to, &bytes),
+        })
+    }
+
+    /// Returns a settlement in a form that the node can read.
+    pub(super) fn wire_settlement(&self, to: NodeId, how: Settlement) -> WireSettlement {
+        match how {
+            Settlement::AutoAck if !self.uses_receipts(to) => WireSettlement::Ack,
+            how => WireSettlement::of(how),
         }
     }
 
@@ -207,43 +295,90 @@ impl Replication {
         call: Call,
         time_limit: Duration,
     ) -> Option<CallResponse> {
+        let end = Instant::now() + time_limit;
+        self.links.is_up(to).then_some(())?;
+        let sent = self.send_call(to, queue, call, (end, Lifetime::Link))?;
+        sent.response().await
+    }
+
+    fn send_call(
+        &self,
+        to: NodeId,
+        queue: QueueId,
+        call: Call,
+        (end, lifetime): (Instant, Lifetime),
+    ) -> Option<SentCall<'_>> {
         let calls = &self.pending_calls;
-        let (number, receiver) = calls.add(to, GetRequest::of(queue, &call));
-        let is_sent = self.send_to(
-            to,
-            &Wire::Call {
+        let (number, response) = calls.add(to, GetRequest::of(queue, &call), lifetime);
+        let sent = SentCall {
+            calls,
+            number,
+            response,
+            end,
+        };
+        let message = if self.links.supports(to, Capability::Sessions) {
+            let left = end.saturating_duration_since(Instant::now());
+            let valid_for = left - (left / 10).min(DEADLINE_MARGIN_MAX);
+            let deadline_ms = self.links.clock_ms() + valid_for.as_millis() as u64;
+            Wire::TimedCall {
+                deadline_ms,
                 number,
                 queue,
                 call,
-            },
-        );
-        if !is_sent {
-            calls.state.lock().waiting.remove(&number);
-            return None;
-        }
-        let response = timeout(time_limit, receiver).await;
-        calls.state.lock().fail(number);
-        response.ok()?.ok()
+            }
+        } else {
+            Wire::Call {
+                number,
+                queue,
+                call,
+            }
+        };
+        self.send_to(to, &message).then_some(sent)
     }
 
-    /// Calls the queue's leader. The reattach of a consumer is given up as soon as another node
-    /// leads, because that node's resync would end before the link to a silent leader times out.
-    async fn call_while_leader(
+    /// Waits for the response of a queue's leader until another node leads. That node's resync would
+    /// end long before the session with a silent leader does.
+    async fn response_while_leader(
         &self,
         leader: NodeId,
         queue: &Queue,
-        call: &Call,
+        sent: SentCall<'_>,
     ) -> Option<CallResponse> {
-        let is_reattach = matches!(call, Call::AttachWithTag(..));
         let replaced = async {
-            while [Leader::Remote(leader), Leader::Unknown].contains(&self.queue_leader(queue)) {
+            while [Leader::Remote(leader), Leader::Unknown].contains(&self.queue_leader(queue))
+                && self.context().has_queue(queue.id)
+                && !self.is_stopping()
+            {
                 sleep(RETRY_DELAY_MAX).await;
             }
+            // An answer is usually on its way, after a transfer or a deletion.
+            sleep(RETRY_DELAY_MAX).await;
         };
         tokio::select! {
             biased;
-            response = self.call(leader, queue.id, call.clone()) => response,
-            () = replaced, if is_reattach => None,
+            response = sent.response() => response,
+            () = replaced => None,
+        }
+    }
+
+    /// Waits until a queue's leader has handled all earlier messages, and its own have arrived.
+    pub(super) async fn round_trip(&self, leader: NodeId, queue: &Queue) {
+        let limits = (self.attempts_for(queue).end, Lifetime::Session);
+        if let Some(sent) = self.send_call(leader, queue.id, Call::Counts, limits) {
+            self.response_while_leader(leader, queue, sent).await;
+        }
+    }
+
+    /// A classic queue gets no other leader, so a request waits for as long as its node may be silent.
+    pub(super) fn attempts_for(&self, queue: &Queue) -> Attempts {
+        let mut time_limit = Duration::from_millis(REMOTE_CALL_MS_MAX);
+        if matches!(queue.driver, QueueDriver::Remote(_)) && self.has_epochs() {
+            time_limit = time_limit.max(self.options.node_timeout + 2 * DEADLINE_MARGIN_MAX);
+        }
+        Attempts {
+            end: Instant::now() + time_limit,
+            unanswered_since: None,
+            delay: RETRY_DELAY_MIN,
         }
     }
 
@@ -255,42 +390,75 @@ impl Replication {
         queue: &Queue,
         call: Call,
     ) -> Result<Option<(NodeId, CallResponse)>, CallError> {
-        let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
-        let takes_ready = matches!(call, Call::Get { .. } | Call::Purge);
-        let mut pause = RETRY_DELAY_MIN;
+        let attempts = &mut self.attempts_for(queue);
+        self.call_leader_in(queue, attempts, |_| Some(call.clone()))
+            .await
+    }
+
+    /// Like `call_leader`, for a call that depends on the earlier attempts. `next_call` returns `None`
+    /// if it must not be repeated.
+    pub(super) async fn call_leader_in(
+        &self,
+        queue: &Queue,
+        attempts: &mut Attempts,
+        next_call: impl Fn(&Attempts) -> Option<Call>,
+    ) -> Result<Option<(NodeId, CallResponse)>, CallError> {
         loop {
+            let call =
+                next_call(attempts).ok_or_else(|| CallError::Refused(unknown_outcome(queue)))?;
+            let takes_ready = matches!(
+                call,
+                Call::Get { .. } | Call::Purge | Call::LoggedPurge { .. }
+            );
+            let limits = (attempts.end, Lifetime::Session);
             match self.queue_leader(queue) {
                 // Wait while the group is fenced: a message that a client holds may count as ready.
                 Leader::Local if takes_ready && self.context().is_fenced(queue.driver) => {}
                 Leader::Local => return Ok(None),
-                Leader::Remote(node) => match self.call_while_leader(node, queue, &call).await {
-                    Some(CallResponse::Error(WireError::Unavailable)) | None => {}
-                    Some(CallResponse::Error(error)) => {
-                        return Err(CallError::Queue(error.queue_error()));
+                Leader::Remote(node)
+                    if self.links.is_up(node)
+                        && let Some(sent) = self.send_call(node, queue.id, call, limits) =>
+                {
+                    let started_at = Instant::now();
+                    let response = self.response_while_leader(node, queue, sent).await;
+                    attempts.on_response(started_at, response.as_ref());
+                    match response {
+                        Some(CallResponse::Error(
+                            WireError::Unavailable | WireError::Interrupted,
+                        ))
+                        | None => {}
+                        Some(CallResponse::Error(WireError::OutcomeUnknown)) => {
+                            return Err(CallError::Refused(unknown_outcome(queue)));
+                        }
+                        Some(CallResponse::Error(error)) => {
+                            return Err(CallError::Queue(error.queue_error()));
+                        }
+                        Some(response) => return Ok(Some((node, response))),
                     }
-                    Some(response) => return Ok(Some((node, response))),
-                },
-                Leader::Unknown => {}
+                }
+                Leader::Remote(_) | Leader::Unknown => {}
             }
-            if self.context().queue(queue.id).is_none() {
-                return Err(CallError::Queue(QueueError::BeingDeleted));
-            }
+            let is_classic = matches!(queue.driver, QueueDriver::Remote(_));
             // rabbitmq: a classic queue is unavailable while its home node is down, and operations
             // on it fail at once.
-            if let QueueDriver::Remote(_) = queue.driver
-                && !self.links.is_up(queue.home)
-            {
-                return Err(CallError::Refused(Refusal::QueueDown {
-                    node: self.node_name(queue.home).into(),
-                    queue: queue.name.clone(),
-                    vhost: queue.vhost.clone(),
-                }));
+            let is_down = is_classic && self.has_given_up_on(queue.home);
+            if !self.context().has_queue(queue.id) {
+                return Err(CallError::Queue(QueueError::BeingDeleted));
             }
-            if Instant::now() >= end {
-                return Err(CallError::Refused(no_leader_refusal(queue)));
+            if !is_down && !self.is_stopping() && attempts.pause().await {
+                continue;
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(RETRY_DELAY_MAX);
+            return Err(CallError::Refused(
+                if is_classic && self.is_unreachable(queue.home) {
+                    Refusal::QueueDown {
+                        node: self.node_name(queue.home).into(),
+                        queue: queue.name.clone(),
+                        vhost: queue.vhost.clone(),
+                    }
+                } else {
+                    no_leader_refusal(queue)
+                },
+            ));
         }
     }
 }
@@ -312,6 +480,7 @@ mod tests {
             calls.add(
                 leader,
                 GetRequest::of(QueueId(3), &Call::Get { channel_id, no_ack }),
+                Lifetime::Session,
             )
         };
         let is_requeued = |number| {
@@ -337,10 +506,14 @@ mod tests {
         let (dropped, _) = get(false);
         assert!(is_requeued(dropped));
 
+        let (patient, _response) = get(false);
+        calls.fail_calls_to(leader, Lifetime::Link);
+        assert!(!is_requeued(patient));
+
         let ((failed, _first), (without_ack, _second)) = (get(false), get(true));
-        calls.fail_calls_to(leader);
+        calls.fail_calls_to(leader, Lifetime::Session);
         assert!(is_requeued(failed));
         assert!(!is_requeued(failed), "it is requeued once");
-        assert!(!is_requeued(without_ack));
+        assert!(is_requeued(without_ack), "it has no receipt");
     }
 }

@@ -7,11 +7,14 @@ use super::Replication;
 impl Replication {
     /// Runs the periodic work of the cluster protocols. Called by the broker's tick task.
     pub(crate) fn tick_cluster(self: &Arc<Self>) {
+        self.tick_epochs();
         self.remote_channels.drop_unused();
         self.remote_channels.resume(self);
         self.tick_attachments();
         self.respond_to_resyncs();
         self.tick_resyncs();
+        self.tick_silent_nodes();
+        self.tick_deletions();
         self.resume_unfenced_groups();
         self.tick_settlements();
         self.tick_comparisons();

@@ -87,7 +87,7 @@ impl ControlExchange {
             return Ok(false);
         };
         Ok(match self {
-            ControlExchange::Deadline => node.extend_timeout(&queue, named.id, unsettled.entry),
+            ControlExchange::Deadline => node.extend_timeout(&queue, &named, unsettled.entry),
             ControlExchange::Reason => {
                 node.set_application_reason(&queue, named.id, unsettled.entry, reason)
             }

@@ -154,6 +154,13 @@ impl Node {
             .is_some_and(|replication| replication.is_unreachable(node))
     }
 
+    /// Returns whether `node` is another node whose clients are gone, to all appearances.
+    pub(super) fn has_given_up_on(&self, node: NodeId) -> bool {
+        self.replication
+            .as_ref()
+            .is_some_and(|replication| replication.has_given_up_on(node))
+    }
+
     /// Returns whether the node is serving clients although it may have missed metadata changes.
     pub(crate) fn is_cut_off(&self) -> bool {
         self.replication

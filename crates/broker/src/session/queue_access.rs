@@ -9,16 +9,21 @@ use broker_core::audit::Action;
 use broker_core::metadata::{MetadataChange, QueueDeletion};
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Settlement};
 use broker_core::refusal::StreamError;
+use broker_core::settings::QueueKind;
 use cluster::NodeId;
 
 use super::node::Node;
 use crate::base::offload;
 use crate::client::channel_state::ChannelState;
+use crate::engine::direct_reply::remote_requester_node;
 use crate::queue::{Deferred, Queue, QueueRole};
 use crate::replication::failover::settle_replay::LastSettlements;
 use crate::replication::proxy::queue_ops::RemoteFetched;
-use crate::replication::rpc::CallError;
+use crate::replication::rpc::{CallError, no_leader_refusal};
 use crate::stats::audit_scope::AuditScope;
+
+/// How often a conditional deletion is checked again after it has become void.
+const DELETION_ATTEMPTS_MAX: u32 = 8;
 
 impl Node {
     /// Adds a consumer to a queue.
@@ -93,6 +98,22 @@ impl Node {
         }
     }
 
+    /// Waits until the queue's leader has handled this node's earlier requests, so that clients of
+    /// other nodes see their effects.
+    pub(super) async fn await_leader(&self, queue: &Queue) {
+        if let Some(replication) = &self.replication {
+            Box::pin(replication.await_leader(queue)).await;
+        }
+    }
+
+    /// Returns whether a requester with this direct reply address exists on any node.
+    pub(super) async fn has_requester(&self, name: &str) -> bool {
+        match (&self.replication, remote_requester_node(&self.engine, name)) {
+            (Some(replication), Some((_, node))) => replication.has_requester(node, name).await,
+            _ => self.engine.direct_replies.has_local_requester(name),
+        }
+    }
+
     /// Runs `basic.get` at the queue's leader. The outer `None` means that this node is the leader,
     /// and the inner one that the queue is empty.
     pub(super) async fn get_remote(
@@ -161,9 +182,13 @@ impl Node {
     pub(super) fn extend_timeout(
         &self,
         queue: &Arc<Queue>,
-        channel: ChannelId,
+        channel: &ChannelState,
         entry: EntryId,
     ) -> bool {
+        if let Some(replication) = &self.replication {
+            replication.restart_delivery_time(channel, queue.id, entry);
+        }
+        let channel = channel.id;
         match &self.replication {
             Some(replication) if self.context().is_remote(queue) => {
                 replication.extend_timeout_remote(queue, channel, entry);
@@ -251,7 +276,30 @@ impl Node {
                 .await
                 .map(|_| 0);
         }
-        let (unused, empty) = (deletion.if_unused, deletion.if_empty);
+        for _ in 0..DELETION_ATTEMPTS_MAX {
+            let ready = self.try_delete_queue(queue, deletion.clone()).await?;
+            if deletion.id.is_none() || self.engine.metadata.read().queue(queue.id).is_none() {
+                return Ok(ready);
+            }
+        }
+        Err(no_leader_refusal(queue))
+    }
+
+    /// Checks the conditions and proposes the deletion, which is void if its round ends first.
+    async fn try_delete_queue(
+        &self,
+        queue: &Queue,
+        mut deletion: QueueDeletion,
+    ) -> Result<u64, Refusal> {
+        // The metadata refuses conditions for a quorum queue, so that queue must not close for them.
+        let is_classic = queue.kind == QueueKind::Classic;
+        let (unused, empty) = (
+            deletion.if_unused && is_classic,
+            deletion.if_empty && is_classic,
+        );
+        if (unused || empty) && deletion.id.is_some() {
+            deletion.round = Some(self.engine.metadata.read().deletion_round());
+        }
         let counts = match &self.replication {
             Some(replication) => replication.prepare_deletion(queue, unused, empty).await?,
             None if unused || empty => Some(queue.begin_deletion_if(unused, empty)),
@@ -264,9 +312,9 @@ impl Node {
         (deletion.ready, deletion.consumers) = (ready, consumers);
         let deleted = self.apply(&MetadataChange::DeleteQueue(deletion)).await;
         if deleted.is_err() && (unused || empty) {
-            queue.cancel_deletion();
-            if let Some(replication) = &self.replication {
-                replication.cancel_deletion(queue);
+            match &self.replication {
+                Some(replication) => replication.cancel_deletion(queue),
+                None => queue.cancel_deletion(),
             }
         }
         deleted.map(|_| ready)

@@ -128,7 +128,7 @@ impl Stream {
     /// Settles deliveries of a channel. Returns how many of them were acknowledged.
     pub(crate) fn settle(&self, channel: ChannelId, entries: &[EntryId], how: Settlement) -> u64 {
         let how = match how {
-            Settlement::Ack => StreamSettlement::Ack,
+            Settlement::Ack | Settlement::AutoAck => StreamSettlement::Ack,
             Settlement::Discard(_) => StreamSettlement::Discard,
             Settlement::Requeue(_) => StreamSettlement::Requeue,
         };

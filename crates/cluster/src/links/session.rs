@@ -251,8 +251,9 @@ impl Links {
     /// Keeps the reading that was delayed least.
     fn read_clock(&self, state: &mut SessionState, status: &Status) {
         let own_ms = self.clock_ms();
-        let is_better =
-            |known: ClockReading| known.process == status.process && known.at(own_ms) > status.clock_ms;
+        let is_better = |known: ClockReading| {
+            known.process == status.process && known.at(own_ms) > status.clock_ms
+        };
         if !state.peer_clock.is_some_and(is_better) {
             state.peer_clock = Some(ClockReading {
                 process: status.process,
@@ -288,7 +289,13 @@ impl Links {
             state.status_sent_at = Some(Instant::now());
             let status = state.half.report(self.sessions.process, self.clock_ms());
             // If the link is down, another is sent when it comes up.
-            self.send(to, LinkFrameKind::SessionStatus, LogStreamId(0), 0, &status.write());
+            self.send(
+                to,
+                LinkFrameKind::SessionStatus,
+                LogStreamId(0),
+                0,
+                &status.write(),
+            );
         }
     }
 

@@ -68,6 +68,9 @@ pub(crate) fn removal_text(reason: RemovalReason) -> &'static str {
         R::Unreadable => "dropped because the stored bytes could not be read",
         R::HoldTimeout => "refused by flow control; the publisher was notified",
         R::PublisherGone => "still parked and unconfirmed when the publisher's channel closed",
+        R::QueueUnreachable => {
+            "published without confirms, and given up because the queue's node was lost"
+        }
         R::DroppedWhileBlocked => "dropped while a publisher without confirms was blocked",
     }
 }

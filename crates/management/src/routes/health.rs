@@ -85,6 +85,9 @@ pub(super) fn health_response(health: Health) -> Response {
     (status, Json(health)).into_response()
 }
 
+pub(super) const OUT_OF_SERVICE: &str = "the node has been cut off from its cluster for longer than \
+     cluster.node_timeout; use another node, and check the links between the nodes";
+
 /// Serves checks that pass whenever the broker responds: a vhost, or any other component, cannot be
 /// down on its own.
 async fn always_ok() -> Response {
@@ -94,6 +97,8 @@ async fn always_ok() -> Response {
 async fn in_service(State(api): State<Api>) -> Response {
     health_response(if api.broker().is_drained() {
         Health::failed("the node is in maintenance mode")
+    } else if api.broker().is_out_of_service() {
+        Health::failed(OUT_OF_SERVICE)
     } else {
         Health::ok()
     })
@@ -176,7 +181,9 @@ async fn ready(State(api): State<Api>) -> Response {
         .iter()
         .any(|open| matches!(open.protocol, "amqp" | "amqp/ssl"));
     let lets_in = *api.broker().watch_accepting().borrow();
-    health_response(if serves && lets_in {
+    health_response(if api.broker().is_out_of_service() {
+        Health::failed(OUT_OF_SERVICE)
+    } else if serves && lets_in {
         Health::ok()
     } else {
         Health::failed("no active listeners for AMQP/AMQPS")

@@ -340,5 +340,10 @@ async fn aliveness(Path(vhost): Path<String>, State(api): State<Api>) -> Result<
     metadata
         .vhost(&VhostName::new(vhost))
         .map_err(|_| ApiError::ObjectNotFound)?;
+    if api.broker().is_out_of_service() {
+        return Err(ApiError::Unavailable(
+            super::health::OUT_OF_SERVICE.to_owned(),
+        ));
+    }
     Ok(Json(Health::ok()))
 }

@@ -337,6 +337,7 @@ async fn delete(
     let operation = Operation::QueueDelete { queue: &queue };
     caller.authorize(&api, &vhost, &operation).await?;
     let deletion = QueueDeletion {
+        round: None,
         id: None,
         vhost,
         queue: record.name.clone(),

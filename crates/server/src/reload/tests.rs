@@ -127,6 +127,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("cluster.secret", "other"),
     ("cluster.tls", "true"),
     ("cluster.group_size", "5"),
+    ("cluster.node_timeout", "10s"),
     ("cluster.target_size", "3"),
 ];
 

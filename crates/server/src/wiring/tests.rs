@@ -63,6 +63,7 @@ const HTTP_BACKEND: &str = include_str!("../../../../integration-tests/clients/h
 const AUDIT: &str = include_str!("../../../../integration-tests/clients/audit.rs");
 const LINKS: &str = include_str!("../../../../integration-tests/cluster/link_security.rs");
 const MEMBERS: &str = include_str!("../../../../integration-tests/cluster/replicas.rs");
+const SILENT_NODE: &str = include_str!("../../../../integration-tests/cluster/silent_node.rs");
 const MEMBERSHIP: &str = include_str!("../../../../integration-tests/cluster/membership.rs");
 
 /// Keys that take effect only together with others, or that bypass `wiring`. Each is listed with
@@ -243,6 +244,11 @@ const COVERED_BY: &[(&str, &str, &str)] = &[
         "cluster.group_size",
         MEMBERS,
         "a_cluster_may_be_larger_than_its_groups",
+    ),
+    (
+        "cluster.node_timeout",
+        SILENT_NODE,
+        "the_epoch_of_a_silent_node_ends_after_the_node_timeout",
     ),
 ];
 

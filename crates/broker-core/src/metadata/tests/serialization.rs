@@ -71,6 +71,7 @@ fn ids_are_never_given_twice_even_after_a_restore() {
         group: None,
     });
     let delete = MetadataChange::DeleteQueue(QueueDeletion {
+        round: None,
         id: None,
         vhost,
         queue: "q".into(),

@@ -1,7 +1,7 @@
 //! [`PlainPublishes`]: tracks whether the *plain* publishes of a channel, those with neither
 //! confirms nor a transaction, are stored. `close-ok` is their only acknowledgement.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use broker_core::Refusal;
 use parking_lot::Mutex;
@@ -16,6 +16,7 @@ pub(crate) struct PlainPublishes {
     pending: AtomicU64,
     /// Why the first message was lost. A rule of its queue, such as `reject-publish`, is no loss.
     loss: Mutex<Option<Box<Refusal>>>,
+    is_loss_reported: AtomicBool,
     changed: Notify,
 }
 
@@ -43,6 +44,12 @@ impl PlainPublishes {
             drop(loss);
             self.changed.notify_waiters();
         }
+    }
+
+    /// Returns the loss once, so that the client is told of it once.
+    pub(crate) fn take_unreported_loss(&self) -> Option<Refusal> {
+        let loss = self.loss.lock().as_deref().cloned()?;
+        (!self.is_loss_reported.swap(true, Ordering::AcqRel)).then_some(loss)
     }
 
     /// Returns whether all messages are stored or one is lost, or `None` if that is still open.

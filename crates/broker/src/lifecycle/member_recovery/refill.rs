@@ -328,7 +328,9 @@ impl Refill {
                             items.insert(id, (id, attributes.pack(), blob));
                         }
                     }
-                    BatchCommand::Remove { queue, entries } if queue == own && index <= covered => {
+                    BatchCommand::Remove { queue, entries, .. }
+                        if queue == own && index <= covered =>
+                    {
                         self.removed.extend(entries.iter());
                     }
                     _ => {}

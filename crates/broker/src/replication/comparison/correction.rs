@@ -60,7 +60,7 @@ impl RemovalWatch {
             .flatten()
             .map_while(Result::ok)
         {
-            if let BatchCommand::Remove { queue, entries } = command
+            if let BatchCommand::Remove { queue, entries, .. } = command
                 && queue == watched.0
             {
                 state.removed.extend(entries.iter());

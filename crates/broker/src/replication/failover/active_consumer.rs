@@ -1,8 +1,8 @@
 //! Keeps a queue's single active consumer across a change of leader.
 //!
 //! Consumers attach to a new leader in any order, so it cannot tell which one was active. The
-//! leader therefore announces each change, and the consumer's own node remembers it. When that node
-//! attaches the consumer again, it reports that the consumer was active. The leader follows such a
+//! leader therefore announces each change, and every node remembers it. When the consumer's own node
+//! attaches it again, it reports that the consumer was active. The leader follows such a
 //! report only during its resync, when it has neither delivered nor announced anything. It answers
 //! a later one by announcing its own choice again.
 
@@ -22,17 +22,17 @@ impl Replication {
     pub(in crate::replication) fn broadcast_active_consumer(
         &self,
         queue: QueueId,
-        consumer: ConsumerId,
+        consumer: Option<ConsumerId>,
     ) {
         self.attachments.set_active(queue, consumer);
-        let consumer = consumer.0;
+        let consumer = consumer.map_or(0, |own| own.0);
         for node in self.other_nodes() {
             self.send_to(node, &Wire::ActiveConsumer { queue, consumer });
         }
     }
 
     /// Handles an announcement. One from a replaced leader is ignored. So is one from a leader that
-    /// this node cannot reach: that leader has dropped the consumers of the nodes that it cannot hear,
+    /// this node has given up on: that leader has dropped the consumers of the nodes that it cannot hear,
     /// and may be about to be replaced. If it stays, it answers the report that follows the reconnect.
     pub(in crate::replication) fn on_active_consumer(
         &self,
@@ -44,8 +44,9 @@ impl Replication {
             .context()
             .queue(queue)
             .map(|queue| self.queue_leader(&queue));
-        if leader == Some(Leader::Remote(from)) && !self.is_unreachable(from) {
-            self.attachments.set_active(queue, consumer);
+        if leader == Some(Leader::Remote(from)) && !self.has_given_up_on(from) {
+            self.attachments
+                .set_active(queue, Some(consumer).filter(|own| own.0 != 0));
         }
     }
 
@@ -57,7 +58,7 @@ impl Replication {
         queue: &Arc<Queue>,
         consumer: ConsumerId,
     ) {
-        if !self.attachments.is_active(queue.id, consumer) {
+        if self.attachments.active_consumer(queue.id) != Some(consumer) {
             return;
         }
         if leader == self.me() {

@@ -44,13 +44,16 @@ impl Replication {
         if DEAD_LETTER_RETRIES_S.contains(&since_change_s) {
             self.engine.retry_dead_letters_of(|_| true);
         }
-        self.delete_orphaned_queues();
+        if !self.has_epochs() {
+            self.delete_orphaned_queues();
+        }
+        self.sample_delivery_times();
         self.end_closed_connections();
         self.broadcast_depths();
     }
 
     /// Deletes the transient queues of nodes that have been unreachable for too long. Only the
-    /// metadata leader does this.
+    /// metadata leader does this, and only while a node runs release 0.3.0.
     ///
     /// While such a queue is still bound, every publish that is routed to it is nacked, even if
     /// other queues accept it.

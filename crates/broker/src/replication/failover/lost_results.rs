@@ -17,7 +17,7 @@ use cluster::RequestId;
 use parking_lot::Mutex;
 
 use crate::format::batch::{BatchCommand, BatchCommands, request_id};
-use crate::format::outcome::{LOST, QUEUE_DELETED};
+use crate::format::outcome::QUEUE_DELETED;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
@@ -135,7 +135,8 @@ impl LostResults {
                             && (queue.rejecting_limits().is_none() || within.contains(&target)) => {
                     }
                     Some(_) if batch.committed_by.elapsed() < APPLY_WAIT_MAX => return None,
-                    Some(_) => answer.push(position | LOST),
+                    // Its limit may have refused it, which is no loss.
+                    Some(_) => answer.push(position),
                 }
             }
         }

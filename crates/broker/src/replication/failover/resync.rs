@@ -7,7 +7,8 @@
 //!
 //! The leader calls [`Replication::start_resync`]. Each node, including the leader itself, responds
 //! in `respond_to_resyncs` once its consumers are attached to the new leader. The leader waits at
-//! most [`RESYNC_TIMEOUT`] for a response.
+//! most [`RESYNC_TIMEOUT`] for a response. A node that has not responded is *absent*, until it does or
+//! its epoch ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,10 +29,13 @@ use crate::format::ids::stream_of;
 use crate::queue::context::QueueContext;
 use crate::queue::{Deferred, Queue, QueueDriver};
 use crate::replication::Replication;
-use crate::replication::protocol::{Wire, WireCause, WireSettlement};
+use crate::replication::protocol::{Wire, WireCause};
 
 /// How long a new leader waits for a node that does not respond.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often an absent node is asked again. A request is not part of the session, because a late one
+/// would cancel the response to a later leader.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The leader's side of the resync of one group.
 pub(crate) struct Resync {
@@ -41,6 +45,8 @@ pub(crate) struct Resync {
     /// How often this node has stepped down as the leader.
     step_downs: AtomicU64,
     awaited: Mutex<Option<AwaitedNodes>>,
+    /// The absent nodes, each with the time of the last request that could be sent.
+    absent: Mutex<BTreeMap<NodeId, Option<Instant>>>,
 }
 
 struct AwaitedNodes {
@@ -54,6 +60,7 @@ impl Default for Resync {
             blocks_deliveries: AtomicBool::new(true),
             step_downs: AtomicU64::new(0),
             awaited: Mutex::default(),
+            absent: Mutex::default(),
         }
     }
 }
@@ -80,6 +87,7 @@ impl Resync {
     pub(crate) fn step_down(&self) {
         let mut missing = self.awaited.lock();
         *missing = None;
+        self.absent.lock().clear();
         self.blocks_deliveries.store(true, Ordering::Release);
         self.step_downs.fetch_add(1, Ordering::AcqRel);
     }
@@ -99,6 +107,10 @@ impl Resync {
         let unresponsive = missing.take().map(|missing| missing.nodes);
         self.blocks_deliveries.store(false, Ordering::Release);
         unresponsive
+    }
+
+    pub(super) fn absent(&self) -> Vec<NodeId> {
+        self.absent.lock().keys().copied().collect()
     }
 
     /// Returns whether deliveries are blocked until a resync has ended.
@@ -215,25 +227,59 @@ impl Replication {
     /// Starts the resync of a group that this node has just begun to lead.
     pub(crate) fn start_resync(&self, group: GroupId, resync: &Resync) {
         self.gossip.stats.request_full_scan();
-        let others = self.other_nodes().into_iter();
-        let others: BTreeSet<NodeId> = others.filter(|node| self.links.is_up(*node)).collect();
-        let me = self.me();
-        resync.begin(others.iter().copied().chain([me]).collect());
+        let (others, me) = (self.other_nodes(), self.me());
+        let reachable = others
+            .iter()
+            .copied()
+            .filter(|node| self.links.is_up(*node));
+        *resync.absent.lock() = others.iter().map(|node| (*node, None)).collect();
+        resync.begin(reachable.chain([me]).collect());
         for node in others {
-            self.send_to(node, &Wire::ResyncRequest { group });
+            self.request_resync(group, resync, node);
         }
         // The caller holds locks, so this node's own response is left to the next tick.
         self.schedule_resync_response(group, me);
     }
 
-    /// Sends a resync request for every group that this node leads to a node whose link has come
-    /// up. That node may have missed the election, and so cannot tell that it has to respond.
+    fn request_resync(&self, group: GroupId, resync: &Resync, node: NodeId) {
+        if self.send_unreliably(node, &Wire::ResyncRequest { group })
+            && let Some(requested_at) = resync.absent.lock().get_mut(&node)
+        {
+            *requested_at = Some(Instant::now());
+        }
+    }
+
+    /// Forgets the absent nodes whose clients are gone, and asks the others again.
+    fn review_absent(&self, group: GroupId) {
+        let Some(own) = self.group(group) else { return };
+        let resync = own.machine().resync();
+        let absent = resync.absent.lock().clone();
+        for (node, requested_at) in absent {
+            let is_member = self.nodes.address(node).is_some();
+            if !self.has_epochs()
+                || !is_member
+                || self.is_refusing(node)
+                || self.epoch_of(node).has_ended
+            {
+                resync.absent.lock().remove(&node);
+            } else if requested_at.is_none_or(|at| at.elapsed() >= REQUEST_INTERVAL)
+                && self.links.is_connected(node)
+                && own.has_quorum_lease()
+            {
+                resync.wait_also_for(node);
+                self.request_resync(group, resync, node);
+            }
+        }
+    }
+
+    /// Sends a resync request for every group that this node leads to a node whose session has
+    /// begun. That node may have missed the election, and so cannot tell that it has to respond.
     pub(in crate::replication) fn request_resyncs_from(&self, node: NodeId) {
         for group in GroupId::up_to(self.engine.group_count) {
             // The request of a replaced leader would cancel the response to its successor.
             if let Some(own) = self.group(group).filter(|own| own.has_quorum_lease()) {
                 own.machine().resync().wait_also_for(node);
-                self.send_to(node, &Wire::ResyncRequest { group });
+                self.request_resync(group, own.machine().resync(), node);
             }
         }
     }
@@ -249,8 +295,8 @@ impl Replication {
         }
     }
 
-    /// Schedules a full resync response for every group that `node` leads, after its link was
-    /// re-established. Messages on the old link may have been lost, and `node` has requeued the
+    /// Schedules a full resync response for every group that `node` leads, at the start of a
+    /// session. Messages of the previous one may have been lost, and `node` has requeued the
     /// unacknowledged deliveries of this node's clients.
     pub(in crate::replication) fn resync_after_reconnect(&self, node: NodeId) {
         for group in GroupId::up_to(self.engine.group_count)
@@ -298,6 +344,7 @@ impl Replication {
                 _ => continue,
             }
             drop(pending);
+            self.report_delivery_ages(group, leader);
             if leader == self.me() {
                 self.on_resync_done(leader, group)
             } else {
@@ -329,7 +376,7 @@ impl Replication {
                 continue;
             }
             let entries = entries.iter().map(|entry| entry.0).collect();
-            let how = WireSettlement::of(how);
+            let how = self.wire_settlement(leader, how);
             let settled = Wire::ReplaySettlements {
                 queue,
                 entries,
@@ -412,6 +459,9 @@ impl Replication {
 
     /// Handles a node's message that its resync response is complete.
     pub(in crate::replication) fn on_resync_done(&self, from: NodeId, group: GroupId) {
+        if let Some(own) = self.group(group) {
+            own.machine().resync().absent.lock().remove(&from);
+        }
         self.advance_resync(group, |node| node == from);
     }
 
@@ -425,12 +475,14 @@ impl Replication {
     }
 
     fn advance_resync(&self, group: GroupId, is_done: impl Fn(NodeId) -> bool) {
+        self.review_absent(group);
         let own = self.group(group);
         let Some(unresponsive) =
             own.and_then(|own| own.machine().resync().stop_waiting_for(is_done))
         else {
             return;
         };
+        let this = self.weak_self.clone();
         self.with_queues_in_background(group, move |engine, queues| {
             if !unresponsive.is_empty() && !queues.is_empty() {
                 let nodes: Vec<u64> = unresponsive.iter().map(|node| node.0).collect();
@@ -441,6 +493,8 @@ impl Replication {
                      unacknowledged messages, which may be redelivered"
                 );
             }
+            this.upgrade()
+                .inspect(|this| this.void_earlier_expiries(queues));
             queues.iter().for_each(|queue| engine.activate_queue(queue));
         });
     }

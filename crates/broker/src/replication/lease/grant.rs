@@ -72,7 +72,7 @@ impl Replication {
         if from == self.me() {
             return self.on_lease_grant(from, requested_ms, last_index);
         }
-        self.send_to(
+        self.send_unreliably(
             from,
             &Wire::LeaseGrant {
                 requested_ms,

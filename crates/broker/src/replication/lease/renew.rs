@@ -187,7 +187,7 @@ impl Replication {
         if leader == self.me() {
             self.on_lease_request(leader, requested_ms);
         } else {
-            self.send_to(leader, &Wire::LeaseRequest { requested_ms });
+            self.send_unreliably(leader, &Wire::LeaseRequest { requested_ms });
         }
     }
 

@@ -72,7 +72,7 @@ impl Replication {
     /// Asks another node to rebalance the groups that it leads.
     pub(crate) fn request_rebalance(&self, node: NodeId) {
         // A failed send can be ignored, because a node that is down leads nothing.
-        let _ = self.send_to(node, &Wire::Rebalance);
+        let _ = self.send_unreliably(node, &Wire::Rebalance);
     }
 
     pub(crate) async fn replica_status(

@@ -85,7 +85,7 @@ fn pause_and_removal_reasons_keep_their_numbers() {
         "Acked AutoAcked Discarded Expired MaxLength DeliveryLimit Refused Purged QueueDeleted \
          Retention DeadLettered DefaultDeadLetterQueue DeadLetterUnroutable DeadLetterCycle \
          DeadLetterRefused DeadLetterDropped Unreadable HoldTimeout PublisherGone \
-         DroppedWhileBlocked Duplicate Replaced DiscardedByOperator"
+         DroppedWhileBlocked Duplicate Replaced DiscardedByOperator QueueUnreachable"
     );
     for (position, reason) in RemovalReason::ALL.into_iter().enumerate() {
         assert_eq!(reason as usize, position);

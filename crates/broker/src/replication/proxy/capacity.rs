@@ -23,7 +23,7 @@ impl Replication {
     }
 
     pub(crate) fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>) {
-        self.send_to(leader, &Wire::Blocked { queue, reports });
+        self.send_unreliably(leader, &Wire::Blocked { queue, reports });
     }
 
     fn send_grants(
@@ -38,7 +38,7 @@ impl Replication {
             grants,
             leader,
         };
-        self.send_to(NodeId(to), &message);
+        self.send_unreliably(NodeId(to), &message);
     }
 
     /// Sends grants, each paired with the id of its node, in one message per node.

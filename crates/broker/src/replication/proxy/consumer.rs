@@ -1,7 +1,7 @@
 //! This node's consumers on queues that another node leads or may come to lead.
 //!
 //! A consumer is *attached* to the leader of its queue, and its [`Attachment`] records which node
-//! that is. When the leader changes or the link to it breaks, the consumer is attached again
+//! that is. When the leader changes or the session with it ends, the consumer is attached again
 //! together with its unacknowledged deliveries, so that its acks stay valid (`reattach`).
 
 mod prefetch;
@@ -95,10 +95,10 @@ impl Attachment {
     /// Returns whether a delivery from `node` is accepted.
     ///
     /// A delivery that was in flight when the consumer moved was not reported as unacknowledged. It
-    /// is ignored, because the current leader delivers it again in its original order. A no-ack
-    /// delivery is always accepted, because it was settled when it was sent and arrives only once.
-    fn accepts_from(&self, node: NodeId) -> bool {
-        self.consumer.no_ack || self.is_attached_to(node) || !self.was_attached
+    /// is ignored, because the current leader delivers it again in its original order. One that
+    /// `is_settled` when it is sent is always accepted, because it arrives only once.
+    fn accepts_from(&self, node: NodeId, is_settled: bool) -> bool {
+        is_settled || self.is_attached_to(node) || !self.was_attached
     }
 
     /// Returns whether the consumer is attached to `node` and no other attach is in progress.
@@ -150,9 +150,18 @@ impl Attachments {
         }
     }
 
+    /// Like `on_consumer_cancelled`, unless the consumer has moved on from that node.
+    pub(in crate::replication) fn on_cancelled_by(&self, node: NodeId, consumer: ConsumerId) {
+        let at = self.get(&consumer).and_then(|own| own.attached_to);
+        if at.is_none_or(|at| at == node) {
+            self.on_consumer_cancelled(consumer);
+        }
+    }
+
     /// Cancels this node's consumers of a deleted queue. The leader also cancels them, but only if
     /// it is alive and they are attached to it.
     pub(crate) fn cancel_all(&self, queue: QueueId) {
+        self.set_active(queue, None);
         for consumer in self.of_queue(queue, ChannelId(0)..=ChannelId(u64::MAX)) {
             if self.get(&consumer).is_some_and(|own| own.was_attached) {
                 self.on_consumer_cancelled(consumer);
@@ -235,6 +244,9 @@ impl Replication {
             }
             Err(error) => {
                 self.attachments.remove(id);
+                if let CallError::Refused(_) = error {
+                    self.cancel_unanswered_attach(queue, id);
+                }
                 Err(error)
             }
         }
@@ -269,10 +281,18 @@ impl Replication {
     }
 
     pub(crate) fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId) {
-        let attachment = self.attachments.remove(consumer);
-        let at = attachment.and_then(|attachment| attachment.attached_to);
-        if let Some(at) = at.filter(|at| *at != self.me()) {
-            self.send_cancel(at, queue, consumer);
+        self.flush_receipts();
+        match self.attachments.remove(consumer).map(|own| own.attached_to) {
+            Some(Some(at)) if at != self.me() => self.send_cancel(at, queue, consumer),
+            Some(None) => self.cancel_unanswered_attach(queue, consumer),
+            Some(Some(_)) | None => {}
+        }
+    }
+
+    /// Removes a consumer from the queue's leader, which may have served an attach that got no answer.
+    fn cancel_unanswered_attach(&self, queue: &Queue, consumer: ConsumerId) {
+        if let Leader::Remote(leader) = self.queue_leader(queue) {
+            self.send_cancel(leader, queue, consumer);
         }
     }
 
@@ -284,7 +304,7 @@ impl Replication {
         self.update_attachment(consumer, |_, remote_node| sender = remote_node);
         if let Some(at) = sender {
             self.pause_remote(queue, consumer, Pause::CHANNEL_FLOW);
-            self.call(at, queue.id, Call::Counts).await;
+            self.round_trip(at, queue).await;
         }
     }
 
@@ -402,6 +422,7 @@ impl Replication {
     /// Removes a closing channel's attachments to a queue. Its unsent settlements are replayed to
     /// the leader, so that those messages are not requeued with the channel's other deliveries.
     pub(crate) fn forget_channel(&self, queue: &Queue, channel: ChannelId) {
+        self.flush_receipts();
         self.context()
             .redeliveries
             .forget_channel(queue.id, channel);
@@ -441,6 +462,7 @@ impl Replication {
         }) else {
             return;
         };
+        let is_settled = no_ack && !self.uses_receipts(from);
         let mut deliveries = channel.deliveries.lock();
         // Check under the deliveries lock, which a reattach also takes to collect the consumer's
         // unacknowledged deliveries.
@@ -448,7 +470,7 @@ impl Replication {
         let is_paused = own
             .as_ref()
             .is_some_and(|own| own.paused.contains(Pause::WINDOW));
-        let counts = own.is_some_and(|own| own.accepts_from(from));
+        let counts = own.is_some_and(|own| own.accepts_from(from, is_settled));
         if !counts || !deliveries.open {
             return;
         }
@@ -476,8 +498,10 @@ impl Replication {
             redelivered,
             message,
         };
-        if no_ack {
+        if is_settled {
             self.record_no_ack_deliveries(&queue, &[entry], Some(from));
+        } else if no_ack {
+            self.receipts.add(&queue, channel.id, entry);
         }
         let outbox = &channel.connection.options.outbox;
         let waiting = outbox.push(channel.number, &[deliver]);

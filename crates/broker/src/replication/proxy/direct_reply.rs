@@ -1,15 +1,27 @@
 //! Forwards direct replies to the node of their requester.
 
+use broker_core::metadata::QueueId;
 use bytes::Bytes;
-use cluster::NodeId;
+use cluster::{Capability, NodeId};
 
 use crate::format::batch::NewMessage;
 use crate::format::message_view::MessageView;
 use crate::replication::Replication;
-use crate::replication::protocol::{Wire, WireMessage};
+use crate::replication::protocol::{Call, CallResponse, Wire, WireMessage};
 
 impl Replication {
-    /// Forwards a direct reply to the node of its requester. A lost reply is not reported.
+    /// Asks a node whether it has this requester. One that does not answer is assumed to have it.
+    pub(crate) async fn has_requester(&self, node: NodeId, name: &str) -> bool {
+        let call = Call::HasRequester(name.to_owned());
+        !self.links.supports(node, Capability::Sessions)
+            || !matches!(
+                self.call(node, QueueId(0), call).await,
+                Some(CallResponse::Counts { consumers: 0, .. })
+            )
+    }
+
+    /// Forwards a direct reply to the node of its requester, without an outcome. Most replies take
+    /// the way of publishes instead; see `Route::reply_group`.
     pub(crate) fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
         let owner = Bytes::copy_from_slice(reply.body);
         let message = WireMessage::of(&MessageView {

@@ -2,22 +2,25 @@
 //!
 //! Such queues have no replica group that could forward a batch. [`RemoteGroup`] takes its place:
 //! it sends each batch to the queues' home node, which responds with the positions of the rejected
-//! messages. If the link breaks, all pending batches are rejected.
+//! messages. The nodes' session carries both across broken links. If it ends, the pending batches are
+//! given up.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+use broker_core::Timestamp;
 use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
+use broker_core::queue::RemovalReason;
 use bytes::Bytes;
 use cluster::{
-    AppliedObserver, Batch, CallIds, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
-    ReplicaGroup, Role,
+    AppliedObserver, Batch, CallIds, Capability, GroupStatus, MemberChange, MemberError, NodeId,
+    ProposeError, ReplicaGroup, Role,
 };
 use parking_lot::{Mutex, RwLock};
 
-use crate::engine::complete;
+use crate::base::clock;
 use crate::engine::route::Route;
 use crate::engine::transient::TransientBatch;
 use crate::format::batch::{
@@ -45,7 +48,7 @@ pub(crate) struct RemoteGroup {
 #[derive(Default)]
 pub(in crate::replication) struct RemoteBatches {
     numbers: CallIds,
-    waiting: Mutex<HashMap<u64, RemoteBatch>>,
+    waiting: Mutex<BTreeMap<u64, RemoteBatch>>,
 }
 
 struct RemoteBatch {
@@ -91,9 +94,16 @@ impl ReplicaGroup<Completion> for Arc<RemoteGroup> {
         let mut waiting = published.waiting.lock();
         // Send under the lock, so that the response cannot be handled before the batch is
         // registered.
-        let message = Wire::Publish {
-            number,
-            batch: payload.clone(),
+        let batch = payload.clone();
+        let message = if this.links.supports(self.to, Capability::Sessions) {
+            let now_ms = clock::now().0;
+            Wire::TimedPublish {
+                now_ms,
+                number,
+                batch,
+            }
+        } else {
+            Wire::Publish { number, batch }
         };
         if !this.send_to(self.to, &message) {
             drop(waiting);
@@ -221,6 +231,7 @@ impl Replication {
         from: NodeId,
         number: u64,
         batch: &[u8],
+        sent_at: Option<Timestamp>,
     ) {
         // The count starts at one, which is released when all messages have been submitted.
         let receipt = Arc::new(RemoteBatchReceipt {
@@ -232,7 +243,10 @@ impl Replication {
             limited: Mutex::default(),
         });
         let mut place = 0;
-        if let Err(fault) = self.submit_remote_batch(batch, &receipt, &mut place) {
+        let clock_offset_ms =
+            sent_at.map_or(0, |at| clock::now().0.wrapping_sub(at.0).cast_signed());
+        if let Err(fault) = self.submit_remote_batch((batch, clock_offset_ms), &receipt, &mut place)
+        {
             tracing::error!(node = from.0, %fault, "rejected an unreadable batch from another node");
             let rest = place..publishes_max(batch) as u32;
             rest.for_each(|position| receipt.reject_as_lost(position));
@@ -241,10 +255,10 @@ impl Replication {
     }
 
     /// Submits the messages of a batch, up to the first that cannot be read. `place` is advanced
-    /// past each one.
+    /// past each one. Their times are moved onto this node's clock.
     fn submit_remote_batch(
         &self,
-        batch: &[u8],
+        (batch, clock_offset_ms): (&[u8], i64),
         receipt: &Arc<RemoteBatchReceipt>,
         place: &mut u32,
     ) -> Result<(), BatchError> {
@@ -263,6 +277,13 @@ impl Replication {
             let blob = bytes.and_then(Blob::parse);
             let blob = blob.ok_or(BatchError::InvalidMessage(blob_at))?;
             let own = std::mem::replace(place, *place + 1);
+            if targets.iter().len() == 0 {
+                // It follows the messages before it. A barrier names no requester.
+                inline.flush(&self.engine);
+                let (replies, reply) = (&self.engine.direct_replies, blob.as_new_message());
+                replies.deliver_by_routing_key(&self.engine, &reply);
+                return Ok(());
+            }
             let mut ids = targets.iter().map(QueueId);
             // Reject a message for a queue that may not be declared here yet. It would otherwise be
             // confirmed, like a message for a deleted queue.
@@ -295,7 +316,7 @@ impl Replication {
                 .fetch_add(route.outcome_count(), Ordering::AcqRel);
             route.send(
                 &self.engine,
-                &meta,
+                &meta.on_clock_ahead_by(clock_offset_ms),
                 &blob.as_new_message(),
                 &mut inline,
                 || Completion::Peer(receipt.clone(), own),
@@ -318,27 +339,58 @@ impl Replication {
         sent.group.on_batch_completed();
     }
 
-    /// Rejects all pending batches that were sent to `node`, because no response will arrive.
-    pub(in crate::replication) fn reject_remote_batches(&self, node: NodeId) {
-        let lost: Vec<RemoteBatch> = {
-            let mut waiting = self.remote_batches.waiting.lock();
-            let numbers: Vec<u64> = waiting
-                .iter()
-                .filter(|(_, sent)| sent.group.to == node)
-                .map(|(number, _)| *number)
-                .collect();
-            numbers
-                .iter()
-                .filter_map(|number| waiting.remove(number))
-                .collect()
-        };
-        for sent in lost {
-            let group = Some(remote_group_id(sent.group.to));
+    /// Gives up the pending batches that were sent to `node`, because no response will arrive.
+    pub(in crate::replication) fn give_up_remote_batches(&self, node: NodeId, has_restarted: bool) {
+        let mut waiting = self.remote_batches.waiting.lock();
+        let lost = Vec::from_iter(waiting.extract_if(.., |_, sent| sent.group.to == node));
+        drop(waiting);
+        for (_, sent) in lost {
             self.engine
-                .drain_backlog(group, message_bytes(&sent.payload));
-            on_remote_batch_completed(&self.engine, &sent.payload);
-            complete::report_lost(&self.engine, &sent.completions);
+                .drain_backlog(Some(remote_group_id(node)), message_bytes(&sent.payload));
+            self.give_up_batch(node, has_restarted, &sent.payload, &sent.completions);
             sent.group.on_batch_completed();
         }
+    }
+
+    /// Rejects the messages of a batch for `node`, and counts those whose publishers get no nack.
+    ///
+    /// If the node is gone, so are its transient queues and its requesters. A message for them is no loss.
+    pub(in crate::replication) fn give_up_batch(
+        &self,
+        node: NodeId,
+        has_restarted: bool,
+        payload: &[u8],
+        completions: &[Completion],
+    ) {
+        on_remote_batch_completed(&self.engine, payload);
+        let is_gone = self.has_epochs()
+            && (has_restarted || self.is_refusing(node) || self.epoch_of(node).has_ended);
+        let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
+        let publishes = commands.filter_map(|command| match command {
+            BatchCommand::Publish { targets, .. } => Some(targets),
+            _ => None,
+        });
+        let are_plain = completions.iter().flat_map(|own| {
+            std::iter::repeat_n(own.plain_publisher().is_some(), own.message_count())
+        });
+        let mut answer = Vec::new();
+        for (position, (targets, is_plain)) in (0..).zip(publishes.zip(are_plain)) {
+            let mut is_lost = !is_gone;
+            for queue in targets
+                .iter()
+                .filter_map(|id| self.context().queue(QueueId(id)))
+            {
+                is_lost |= queue.is_durable;
+                if is_plain {
+                    queue.count_outside_balance(self.context(), RemovalReason::QueueUnreachable, 1);
+                }
+            }
+            if is_lost {
+                answer.push(position | LOST);
+            } else if targets.iter().len() > 0 {
+                answer.push(position);
+            }
+        }
+        self.report_remote_outcomes(completions, &answer);
     }
 }

@@ -1,5 +1,5 @@
 //! Forwards queue operations other than publishing and consuming to the queue's leader: a repeated
-//! declaration, a purge, a conditional delete, `basic.get`, and extending the timeout of a delivery
+//! declaration, a conditional delete, `basic.get`, and extending the timeout of a delivery
 //! or giving a reason for its settlement.
 //!
 //! It also handles the leader's notification that deliveries have timed out.
@@ -25,16 +25,6 @@ use crate::replication::rpc::{CallError, Leader, no_leader_refusal};
 
 /// The numbers of ready messages and of consumers.
 type Counts = (u64, u64);
-
-/// Runs a call that returns counts on a queue that this node leads. Returns `None` if the queue is
-/// about to be deleted.
-pub(in crate::replication) fn local_counts(queue: &Queue, call: &Call) -> Option<Counts> {
-    match call {
-        Call::PrepareDelete { unused, empty } => Some(queue.begin_deletion_if(*unused, *empty)),
-        Call::Redeclare if !queue.touch() => None,
-        _ => Some(queue.declare_ok_counts()),
-    }
-}
 
 /// Closes a channel that did not acknowledge a delivery from a remote queue in time.
 pub(in crate::replication) fn close_timed_out_channel(
@@ -92,10 +82,22 @@ pub(crate) async fn commit_removals(context: &QueueContext, queue: &Queue) -> Re
 }
 
 impl Replication {
+    /// Runs a call that returns counts on a queue that this node leads. Returns `None` if the queue is
+    /// about to be deleted.
+    pub(super) fn local_counts(&self, queue: &Queue, call: &Call) -> Option<Counts> {
+        match call {
+            Call::PrepareDelete { unused, empty } => {
+                Some(self.begin_deletion_if(queue, *unused, *empty))
+            }
+            Call::Redeclare if !queue.touch() => None,
+            _ => Some(queue.declare_ok_counts()),
+        }
+    }
+
     /// Runs `local_counts` on the queue's leader, because a follower's counts may be stale.
     async fn leader_counts(&self, queue: &Queue, call: Call) -> Result<Option<Counts>, Refusal> {
         match self.call_leader(queue, call.clone()).await {
-            Ok(None) => Ok(local_counts(queue, &call)),
+            Ok(None) => Ok(self.local_counts(queue, &call)),
             Ok(Some((_, CallResponse::Counts { ready, consumers }))) => {
                 Ok(Some((ready, consumers)))
             }
@@ -128,25 +130,41 @@ impl Replication {
         }
         let counts = match self.queue_leader(queue) {
             // A queue can be deleted even if its node is down.
-            Leader::Remote(node) if self.is_unreachable(node) => None,
+            Leader::Remote(node) => match self.call(node, queue.id, Call::Counts).await {
+                Some(CallResponse::Counts { ready, consumers }) => Some((ready, consumers)),
+                Some(_) => self
+                    .leader_counts(queue, Call::Counts)
+                    .await
+                    .unwrap_or_default(),
+                None => None,
+            },
             Leader::Unknown => None,
-            Leader::Local | Leader::Remote(_) => self
-                .leader_counts(queue, Call::Counts)
-                .await
-                .unwrap_or_default(),
+            Leader::Local => Some(queue.declare_ok_counts()),
         };
         Ok(Some(counts.unwrap_or_default()))
     }
 
+    /// Waits for a round trip to the queue's leader, if that is another node and reachable.
+    pub(crate) async fn await_leader(&self, queue: &Queue) {
+        if let Leader::Remote(leader) = self.queue_leader(queue)
+            && !queue.is_stream()
+            && self.links.is_connected(leader)
+        {
+            self.call(leader, queue.id, Call::Counts).await;
+        }
+    }
+
     /// Tells the queue's leader that a conditional deletion was refused.
     pub(crate) fn cancel_deletion(&self, queue: &Queue) {
-        self.send_to_leader(queue, &Wire::CancelDelete { queue: queue.id });
+        if !self.send_to_leader(queue, &Wire::CancelDelete { queue: queue.id }) {
+            self.end_deletion(queue);
+        }
     }
 
     /// Asks the queue's leader to restart the acknowledgement timeout of a delivery.
     pub(crate) fn extend_timeout_remote(&self, queue: &Queue, channel: ChannelId, entry: EntryId) {
         let entry = entry.0;
-        // If the message is lost, the timeout restarts under the next leader anyway.
+        // If the leader is replaced, the next one learns of it with the delivery's age.
         self.send_to_leader(
             queue,
             &Wire::ExtendTimeout {
@@ -182,36 +200,6 @@ impl Replication {
         matches!(self.queue_leader(queue), Leader::Remote(node) if self.send_to(node, operation))
     }
 
-    /// Purges a queue, whichever node leads it.
-    pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
-        loop {
-            match self.call_leader(queue, Call::Purge).await {
-                Ok(Some((_, CallResponse::Purged { messages }))) => return Ok(messages),
-                Ok(Some(_)) | Err(CallError::Queue(_)) => return Ok(0),
-                Err(CallError::Refused(refusal)) => return Err(refusal),
-                Ok(None) => {}
-            }
-            if let Some(purged) = self.purge_if_leading(queue).await {
-                return purged;
-            }
-        }
-    }
-
-    /// Purges a queue on this node. Returns `None` if this node does not lead it until the end. The
-    /// purge may then be incomplete, and the next leader must finish it.
-    pub(crate) async fn purge_if_leading(
-        &self,
-        queue: &Arc<Queue>,
-    ) -> Option<Result<u64, Refusal>> {
-        let leads = || !self.context().is_remote(queue);
-        // Until the resync has ended, the messages that consumers hold count as ready.
-        let messages = (leads() && !self.context().is_fenced(queue.driver))
-            .then(|| self.engine.purge_local(queue))
-            .filter(|_| leads())?;
-        let committed = commit_removals(self.context(), queue).await;
-        Some(committed.map(|()| messages))
-    }
-
     /// Runs `basic.get` on the queue's leader. Returns `None` if this node leads the queue, and
     /// `Some(None)` if the queue is empty.
     pub(crate) async fn get_remote(
@@ -229,25 +217,27 @@ impl Replication {
                 },
             )
             .await?;
-        if !no_ack
-            && let Some((
-                leader,
-                CallResponse::Fetched {
-                    entry,
-                    redelivered,
-                    message,
-                    ..
-                },
-            )) = &response
+        if let Some((
+            leader,
+            CallResponse::Fetched {
+                entry,
+                redelivered,
+                message,
+                ..
+            },
+        )) = &response
         {
-            self.send_channel_client(*leader, channel);
-            if *redelivered {
-                self.context().redeliveries.record_remote(
-                    queue,
-                    channel.id,
-                    EntryId(*entry),
-                    &message.properties,
-                );
+            let entry = EntryId(*entry);
+            if !no_ack {
+                self.send_channel_client(*leader, channel);
+                if *redelivered {
+                    let redeliveries = &self.context().redeliveries;
+                    redeliveries.record_remote(queue, channel.id, entry, &message.properties);
+                }
+            } else if self.uses_receipts(*leader) {
+                self.send_receipt(queue, channel.id, &[entry]);
+            } else {
+                self.record_no_ack_deliveries(queue, &[entry], None);
             }
         }
         Ok(match response.map(|(_, response)| response) {

@@ -28,7 +28,7 @@ pub(crate) struct Attachments {
     by_consumer: DashMap<ConsumerId, Attachment>,
     by_queue: RwLock<BTreeSet<(QueueId, ChannelId, ConsumerId)>>,
     by_connection: RwLock<BTreeSet<(ConnectionId, ConsumerId)>>,
-    /// The single active consumer of each queue whose active consumer is on this node.
+    /// The single active consumer of each replicated queue, which may be on another node.
     active: DashMap<QueueId, ConsumerId>,
 }
 
@@ -53,25 +53,19 @@ impl Attachments {
         self.by_connection
             .write()
             .remove(&(channel.connection.id, consumer));
-        self.clear_active(queue.id, consumer);
+        self.active.remove_if(&queue.id, |_, own| *own == consumer);
         Some(attachment)
     }
 
-    /// Records a queue's single active consumer, which may be on another node.
-    pub(in crate::replication) fn set_active(&self, queue: QueueId, consumer: ConsumerId) {
-        // Insert first, so that a concurrent `remove` cannot leave the entry behind.
-        self.active.insert(queue, consumer);
-        if !self.by_consumer.contains_key(&consumer) {
-            self.clear_active(queue, consumer);
+    pub(in crate::replication) fn set_active(&self, queue: QueueId, consumer: Option<ConsumerId>) {
+        match consumer {
+            Some(consumer) => drop(self.active.insert(queue, consumer)),
+            None => drop(self.active.remove(&queue)),
         }
     }
 
-    fn clear_active(&self, queue: QueueId, consumer: ConsumerId) {
-        self.active.remove_if(&queue, |_, own| *own == consumer);
-    }
-
-    pub(in crate::replication) fn is_active(&self, queue: QueueId, consumer: ConsumerId) -> bool {
-        self.active.get(&queue).is_some_and(|own| *own == consumer)
+    pub(in crate::replication) fn active_consumer(&self, queue: QueueId) -> Option<ConsumerId> {
+        self.active.get(&queue).map(|own| *own)
     }
 
     pub(in crate::replication) fn get(

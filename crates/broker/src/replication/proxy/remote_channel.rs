@@ -61,7 +61,7 @@ impl Outbox for RemoteOutbox {
                     };
                     let write = |frame: &mut Vec<u8>| delivery.write(frame);
                     this.links
-                        .write_message(self.to, delivery.bytes_max(), write)
+                        .write_session_message(self.to, delivery.bytes_max(), write)
                 }),
                 Outgoing::CancelConsumer { consumer_tag } => consumer_tag
                     .parse()
@@ -77,7 +77,7 @@ impl Outbox for RemoteOutbox {
             if is_sent == Some(false) {
                 tracing::debug!(
                     node = self.to.0,
-                    "failed to send a delivery to another node: the connection is down"
+                    "failed to send a delivery to another node: the session has ended"
                 );
             }
         }
@@ -151,33 +151,46 @@ impl RemoteChannels {
             .clone()
     }
 
-    /// Detaches and drops the channels of a node whose link is down.
-    pub(in crate::replication) fn detach_all(&self, engine: &Engine, node: NodeId) {
-        let gone: BTreeSet<ChannelId> = self
+    /// Calls `visit` with each queue that has channels of the node, and with those channels.
+    pub(in crate::replication) fn for_each_queue_of(
+        &self,
+        engine: &Engine,
+        node: NodeId,
+        mut visit: impl FnMut(&Arc<Queue>, &[ChannelId]),
+    ) {
+        let own = self
             .channels
             .iter()
-            .filter(|remote_channel| remote_channel.value().0 == node)
-            .map(|remote_channel| *remote_channel.key())
-            .collect();
-        if gone.is_empty() {
+            .filter(|channel| channel.value().0 == node);
+        let own = BTreeSet::from_iter(own.map(|channel| *channel.key()));
+        if own.is_empty() {
             return;
         }
         engine.context.over_all_queues(|| {
             for queue in engine.context.queues.iter() {
-                let own: Option<BTreeSet<ChannelId>> = queue.with_state(|state| {
-                    let channel_ids = state.clients.channels.keys().copied();
-                    channel_ids
-                        .filter(|channel| gone.contains(channel))
-                        .collect()
-                });
-                for channel in own.into_iter().flatten() {
-                    detach_remote_channel(engine, &queue, channel, ReturnCause::NodeDown);
+                let channels = queue.channels_where(|channel| own.contains(&channel));
+                if !channels.is_empty() {
+                    visit(&queue, &channels);
                 }
             }
         });
-        for channel in gone {
-            self.channels.remove(&channel);
-        }
+    }
+
+    /// Detaches and drops the channels of a node whose session has ended.
+    pub(in crate::replication) fn detach_all(&self, replication: &Replication, node: NodeId) {
+        let engine = &replication.engine;
+        self.for_each_queue_of(engine, node, |queue, channels| {
+            for channel in channels {
+                let mut deferred = Deferred::default();
+                engine.detach_from(queue, *channel, ReturnCause::NodeDown, &mut deferred);
+                // This node may be the one that is cut off, and the consumers may come back.
+                if let Some(why) = deferred.delete_reason.take_if(|_| replication.has_epochs()) {
+                    replication.postpone_deletion(queue, why);
+                }
+                engine.run_deferred(queue, deferred);
+            }
+        });
+        self.channels.retain(|_, (at, _)| *at != node);
     }
 
     /// Drops the channels that no queue refers to. Their nodes do not report every such case: not
@@ -187,7 +200,7 @@ impl RemoteChannels {
             .retain(|_, (_, channel)| Arc::strong_count(channel) > 1);
     }
 
-    /// Resumes the consumers that were paused for a full link, if that link has drained.
+    /// Resumes the consumers that were paused for a full or silent link, if that has ended.
     pub(in crate::replication) fn resume(&self, replication: &Replication) {
         let mut channels: Vec<_> = self
             .channels
@@ -197,7 +210,8 @@ impl RemoteChannels {
         // Shuffle for fairness, because the first channel may fill the link again.
         channels.shuffle(&mut rand::rng());
         for (at, remote_channel) in channels {
-            if replication.links.waiting_bytes(at) <= OUTBOX_HIGH_WATER / 2 {
+            let links = &replication.links;
+            if links.is_connected(at) && links.waiting_bytes(at) <= OUTBOX_HIGH_WATER / 2 {
                 replication
                     .engine
                     .resume_waiting(&remote_channel.connection);
@@ -245,17 +259,6 @@ pub(in crate::replication) fn resume_remote_channel_consumer(
             .wait_for_outbox(queue.id, consumer);
         engine.resume_waiting(&remote_channel.connection);
     }
-}
-
-pub(in crate::replication) fn detach_remote_channel(
-    engine: &Engine,
-    queue: &Arc<Queue>,
-    channel: ChannelId,
-    cause: ReturnCause,
-) {
-    let mut deferred = Deferred::default();
-    engine.detach_from(queue, channel, cause, &mut deferred);
-    engine.run_deferred(queue, deferred);
 }
 
 impl Replication {

@@ -9,7 +9,6 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Pause};
 use cluster::NodeId;
 
-use super::queue_ops;
 use crate::format::batch::Blob;
 use crate::queue::deliver::delivery_properties;
 use crate::queue::get::Fetched;
@@ -46,14 +45,14 @@ impl Replication {
                 salvage::serve(this, &self.links, (from, number), queue, call);
             }
             Call::Replica(group, call) => self.on_replica_call(from, number, group, call),
-            Call::Purge if let Some(queue) = self.led_queue(queue) => {
-                self.serve_purge(from, number, queue)
+            Call::Purge | Call::LoggedPurge { .. } if let Some(queue) = self.led_queue(queue) => {
+                self.spawn_purge(from, number, queue, call)
             }
             call => {
                 let get = GetRequest::of(queue, &call);
                 let response = self.serve_call(from, queue, call);
                 let requeue = get.and_then(|get| get.requeue(&response));
-                // A call can arrive while the link in the other direction is down.
+                // A call of release 0.3.0 can arrive while the link in the other direction is down.
                 if !self.send_to(from, &Wire::Response { number, response })
                     && let Some(requeue) = requeue
                 {
@@ -65,26 +64,26 @@ impl Replication {
 
     /// Runs a purge in its own task. The link also carries the heartbeats of all groups, so it must
     /// not wait for a long purge or for its commit.
-    ///
-    /// It is never passed on to the next leader. The caller may have repeated it there long ago, and
-    /// it would remove messages that were published after the client got its answer.
-    fn serve_purge(&self, from: NodeId, number: u64, queue: Arc<Queue>) {
-        let Some(this) = self.weak_self.upgrade() else {
-            return;
-        };
-        tokio::spawn(async move {
-            let response = match this.purge_if_leading(&queue).await {
-                Some(Ok(messages)) => CallResponse::Purged { messages },
-                Some(Err(_)) | None => CallResponse::Error(WireError::Unavailable),
-            };
-            this.send_to(from, &Wire::Response { number, response });
-        });
+    fn spawn_purge(&self, from: NodeId, number: u64, queue: Arc<Queue>, call: Call) {
+        if let Some(this) = self.weak_self.upgrade() {
+            tokio::spawn(async move {
+                let response = this.clone().serve_purge(queue, call).await;
+                this.send_to(from, &Wire::Response { number, response });
+            });
+        }
     }
 
     fn serve_call(&self, from: NodeId, queue: QueueId, call: Call) -> CallResponse {
         match call {
             Call::ReplicaStatus => return self.serve_replica_status(queue),
             Call::CommittedMembers { group } => return self.serve_committed_members(group),
+            Call::HasRequester(name) => {
+                let consumers = self.engine.direct_replies.has_local_requester(&name).into();
+                return CallResponse::Counts {
+                    ready: 0,
+                    consumers,
+                };
+            }
             _ => {}
         }
         let Some(queue) = self.led_queue(queue) else {
@@ -92,7 +91,7 @@ impl Replication {
         };
         match call {
             Call::Counts | Call::Redeclare | Call::PrepareDelete { .. } => {
-                match queue_ops::local_counts(&queue, &call) {
+                match self.local_counts(&queue, &call) {
                     Some((ready, consumers)) => CallResponse::Counts { ready, consumers },
                     // The caller retries and soon finds that the queue is gone.
                     None => CallResponse::Error(WireError::Unavailable),
@@ -104,6 +103,8 @@ impl Replication {
             | Call::Query(_)
             | Call::CountConnections(_)
             | Call::Purge
+            | Call::LoggedPurge { .. }
+            | Call::HasRequester(_)
             | Call::Stream(_)
             | Call::ReadCopies(_)
             | Call::Salvage(_)

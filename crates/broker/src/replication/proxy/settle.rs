@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::queue::Queue;
 use crate::replication::Replication;
-use crate::replication::protocol::{Wire, WireSettlement};
+use crate::replication::protocol::Wire;
 use crate::replication::proxy::registry::Attachments;
 use crate::replication::rpc::Leader;
 
@@ -130,7 +130,7 @@ impl Replication {
                 queue: queue.id,
                 channel_id: settle.channel,
                 entries: settle.entries.iter().map(|entry| entry.0).collect(),
-                how: WireSettlement::of(settle.how),
+                how: self.wire_settlement(node, settle.how),
             },
         );
         if is_sent {

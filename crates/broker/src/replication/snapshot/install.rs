@@ -184,6 +184,10 @@ pub(super) fn install_group(
     // been replayed yet.
     newest_on_disk(replication).map_or(Ok(()), |id| wait_for_declaration(replication, id))?;
     replication.early_batches.discard(stream, index);
+    replication
+        .context()
+        .removal_results
+        .on_snapshot_installed();
     let mut others = replication.engine.queues_of(stream);
     others.retain(|queue| !installed.contains(&queue.id));
     others

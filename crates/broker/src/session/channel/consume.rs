@@ -15,7 +15,7 @@ use broker_core::{ConsumerTag, QueueName, Refusal};
 use super::Channel;
 use crate::base::generated_name;
 use crate::engine::direct_reply::ReplyName;
-use crate::queue::{Deferred, Queue};
+use crate::queue::{Deferred, Queue, QueueDriver};
 use crate::replication::rpc::{CallError, no_leader_refusal};
 
 /// The arguments of `basic.consume`.
@@ -116,6 +116,7 @@ impl Channel {
         let record = self.accessible_queue(&queue)?;
         if record.kind == QueueKind::Stream {
             let stream = self.live_queue(&record)?;
+            self.depend_on(&stream);
             self.consume_stream(stream, &tag, consume.no_ack, consume.arguments.clone())
                 .await?;
             self.publish_consumer_created(
@@ -134,6 +135,7 @@ impl Channel {
             self.node.engine.log_ignored_arguments(&record, &[ignored]);
         }
         let queue = self.live_queue(&record)?;
+        self.depend_on(&queue);
         self.await_log(&queue, self.prefetch.count()).await;
         let id = ConsumerId(self.node.engine.next_id());
         let mut paused = Pause::WINDOW;
@@ -182,6 +184,14 @@ impl Channel {
         Ok(tag)
     }
 
+    /// Notes that the client takes messages from this queue. Only a durable classic queue of this node
+    /// can serve it without the cluster.
+    pub(super) fn depend_on(&self, queue: &Queue) {
+        if !matches!(queue.driver, QueueDriver::Logged(_)) {
+            self.state.connection.depend_on_cluster();
+        }
+    }
+
     /// Waits until the log has what must precede the queue's next deliveries. For example, a durable
     /// queue must log that it has deliveries before it makes the first one. The client will take
     /// up to `prefetch` messages, where 0 means no limit.
@@ -208,6 +218,7 @@ impl Channel {
         if self.reply_consumer.is_some() {
             return Err(Refusal::ReplyConsumerExists);
         }
+        self.state.connection.depend_on_cluster();
         let node = self.node.engine.node_id();
         let name = self
             .node
@@ -259,6 +270,7 @@ impl Channel {
         if let Some(deletion) = self.node.engine.run_deferred(&queue, deferred) {
             let _ = deletion.await;
         }
+        self.node.await_leader(&queue).await;
         if self.has_named_offsets {
             self.node.commit_named_offsets(&[queue]).await;
         }

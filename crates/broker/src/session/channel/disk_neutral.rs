@@ -42,7 +42,7 @@ impl Commit {
         }
         for (how, deliveries) in &self.parts.settlements {
             let is_removed = |source: &Arc<Queue>| match how {
-                Settlement::Ack => true,
+                Settlement::Ack | Settlement::AutoAck => true,
                 Settlement::Discard(_) => !node.engine.has_dead_letter_exchange(source),
                 Settlement::Requeue(_) => false,
             };

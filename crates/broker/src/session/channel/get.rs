@@ -107,6 +107,7 @@ impl Channel {
         // Released on return. By then the message is counted as unacked, or there is none.
         let _place = self.node.engine.reserve_quota(&self.state, no_ack)?;
         self.state.connection.flow.set_consumes();
+        self.depend_on(&queue);
         if is_unprepared || cannot_serve(self) {
             let got = self.node.get_remote(&queue, &self.state, no_ack).await;
             if let Some(got) = got.map_err(|error| call_refusal(error, &queue))? {
@@ -203,9 +204,6 @@ impl Channel {
             deliveries.unacked.push(queue.id, entry, None).0
         };
         drop(deliveries);
-        if no_ack {
-            self.node.record_no_ack_delivery(queue, entry);
-        }
         let got = GetResponse {
             delivery_tag,
             redelivered,

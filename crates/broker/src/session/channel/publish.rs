@@ -28,6 +28,7 @@ use crate::format::batch::{EncodedPublish, NewMessage};
 use crate::format::blind_copies::without_bcc;
 use crate::format::message_view::MessageView;
 use crate::format::routing_key::RoutingKey;
+use crate::log::PublishCommand;
 use crate::log::completion::{CommitReceipt, Completion};
 
 /// A message as a client publishes it.
@@ -278,7 +279,10 @@ impl Channel {
         }
         self.record_in_histories(&message, &prepared.histories);
         let route = &prepared.route;
-        route.send_replies(&self.node.engine, &message);
+        let reply_group = route.reply_group(&self.node.engine, &message);
+        if reply_group.is_none() {
+            route.send_replies(&self.node.engine, &message);
+        }
         let taken = prepared.counts_as_routed;
         if !prepared.is_counted {
             self.count_publish(publish, route, taken);
@@ -298,7 +302,7 @@ impl Channel {
                 .flow
                 .block_if_alarmed(&self.state.connection);
         }
-        let outcome_count = route.outcome_count();
+        let outcome_count = route.outcome_count() + u32::from(reply_group.is_some());
         let number =
             (self.mode == ChannelMode::Confirm).then(|| self.state.register_publish(outcome_count));
         if outcome_count == 0 {
@@ -314,6 +318,18 @@ impl Channel {
         self.state.connection.submit(u64::from(outcome_count));
         let channel = &self.state;
         let completion = || Completion::publish(channel, number, receipt);
+        if let Some(group) = reply_group {
+            let context = self.node.context();
+            let reply = PublishCommand {
+                queues: &[],
+                meta: &meta,
+                message: &message,
+                logged: false,
+            };
+            return context
+                .groups
+                .publish(group, &context.write_backlog, &reply, completion());
+        }
         route.send(
             &self.node.engine,
             &meta,

@@ -70,9 +70,14 @@ impl Channel {
             return Ok(0);
         };
         let entries = Vec::from_iter(entries.iter().copied().map(EntryId));
-        let removed = self.node.engine.with_queue(&queue, |deferred| {
-            queue.discard(context, &entries, deferred)
-        });
+        let replication = self.node.replication.as_ref();
+        let logged_by = replication.filter(|own| queue.driver.is_replicated() && own.has_epochs());
+        let removed = match logged_by {
+            Some(replication) => replication.discard(&queue, entries).await?,
+            None => self.node.engine.with_queue(&queue, |deferred| {
+                queue.discard(context, &entries, deferred)
+            }),
+        };
         let removed = removed.ok_or_else(|| Refusal::NoMajority {
             what: format!(
                 "'{}' is changing its leader, and nothing was discarded; try again",
@@ -81,6 +86,7 @@ impl Channel {
             .into(),
         })?;
         match queue.driver {
+            QueueDriver::Replicated(_) if logged_by.is_some() => {}
             QueueDriver::Replicated(_) => commit_removals(context, &queue).await?,
             QueueDriver::Logged(group) => {
                 context

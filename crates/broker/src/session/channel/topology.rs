@@ -312,7 +312,7 @@ impl Channel {
     /// limit is reached, or the queue exists with different properties.
     pub async fn declare_queue(&mut self, declare: DeclareQueue) -> Result<QueueDeclared, Refusal> {
         self.flush_and_wait().await;
-        if let Some(declared) = self.declare_reply_queue(&declare.queue) {
+        if let Some(declared) = self.declare_reply_queue(&declare.queue).await {
             return declared;
         }
         if declare.passive {
@@ -355,6 +355,7 @@ impl Channel {
             group: None,
         };
         if declaration.exclusive {
+            self.state.connection.depend_on_cluster();
             self.state
                 .connection
                 .owns_exclusive
@@ -393,7 +394,7 @@ impl Channel {
         }
     }
 
-    /// Deletes a queue whose home node is unreachable, and returns whether it did. Call it only for
+    /// Deletes a queue whose home node has been given up, and returns whether it did. Call it only for
     /// a queue that cannot outlive its node: an exclusive one, whose connection has ended with the
     /// node, or a transient one.
     // rabbitmq: transient queues of a node that goes down are deleted
@@ -404,7 +405,7 @@ impl Channel {
             let found = metadata.vhost(&vhost).ok();
             found.and_then(|found| found.queue(queue.as_str()).cloned())
         };
-        let Some(record) = record.filter(|record| self.node.is_unreachable(record.home)) else {
+        let Some(record) = record.filter(|record| self.node.has_given_up_on(record.home)) else {
             return false;
         };
         let why = if self.node.engine.metadata.read().has_request_ids() {
@@ -420,10 +421,13 @@ impl Channel {
     /// Answers `queue.declare` for a direct reply name, without declaring anything. A generated
     /// name exists while its requester does. Returns `None` for ordinary names.
     // rabbitmq docs: direct reply-to, declaring
-    fn declare_reply_queue(&self, queue: &QueueName) -> Option<Result<QueueDeclared, Refusal>> {
+    async fn declare_reply_queue(
+        &self,
+        queue: &QueueName,
+    ) -> Option<Result<QueueDeclared, Refusal>> {
         let exists = match ReplyName::of(queue.as_str())? {
             ReplyName::Queue => true,
-            ReplyName::Requester => self.is_active_reply_name(queue),
+            ReplyName::Requester => Box::pin(self.node.has_requester(queue.as_str())).await,
         };
         Some(if exists {
             Ok(QueueDeclared {
@@ -616,6 +620,7 @@ impl Channel {
         };
         let deletion = QueueDeletion {
             id: None,
+            round: None,
             vhost: self.vhost(),
             queue,
             connection: self.connection(),

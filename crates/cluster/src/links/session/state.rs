@@ -67,7 +67,9 @@ pub(super) enum Reaction {
     /// Send the status, and then all unacknowledged messages.
     Paired,
     /// The other half has ended the session. Replace this one, and give the new one that status.
-    Ended { has_restarted: bool },
+    Ended {
+        has_restarted: bool,
+    },
 }
 
 pub(super) struct Half {

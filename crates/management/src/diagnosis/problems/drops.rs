@@ -166,6 +166,9 @@ fn remedy(drops: &Drops, reason: RemovalReason) -> String {
         RemovalReason::DroppedWhileBlocked => {
             "enable publisher confirms, and consume faster or raise the capacity or hold-timeout"
         }
+        RemovalReason::QueueUnreachable => {
+            "start the queue's node, and use a quorum queue or publisher confirms"
+        }
         RemovalReason::MaxLength => {
             "redrive or purge its messages, or raise quorum.default_dead_letter_queue_max_size or \
              quorum.default_dead_letter_queue_max_total_size"

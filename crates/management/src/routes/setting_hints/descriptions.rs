@@ -2,7 +2,6 @@
 
 /// The settings that are accepted only for compatibility.
 const WITHOUT_EFFECT: &[&str] = &[
-    "consumer-disconnected-timeout",
     "max-in-memory-bytes",
     "max-in-memory-length",
     "queue-leader-locator",
@@ -25,6 +24,10 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     (
         "capacity-messages",
         "Publishers are blocked while the queue has more messages than this",
+    ),
+    (
+        "consumer-disconnected-timeout",
+        "How long a consumer on a silent node keeps its deliveries, up to cluster.node_timeout",
     ),
     (
         "consumer-timeout",

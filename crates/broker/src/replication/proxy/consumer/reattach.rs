@@ -1,9 +1,10 @@
-//! Attaches consumers again after the leader of their queue has changed or its link has broken.
+//! Attaches consumers again after the leader of their queue has changed or the session with it has ended.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_core::queue::{Consumer, ConsumerId, EntryId, Pause};
+use broker_core::metadata::QueueId;
+use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Pause};
 use cluster::NodeId;
 use storage::LogStreamId;
 
@@ -15,13 +16,22 @@ use crate::replication::Replication;
 use crate::replication::failover::resync::detach_if_closed;
 use crate::replication::protocol::Wire;
 use crate::replication::proxy::registry::Attachments;
-use crate::replication::rpc::{CallError, Leader};
+use crate::replication::rpc::{CallError, Leader, Lifetime};
 
-/// How long a consumer of a classic queue waits for the queue's unreachable home node before it is
-/// cancelled. A broken link is relayed through another node within this time.
+/// How long a consumer of a classic queue waits for the queue's home node after their session has
+/// ended, before it is cancelled. A node often restarts within this time.
 const DETACHED_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Attachments {
+    /// Invalidates the attachments to `node` of all consumers on this queue.
+    pub(in crate::replication) fn invalidate_queue(&self, queue: QueueId, node: NodeId) {
+        for consumer in self.of_queue(queue, ChannelId(0)..=ChannelId(u64::MAX)) {
+            if let Some(mut own) = self.get_mut(&consumer) {
+                own.invalidate(node);
+            }
+        }
+    }
+
     /// Invalidates the attachments to `node` of all consumers on this group's queues.
     pub(crate) fn invalidate_group(&self, stream: LogStreamId, node: NodeId) {
         for mut own in self.iter_mut() {
@@ -100,6 +110,7 @@ impl Replication {
                 .map(|own| own.entry)
                 .collect()
         };
+        self.flush_receipts();
         held.extend(self.unsent_settlements.entries_of(queue.id, channel.id));
         // Attach the consumer paused, because deliveries that arrive before the response would be
         // ignored.
@@ -213,15 +224,15 @@ impl Replication {
                 self.engine.remove_consumer(queue, consumer, &mut deferred);
                 self.engine.run_deferred(queue, deferred);
             }
-            None => {}
+            None => self.cancel_unanswered_attach(queue, consumer),
         }
         detach_if_closed(&self.engine, queue, channel);
     }
 
-    /// Invalidates all attachments to `node` and fails the pending calls to it. Called when its
-    /// link breaks or is re-established, and when it asks for a reattach.
+    /// Invalidates all attachments to `node` and fails the pending calls to it, because their
+    /// session has ended.
     pub(crate) fn invalidate_attachments(&self, node: NodeId) {
-        self.pending_calls.fail_calls_to(node);
+        self.pending_calls.fail_calls_to(node, Lifetime::Session);
         for mut own in self.attachments.iter_mut() {
             own.invalidate(node);
         }

@@ -1,0 +1,97 @@
+//! The time between the decision to delete a queue and the change of the metadata that does it. The
+//! queue then accepts nothing that would break the condition of its deletion.
+
+use std::sync::Arc;
+
+use broker_core::metadata::QueueDeleteReason;
+use broker_core::{Millis, Timestamp};
+
+use super::context::QueueContext;
+use super::{Deferred, NO_DEADLINE, Queue, QueueState};
+use crate::base::clock;
+use crate::base::limits::METADATA_MS_MAX;
+
+/// A standalone node applies a deletion within this time, or has failed. See `hold_deletion`.
+const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
+
+impl Queue {
+    /// Starts a deletion if the `if-unused` and `if-empty` conditions are met. The queue then
+    /// accepts no new consumers. Returns the ready messages and the consumers.
+    pub(crate) fn begin_deletion_if(&self, unused: bool, empty: bool) -> (u64, u64) {
+        let Some(mut state) = self.lock() else {
+            return self.declare_ok_counts();
+        };
+        let counts = state.machine.counts();
+        if (!unused || counts.consumers == 0) && (!empty || counts.ready == 0) {
+            state.mark_deleting(clock::now());
+            state.is_deleting_if_empty |= empty;
+        }
+        (counts.ready, counts.consumers)
+    }
+
+    /// Makes a pending deletion last until it is cancelled, because a cluster may apply it at any time.
+    /// Returns whether there is one.
+    pub(crate) fn hold_deletion(&self) -> bool {
+        let held = self.with_state(|state| {
+            let is_pending = state.is_deleting(clock::now());
+            if is_pending {
+                state.deleting_until = NO_DEADLINE;
+            }
+            is_pending
+        });
+        held == Some(true)
+    }
+
+    /// Cancels a pending deletion, so that the queue accepts consumers again.
+    pub(crate) fn cancel_deletion(&self) {
+        self.with_state(|state| {
+            state.deleting_until = Timestamp::default();
+            state.is_deleting_if_empty = false;
+        });
+    }
+
+    /// Decides again whether the queue is unused, after a deletion for this reason did not take place.
+    pub(crate) fn check_unused_again(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        why: QueueDeleteReason,
+        deferred: &mut Deferred,
+    ) {
+        self.with_machine(context, deferred, |machine, _, _| {
+            machine.forget_expiry_report()
+        });
+        if why == QueueDeleteReason::AutoDeleted {
+            self.with_state(|state| self.auto_delete_if_unused(state, deferred));
+        }
+    }
+
+    /// Returns whether the queue has an expiry time.
+    pub(crate) fn can_expire(&self) -> bool {
+        self.with_state_unloaded(|state| state.machine.can_expire()) == Some(true)
+    }
+
+    /// Starts the deletion of an auto-delete queue that has no consumer left.
+    pub(super) fn auto_delete_if_unused(&self, state: &mut QueueState, deferred: &mut Deferred) {
+        if self.auto_delete && !state.deleted && state.machine.counts().consumers == 0 {
+            state.mark_deleting(clock::now());
+            deferred.delete_reason = Some(QueueDeleteReason::AutoDeleted);
+        }
+    }
+}
+
+impl QueueState {
+    /// Returns whether the queue is deleted, or about to be, with the `if-empty` condition.
+    pub(crate) fn is_deleting_if_empty(&self) -> bool {
+        self.is_deleting_if_empty
+    }
+
+    /// Returns whether the queue is deleted or about to be.
+    pub(crate) fn is_deleting(&self, now: Timestamp) -> bool {
+        self.deleted || now < self.deleting_until
+    }
+
+    /// Records that the queue's deletion has been decided.
+    pub(super) fn mark_deleting(&mut self, now: Timestamp) {
+        self.deleting_until = self.deleting_until.max(now + DELETION_TIMEOUT);
+    }
+}

@@ -1,0 +1,173 @@
+//! Deletions of a queue under a condition: `if-empty`, `if-unused`, auto-delete and expiry.
+//!
+//! The queue's leader checks the condition, and from then on accepts nothing that would break it. The
+//! deletion is a change of the metadata, which may be applied much later or never. So it names a *round*
+//! (`Metadata::deletion_round`), and the leader reopens the queue only after it has ended that round.
+//!
+//! A queue counts as unused only on a node that has a lease, and whose peers have had time to attach
+//! their consumers again. Until then the decision is postponed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_core::metadata::{EpochChange, MetadataChange, QueueDeleteReason, QueueId};
+use parking_lot::Mutex;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::time::Instant;
+
+use super::Replication;
+use crate::metadata::ProposalResult;
+use crate::queue::Queue;
+
+/// A deletion that has not been applied within this time is made void. It allows for two elections.
+const PENDING_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Both tables are bounded by the queues. The lock is taken before that of a queue.
+#[derive(Default)]
+pub(super) struct Deletions(Mutex<DeletionState>);
+
+#[derive(Default)]
+struct DeletionState {
+    pending: BTreeMap<QueueId, PendingDeletion>,
+    /// The queues that will be checked again once this node knows all consumers.
+    postponed: BTreeMap<QueueId, QueueDeleteReason>,
+    /// The proposal of the next round.
+    round_end: Option<oneshot::Receiver<ProposalResult>>,
+}
+
+struct PendingDeletion {
+    void_at: Instant,
+    /// `None` if a client has asked for the deletion.
+    why: Option<QueueDeleteReason>,
+    /// Whether `round_end` was proposed after the check, and so ends the round of the deletion.
+    precedes_round_end: bool,
+}
+
+impl DeletionState {
+    fn add_pending(&mut self, queue: QueueId, why: Option<QueueDeleteReason>) {
+        let earlier = self.pending.get(&queue).and_then(|own| own.why);
+        let pending = PendingDeletion {
+            void_at: Instant::now() + PENDING_TIME_MAX,
+            why: why.or(earlier),
+            precedes_round_end: false,
+        };
+        self.pending.insert(queue, pending);
+    }
+}
+
+impl Replication {
+    /// Checks the conditions of a client's deletion, on the queue's leader. Returns the ready messages
+    /// and the consumers.
+    pub(super) fn begin_deletion_if(&self, queue: &Queue, unused: bool, empty: bool) -> (u64, u64) {
+        let mut state = self.deletions.0.lock();
+        let counts = queue.begin_deletion_if(unused, empty);
+        if self.has_epochs() && queue.hold_deletion() {
+            state.add_pending(queue.id, None);
+        }
+        counts
+    }
+
+    /// Reopens a queue that this node leads, because its deletion has failed.
+    pub(super) fn end_deletion(&self, queue: &Queue) {
+        match self.deletions.0.lock().pending.get_mut(&queue.id) {
+            Some(pending) => pending.void_at = Instant::now(),
+            None => queue.cancel_deletion(),
+        }
+    }
+
+    /// Returns the change that deletes a queue which has found itself unused, unless that is postponed.
+    pub(super) fn unused_queue_removal(
+        &self,
+        queue: &Queue,
+        why: QueueDeleteReason,
+    ) -> Option<MetadataChange> {
+        if !self.has_epochs() {
+            let queue = queue.id;
+            return Some(MetadataChange::RemoveQueue { queue, why });
+        }
+        let is_certain = if why == QueueDeleteReason::Expired {
+            self.knows_all_consumers()
+        } else {
+            self.metadata_lease.is_up_to_date()
+        };
+        let round = self.engine.metadata.read().deletion_round();
+        let mut state = self.deletions.0.lock();
+        if is_certain && queue.hold_deletion() {
+            state.add_pending(queue.id, Some(why));
+            let queue = queue.id;
+            return Some(MetadataChange::RemoveUnusedQueue { queue, why, round });
+        }
+        drop(state);
+        self.postpone_deletion(queue, why);
+        None
+    }
+
+    /// Keeps a queue that has found itself unused open, until this node knows all consumers.
+    pub(super) fn postpone_deletion(&self, queue: &Queue, why: QueueDeleteReason) {
+        let mut state = self.deletions.0.lock();
+        if !state.pending.contains_key(&queue.id) {
+            queue.cancel_deletion();
+        }
+        state.postponed.insert(queue.id, why);
+    }
+
+    /// Makes void what an earlier leader of these queues has decided about their expiry.
+    pub(super) fn void_earlier_expiries(&self, queues: &[Arc<Queue>]) {
+        if self.has_epochs() && queues.iter().any(|queue| queue.can_expire()) {
+            drop(self.propose_next_round());
+        }
+    }
+
+    fn propose_next_round(&self) -> oneshot::Receiver<ProposalResult> {
+        let step = EpochChange::NextDeletionRound;
+        self.engine.propose(&MetadataChange::ChangeEpochs { step })
+    }
+
+    /// Reopens the queues whose deletions are void, and checks the postponed ones. Called on each tick.
+    pub(super) fn tick_deletions(&self) {
+        self.void_overdue_deletions();
+        if self.deletions.0.lock().postponed.is_empty() || !self.knows_all_consumers() {
+            return;
+        }
+        let postponed = std::mem::take(&mut self.deletions.0.lock().postponed);
+        self.context().over_all_queues(|| {
+            for (id, why) in postponed {
+                if let Some(queue) = self.context().queue(id) {
+                    self.engine.with_queue(&queue, |deferred| {
+                        queue.check_unused_again(self.context(), why, deferred)
+                    });
+                }
+            }
+        });
+    }
+
+    fn void_overdue_deletions(&self) {
+        let mut guard = self.deletions.0.lock();
+        let (state, context) = (&mut *guard, self.context());
+        state.pending.retain(|queue, _| context.has_queue(*queue));
+        match state.round_end.as_mut().map(oneshot::Receiver::try_recv) {
+            Some(Err(TryRecvError::Empty)) => return,
+            Some(Ok((_, Ok(_)))) => {
+                for (id, void) in state
+                    .pending
+                    .extract_if(.., |_, own| own.precedes_round_end)
+                {
+                    context.queue(id).inspect(|queue| queue.cancel_deletion());
+                    state.postponed.extend(void.why.map(|why| (id, why)));
+                }
+            }
+            Some(_) | None => {}
+        }
+        state.round_end = None;
+        let now = Instant::now();
+        if state.pending.values().any(|own| own.void_at <= now) {
+            for pending in state.pending.values_mut() {
+                pending.precedes_round_end = true;
+            }
+            drop(guard);
+            let proposal = self.propose_next_round();
+            self.deletions.0.lock().round_end = Some(proposal);
+        }
+    }
+}

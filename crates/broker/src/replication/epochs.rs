@@ -1,0 +1,287 @@
+//! Decides when this node gives up on another, and when it is out of service itself.
+//!
+//! Leaders are elected within a second or two, but the state of a node's clients lasts as long as its
+//! *epoch* (`broker_core::metadata::Epoch`). The metadata leader ends the epoch of a node that has
+//! restarted, refuses connections, or has been silent for `ClusterOptions::node_timeout`. Each node then
+//! ends its session with that node, which frees what its clients held.
+//!
+//! A node whose epoch has ended, or that has lacked a majority for as long, is *out of service*. It
+//! closes the connections that the others have given up on, and begins its next epoch.
+//!
+//! While a node runs release 0.3.0 there are no epochs, and a session ends when its link is down.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use broker_core::Refusal;
+use broker_core::metadata::{Epoch, EpochChange, MetadataChange};
+use cluster::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::time::{Instant, timeout};
+
+use super::Replication;
+use crate::metadata::ProposalResult;
+
+/// A node is gone once all attempts to connect have been refused for this long. One reset is not.
+const REFUSED_TIME: Duration = Duration::from_millis(250);
+/// The most that one tick adds to a silence, because a paused process was not listening.
+const STEP_MAX: Duration = Duration::from_millis(250);
+/// The time in which a node that is back attaches its consumers again.
+const REATTACH_TIME: Duration = Duration::from_secs(2);
+/// The least time between two ends of the session with a node whose link is up in one direction.
+const SESSION_END_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a recovering client has to declare or bind the auto-delete exchanges of its former queues.
+const UNBOUND_EXCHANGE_TIME: Duration = Duration::from_secs(10);
+/// How long a stopping node tries to log the end of its epoch.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Epochs {
+    state: Mutex<EpochState>,
+    is_out_of_service: AtomicBool,
+    is_leaving: AtomicBool,
+}
+
+#[derive(Default)]
+struct EpochState {
+    ticked_at: Option<Instant>,
+    peers: BTreeMap<NodeId, PeerState>,
+    without_lease_for: Duration,
+    /// The time since the last end of an epoch that has left exchanges without bindings.
+    unbound_for: Duration,
+    unbound_count: usize,
+    /// The latest change that this node has proposed, until it has an outcome.
+    proposal: Option<oneshot::Receiver<ProposalResult>>,
+}
+
+#[derive(Default)]
+struct PeerState {
+    silent_for: Duration,
+    /// How long it has been connected in the same session, or has had no session.
+    stable_for: Duration,
+    /// Its epoch when this node, as the metadata leader, saw that it had restarted.
+    restarted_in: Option<u64>,
+    session_ended_at: Option<Instant>,
+}
+
+impl Replication {
+    /// Returns whether all nodes have sessions and epochs.
+    pub(crate) fn has_epochs(&self) -> bool {
+        self.has_request_ids.load(Ordering::Acquire)
+    }
+
+    pub(super) fn epoch_of(&self, node: NodeId) -> Epoch {
+        self.engine.metadata.read().epoch_of(node)
+    }
+
+    /// Returns whether the process of another node has ended, to all appearances.
+    pub(super) fn is_refusing(&self, node: NodeId) -> bool {
+        self.links.refused_for(node) >= Some(REFUSED_TIME)
+    }
+
+    /// Returns whether it is pointless to wait for a node. Id 0 stands for no node.
+    pub(crate) fn has_given_up_on(&self, node: NodeId) -> bool {
+        self.is_unreachable(node)
+            && (!self.has_epochs() || !self.links.has_session(node) || self.is_refusing(node))
+    }
+
+    /// Returns for how long another node has not been connected.
+    pub(super) fn silent_for(&self, node: NodeId) -> Duration {
+        let state = self.epochs.state.lock();
+        state
+            .peers
+            .get(&node)
+            .map_or(Duration::ZERO, |own| own.silent_for)
+    }
+
+    /// Returns whether every consumer in the cluster has had time to attach to this node's queues.
+    pub(super) fn knows_all_consumers(&self) -> bool {
+        let others = self.other_nodes();
+        let is_stable = |node: &NodeId| {
+            let has_ended = self.epoch_of(*node).has_ended;
+            let state = self.epochs.state.lock();
+            state.peers.get(node).is_some_and(|own| {
+                own.stable_for >= REATTACH_TIME && (own.silent_for.is_zero() || has_ended)
+            })
+        };
+        self.metadata_lease.is_up_to_date() && others.iter().all(is_stable)
+    }
+
+    /// Returns whether the cluster has given up on this node's clients, or is about to.
+    pub(crate) fn is_out_of_service(&self) -> bool {
+        self.epochs.is_out_of_service.load(Ordering::Acquire)
+    }
+
+    fn leads_metadata(&self) -> bool {
+        self.metadata_group()
+            .is_some_and(|group| group.has_quorum_lease())
+    }
+
+    /// Notes that a session has begun or ended.
+    pub(super) fn record_session_change(&self, node: NodeId, has_restarted: bool) {
+        // A leader hears of the restart before it can apply the start of the next epoch.
+        let restarted_in =
+            (has_restarted && self.leads_metadata()).then(|| self.epoch_of(node).number);
+        let mut state = self.epochs.state.lock();
+        let peer = state.peers.entry(node).or_default();
+        peer.stable_for = Duration::ZERO;
+        peer.restarted_in = restarted_in.or(peer.restarted_in);
+    }
+
+    /// Ends this node's epoch, because it stops. Otherwise the others would wait for it if its machine
+    /// fell silent instead of refusing their connections.
+    pub(crate) async fn leave(&self) {
+        self.epochs.is_leaving.store(true, Ordering::Release);
+        if self.has_epochs() && self.metadata_lease.is_up_to_date() {
+            let (node, number) = (self.me(), self.epoch_of(self.me()).number);
+            let step = EpochChange::End { node, number };
+            let ended = self.engine.propose(&MetadataChange::ChangeEpochs { step });
+            // Without it, the epoch ends when the port refuses connections.
+            let _ = timeout(LEAVE_TIMEOUT, ended).await;
+        }
+    }
+
+    /// Called on each tick.
+    pub(super) fn tick_epochs(&self) {
+        self.links.tick_sessions();
+        let (others, now) = (self.other_nodes(), Instant::now());
+        let step = self.measure_silences(&others, now);
+        let has_ended = self.epoch_of(self.me()).has_ended;
+        let lacks_majority =
+            self.epochs.state.lock().without_lease_for >= self.options.node_timeout;
+        if self.has_epochs() && !self.epochs.is_leaving.load(Ordering::Acquire) {
+            self.set_out_of_service(has_ended || lacks_majority);
+            if has_ended {
+                self.propose_epoch_change(EpochChange::Begin { node: self.me() });
+            } else if self.leads_metadata() {
+                self.end_epochs(&others, step);
+            }
+        }
+        for node in others {
+            if self.must_end_session(node, lacks_majority, now) {
+                self.links.end_session(node);
+            }
+        }
+    }
+
+    /// Returns the time that counts as having passed since the last tick.
+    fn measure_silences(&self, others: &[NodeId], now: Instant) -> Duration {
+        let links = &self.links;
+        let views = others
+            .iter()
+            .map(|node| (*node, links.is_connected(*node), links.has_session(*node)));
+        let (views, has_lease) = (Vec::from_iter(views), self.metadata_lease.is_up_to_date());
+        let mut state = self.epochs.state.lock();
+        let step = (now - state.ticked_at.replace(now).unwrap_or(now)).min(STEP_MAX);
+        let count = |time: &mut Duration, goes_on: bool| {
+            *time = if goes_on {
+                *time + step
+            } else {
+                Duration::ZERO
+            };
+        };
+        count(&mut state.without_lease_for, !has_lease);
+        state.peers.retain(|node, _| others.contains(node));
+        for (node, is_connected, has_session) in views {
+            let peer = state.peers.entry(node).or_default();
+            count(&mut peer.silent_for, !is_connected);
+            count(&mut peer.stable_for, is_connected || !has_session);
+        }
+        step
+    }
+
+    fn set_out_of_service(&self, is_out: bool) {
+        match (
+            self.epochs.is_out_of_service.swap(is_out, Ordering::AcqRel),
+            is_out,
+        ) {
+            (false, true) => tracing::warn!(
+                "the cluster has given up on this node, or has been out of reach for \
+                 `cluster.node_timeout`; closing the connections that depend on other nodes"
+            ),
+            (true, false) => tracing::info!("this node is in service again"),
+            _ => {}
+        }
+        if is_out {
+            self.context()
+                .close_connections(Refusal::NodeOutOfService, |own| {
+                    own.take_cluster_dependency()
+                });
+        }
+    }
+
+    /// Proposes the first change that is due on the metadata leader.
+    fn end_epochs(&self, others: &[NodeId], step: Duration) {
+        for node in others.iter().copied() {
+            let Epoch { number, has_ended } = self.epoch_of(node);
+            let state = self.epochs.state.lock();
+            let has_restarted =
+                state.peers.get(&node).and_then(|own| own.restarted_in) == Some(number);
+            drop(state);
+            let why = if has_ended {
+                continue;
+            } else if has_restarted {
+                "it has restarted"
+            } else if self.is_refusing(node) {
+                "it refuses connections"
+            } else if self.silent_for(node) >= self.options.node_timeout {
+                "it has been silent for `cluster.node_timeout`"
+            } else {
+                continue;
+            };
+            if self.propose_epoch_change(EpochChange::End { node, number }) {
+                tracing::warn!(node = node.0, why, "giving up on the clients of a node");
+            }
+            return;
+        }
+        let count = self.engine.metadata.read().unbound_exchange_count();
+        let mut state = self.epochs.state.lock();
+        state.unbound_for += step;
+        if count == 0 || count > std::mem::replace(&mut state.unbound_count, count) {
+            (state.unbound_for, state.unbound_count) = (Duration::ZERO, count);
+        } else if state.unbound_for >= UNBOUND_EXCHANGE_TIME {
+            drop(state);
+            self.propose_epoch_change(EpochChange::DropUnboundExchanges);
+        }
+    }
+
+    /// Proposes a change unless the last has no outcome yet. Returns whether it did.
+    fn propose_epoch_change(&self, step: EpochChange) -> bool {
+        let mut last = self.epochs.state.lock().proposal.take();
+        let is_due = last
+            .as_mut()
+            .is_none_or(|own| !matches!(own.try_recv(), Err(TryRecvError::Empty)));
+        if is_due {
+            last = Some(self.engine.propose(&MetadataChange::ChangeEpochs { step }));
+        }
+        self.epochs.state.lock().proposal = last;
+        is_due
+    }
+
+    fn must_end_session(&self, node: NodeId, lacks_majority: bool, now: Instant) -> bool {
+        if !self.links.has_session(node) || self.links.is_connected(node) {
+            return false;
+        }
+        let is_down = !self.links.is_up(node);
+        if !self.has_epochs() {
+            return is_down;
+        }
+        // The last case is for two nodes that both reach the metadata leader, but not each other.
+        let is_over = self.epoch_of(node).has_ended
+            || lacks_majority
+            || self.silent_for(node) >= 2 * self.options.node_timeout;
+        let mut state = self.epochs.state.lock();
+        let peer = state.peers.entry(node).or_default();
+        let is_due = is_down
+            || peer.silent_for >= SESSION_END_INTERVAL
+                && peer
+                    .session_ended_at
+                    .is_none_or(|at| now >= at + SESSION_END_INTERVAL);
+        if is_over && is_due {
+            peer.session_ended_at = Some(now);
+        }
+        is_over && is_due
+    }
+}

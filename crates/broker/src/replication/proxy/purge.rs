@@ -1,0 +1,202 @@
+//! Purges a queue once, whichever node leads it, and removes the messages that an operator has chosen.
+//!
+//! In a replicated queue, both are commands in the log (`queue::logged_removal`). A purge has an id, and
+//! is repeated to the next leader if it gets no answer. That leader has applied every entry that can ever
+//! be committed before its own, so it knows whether the purge has run, and answers with its count.
+//!
+//! A classic queue has one leader, and its session carries the request once. Such a purge is never
+//! repeated, and neither is any while a node runs release 0.3.0.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_core::Refusal;
+use broker_core::channel::PublishOutcome;
+use broker_core::queue::EntryId;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::queue_ops::commit_removals;
+use crate::base::limits::REMOTE_CALL_MS_MAX;
+use crate::format::batch::RemovalRequest;
+use crate::log::completion::{Completion, PeerReceipt};
+use crate::queue::Queue;
+use crate::queue::logged_removal::Selection;
+use crate::replication::Replication;
+use crate::replication::protocol::{Call, CallResponse, WireError};
+use crate::replication::rpc::{Attempts, CallError, unknown_outcome};
+
+/// The most messages that one entry of a purge removes, so that it has 256 KiB.
+const PURGE_STEP_MESSAGES: usize = 32 << 10;
+
+/// Tells a task that its batch has an outcome.
+struct CommitWaiter(Mutex<Option<oneshot::Sender<()>>>);
+
+impl PeerReceipt for CommitWaiter {
+    fn complete(&self, _position: u32, _outcome: PublishOutcome) {
+        if let Some(sender) = self.0.lock().take() {
+            // The node may be stopping.
+            let _ = sender.send(());
+        }
+    }
+}
+
+impl Replication {
+    /// Purges a queue, and returns how many messages it has lost.
+    pub(crate) async fn purge(self: &Arc<Self>, queue: &Arc<Queue>) -> Result<u64, Refusal> {
+        let is_logged = queue.driver.is_replicated() && self.has_epochs();
+        let (request, mut attempts) = (rand::random(), self.attempts_for(queue));
+        let call = |attempts: &Attempts| match attempts.unanswered_for() {
+            unanswered if is_logged => Some(Call::LoggedPurge {
+                request,
+                unanswered_ms: unanswered.map(|time| time.as_millis() as u64),
+            }),
+            Some(_) => None,
+            None => Some(Call::Purge),
+        };
+        loop {
+            let response = match self.call_leader_in(queue, &mut attempts, call).await {
+                Ok(Some((_, response))) => response,
+                Ok(None) => {
+                    let own = call(&attempts).ok_or_else(|| unknown_outcome(queue))?;
+                    let started_at = Instant::now();
+                    let serving = tokio::spawn(self.clone().serve_purge(queue.clone(), own));
+                    let Ok(Ok(response)) = timeout_at(attempts.end, serving).await else {
+                        return Err(unknown_outcome(queue));
+                    };
+                    attempts.on_response(started_at, Some(&response));
+                    response
+                }
+                Err(CallError::Queue(_)) => return Ok(0),
+                Err(CallError::Refused(refusal)) => return Err(refusal),
+            };
+            match response {
+                CallResponse::Purged { messages } => return Ok(messages),
+                CallResponse::Error(WireError::Unavailable | WireError::Interrupted) => {
+                    if !attempts.pause().await {
+                        return Err(unknown_outcome(queue));
+                    }
+                }
+                _ => return Err(unknown_outcome(queue)),
+            }
+        }
+    }
+
+    /// Runs a purge on the queue's leader. It must be a task of its own, because it must not be
+    /// cancelled.
+    pub(crate) async fn serve_purge(
+        self: Arc<Self>,
+        queue: Arc<Queue>,
+        call: Call,
+    ) -> CallResponse {
+        let context = self.context();
+        // Until the resync has ended, the messages that consumers hold count as ready.
+        if context.is_remote(&queue) || context.is_fenced(queue.driver) {
+            return CallResponse::Error(WireError::Unavailable);
+        }
+        if let Call::LoggedPurge {
+            request,
+            unanswered_ms,
+        } = call
+        {
+            let unanswered = unanswered_ms.map(Duration::from_millis);
+            return match self.run_logged_purge(&queue, request, unanswered).await {
+                Ok(messages) => CallResponse::Purged { messages },
+                Err(error) => CallResponse::Error(error),
+            };
+        }
+        let messages = self.engine.purge_local(&queue);
+        if !context.is_remote(&queue) && commit_removals(context, &queue).await.is_ok() {
+            CallResponse::Purged { messages }
+        } else {
+            CallResponse::Error(WireError::Unavailable)
+        }
+    }
+
+    async fn run_logged_purge(
+        &self,
+        queue: &Arc<Queue>,
+        request: u64,
+        unanswered: Option<Duration>,
+    ) -> Result<u64, WireError> {
+        let results = &self.context().removal_results;
+        if unanswered.is_some_and(|time| results.get(request).is_none() && !results.covers(time)) {
+            return Err(WireError::OutcomeUnknown);
+        }
+        let (mut from, mut has_begun) = (EntryId(0), false);
+        loop {
+            let known = results.get(request);
+            if let Some(done) = known.filter(|own| own.is_complete) {
+                return Ok(done.messages);
+            }
+            let selection = Selection::Purge {
+                from,
+                bound: known.map(|own| own.bound),
+                count_max: PURGE_STEP_MESSAGES,
+            };
+            let Some(last) = self.remove_on_commit(queue, request, selection).await else {
+                return Err(if has_begun {
+                    WireError::Interrupted
+                } else {
+                    WireError::Unavailable
+                });
+            };
+            if results.get(request) == known {
+                return Err(WireError::Interrupted);
+            }
+            (from, has_begun) = (last.map_or(from, |id| EntryId(id.0 + 1)), true);
+        }
+    }
+
+    /// Removes those of the messages that no consumer holds, from a replicated queue that this node
+    /// leads. Returns their number, or `None` if nothing was removed because its leader is changing.
+    pub(crate) async fn discard(
+        self: &Arc<Self>,
+        queue: &Arc<Queue>,
+        entries: Vec<EntryId>,
+    ) -> Result<Option<u64>, Refusal> {
+        let (this, own, request) = (self.clone(), queue.clone(), rand::random());
+        let removing = tokio::spawn(async move {
+            this.remove_on_commit(&own, request, Selection::Chosen(&entries))
+                .await
+        });
+        let staged = timeout(Duration::from_millis(REMOTE_CALL_MS_MAX), removing).await;
+        match (staged, self.context().removal_results.get(request)) {
+            (_, Some(result)) => Ok(Some(result.messages)),
+            (Ok(Ok(None)), None) => Ok(None),
+            _ => Err(unknown_outcome(queue)),
+        }
+    }
+
+    /// Logs a removal, and waits for the outcome of its batch. The queue delivers nothing meanwhile.
+    /// Returns the last message that it names, or `None` if this node cannot decide now.
+    async fn remove_on_commit(
+        &self,
+        queue: &Arc<Queue>,
+        id: u64,
+        selection: Selection<'_>,
+    ) -> Option<Option<EntryId>> {
+        let (context, group) = (self.context(), queue.driver.group()?);
+        // Read before the fence is checked. If the term changes in between, the command is void.
+        let term = context.groups.status(group)?.term;
+        let (request, entries): (RemovalRequest, _) =
+            self.engine.with_queue(queue, |deferred| {
+                queue.begin_removal(context, id, selection, deferred)
+            })?;
+        let (sender, outcome) = oneshot::channel();
+        let waiter = Completion::Peer(Arc::new(CommitWaiter(Mutex::new(Some(sender)))), 0);
+        context.groups.stage_removal(
+            group,
+            &context.write_backlog,
+            (queue.id, term),
+            (request, &entries),
+            waiter,
+        );
+        // The sender is dropped only if the group is closed.
+        let _ = outcome.await;
+        self.engine
+            .with_queue(queue, |deferred| queue.end_removal(context, deferred));
+        Some(entries.last().copied())
+    }
+}

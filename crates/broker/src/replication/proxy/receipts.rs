@@ -1,0 +1,61 @@
+//! Acknowledges, on behalf of clients that send no acks, the deliveries that another node has made.
+//!
+//! That node keeps such a message until its *receipt* arrives, so the message is not lost if it never
+//! gets here. A node of release 0.3.0 removes it when it is sent.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use broker_core::queue::{ChannelId, EntryId, Settlement};
+use cluster::{Capability, NodeId};
+use parking_lot::Mutex;
+
+use crate::queue::Queue;
+use crate::replication::Replication;
+
+/// The receipts of the frames that are being read. They are sent together at the end of that turn.
+#[derive(Default)]
+pub(in crate::replication) struct Receipts {
+    /// Locked while they are sent, so that nothing overtakes them after a flush.
+    pending: Mutex<Vec<(Arc<Queue>, ChannelId, Vec<EntryId>)>>,
+    has_pending: AtomicBool,
+}
+
+impl Receipts {
+    /// Call under the channel's lock of deliveries.
+    pub(super) fn add(&self, queue: &Arc<Queue>, channel: ChannelId, entry: EntryId) {
+        let mut pending = self.pending.lock();
+        match pending.last_mut() {
+            Some((last, own, entries)) if (last.id, *own) == (queue.id, channel) => {
+                entries.push(entry)
+            }
+            _ => pending.push((queue.clone(), channel, vec![entry])),
+        }
+        self.has_pending.store(true, Ordering::Release);
+    }
+}
+
+impl Replication {
+    /// Returns whether deliveries without acks between this node and the other have receipts.
+    pub(crate) fn uses_receipts(&self, node: NodeId) -> bool {
+        self.links.supports(node, Capability::Sessions)
+    }
+
+    /// Sends the pending receipts. Call it before a consumer or a channel is detached or attached again.
+    #[inline]
+    pub(in crate::replication) fn flush_receipts(&self) {
+        if self.receipts.has_pending.load(Ordering::Acquire) {
+            let mut pending = self.receipts.pending.lock();
+            for (queue, channel, entries) in pending.drain(..) {
+                self.send_receipt(&queue, channel, &entries);
+            }
+            self.receipts.has_pending.store(false, Ordering::Release);
+        }
+    }
+
+    pub(super) fn send_receipt(&self, queue: &Queue, channel: ChannelId, entries: &[EntryId]) {
+        let ticket = self.buffer_settlement(queue, entries, Settlement::AutoAck);
+        let is_sent = self.settle_remote(queue, channel, entries, Settlement::AutoAck);
+        self.mark_settlement_sent(ticket.filter(|_| is_sent));
+    }
+}
