@@ -25,6 +25,11 @@ const NO_CONTACT_AFTER: Duration = Duration::from_secs(3);
 /// were committed, and their journal file cannot be recycled until they are applied. It applies
 /// those that it knows to be committed and drops the rest, since the members have all committed
 /// entries. It then counts as behind, and does not vote until it has caught up again.
+///
+/// The heartbeats have the vote of the announcement, but the leader did not send them, and the last
+/// one names an entry that never existed. A running follower of openraft commits and truncates only
+/// at a leader's request. The leader cannot make that request: it replicates only to its members
+/// and learners, and may have purged the entries with which this log would be compared.
 pub(super) async fn resolve_tail_if_removed(replica: &Replica, bootstrap: &Bootstrap, raft: &Raft) {
     let applied = replica.applied_index();
     if applied >= replica.log.last_index() {
