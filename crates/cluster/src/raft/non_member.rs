@@ -91,6 +91,9 @@ pub(super) async fn resolve_tail_if_removed(replica: &Replica, bootstrap: &Boots
 /// missed their removal may have raised their terms in elections among themselves. They then
 /// reject the leader, which never asks for their term. A vote request for a nonexistent node in
 /// this term makes it step down, so that the next leader has a higher term.
+///
+/// No candidate made this request. openraft ignores `Trigger::elect` on a leader and has no call
+/// that sets a term. A real request of this node would be refused, because its log is older.
 pub(super) fn depose_stale_leader(replica: &Replica, leader: NodeId, announcement: &Announcement) {
     let term = replica.term();
     let newer_than_its_log = LogId::new(leader_id(term, NOBODY), 0);
