@@ -185,7 +185,9 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
         // If the log has another entry where the snapshot ends, openraft truncates all that it does
         // not know to be committed, and that can include a membership that it has inferred to be.
-        // The leader's heartbeat for the same entry truncates only from there.
+        // A heartbeat for the same entry truncates only from there. This one only repeats the vote
+        // and the entry that the leader sent with the snapshot. It is made here so that the log
+        // cannot change between the two.
         if let Some(end) = meta.last_log_id
             && self.replica.log.conflicts_with(end)
         {
