@@ -192,6 +192,11 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     /// Starts an election with this leader's permit, unless its term is over.
+    ///
+    /// On a successor, the request only repeats the leader's `TimeoutNow`. On the leader, it is one
+    /// that nobody sent. openraft ignores `Trigger::elect` there, and otherwise ends a failed
+    /// transfer only by its election timer. That timer is not tied to a term: after a slow sync of
+    /// a vote, it would depose the candidate that this node has just voted for.
     async fn campaign(&self, raft: &Raft, leader: Vote) -> Result<(), Fatal<TypeConfig>> {
         // The leader has checked that this member has its log.
         let request = TransferLeaderRequest::new(leader, self.replica.node().0, None);
