@@ -4,6 +4,10 @@
 //! A round trip of half a lease would then stop the group. So a heartbeat is awaited for one
 //! interval only, and a late reply is reported for the current one. That makes openraft's lease
 //! longer by the round trip. Deliveries depend on the exact one in `lease`.
+//!
+//! Every reply is one that the member sent; only the time that openraft assumes for it is too late.
+//! openraft takes no time from the network, and its lease cannot be configured separately: it is
+//! `election_timeout_max`, for which followers also refuse to vote after a leader has died.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
