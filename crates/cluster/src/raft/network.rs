@@ -271,7 +271,7 @@ impl NetTransferLeader<TypeConfig> for MemberClient {
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, CallError> {
         if *request.to_node_id() == self.to.0 {
-            let body = transfer_state::write_timeout_now(request.from_leader().leader_id.term);
+            let body = previous_release::write_timeout_now(request.from_leader().leader_id.term);
             let body = body.map_err(|error| NetworkError::new(&error))?;
             self.replica
                 .send(self.to, LinkFrameKind::TimeoutNow, 0, &body);

@@ -29,3 +29,19 @@ pub(super) fn read_pre_vote_reply(body: &[u8]) -> postcard::Result<VoteResponse>
         postcard::from_bytes(body)?,
     ))
 }
+
+/// Encodes `TimeoutNow`: the permit's term, and a flag that says that the leader will not resume in
+/// that term. Release 0.3.0 reads the flag, and always sets it.
+pub(super) fn write_timeout_now(term: u64) -> Result<Vec<u8>, postcard::Error> {
+    postcard::to_stdvec(&(term, true))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeout_now_keeps_its_bytes() {
+        assert_eq!(write_timeout_now(4), Ok(vec![4, 1]));
+    }
+}

@@ -90,12 +90,6 @@ pub(super) fn write_vote(request: &VoteRequest) -> Result<Vec<u8>, postcard::Err
     }
 }
 
-/// Encodes `TimeoutNow`: the permit's term, and a flag that says that the leader will not resume in
-/// that term. Release 0.3.0 reads the flag, and always sets it.
-pub(super) fn write_timeout_now(term: u64) -> Result<Vec<u8>, postcard::Error> {
-    postcard::to_stdvec(&(term, true))
-}
-
 /// Decodes `TimeoutNow`, and returns the permit's term. A permit without the flag is invalid.
 pub(super) fn read_timeout_now(body: &[u8]) -> Result<u64, postcard::Error> {
     match postcard::from_bytes(body)? {
@@ -127,8 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn timeout_now_keeps_its_bytes_and_needs_its_flag() {
-        assert_eq!(write_timeout_now(4), Ok(vec![4, 1]));
+    fn timeout_now_needs_its_flag() {
         assert_eq!(read_timeout_now(&[4, 1]), Ok(4));
         for body in [&[4, 0][..], &[4], &[]] {
             assert!(read_timeout_now(body).is_err(), "{body:?}");
