@@ -90,12 +90,10 @@ pub(super) fn write_vote(request: &VoteRequest) -> Result<Vec<u8>, postcard::Err
     }
 }
 
-/// Decodes `TimeoutNow`, and returns the permit's term. A permit without the flag is invalid.
+/// Decodes `TimeoutNow`, and returns the permit's term. The flag that `previous_release` adds is
+/// ignored, so that the next release need not send it.
 pub(super) fn read_timeout_now(body: &[u8]) -> Result<u64, postcard::Error> {
-    match postcard::from_bytes(body)? {
-        (term, true) => Ok(term),
-        (_, false) => Err(postcard::Error::DeserializeBadEncoding),
-    }
+    postcard::from_bytes(body)
 }
 
 /// Decodes a vote request and the term of the candidate's permit, if it has one.
@@ -121,10 +119,9 @@ mod tests {
     }
 
     #[test]
-    fn timeout_now_needs_its_flag() {
+    fn timeout_now_needs_only_its_term() {
         assert_eq!(read_timeout_now(&[4, 1]), Ok(4));
-        for body in [&[4, 0][..], &[4], &[]] {
-            assert!(read_timeout_now(body).is_err(), "{body:?}");
-        }
+        assert_eq!(read_timeout_now(&[4]), Ok(4));
+        assert!(read_timeout_now(&[]).is_err());
     }
 }
