@@ -1,4 +1,4 @@
-//! Replica groups on three nodes whose links are slow, on a paused clock.
+//! Replica groups on three nodes whose links or disks are slow, on a paused clock.
 #![allow(clippy::unwrap_used)]
 
 #[path = "support/instant_disk.rs"]
@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use cluster::{
-    Abandoned, Batch, CommittedEntry, Links, NodeId, RaftGroup, RaftTimeouts, ReplayedLog,
-    ReplicaGroup, SnapshotMachine, StartMode, StateMachine, Transport,
+    Abandoned, BATCH_BYTES, Batch, CommittedEntry, InspectedFrame, Links, LogDisk, LogDone, NodeId,
+    RaftGroup, RaftTimeouts, ReplayedLog, ReplicaGroup, SnapshotMachine, StartMode, StateMachine,
+    Transport,
 };
 use parking_lot::Mutex;
 use storage::LogStreamId;
@@ -44,16 +45,73 @@ impl Cuts {
     }
 }
 
+/// The bytes of the frames with entries that were sent to each node.
+#[derive(Default)]
+struct Traffic(Mutex<HashMap<NodeId, usize>>);
+
+impl Traffic {
+    fn record(&self, to: NodeId, frame: &[u8]) {
+        if matches!(InspectedFrame::of(frame), Some(InspectedFrame::Other(kind, _)) if kind == "Append")
+        {
+            *self.0.lock().entry(to).or_default() += frame.len();
+        }
+    }
+
+    /// Counts batches of `BATCH_BYTES`. All headers and small entries together are less than one.
+    fn full_batches_to(&self, node: NodeId) -> usize {
+        self.0.lock().get(&node).copied().unwrap_or(0) / BATCH_BYTES
+    }
+}
+
+/// A disk that completes writes at once, except while it is stalled.
+#[derive(Default)]
+struct StallingDisk {
+    /// The waiting writes, during a stall.
+    stalled: Mutex<Option<Vec<LogDone>>>,
+}
+
+impl StallingDisk {
+    fn stall(&self) {
+        *self.stalled.lock() = Some(Vec::new());
+    }
+
+    fn resume(&self) {
+        let waiting = self.stalled.lock().take().unwrap();
+        for done in waiting {
+            InstantDisk.append(LogStreamId(0), 0, Bytes::new(), done);
+        }
+    }
+}
+
+impl LogDisk for StallingDisk {
+    fn append(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone) {
+        match self.stalled.lock().as_mut() {
+            Some(waiting) => waiting.push(done),
+            None => InstantDisk.append(stream, index, payload, done),
+        }
+    }
+
+    fn has_capacity(&self) -> bool {
+        true
+    }
+
+    fn record_bytes_max(&self) -> u64 {
+        u64::MAX
+    }
+}
+
 /// The outgoing links of one node. Frames that are not urgent wait for each other.
 struct SlowTransport {
     from: NodeId,
     nodes: HashMap<NodeId, Arc<Links>>,
     busy_until: Mutex<HashMap<NodeId, Instant>>,
     cuts: Arc<Cuts>,
+    traffic: Arc<Traffic>,
 }
 
 impl SlowTransport {
     fn deliver_at(&self, time: Instant, to: NodeId, frame: Bytes) -> bool {
+        self.traffic.record(to, &frame);
         if self.cuts.0.lock().contains(&(self.from, to)) {
             return true;
         }
@@ -133,14 +191,22 @@ async fn open_group(
     nodes: &HashMap<NodeId, Arc<Links>>,
     stream: LogStreamId,
 ) -> Vec<Arc<RaftGroup<Member>>> {
+    open_group_on(nodes, stream, &Default::default()).await
+}
+
+async fn open_group_on(
+    nodes: &HashMap<NodeId, Arc<Links>>,
+    stream: LogStreamId,
+    disks: &[Arc<StallingDisk>; 3],
+) -> Vec<Arc<RaftGroup<Member>>> {
     let mut members = Vec::new();
-    for node in NODES {
+    for (node, disk) in NODES.into_iter().zip(disks) {
         let member = Arc::new(Member::default());
         let opening = RaftGroup::<Member>::open(
             ReplayedLog::new(stream, None).unwrap(),
             member,
             &nodes[&node],
-            Arc::new(InstantDisk),
+            disk.clone(),
             Arc::new(InstantDisk),
             RaftTimeouts::default(),
             StartMode::WithMembers(&NODES),
@@ -163,6 +229,10 @@ fn connect_nodes() -> HashMap<NodeId, Arc<Links>> {
 }
 
 fn connect_nodes_with(cuts: &Arc<Cuts>) -> HashMap<NodeId, Arc<Links>> {
+    connect_counted_nodes(cuts, &Arc::default())
+}
+
+fn connect_counted_nodes(cuts: &Arc<Cuts>, traffic: &Arc<Traffic>) -> HashMap<NodeId, Arc<Links>> {
     let nodes = HashMap::from(NODES.map(|node| (node, Links::new(node))));
     for (node, links) in &nodes {
         links.connect(Arc::new(SlowTransport {
@@ -170,6 +240,7 @@ fn connect_nodes_with(cuts: &Arc<Cuts>) -> HashMap<NodeId, Arc<Links>> {
             nodes: nodes.clone(),
             busy_until: Mutex::default(),
             cuts: cuts.clone(),
+            traffic: traffic.clone(),
         }));
     }
     nodes
@@ -340,4 +411,58 @@ async fn a_repeated_permit_starts_only_one_election() {
     until("the successor leads", || group[1].has_quorum_lease()).await;
     assert!(group[1].leads_by_transfer());
     assert_eq!(group[1].status().term, term + 1);
+}
+
+/// Twice the 4 MiB that a leader leaves unanswered, in batches of `BATCH_BYTES`.
+const BACKLOG_BATCHES: usize = 32;
+
+/// Proposes the backlog on the first member, and returns how many batches are applied after it.
+async fn propose_backlog(group: &[Arc<RaftGroup<Member>>]) -> usize {
+    let before = group[0].machine().applied.load(Ordering::Relaxed);
+    for _ in 0..BACKLOG_BATCHES {
+        propose(&group[0], BATCH_BYTES).await;
+    }
+    before + BACKLOG_BATCHES
+}
+
+async fn until_applied(members: &[Arc<RaftGroup<Member>>], batches: usize) {
+    until("the members apply the backlog", || {
+        members
+            .iter()
+            .all(|member| member.machine().applied.load(Ordering::Relaxed) == batches)
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_with_a_stalled_disk_is_sent_one_window_and_later_only_the_rest() {
+    let traffic = Arc::<Traffic>::default();
+    let disks: [Arc<StallingDisk>; 3] = Default::default();
+    let nodes = connect_counted_nodes(&Arc::default(), &traffic);
+    let group = open_group_on(&nodes, LogStreamId(1), &disks).await;
+    // After this the leader knows where each log ends, and sends without waiting for replies.
+    replicate(&group, 0).await;
+
+    disks[2].stall();
+    let batches = propose_backlog(&group).await;
+    until_applied(&group[..2], batches).await;
+    // The request that fills the window may exceed it, by about 1 MiB.
+    let (window, sent) = (BACKLOG_BATCHES / 2, traffic.full_batches_to(NODES[2]));
+    assert!((window..=window + 4).contains(&sent), "{sent} batches");
+
+    disks[2].resume();
+    until_applied(&group, batches).await;
+    assert_eq!(traffic.full_batches_to(NODES[2]), BACKLOG_BATCHES);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_entry_is_sent_twice_over_a_slow_link() {
+    let traffic = Arc::<Traffic>::default();
+    let nodes = connect_counted_nodes(&Arc::default(), &traffic);
+    let group = open_group(&nodes, LogStreamId(1)).await;
+    // Each batch takes a second to transmit, which is longer than any timeout of the group.
+    let batches = propose_backlog(&group).await;
+    until_applied(&group, batches).await;
+    let sent = NODES.map(|node| traffic.full_batches_to(node));
+    assert_eq!(sent, [0, BACKLOG_BATCHES, BACKLOG_BATCHES]);
 }
