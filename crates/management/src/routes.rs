@@ -7,7 +7,7 @@
 mod access_check;
 mod access_table;
 pub(crate) mod audit;
-pub(crate) mod auth_cache;
+mod auth_cache;
 mod backup;
 mod bindings;
 pub(crate) mod clients;

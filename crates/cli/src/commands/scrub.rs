@@ -47,7 +47,7 @@ impl Scrub {
         let rows = if wait {
             wait_for_end(context, &started)?
         } else {
-            started.clone()
+            started
         };
         context.print_rows(&rows, COLUMNS, "node")?;
         let failure = |row, what, next| {
@@ -57,11 +57,7 @@ impl Scrub {
             )
             .next_step(next))
         };
-        if let Some(row) = started
-            .iter()
-            .chain(&rows)
-            .find(|row| row["state"] == "unknown")
-        {
+        if let Some(row) = rows.iter().find(|row| row["state"] == "unknown") {
             return failure(
                 row,
                 "did not respond",

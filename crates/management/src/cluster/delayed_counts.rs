@@ -8,10 +8,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use broker_core::metadata::{ExchangeRecord, Vhost};
-use serde_json::{Value, json};
 
-use crate::cluster::peers::{self, PeerQuery};
-use crate::http::list::ListQuery;
+use crate::cluster::peers::{self, queries};
 use crate::state::Api;
 
 /// The other nodes' message counts for transient delayed exchanges, by the id of the exchange's
@@ -26,12 +24,10 @@ impl DelayedCounts {
         if !exchanges.iter().any(|exchange| is_per_node(exchange)) {
             return counts;
         }
-        let query = ListQuery::default();
-        for row in peers::query_all(api, PeerQuery::DelayedMessages, None, &query).await {
-            if let Ok((store, messages)) = serde_json::from_value::<(u64, u64)>(row) {
-                let sum = counts.0.entry(store).or_default();
-                *sum = sum.saturating_add(messages);
-            }
+        let replies = peers::ask_all(api, queries::DelayedMessages).await;
+        for (store, messages) in replies.partial_rows() {
+            let sum = counts.0.entry(store).or_default();
+            *sum = sum.saturating_add(messages);
         }
         counts
     }
@@ -60,15 +56,15 @@ pub(crate) fn delayed_exchanges(api: &Api) -> Vec<Arc<ExchangeRecord>> {
         .collect()
 }
 
-/// Returns this node's response to [`PeerQuery::DelayedMessages`]: pairs of store id and count.
-pub(crate) fn local_counts(api: &Api) -> Vec<Value> {
+/// Returns this node's reply to [`queries::DelayedMessages`].
+pub(crate) fn local_counts(api: &Api) -> Vec<(u64, u64)> {
     let exchanges = delayed_exchanges(api);
     let per_node = exchanges.iter().filter(|exchange| is_per_node(exchange));
     per_node
         .filter_map(|exchange| {
             let store = exchange.delay_store?.0;
             let messages = api.broker().delayed_messages(exchange)?;
-            Some(json!([store, messages]))
+            Some((store, messages))
         })
         .collect()
 }

@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use bridge::{Bridges, LinkId, LinkStatus};
 use broker_core::metadata::ParameterAuthor;
 use broker_core::{Metadata, MetadataChange};
-use serde_json::Value;
 
 use crate::access::Caller;
 use crate::base::time::iso8601;
-use crate::cluster::peers::{self, PeerQuery};
+use crate::cluster::peers::{self, queries};
 use crate::error::{ApiError, Result};
-use crate::http::list::ListQuery;
 use crate::state::Api;
 
 /// Returns all links of the cluster, ordered by id. A link whose node does not answer is listed as
@@ -27,10 +25,9 @@ pub(crate) async fn statuses(api: &Api) -> Vec<LinkStatus> {
     if !all.iter().any(is_remote) {
         return all;
     }
-    let rows = peers::query_all(api, PeerQuery::Links, None, &ListQuery::default()).await;
+    let rows = peers::ask_all(api, queries::Links).await.partial_rows();
     let mut reported: BTreeMap<_, _> = rows
         .into_iter()
-        .filter_map(|row| serde_json::from_value::<LinkStatus>(row).ok())
         .map(|status| ((status.id.clone(), status.node), status))
         .collect();
     for status in &mut all {
@@ -49,23 +46,28 @@ pub(crate) fn local_statuses(api: &Api) -> Vec<LinkStatus> {
 /// Restarts a link on whichever node runs it.
 ///
 /// # Errors
-/// There is no such link.
+/// There is no such link, or its node does not respond.
 pub(crate) async fn restart(api: &Api, id: LinkId) -> Result<()> {
     let links = api.links().ok_or(ApiError::ObjectNotFound)?;
     links.caught_up().await;
     if !links.restart(&id) {
         return Err(ApiError::ObjectNotFound);
     }
-    peers::query_all(api, PeerQuery::RestartLink(id), None, &ListQuery::default()).await;
+    let status = links.statuses().into_iter().find(|status| status.id == id);
+    let runner = status.and_then(|status| status.node);
+    if let Some(node) = runner
+        && runner != api.broker().cluster_node()
+    {
+        peers::ask(api, node, queries::RestartLink(id)).await?;
+    }
     Ok(())
 }
 
 /// Restarts a link if this node runs it, at the request of another node.
-pub(crate) fn restart_local(api: &Api, id: &LinkId) -> Vec<Value> {
+pub(crate) fn restart_local(api: &Api, id: &LinkId) {
     if let Some(links) = api.links() {
         links.restart(id);
     }
-    Vec::new()
 }
 
 /// Returns the name of the node that a link is assigned to.

@@ -4,8 +4,7 @@
 
 use serde_json::{Value, json};
 
-use crate::cluster::peers::{self, PeerQuery};
-use crate::http::list::ListQuery;
+use crate::cluster::peers::{self, queries};
 use crate::state::Api;
 
 const VERSION: &str = "sluicemq_version";
@@ -28,8 +27,9 @@ pub(crate) async fn add_of_node(api: &Api, node: u64, mut row: Value) -> Value {
         row[DRAINED] = json!(api.broker().is_drained());
         return row;
     }
-    let mut rows = peers::query_node(api, node, PeerQuery::Node, &ListQuery::default()).await;
-    let reported = rows.pop().unwrap_or_default();
+    let Ok([reported]) = peers::ask(api, node, queries::Node::default()).await else {
+        return row;
+    };
     for field in [VERSION, COMMIT, DRAINED] {
         if let Some(value) = reported.get(field) {
             row[field] = value.clone();

@@ -4,25 +4,28 @@
 //! rows from all nodes. A query and its response are JSON, and [`crate::server::peer_handler`] is the
 //! receiving side. The node that received the HTTP request has already authenticated the caller.
 //!
-//! A node that responds too slowly is left out of the result.
+//! Each [`Query`] names the type of its reply, for both sides. A node is *silent* if it is
+//! unreachable, replies too late, or sends something else. [`ask`] then fails, and [`ask_all`]
+//! returns [`Replies`], whose caller chooses between a partial result and an error.
 
 mod consumer_filter;
 pub(crate) mod delegation;
 mod node_action;
 mod problem_filter;
+pub(crate) mod queries;
 mod queue_operation;
 mod traffic_selection;
 
 use std::time::Duration;
 
-use broker::admin::AuditScope;
+use broker::admin::{AuditScope, ClusterNodeView};
 use broker_core::audit::Actor;
 use broker_core::grants::AccessRequest;
 use broker_core::metadata::QueueId;
 use bytes::Bytes;
+use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::error::{ApiError, Result};
 use crate::http::list::ListQuery;
@@ -34,76 +37,48 @@ pub(crate) use problem_filter::ProblemFilter;
 pub(crate) use queue_operation::{QueueOperation, QueueOperationKind};
 pub(crate) use traffic_selection::TrafficSelection;
 
-/// The timeout of [`query_required`], whose reports may read every queue.
-const REQUIRED_TIMEOUT: Duration = Duration::from_secs(30);
+/// A query to another node, with the type of its reply.
+pub(crate) trait Query {
+    /// Every reply is a JSON array, so a single value is `[T; 1]` and a confirmation `[(); 0]`.
+    type Reply: Serialize + DeserializeOwned;
 
-/// A query to another node. Variant and field names are part of the format between nodes.
+    /// Replaces the broker's default of two seconds.
+    const TIMEOUT: Option<Duration> = None;
+
+    fn into_request(self) -> PeerRequest;
+}
+
+/// A [`Query`] as it is sent. Variant and field names are part of the format between nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum PeerQuery {
-    /// The node's own entry in the node list.
     Node,
     Connections,
     Channels,
-    /// The details of the channel with this name.
     Channel(String),
-    /// What the node knows about the consumers of the selected queues.
     Consumers(ConsumerFilter),
-    /// The diagnosis of a queue. Sent to the queue's leader.
-    Why {
-        vhost: String,
-        queue: String,
-    },
-    /// An operation on the messages of a queue. Sent to the queue's leader.
+    Why { vhost: String, queue: String },
     Errand(Box<QueueOperation>),
-    /// Whether the caller of an operation that the node has forwarded may do something.
     Permission(delegation::Ticket, AccessRequest<'static>),
-    /// Runs the action on the node.
     NodeAction(NodeAction),
-    /// The node's recent audit records, as one list.
     Audit,
-    /// Empties the cache of the authentication back ends.
     ClearAuthCache,
-    /// The numbers of connections and channels.
     ClientTotals,
-    /// The number of messages waiting in each transient delayed exchange on the node.
     DelayedMessages,
-    /// The node's problems that pass the filter, as one `Problems`.
     Problems(ProblemFilter),
-    /// The queue id and the kind of each of the node's problems with a queue.
     QueueProblems,
-    /// The status of the node's shovels and federation links.
     Links,
-    /// Restarts the link if the node runs it.
     RestartLink(bridge::LinkId),
-    /// Closes the connection with this name.
-    Close {
-        name: String,
-        reason: String,
-    },
-    /// The connection with this name.
+    Close { name: String, reason: String },
     Connection(String),
-    /// What the node has counted of the selected objects.
     Traffic(TrafficSelection),
-    /// What only the node knows about a queue.
     Queue(QueueId),
-    /// The messages in the store of a delayed exchange that the query string selects.
     DelayedPage(QueueId),
-    /// The node's memory by RabbitMQ's categories.
     Memory,
     MemoryTree,
-    /// The node's disk usage, with at most this many queues.
     Disk(usize),
-    /// The state of the node's logs in its replica groups.
     Groups,
-    /// The state of the node's scrub, after starting one if `start` is set.
-    Scrub {
-        start: bool,
-    },
-    /// The node's channels that match a name, limited to one user's unless that is `None`.
-    Publishers {
-        name: String,
-        user: Option<String>,
-    },
+    Scrub { start: bool },
+    Publishers { name: String, user: Option<String> },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -117,100 +92,143 @@ pub(crate) struct PeerRequest {
     pub(crate) actor: Option<Actor>,
 }
 
-/// Queries all other nodes and concatenates their rows. `user` limits them to one user's
-/// connections.
-pub(crate) async fn query_all(
-    api: &Api,
-    question: PeerQuery,
-    user: Option<&str>,
-    query: &ListQuery,
-) -> Vec<Value> {
-    let broker = api.broker();
-    if broker.cluster_node().is_none() {
-        return Vec::new();
-    }
-    let request = encode_request(question, user, query);
-    let answers = broker.query_peers(request).await;
-    answers
-        .iter()
-        .flat_map(|answer| decode_rows(answer))
-        .collect()
-}
-
-/// Queries the node with this name. Returns no rows if it is unknown or does not respond.
-pub(crate) async fn query_by_name(
-    api: &Api,
-    node: &str,
-    question: PeerQuery,
-    query: &ListQuery,
-) -> Vec<Value> {
-    match api.node_number(node) {
-        Some(node) => query_node(api, node, question, query).await,
-        None => Vec::new(),
+impl PeerRequest {
+    /// Returns a request for all users, without a query string, from the current caller.
+    pub(crate) fn new(question: PeerQuery) -> Self {
+        Self {
+            question,
+            user: None,
+            query: ListQuery::default(),
+            actor: AuditScope::current().map(|scope| scope.actor()),
+        }
     }
 }
 
-/// Queries the node with this number. Returns no rows if it does not respond.
-pub(crate) async fn query_node(
-    api: &Api,
-    node: u64,
-    question: PeerQuery,
-    query: &ListQuery,
-) -> Vec<Value> {
-    let request = encode_request(question, None, query);
-    let answer = api.broker().query_peer(node, request).await;
-    answer.map_or_else(Vec::new, |answer| decode_rows(&answer))
+/// The outcome of a query to all other nodes.
+#[must_use]
+pub(crate) struct Replies<R> {
+    received: Vec<R>,
+    silent: Vec<ClusterNodeView>,
 }
 
-/// Like [`query_node`], with a custom timeout for slow operations.
-pub(crate) async fn query_node_with_timeout(
-    api: &Api,
-    node: u64,
-    question: PeerQuery,
-    query: &ListQuery,
-    timeout: Duration,
-) -> Vec<Value> {
-    let answer = api
-        .broker()
-        .query_peer_with_timeout(node, encode_request(question, None, query), timeout)
-        .await;
-    answer.map_or_else(Vec::new, |answer| decode_rows(&answer))
+impl<R> Replies<R> {
+    /// Returns the replies, and accepts that those of silent nodes are missing.
+    pub(crate) fn partial(self) -> Vec<R> {
+        self.received
+    }
+
+    /// Fails if any node is silent.
+    pub(crate) fn require_all(&self) -> Result<()> {
+        require_none(&self.silent_names())
+    }
+
+    /// Fails if a node is silent although it is reachable.
+    pub(crate) fn require_reachable(&self) -> Result<()> {
+        require_none(&self.reachable_silent_names())
+    }
+
+    pub(crate) fn silent_names(&self) -> Vec<String> {
+        self.silent.iter().map(|node| node.name.clone()).collect()
+    }
+
+    pub(crate) fn reachable_silent_names(&self) -> Vec<String> {
+        let reachable = self.silent.iter().filter(|node| node.is_up);
+        reachable.map(|node| node.name.clone()).collect()
+    }
 }
 
-/// Queries a node for one row, without which the request cannot be answered.
-pub(crate) async fn query_required<T: DeserializeOwned>(
-    api: &Api,
-    node: u64,
-    question: PeerQuery,
-    query: &ListQuery,
-) -> Result<T> {
-    let mut rows = query_node_with_timeout(api, node, question, query, REQUIRED_TIMEOUT).await;
-    let row = rows.pop().and_then(|row| serde_json::from_value(row).ok());
-    row.ok_or_else(|| unavailable(api, node))
+impl<T> Replies<Vec<T>> {
+    /// Like [`Replies::partial`], with the rows of all replies in one list.
+    pub(crate) fn partial_rows(self) -> Vec<T> {
+        self.received.into_iter().flatten().collect()
+    }
 }
 
-/// Returns the error for a node that does not answer a query.
-pub(crate) fn unavailable(api: &Api, node: u64) -> ApiError {
-    ApiError::Unavailable(format!(
-        "node {} did not respond; check that it runs, and try again",
-        api.node_name(node)
-    ))
+/// Queries the node with this number.
+///
+/// # Errors
+/// The node is silent.
+pub(crate) async fn ask<Q: Query>(api: &Api, node: u64, query: Q) -> Result<Q::Reply> {
+    let request = encode(query);
+    let reply = send::<Q::Reply>(api, node, request, Q::TIMEOUT).await;
+    reply.ok_or_else(|| unavailable(&[api.node_name(node)]))
 }
 
-fn encode_request(question: PeerQuery, user: Option<&str>, query: &ListQuery) -> Bytes {
-    let request = PeerRequest {
-        question,
-        user: user.map(str::to_owned),
-        query: query.clone(),
-        actor: AuditScope::current().map(|scope| scope.actor()),
-    };
+/// Queries all other nodes at once.
+pub(crate) async fn ask_all<Q: Query>(api: &Api, query: Q) -> Replies<Q::Reply> {
+    let this_node = api.broker().cluster_node();
+    let mut nodes = api.broker().cluster_nodes();
+    nodes.retain(|node| Some(node.node) != this_node);
+    let request = encode(query);
+    let mut pending = Vec::new();
+    for node in &nodes {
+        pending.push(send::<Q::Reply>(
+            api,
+            node.node,
+            request.clone(),
+            Q::TIMEOUT,
+        ));
+    }
+    let outcomes = join_all(pending).await;
+    let (mut received, mut silent) = (Vec::new(), Vec::new());
+    for (node, outcome) in nodes.into_iter().zip(outcomes) {
+        match outcome {
+            Some(reply) => received.push(reply),
+            None => silent.push(node),
+        }
+    }
+    Replies { received, silent }
+}
+
+/// Fails unless all other nodes respond. An action that needs all of them checks this first, so
+/// that it does not take effect on only some.
+pub(crate) async fn require_all_responding(api: &Api) -> Result<()> {
+    ask_all(api, queries::Node::default()).await.require_all()
+}
+
+fn require_none(silent: &[String]) -> Result<()> {
+    if silent.is_empty() {
+        Ok(())
+    } else {
+        Err(unavailable(silent))
+    }
+}
+
+fn unavailable(silent: &[String]) -> ApiError {
+    ApiError::Unavailable(match silent {
+        [node] => format!("node {node} did not respond; check that it runs, and try again"),
+        nodes => format!(
+            "nodes {} did not respond; check that they run, and try again",
+            nodes.join(", ")
+        ),
+    })
+}
+
+fn encode(query: impl Query) -> Bytes {
+    let request = query.into_request();
     // These types always serialize successfully.
     serde_json::to_vec(&request).unwrap_or_default().into()
 }
 
-fn decode_rows(answer: &[u8]) -> Vec<Value> {
-    serde_json::from_slice(answer).unwrap_or_else(|error| {
-        tracing::warn!(%error, "failed to decode a response from another node");
-        Vec::new()
-    })
+/// Returns `None` if the node is silent.
+async fn send<R: DeserializeOwned>(
+    api: &Api,
+    node: u64,
+    request: Bytes,
+    timeout: Option<Duration>,
+) -> Option<R> {
+    let broker = api.broker();
+    let reply = match timeout {
+        Some(timeout) => broker.query_peer_with_timeout(node, request, timeout).await,
+        None => broker.query_peer(node, request).await,
+    };
+    // A node that has failed to handle the request sends no bytes.
+    let reply = reply.filter(|reply| !reply.is_empty())?;
+    match serde_json::from_slice(&reply) {
+        Ok(reply) => Some(reply),
+        Err(error) => {
+            tracing::warn!(node, %error, "failed to decode a response from another node");
+            None
+        }
+    }
 }

@@ -9,10 +9,9 @@ use broker_core::metadata::Vhost;
 use broker_core::queue::QueueCounts;
 use broker_core::{ExchangeName, VhostName};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::base::blocking::run_blocking;
-use crate::cluster::peers::{self, PeerQuery, TrafficSelection};
+use crate::cluster::peers::{self, PeerQuery, PeerRequest, Query, TrafficSelection};
 use crate::error::Result;
 use crate::http::history_ranges::HistoryRanges;
 use crate::http::list::ListQuery;
@@ -45,6 +44,20 @@ impl Traffic {
 /// A vhost and an exchange; only a vhost; or neither, for the total.
 type Key = (Option<VhostName>, Option<ExchangeName>);
 
+/// Asks what a node has counted of the selected objects.
+pub(crate) struct TrafficQuery(TrafficSelection, ListQuery);
+
+impl Query for TrafficQuery {
+    type Reply = Vec<(Key, Traffic)>;
+
+    fn into_request(self) -> PeerRequest {
+        PeerRequest {
+            query: self.1,
+            ..PeerRequest::new(PeerQuery::Traffic(self.0))
+        }
+    }
+}
+
 /// The traffic of the selected objects, on all nodes together.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterTraffic {
@@ -60,17 +73,15 @@ impl ClusterTraffic {
         selection: TrafficSelection,
         query: &ListQuery,
     ) -> Result<Self> {
-        let question = PeerQuery::Traffic(selection.clone());
-        let remote = peers::query_all(api, question, None, query).await;
+        let question = TrafficQuery(selection.clone(), query.clone());
+        let remote = peers::ask_all(api, question).await.partial_rows();
         let (api, query) = (api.clone(), query.clone());
         run_blocking(move || {
             let mut traffic = Self::default();
             traffic.rows.extend(local_rows(&api, &selection, &query)?);
-            for row in remote {
-                if let Ok((key, mut other)) = serde_json::from_value::<(Key, Traffic)>(row) {
-                    other.churn.truncate(CLIENT_CHURN_COUNTERS);
-                    traffic.rows.entry(key).or_default().add(&other);
-                }
+            for (key, mut other) in remote {
+                other.churn.truncate(CLIENT_CHURN_COUNTERS);
+                traffic.rows.entry(key).or_default().add(&other);
             }
             Ok(traffic)
         })
@@ -94,19 +105,8 @@ impl ClusterTraffic {
     }
 }
 
-/// Returns this node's response to [`PeerQuery::Traffic`].
-pub(crate) fn local_rows_json(
-    api: &Api,
-    selection: &TrafficSelection,
-    query: &ListQuery,
-) -> Vec<Value> {
-    let rows = local_rows(api, selection, query).unwrap_or_default();
-    rows.iter()
-        .filter_map(|row| serde_json::to_value(row).ok())
-        .collect()
-}
-
-fn local_rows(
+/// Returns this node's reply to a [`TrafficQuery`].
+pub(crate) fn local_rows(
     api: &Api,
     selection: &TrafficSelection,
     query: &ListQuery,

@@ -23,12 +23,9 @@ mod unacked_without_consumer;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use broker::admin::ClusterNodeView;
 use broker::admin::QueueCursor;
 use broker_core::metadata::{QueueId, QueueRecord};
-use futures::future::join_all;
 use management_api::Problems;
-use serde_json::{Value, json};
 
 pub(super) use self::describe::{REDRIVE_STEP, capacity_cause, dead_letter_step, redrive_command};
 pub(crate) use self::link_checks::explain_links;
@@ -36,10 +33,9 @@ pub(super) use self::queue_checks::keeps_default_dead_letters;
 use crate::base::blocking::run_blocking;
 use crate::base::periodic::PassTimer;
 use crate::base::time::now_ms;
-use crate::cluster::peers::{self, PeerQuery, ProblemFilter};
+use crate::cluster::peers::{self, ProblemFilter, queries};
 use crate::error::Result;
 use crate::findings::{Backlogs, Condition, Finding, Kind, Onsets};
-use crate::http::list::ListQuery;
 use crate::state::{Api, WeakApi};
 
 /// The maximum number of problems in a list, and in one node's part of it.
@@ -156,14 +152,9 @@ pub(crate) async fn cluster_list(
     filter: ProblemFilter,
     limit: usize,
 ) -> Result<Problems> {
-    let mut parts = Vec::new();
-    let mut unreported_nodes = Vec::new();
-    for (node, mut rows) in query_reachable(api, PeerQuery::Problems(filter.clone())).await {
-        match rows.pop().map(serde_json::from_value::<Problems>) {
-            Some(Ok(part)) => parts.push(part),
-            Some(Err(_)) | None => unreported_nodes.push(node.name),
-        }
-    }
+    let replies = peers::ask_all(api, queries::Problems(filter.clone())).await;
+    let unreported_nodes = replies.reachable_silent_names();
+    let mut parts: Vec<Problems> = replies.partial().into_iter().flatten().collect();
     let api = api.clone();
     run_blocking(move || {
         parts.push(local_list(&api, &filter));
@@ -175,29 +166,15 @@ pub(crate) async fn cluster_list(
     .await
 }
 
-/// Returns the rows of each other reachable node. A node that does not respond has none.
-async fn query_reachable(api: &Api, query: PeerQuery) -> Vec<(ClusterNodeView, Vec<Value>)> {
-    let here = api.broker().cluster_node();
-    let mut nodes = api.broker().cluster_nodes();
-    nodes.retain(|node| node.is_up && Some(node.node) != here);
-    let mut queries = Vec::new();
-    for node in nodes {
-        let query = query.clone();
-        queries.push(async move {
-            let rows = peers::query_node(api, node.node, query, &ListQuery::default()).await;
-            (node, rows)
-        });
-    }
-    join_all(queries).await
-}
-
-/// Returns the response to [`PeerQuery::QueueProblems`]. Call it on the blocking pool.
-pub(crate) fn local_queue_kinds(api: &Api) -> Vec<Value> {
+/// Returns the reply to [`queries::QueueProblems`]. Call it on the blocking pool.
+pub(crate) fn local_queue_kinds(api: &Api) -> Vec<(u64, String)> {
     // The periodic check is recent enough, so the peers cause no further ones.
     let findings = findings_within(api, 2 * CHECK_INTERVAL);
     let kinds = findings.iter().filter_map(Finding::queue_kind);
     let kinds = kinds.take(SHARED_KINDS_MAX);
-    kinds.map(|(id, kind)| json!([id.0, kind.name()])).collect()
+    kinds
+        .map(|(id, kind)| (id.0, kind.name().to_owned()))
+        .collect()
 }
 
 /// Runs the periodic checks until the API state is dropped.
@@ -212,14 +189,14 @@ pub(crate) async fn monitor(api: WeakApi) {
             tracing::error!(%error, "failed to check for problems");
         }
         timer.end_pass();
-        let responses = query_reachable(&api, PeerQuery::QueueProblems).await;
-        let rows = responses.iter().flat_map(|(_, rows)| rows);
-        let kinds = rows.filter_map(parse_queue_kind).collect();
+        let replies = peers::ask_all(&api, queries::QueueProblems).await;
+        let rows = replies.partial_rows();
+        let kinds = rows.into_iter().filter_map(parse_queue_kind).collect();
         api.findings().set_remote_kinds(kinds);
     }
 }
 
-fn parse_queue_kind(row: &Value) -> Option<(QueueId, Kind)> {
-    let kind = Kind::from_name(row[1].as_str()?)?;
-    Some((QueueId(row[0].as_u64()?), kind))
+/// Returns `None` for a kind that only a later release knows.
+fn parse_queue_kind((queue, kind): (u64, String)) -> Option<(QueueId, Kind)> {
+    Some((QueueId(queue), Kind::from_name(&kind)?))
 }

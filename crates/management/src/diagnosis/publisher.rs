@@ -7,7 +7,6 @@ use std::cmp::Reverse;
 
 use broker::admin::{ChannelView, ConnectionView};
 use broker_core::flow::HoldState;
-use futures::future::join_all;
 use management_api::text::counted;
 use management_api::{HoldReason, PublisherWhy};
 use serde::{Deserialize, Serialize};
@@ -17,9 +16,8 @@ use super::alarms::blocking_alarms;
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
-use crate::cluster::peers::{self, PeerQuery};
+use crate::cluster::peers::{self, PeerQuery, PeerRequest, Query};
 use crate::error::{ApiError, Result};
-use crate::http::list::ListQuery;
 use crate::render;
 use crate::state::Api;
 
@@ -58,6 +56,23 @@ pub(crate) struct Matches {
     diagnoses: Vec<(Impact, PublisherWhy)>,
 }
 
+/// Asks for a node's channels that match a name, of one user or of all.
+pub(crate) struct PublishersQuery {
+    name: String,
+    user: Option<String>,
+}
+
+impl Query for PublishersQuery {
+    type Reply = [Matches; 1];
+
+    fn into_request(self) -> PeerRequest {
+        PeerRequest::new(PeerQuery::Publishers {
+            name: self.name,
+            user: self.user,
+        })
+    }
+}
+
 /// Diagnoses the publisher with this name. For a connection or a `connection_name`, that is its
 /// most affected channel.
 ///
@@ -65,33 +80,17 @@ pub(crate) struct Matches {
 /// Nothing matches, or the name is only a part of the names of several connections.
 pub(crate) async fn diagnose(api: &Api, caller: &Caller, name: String) -> Result<PublisherWhy> {
     let user = caller.user_filter().map(str::to_owned);
-    let here = api.broker().cluster_node();
-    let mut queries = Vec::new();
-    for node in api.broker().cluster_nodes() {
-        if node.is_up && Some(node.node) != here {
-            let (name, user) = (name.clone(), user.clone());
-            let question = PeerQuery::Publishers { name, user };
-            queries
-                .push(async move { (remote_matches(api, node.node, question).await, node.name) });
-        }
-    }
-    let (mut parts, mut unreported) = (Vec::new(), Vec::new());
-    for (part, node) in join_all(queries).await {
-        match part {
-            Some(part) => parts.push(part),
-            None => unreported.push(node),
-        }
-    }
+    let question = PublishersQuery {
+        name: name.clone(),
+        user: user.clone(),
+    };
+    let replies = peers::ask_all(api, question).await;
+    let unreported = replies.reachable_silent_names();
+    let mut parts: Vec<Matches> = replies.partial().into_iter().flatten().collect();
     let own = api.clone();
     let local = run_blocking(move || Ok(local_matches(&own, &name, user.as_deref())));
     parts.push(local.await?);
     choose(parts, &unreported)
-}
-
-/// Returns `None` if the node does not respond.
-async fn remote_matches(api: &Api, node: u64, question: PeerQuery) -> Option<Matches> {
-    let mut rows = peers::query_node(api, node, question, &ListQuery::default()).await;
-    serde_json::from_value(rows.pop()?).ok()
 }
 
 /// Combines the matches of all nodes into one answer.

@@ -6,13 +6,12 @@
 use axum::extract::State;
 use axum::response::Response;
 use broker_core::audit::Interface;
-use futures::future::join_all;
 use management_api::{AUDIT_INCOMPLETE, AuditRecord};
 
 use super::RouteTable;
 use crate::base::blocking::run_blocking;
 use crate::base::time::{iso8601, now_ms};
-use crate::cluster::peers::{self, PeerQuery};
+use crate::cluster::peers::{self, queries};
 use crate::error::Result;
 use crate::http::list::ListQuery;
 use crate::http::methods::get;
@@ -45,17 +44,13 @@ async fn in_vhost(
 /// Responds with the newest records first. The parameter `name` searches the event, the object, the
 /// user and the address.
 async fn list_response(api: Api, query: ListQuery, vhost: Option<String>) -> Result<Response> {
-    let this_node = api.broker().cluster_node();
-    let mut queries = Vec::new();
-    for node in api.broker().cluster_nodes() {
-        if Some(node.node) != this_node {
-            queries.push(remote_records(&api, node.node));
-        }
-    }
-    let remote = join_all(queries).await;
+    let replies = peers::ask_all(&api, queries::Audit).await;
     run_blocking(move || {
         let mut records = local_records(&api);
-        records.extend(remote.into_iter().flatten());
+        records.extend(replies.silent_names().into_iter().map(missing_records));
+        for [remote] in replies.partial() {
+            records.extend(remote);
+        }
         if vhost.is_some() {
             records.retain(|record| record.vhost == vhost || record.event == AUDIT_INCOMPLETE);
         }
@@ -81,21 +76,16 @@ pub(crate) fn local_records(api: &Api) -> Vec<AuditRecord> {
         .collect()
 }
 
-/// Returns another node's records, or one row that says that they are missing.
-async fn remote_records(api: &Api, node: u64) -> Vec<AuditRecord> {
-    let mut rows = peers::query_node(api, node, PeerQuery::Audit, &ListQuery::default()).await;
-    let records = rows.pop().and_then(|row| serde_json::from_value(row).ok());
-    records.unwrap_or_else(|| {
-        let name = api.node_name(node);
-        vec![AuditRecord {
-            time: iso8601(now_ms()),
-            event: AUDIT_INCOMPLETE.to_owned(),
-            object: format!("the records of node {name} are missing: it did not respond"),
-            interface: Interface::Broker.name().to_owned(),
-            node: name,
-            ..AuditRecord::default()
-        }]
-    })
+/// Returns the row that says that the records of a node are missing.
+fn missing_records(name: String) -> AuditRecord {
+    AuditRecord {
+        time: iso8601(now_ms()),
+        event: AUDIT_INCOMPLETE.to_owned(),
+        object: format!("the records of node {name} are missing: it did not respond"),
+        interface: Interface::Broker.name().to_owned(),
+        node: name,
+        ..AuditRecord::default()
+    }
 }
 
 fn search_text(record: &AuditRecord) -> String {

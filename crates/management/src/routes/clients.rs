@@ -13,7 +13,8 @@ use super::consumers;
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
-use crate::cluster::peers::{self, ConsumerFilter, PeerQuery};
+use crate::cluster::peers::queries::{self, ClientKind};
+use crate::cluster::peers::{self, ConsumerFilter, Replies};
 use crate::error::{ApiError, Result};
 use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::http::list::ListQuery;
@@ -153,7 +154,7 @@ struct VisibleClients {
 /// Fails if the other nodes' connections or channels would have too many samples.
 async fn check_remote_samples(
     api: &Api,
-    what: &PeerQuery,
+    kind: ClientKind,
     user: Option<&str>,
     query: &ListQuery,
 ) -> Result<()> {
@@ -161,30 +162,44 @@ async fn check_remote_samples(
     if !histories.is_requested() {
         return Ok(());
     }
-    let field = match what {
-        PeerQuery::Channels => "channels",
-        _ => "connections",
-    };
-    let totals = peers::query_all(api, PeerQuery::ClientTotals, user, query).await;
-    let rows: u64 = totals.iter().filter_map(|node| node[field].as_u64()).sum();
-    histories.check_remote_list(rows as usize)
+    let user = user.map(str::to_owned);
+    let replies = peers::ask_all(api, queries::Summary { user }).await;
+    let counts = replies.partial().into_iter().map(|[node]| match kind {
+        ClientKind::Connections => node.connections,
+        ClientKind::Channels => node.channels,
+    });
+    histories.check_remote_list(counts.sum::<usize>())
+}
+
+fn clients_query(kind: ClientKind, user: Option<&str>, query: &ListQuery) -> queries::Clients {
+    queries::Clients {
+        kind,
+        user: user.map(str::to_owned),
+        query: query.clone(),
+    }
+}
+
+/// Asks all other nodes for the connections of a user.
+async fn remote_connections_of(api: &Api, user: &str) -> Replies<Vec<Value>> {
+    let question = clients_query(ClientKind::Connections, Some(user), &ListQuery::default());
+    peers::ask_all(api, question).await
 }
 
 /// Collects the caller's own clients, or all clients for a monitoring user.
 async fn visible_clients(
     api: &Api,
     caller: &Caller,
-    what: PeerQuery,
+    kind: ClientKind,
     query: &ListQuery,
 ) -> Result<VisibleClients> {
     let user = caller.user_filter();
-    check_remote_samples(api, &what, user, query).await?;
-    let remote_rows = peers::query_all(api, what, user, query).await;
+    check_remote_samples(api, kind, user, query).await?;
+    let replies = peers::ask_all(api, clients_query(kind, user, query)).await;
     let (mut local_rows, now_ms) = (local_views(api, user), now_ms());
     local_rows.retain(|view| now_ms.saturating_sub(view.connected_at_ms()) >= LISTED_AFTER_MS);
     Ok(VisibleClients {
         local: local_rows,
-        remote: remote_rows,
+        remote: replies.partial_rows(),
     })
 }
 
@@ -193,11 +208,11 @@ async fn visible_clients_in(
     api: &Api,
     caller: &Caller,
     vhost: VhostName,
-    what: PeerQuery,
+    kind: ClientKind,
     query: &ListQuery,
 ) -> Result<VisibleClients> {
     caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
-    let mut seen = visible_clients(api, caller, what, query).await?;
+    let mut seen = visible_clients(api, caller, kind, query).await?;
     seen.local.retain(|view| *view.vhost() == vhost);
     seen.remote
         .retain(|rendered| rendered["vhost"] == vhost.as_str());
@@ -205,7 +220,7 @@ async fn visible_clients_in(
 }
 
 async fn connections(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let seen = visible_clients(&api, &caller, PeerQuery::Connections, &query).await?;
+    let seen = visible_clients(&api, &caller, ClientKind::Connections, &query).await?;
     run_blocking(move || connections_response(&api, &query, seen)).await
 }
 
@@ -216,7 +231,7 @@ async fn connections_of_vhost(
     State(api): State<Api>,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
-    let seen = visible_clients_in(&api, &caller, vhost, PeerQuery::Connections, &query).await?;
+    let seen = visible_clients_in(&api, &caller, vhost, ClientKind::Connections, &query).await?;
     run_blocking(move || connections_response(&api, &query.without_page(), seen)).await
 }
 
@@ -231,21 +246,45 @@ fn connections_response(api: &Api, query: &ListQuery, seen: VisibleClients) -> R
     query.respond(rows, ClientRow::name, |row| row.to_json(show))
 }
 
+/// Which nodes must have replied before a connection or a channel counts as missing.
+#[derive(Clone, Copy)]
+enum Required {
+    /// The lists leave out the clients of unreachable nodes too.
+    Reachable,
+    /// An unreachable node may only be paused, and then keeps its clients.
+    All,
+}
+
+/// Returns the row of the one node that has a connection or a channel.
+fn only_row(replies: Replies<Vec<Value>>, required: Required) -> Result<Value> {
+    let complete = match required {
+        Required::Reachable => replies.require_reachable(),
+        Required::All => replies.require_all(),
+    };
+    match replies.partial_rows().into_iter().next() {
+        Some(row) => Ok(row),
+        None => complete.and(Err(ApiError::ObjectNotFound)),
+    }
+}
+
 /// Finds a connection by name on any node. Fails if the caller may not see it.
 async fn find_connection(
     api: &Api,
     caller: &Caller,
     name: &str,
     query: &ListQuery,
+    required: Required,
 ) -> Result<ClientRow<ConnectionView>> {
     let mut views = api.broker().connections().into_iter();
     let row = match views.find(|view| view.name() == name) {
         Some(view) => ClientRow::Local(name.to_owned(), view),
         None => {
-            let question = PeerQuery::Connection(name.to_owned());
-            let all = peers::query_all(api, question, None, query).await;
-            let found = all.into_iter().find(|rendered| rendered["name"] == name);
-            ClientRow::Remote(found.ok_or(ApiError::ObjectNotFound)?)
+            let question = queries::Connection {
+                name: name.to_owned(),
+                query: query.clone(),
+            };
+            let replies = peers::ask_all(api, question).await;
+            ClientRow::Remote(only_row(replies, required)?)
         }
     };
     if !caller.is_monitor() && !caller.owns_connections_of(user_of(&row)) {
@@ -268,7 +307,7 @@ async fn connection(
     State(api): State<Api>,
 ) -> Result<Response> {
     let histories = HistoryRanges::of(&api, &query)?;
-    let found = find_connection(&api, &caller, &name, &query).await?;
+    let found = find_connection(&api, &caller, &name, &query, Required::Reachable).await?;
     let rendered = found.to_json(|view| render::json(&render::connection(&api, view, histories)));
     Ok(query.respond_one(rendered))
 }
@@ -297,14 +336,26 @@ async fn close(api: &Api, views: &[ConnectionView], reason: &str) {
     api.broker().close_connections_of(&ids, &refusal).await;
 }
 
+/// Returns the number of the node that has rendered a connection.
+fn node_of(api: &Api, rendered: &Value) -> Result<u64> {
+    let name = rendered["node"].as_str().unwrap_or_default();
+    api.node_number(name).ok_or_else(|| {
+        ApiError::Unavailable(format!(
+            "node {name}, which has the connection, is not among the cluster's nodes; send the \
+             request to that node"
+        ))
+    })
+}
+
 /// Closes a connection of another node, given the JSON that that node rendered for it.
-async fn close_remote(api: &Api, rendered: &Value, reason: &str) {
-    let text = |field: &str| rendered[field].as_str().unwrap_or_default();
-    let close = PeerQuery::Close {
-        name: text("name").to_owned(),
+async fn close_remote(api: &Api, rendered: &Value, reason: &str) -> Result<()> {
+    let node = node_of(api, rendered)?;
+    let close = queries::Close {
+        name: rendered["name"].as_str().unwrap_or_default().to_owned(),
         reason: reason.to_owned(),
     };
-    peers::query_by_name(api, text("node"), close, &ListQuery::default()).await;
+    peers::ask(api, node, close).await?;
+    Ok(())
 }
 
 /// Decodes a header value. Some clients send UTF-8 and others Latin-1.
@@ -320,13 +371,14 @@ async fn close_connection(
     headers: HeaderMap,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
-    let found = find_connection(&api, &caller, &name, &ListQuery::default()).await?;
+    let plain = ListQuery::default();
+    let found = find_connection(&api, &caller, &name, &plain, Required::All).await?;
     if !caller.is_administrator() && !caller.owns_connections_of(user_of(&found)) {
         return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     match found {
         ClientRow::Local(..) => close_local(&api, &name, &reason(&headers)).await,
-        ClientRow::Remote(rendered) => close_remote(&api, &rendered, &reason(&headers)).await,
+        ClientRow::Remote(rendered) => close_remote(&api, &rendered, &reason(&headers)).await?,
     }
     Ok(StatusCode::NO_CONTENT)
 }
@@ -342,8 +394,7 @@ async fn connections_of_user(
     }
     let local = local_views(&api, Some(&user)).into_iter();
     let local = local.map(|view| render::json(&render::user_connection(&view, api.node())));
-    let plain = ListQuery::default();
-    let remote = peers::query_all(&api, PeerQuery::Connections, Some(&user), &plain).await;
+    let remote = remote_connections_of(&api, &user).await.partial_rows();
     let remote = remote.iter().map(|rendered| {
         json!({
             "name": rendered["name"],
@@ -355,6 +406,7 @@ async fn connections_of_user(
     Ok(query.respond_unpaged(local.chain(remote).collect(), Value::clone))
 }
 
+/// Closes the connections on every node that responds, and fails if one does not.
 async fn close_connections_of_user(
     caller: Caller,
     Path(user): Path<String>,
@@ -365,17 +417,18 @@ async fn close_connections_of_user(
         return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     let reason = reason(&headers);
-    let all = ListQuery::default();
-    let remote = peers::query_all(&api, PeerQuery::Connections, Some(&user), &all).await;
-    for rendered in &remote {
-        close_remote(&api, rendered, &reason).await;
-    }
     close(&api, &local_views(&api, Some(&user)), &reason).await;
+    let replies = remote_connections_of(&api, &user).await;
+    let complete = replies.require_all();
+    for rendered in replies.partial_rows() {
+        close_remote(&api, &rendered, &reason).await?;
+    }
+    complete?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn channels(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let seen = visible_clients(&api, &caller, PeerQuery::Channels, &query).await?;
+    let seen = visible_clients(&api, &caller, ClientKind::Channels, &query).await?;
     run_blocking(move || channels_response(&api, &query, seen)).await
 }
 
@@ -386,7 +439,7 @@ async fn channels_of_vhost(
     State(api): State<Api>,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
-    let seen = visible_clients_in(&api, &caller, vhost, PeerQuery::Channels, &query).await?;
+    let seen = visible_clients_in(&api, &caller, vhost, ClientKind::Channels, &query).await?;
     run_blocking(move || channels_response(&api, &query.without_page(), seen)).await
 }
 
@@ -396,13 +449,14 @@ async fn channels_of_connection(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let (mut local_rows, mut remote_rows) = (Vec::new(), Vec::new());
-    match find_connection(&api, &caller, &name, &query).await? {
+    let (mut local_rows, mut remote_rows) = (Vec::new(), Vec::<Value>::new());
+    match find_connection(&api, &caller, &name, &query, Required::Reachable).await? {
         ClientRow::Local(_, view) => local_rows.push(view),
         ClientRow::Remote(connection) => {
-            check_remote_samples(&api, &PeerQuery::Channels, None, &query).await?;
-            let node = connection["node"].as_str().unwrap_or_default();
-            remote_rows = peers::query_by_name(&api, node, PeerQuery::Channels, &query).await;
+            check_remote_samples(&api, ClientKind::Channels, None, &query).await?;
+            let node = node_of(&api, &connection)?;
+            let question = clients_query(ClientKind::Channels, None, &query);
+            remote_rows = peers::ask(&api, node, question).await?;
             remote_rows.retain(|rendered| rendered["connection_details"]["name"] == name);
         }
     }
@@ -435,12 +489,18 @@ async fn channel(
 ) -> Result<Response> {
     HistoryRanges::of(&api, &query)?;
     let user = caller.user_filter();
-    let mut found = local_channel(&api, user, &name, &query);
-    if found.is_empty() {
-        let question = PeerQuery::Channel(name.clone());
-        found = peers::query_all(&api, question, user, &query).await;
-    }
-    let mut rendered = found.pop().ok_or(ApiError::ObjectNotFound)?;
+    let local = local_channel(&api, user, &name, &query).pop();
+    let mut rendered = match local {
+        Some(rendered) => rendered,
+        None => {
+            let question = queries::Channel {
+                name: name.clone(),
+                user: user.map(str::to_owned),
+                query: query.clone(),
+            };
+            only_row(peers::ask_all(&api, question).await, Required::Reachable)?
+        }
+    };
     let mut consumers = consumers::all(&api, ConsumerFilter::default()).await?;
     consumers.retain(|consumer| consumer.channel_details.name == name);
     rendered["consumer_details"] = render::json(&consumers);

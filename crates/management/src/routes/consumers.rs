@@ -12,13 +12,12 @@ use broker::admin::{ConsumerSnapshot, ConsumerStatus};
 use broker_core::VhostName;
 use management_api::Consumer;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::RouteTable;
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
-use crate::cluster::peers::{self, ConsumerFilter, PeerQuery};
+use crate::cluster::peers::{self, ConsumerFilter, PeerQuery, PeerRequest, Query};
 use crate::error::Result;
 use crate::http::list::ListQuery;
 use crate::http::methods::get;
@@ -35,9 +34,20 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
+/// Asks what a node knows about the consumers of the selected queues.
+pub(crate) struct ConsumersQuery(ConsumerFilter);
+
+impl Query for ConsumersQuery {
+    type Reply = Vec<ConsumerReport>;
+
+    fn into_request(self) -> PeerRequest {
+        PeerRequest::new(PeerQuery::Consumers(self.0))
+    }
+}
+
 /// What one node knows about a consumer.
 #[derive(Serialize, Deserialize)]
-struct ConsumerReport {
+pub(crate) struct ConsumerReport {
     id: u64,
     /// Set by the client's node. The activity in it is a placeholder unless that node also leads
     /// the queue.
@@ -79,13 +89,8 @@ impl ConsumerReport {
     }
 }
 
-/// Returns this node's reports on the consumers of the selected queues, for a peer's query.
-pub(crate) fn local_reports_json(api: &Api, which: &ConsumerFilter) -> Vec<Value> {
-    let parts = local_reports(api, which);
-    parts.iter().map(render::json).collect()
-}
-
-fn local_reports(api: &Api, which: &ConsumerFilter) -> Vec<ConsumerReport> {
+/// Returns this node's reports on the consumers of the selected queues.
+pub(crate) fn local_reports(api: &Api, which: &ConsumerFilter) -> Vec<ConsumerReport> {
     let seen = api.broker().consumers_of(&which.records(api));
     seen.iter()
         .map(|snapshot| ConsumerReport::of(snapshot, api.node()))
@@ -100,14 +105,10 @@ pub(super) async fn all(api: &Api, which: ConsumerFilter) -> Result<Vec<Consumer
 
 /// Like [`all`], with each consumer's id.
 pub(super) async fn all_with_ids(api: &Api, which: ConsumerFilter) -> Result<Vec<(u64, Consumer)>> {
-    let question = PeerQuery::Consumers(which.clone());
-    let remote = peers::query_all(api, question, None, &ListQuery::default()).await;
-    let (api, mut reports) = (api.clone(), Vec::new());
-    let own = run_blocking(move || Ok(local_reports(&api, &which))).await?;
-    reports.extend(own);
-    // Peers serialize the same type, so these rows are expected to parse.
-    let remote = remote.into_iter();
-    reports.extend(remote.filter_map(|part| serde_json::from_value::<ConsumerReport>(part).ok()));
+    let replies = peers::ask_all(api, ConsumersQuery(which.clone())).await;
+    let api = api.clone();
+    let mut reports = run_blocking(move || Ok(local_reports(&api, &which))).await?;
+    reports.extend(replies.partial_rows());
     Ok(merge_reports(reports))
 }
 

@@ -12,12 +12,11 @@ use management_api::{
     Diagnosis, PublisherWhy, QueueSetting, QueueSettings, QueueWhyWithBalance, RouteAnswer,
     RouteQuestion, RoutedTo,
 };
-use serde_json::Value;
 
 use super::queues::find;
 use super::{RouteTable, consumers, nodes, overview, queue_reports};
 use crate::access::Caller;
-use crate::cluster::peers::{self, ConsumerFilter, PeerQuery};
+use crate::cluster::peers::{self, ConsumerFilter, queries};
 use crate::diagnosis;
 use crate::diagnosis::problems::explain_links;
 use crate::error::{ApiError, Result};
@@ -79,10 +78,7 @@ async fn diagnose_queue(
 async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhyWithBalance> {
     if let Some(node) = api.broker().remote_leader_of(record.id) {
         let (vhost, queue) = (record.vhost.to_string(), record.name.to_string());
-        let question = PeerQuery::Why { vhost, queue };
-        let rows = peers::query_node(&api, node, question, &ListQuery::default()).await;
-        let rows = rows.into_iter().next().map(serde_json::from_value);
-        if let Some(Ok(rendered)) = rows {
+        if let Ok([rendered]) = peers::ask(&api, node, queries::Why { vhost, queue }).await {
             return Ok(rendered);
         }
         // The leader is unreachable. Fall back to what this node knows.
@@ -91,18 +87,18 @@ async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueW
 }
 
 /// Diagnoses a queue for a peer that received the HTTP request.
-pub(crate) async fn diagnose_for_peer(api: Api, vhost: &str, queue: &str) -> Vec<Value> {
+pub(crate) async fn diagnose_for_peer(
+    api: Api,
+    vhost: &str,
+    queue: &str,
+) -> Option<QueueWhyWithBalance> {
     let vhost = VhostName::new(vhost);
     let record = {
         let metadata = api.broker().metadata();
         let vhost = metadata.vhost(&vhost);
         vhost.ok().and_then(|vhost| vhost.queue(queue).cloned())
     };
-    let Some(record) = record else {
-        return Vec::new();
-    };
-    let rendered = diagnose_locally(api, record).await;
-    rendered.iter().map(render::json).collect()
+    diagnose_locally(api, record?).await.ok()
 }
 
 /// Collects the queue's consumers and held channels from all nodes, and diagnoses it.

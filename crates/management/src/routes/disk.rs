@@ -11,7 +11,7 @@ use super::nodes::report_of;
 use super::queues::find;
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
-use crate::cluster::peers::PeerQuery;
+use crate::cluster::peers::queries;
 use crate::error::{ApiError, Result};
 use crate::http::list::ListQuery;
 use crate::http::methods::get;
@@ -54,7 +54,7 @@ async fn disk_of(
 ) -> Result<Json<NodeDisk>> {
     let queues_max: usize = query.number("limit")?.unwrap_or(QUEUES_DEFAULT);
     let local = move |api: &Api| local_disk(api, queues_max);
-    let disk = report_of(api, &node, PeerQuery::Disk(queues_max), local).await?;
+    let disk = report_of(api, &node, queries::Disk { queues_max }, local).await?;
     Ok(Json(disk))
 }
 

@@ -8,13 +8,13 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use broker::admin::GroupView;
 use management_api::{GroupMember, ReplicaGroup};
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::RouteTable;
 use crate::base::blocking::run_blocking;
 use crate::cluster::group_queues::queue_counts;
-use crate::cluster::peers::{self, PeerQuery};
+use crate::cluster::peers;
+use crate::cluster::peers::queries::{self, MemberLog};
 use crate::error::{ApiError, Result};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
@@ -29,21 +29,13 @@ pub(super) fn paths() -> RouteTable {
         .route("/cluster/groups/{group}/members", put(set_members))
 }
 
-/// One member's log. Field names are part of the format between nodes.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-struct MemberLog {
-    group: u32,
-    node: u64,
-    last_index: u64,
-    applied_index: u64,
-}
-
 fn all_groups(api: &Api) -> Vec<GroupView> {
     let metadata = api.broker().metadata_group().into_iter();
     metadata.chain(api.broker().queue_groups()).collect()
 }
 
-fn local_logs(api: &Api) -> Vec<MemberLog> {
+/// Returns this node's reply to [`queries::Groups`].
+pub(crate) fn local_logs(api: &Api) -> Vec<MemberLog> {
     let Some(node) = api.broker().cluster_node() else {
         return Vec::new();
     };
@@ -57,17 +49,11 @@ fn local_logs(api: &Api) -> Vec<MemberLog> {
     logs.collect()
 }
 
-/// Returns this node's response to [`PeerQuery::Groups`].
-pub(crate) fn local_logs_json(api: &Api) -> Vec<Value> {
-    local_logs(api).iter().map(render::json).collect()
-}
-
 async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
     // Read before the query, so that waiting for a slow node does not show as lag of the others.
     let mut logs = local_logs(&api);
-    for row in peers::query_all(&api, PeerQuery::Groups, None, &query).await {
-        logs.extend(serde_json::from_value::<MemberLog>(row).ok());
-    }
+    let replies = peers::ask_all(&api, queries::Groups).await;
+    logs.extend(replies.partial_rows());
     run_blocking(move || {
         let queues = queue_counts(&api);
         let groups = all_groups(&api).into_iter().map(|view| {
@@ -81,7 +67,7 @@ async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
 
 fn render_group(api: &Api, view: &GroupView, queues: usize, logs: &[MemberLog]) -> ReplicaGroup {
     let log_of = |node: u64| {
-        let mut logs = logs.iter().copied();
+        let mut logs = logs.iter();
         logs.find(|log| log.group == view.group && log.node == node)
     };
     let leader = view.leader.filter(|_| view.has_majority());

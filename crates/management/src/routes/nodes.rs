@@ -14,6 +14,7 @@ use broker_core::policy_value::PolicyValue;
 use management_api::{
     AlarmLimits, Application, ExchangeType, Memory, MemoryBreakdown, MemoryTree, Node, Rate,
 };
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -23,7 +24,7 @@ use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::base::process::ProcessStats;
 use crate::cluster::node_version;
-use crate::cluster::peers::{self, NodeAction, PeerQuery};
+use crate::cluster::peers::{self, NodeAction, Query, queries};
 use crate::error::{ApiError, Result};
 use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::http::json_body::Body;
@@ -66,7 +67,8 @@ async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
 
 /// Renders all nodes, ordered by name.
 pub(super) async fn all_json(api: &Api, query: &ListQuery) -> Vec<Value> {
-    let mut nodes = peers::query_all(api, PeerQuery::Node, None, query).await;
+    let replies = peers::ask_all(api, queries::Node(query.clone())).await;
+    let mut nodes: Vec<Value> = replies.partial().into_iter().flatten().collect();
     nodes.push(local_node_json(api, query));
     let is_there = |name: &str| nodes.iter().any(|node| node["name"] == name);
     let silent = api.broker().cluster_nodes().into_iter();
@@ -118,22 +120,26 @@ fn check_node(api: &Api, name: &str) -> Result<()> {
 
 /// Returns a report of the named node. This node computes it with `local` on the blocking pool, and
 /// another node is asked the question.
-pub(super) async fn report_of<T: DeserializeOwned + Send + 'static>(
+pub(super) async fn report_of<T, Q>(
     api: Api,
     name: &str,
-    question: PeerQuery,
+    question: Q,
     local: impl FnOnce(&Api) -> T + Send + 'static,
-) -> Result<T> {
+) -> Result<T>
+where
+    T: Serialize + DeserializeOwned + Send + 'static,
+    Q: Query<Reply = [T; 1]>,
+{
     if name == api.node() {
         return run_blocking(move || Ok(local(&api))).await;
     }
     let node = api.node_number(name).ok_or(ApiError::ObjectNotFound)?;
-    let plain = ListQuery::default();
-    peers::query_required(&api, node, question, &plain).await
+    let [report] = peers::ask(&api, node, question).await?;
+    Ok(report)
 }
 
 async fn breakdown_of(api: Api, name: &str) -> Result<MemoryBreakdown> {
-    report_of(api, name, PeerQuery::Memory, breakdown).await
+    report_of(api, name, queries::Memory, breakdown).await
 }
 
 /// Drains or revives the node, or suspends or resumes only its listeners.
@@ -149,13 +155,9 @@ async fn run_action(
     }
     let node = api.node_number(&name).ok_or(ApiError::ObjectNotFound)?;
     let action = NodeAction::parse(&body.required_text("action")?)?;
-    let plain = ListQuery::default();
     // A paused node must not get the action, which it would run long after the request has failed.
-    let rows = peers::query_node(&api, node, PeerQuery::Node, &plain).await;
-    if rows.is_empty() {
-        return Err(peers::unavailable(&api, node));
-    }
-    peers::query_required::<bool>(&api, node, PeerQuery::NodeAction(action), &plain).await?;
+    peers::ask(&api, node, queries::Node::default()).await?;
+    peers::ask(&api, node, queries::RunAction(action)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -195,8 +197,8 @@ async fn one(
         let mut nodes = api.broker().cluster_nodes().into_iter();
         let node = nodes.find(|node| node.name == name);
         let node = node.ok_or(ApiError::ObjectNotFound)?;
-        let mut rows = peers::query_by_name(&api, &name, PeerQuery::Node, &query).await;
-        let Some(rendered) = rows.pop() else {
+        let reply = peers::ask(&api, node.node, queries::Node(query.clone())).await;
+        let Ok([rendered]) = reply else {
             return Ok(query.respond_one(unresponsive_node(&node)));
         };
         rendered
@@ -368,7 +370,7 @@ async fn memory(Path(name): Path<String>, State(api): State<Api>) -> Result<Json
 }
 
 async fn tree(Path(name): Path<String>, State(api): State<Api>) -> Result<Json<MemoryTree>> {
-    let tree = report_of(api, &name, PeerQuery::MemoryTree, memory_tree).await?;
+    let tree = report_of(api, &name, queries::MemoryTree, memory_tree).await?;
     Ok(Json(tree))
 }
 

@@ -20,7 +20,8 @@ use serde_json::{Map, Value, json};
 use super::RouteTable;
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
-use crate::cluster::peers::{self, PeerQuery, TrafficSelection};
+use crate::cluster::peers::queries::{self, NodeSummary};
+use crate::cluster::peers::{self, TrafficSelection};
 use crate::cluster::traffic::{ClusterTraffic, Traffic};
 use crate::error::Result;
 use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
@@ -56,13 +57,14 @@ async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> R
     let histories = HistoryRanges::of_node(&api, &query)?;
     let selection = TrafficSelection::Total(visible_vhosts(&caller, &api));
     let traffic = ClusterTraffic::gather(&api, selection, &query);
-    let clients = peers::query_all(&api, PeerQuery::ClientTotals, caller.user_filter(), &query);
-    let (traffic, remote) = futures::future::join(traffic, clients).await;
+    let user = caller.user_filter().map(str::to_owned);
+    let summaries = peers::ask_all(&api, queries::Summary { user });
+    let (traffic, summaries) = futures::future::join(traffic, summaries).await;
     let traffic = traffic?;
     run_blocking(move || {
         let mut overview = render_overview(&caller, &api, traffic.total(), histories);
-        for clients in &remote {
-            add_clients(&mut overview.object_totals, clients);
+        for [summary] in summaries.partial() {
+            add_clients(&mut overview.object_totals, &summary);
         }
         Ok(query.respond_one(render::json(&overview)))
     })
@@ -138,12 +140,15 @@ fn cluster_tags(api: &Api) -> Value {
     }
 }
 
-/// Counts this node's connections and channels, for one user or for all.
-pub(crate) fn client_totals(api: &Api, user: Option<&str>) -> Value {
+/// Returns this node's part of the overview, with the clients of one user or of all.
+pub(crate) fn local_summary(api: &Api, user: Option<&str>) -> NodeSummary {
     let connections = api.broker().connections().into_iter();
     let own = connections.filter(|view| user.is_none_or(|user| view.user().as_str() == user));
     let channels: Vec<usize> = own.map(|view| view.channel_count()).collect();
-    json!({"connections": channels.len(), "channels": channels.iter().sum::<usize>()})
+    NodeSummary {
+        connections: channels.len(),
+        channels: channels.iter().sum(),
+    }
 }
 
 /// Counts the objects and messages in the vhosts that the caller may see. Connections and channels
@@ -172,14 +177,13 @@ fn totals(caller: &Caller, api: &Api) -> (ObjectTotals, QueueCounts) {
         }
     }
     objects.consumers = usize::try_from(counts.consumers).unwrap_or(usize::MAX);
-    add_clients(&mut objects, &client_totals(api, caller.user_filter()));
+    add_clients(&mut objects, &local_summary(api, caller.user_filter()));
     (objects, counts)
 }
 
-fn add_clients(objects: &mut ObjectTotals, clients: &Value) {
-    let count = |what: &str| clients[what].as_u64().unwrap_or_default() as usize;
-    objects.connections += count("connections");
-    objects.channels += count("channels");
+fn add_clients(objects: &mut ObjectTotals, summary: &NodeSummary) {
+    objects.connections += summary.connections;
+    objects.channels += summary.channels;
 }
 
 fn queue_totals(

@@ -8,7 +8,7 @@ use management_api::{Queue, QueueFigures, QueueFlow};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::cluster::peers::{self, PeerQuery};
+use crate::cluster::peers::{self, PeerQuery, PeerRequest, Query};
 use crate::diagnosis::queue::{Holds, Refusals, local_refusals};
 use crate::http::history_ranges::HistoryRanges;
 use crate::http::list::ListQuery;
@@ -16,9 +16,23 @@ use crate::render::{self, QueueDetail};
 use crate::state::Api;
 use crate::statistics::{BLOCKED, Readings};
 
+/// Asks what only one node knows about a queue. A node that does not know the queue sends no row.
+pub(crate) struct QueueQuery(QueueId, ListQuery);
+
+impl Query for QueueQuery {
+    type Reply = Vec<QueueReport>;
+
+    fn into_request(self) -> PeerRequest {
+        PeerRequest {
+            query: self.1,
+            ..PeerRequest::new(PeerQuery::Queue(self.0))
+        }
+    }
+}
+
 /// What one node knows about a queue. Field names are part of the format between nodes.
 #[derive(Serialize, Deserialize)]
-pub(super) struct QueueReport {
+pub(crate) struct QueueReport {
     flow: Option<QueueFlow>,
     refusals: Refusals,
     blocked: Readings,
@@ -26,8 +40,8 @@ pub(super) struct QueueReport {
     figures: Option<QueueFigures>,
 }
 
-/// Returns this node's response to [`PeerQuery::Queue`].
-pub(crate) fn local_report_json(api: &Api, queue: QueueId, query: &ListQuery) -> Vec<Value> {
+/// Returns this node's reply to a [`QueueQuery`].
+pub(crate) fn local_report(api: &Api, queue: QueueId, query: &ListQuery) -> Vec<QueueReport> {
     let histories = HistoryRanges::of(api, query).unwrap_or_default();
     let record = api.broker().metadata().queue_by_id(queue).cloned();
     let Some(record) = record else {
@@ -48,19 +62,17 @@ pub(crate) fn local_report_json(api: &Api, queue: QueueId, query: &ListQuery) ->
         blocked: blocked_time(api, queue, histories),
         figures: rendered.figures.filter(|_| api.broker().leads_queue(queue)),
     };
-    vec![render::json(&report)]
+    vec![report]
 }
 
 fn blocked_time(api: &Api, queue: QueueId, histories: HistoryRanges) -> Readings {
     Readings::of(api.statistics().lock().blocked(queue), histories.lengths)
 }
 
-/// Returns the reports of the other nodes.
+/// Returns the reports of the other nodes that respond.
 pub(super) async fn gather(api: &Api, queue: QueueId, query: &ListQuery) -> Vec<QueueReport> {
-    let rows = peers::query_all(api, PeerQuery::Queue(queue), None, query).await;
-    rows.into_iter()
-        .filter_map(|row| serde_json::from_value(row).ok())
-        .collect()
+    let replies = peers::ask_all(api, QueueQuery(queue, query.clone())).await;
+    replies.partial_rows()
 }
 
 /// Returns the channels that the queue holds on each other node.

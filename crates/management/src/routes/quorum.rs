@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use super::RouteTable;
 use super::queues::find;
 use crate::access::Caller;
+use crate::cluster::peers;
 use crate::error::{ApiError, Result};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
@@ -297,7 +298,9 @@ fn results(
     axum::Json(rendered.collect())
 }
 
-async fn rebalance(State(api): State<Api>) -> StatusCode {
+/// Fails if a node does not respond, because no leader moves while a member is missing.
+async fn rebalance(State(api): State<Api>) -> Result<StatusCode> {
+    peers::require_all_responding(&api).await?;
     api.broker().rebalance();
-    StatusCode::NO_CONTENT
+    Ok(StatusCode::NO_CONTENT)
 }

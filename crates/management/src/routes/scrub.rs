@@ -2,13 +2,12 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
 use super::RouteTable;
 use crate::base::time::iso8601;
-use crate::cluster::peers::{self, PeerQuery};
-use crate::http::list::ListQuery;
+use crate::cluster::peers::{self, queries};
+use crate::error::{ApiError, Result};
 use crate::http::methods::get;
 use crate::state::Api;
 
@@ -19,38 +18,47 @@ pub(super) fn paths() -> RouteTable {
     RouteTable::new().route("/scrub", get(status).post(start))
 }
 
-async fn status(State(api): State<Api>) -> Response {
-    on_all_nodes(&api, false).await
+async fn status(State(api): State<Api>) -> Json<Vec<Value>> {
+    let (rows, _) = on_all_nodes(&api, false).await;
+    Json(rows)
 }
 
-async fn start(State(api): State<Api>) -> Response {
-    on_all_nodes(&api, true).await
+/// Starts a scrub on every node that responds, and fails if one does not.
+async fn start(State(api): State<Api>) -> Result<Json<Vec<Value>>> {
+    let (rows, silent) = on_all_nodes(&api, true).await;
+    if silent.is_empty() {
+        return Ok(Json(rows));
+    }
+    Err(ApiError::Unavailable(format!(
+        "the scrub has started on all nodes except {}, which did not respond; check that each \
+         runs release 0.4.0 or later, and try again",
+        silent.join(", ")
+    )))
 }
 
-/// Returns one row for each node. That of a node which does not respond has the state `unknown`.
-async fn on_all_nodes(api: &Api, start: bool) -> Response {
-    let mut rows = Vec::new();
+/// Returns one row for each node, and the names of those that do not respond. Their rows have the
+/// state `unknown`.
+async fn on_all_nodes(api: &Api, start: bool) -> (Vec<Value>, Vec<String>) {
+    let (mut rows, mut silent) = (Vec::new(), Vec::new());
     for node in api.broker().cluster_nodes() {
-        let row = if api.broker().cluster_node() == Some(node.node) {
-            Some(run_local(api, start))
-        } else if node.is_up && api.broker().peer_can_scrub(node.node) {
-            let (question, query) = (PeerQuery::Scrub { start }, ListQuery::default());
-            peers::query_node(api, node.node, question, &query)
-                .await
-                .pop()
+        if api.broker().cluster_node() == Some(node.node) {
+            rows.push(run_local(api, start));
+        } else if api.broker().peer_can_scrub(node.node)
+            && let Ok([row]) = peers::ask(api, node.node, queries::Scrub { start }).await
+        {
+            rows.push(row);
         } else {
-            None
-        };
-        let unknown = json!({"node": node.name, "number": node.node, "state": "unknown"});
-        rows.push(row.unwrap_or(unknown));
+            rows.push(json!({"node": node.name, "number": node.node, "state": "unknown"}));
+            silent.push(node.name);
+        }
     }
     if rows.is_empty() {
         rows.push(run_local(api, start));
     }
-    Json(Value::Array(rows)).into_response()
+    (rows, silent)
 }
 
-/// Returns this node's response to [`PeerQuery::Scrub`].
+/// Returns this node's reply to [`queries::Scrub`].
 pub(crate) fn run_local(api: &Api, start: bool) -> Value {
     if start {
         api.broker().start_scrub();

@@ -4,17 +4,20 @@ use broker::admin::{AuditScope, QueryHandler};
 use broker_core::audit::{Actor, Interface};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use serde_json::Value;
 
 use crate::cluster::delayed_counts;
 use crate::cluster::links;
-use crate::cluster::peers::{PeerQuery, PeerRequest, delegation};
-use crate::cluster::traffic;
-use crate::diagnosis::{problems, publisher};
+use crate::cluster::peers::delegation::{self, PermissionQuery};
+use crate::cluster::peers::{PeerQuery, PeerRequest, Query, queries};
+use crate::cluster::traffic::{self, TrafficQuery};
+use crate::diagnosis::problems;
+use crate::diagnosis::publisher::{self, PublishersQuery};
+use crate::http::list::ListQuery;
 use crate::memory::breakdown::breakdown;
 use crate::memory::tree::memory_tree;
-use crate::render;
 use crate::routes;
+use crate::routes::consumers::ConsumersQuery;
+use crate::routes::queue_reports::QueueQuery;
 use crate::state::{Api, WeakApi};
 
 /// The handler that the broker calls for each query from another node.
@@ -25,17 +28,18 @@ impl QueryHandler for PeerQueryHandler {
         let api = self.0.upgrade();
         Box::pin(async move {
             let request = serde_json::from_slice::<PeerRequest>(&question);
-            let rows = match (api, request) {
+            let encoded = match (api, request) {
                 (Some(api), Ok(request)) => {
                     scope_of(&request).run(handle_request(api, request)).await
                 }
                 (_, Err(error)) => {
                     tracing::warn!(%error, "failed to decode a request from another node");
-                    Vec::new()
+                    None
                 }
-                (None, _) => Vec::new(),
+                (None, _) => None,
             };
-            serde_json::to_vec(&rows).unwrap_or_default().into()
+            // A failure is sent as no bytes, because an empty array would be a valid reply.
+            encoded.unwrap_or_default()
         })
     }
 }
@@ -46,7 +50,13 @@ fn scope_of(request: &PeerRequest) -> AuditScope {
     AuditScope::new(actor.unwrap_or(Actor::local(Interface::Http)))
 }
 
-async fn handle_request(api: Api, request: PeerRequest) -> Vec<Value> {
+/// Encodes a reply. It takes the type that the asking node decodes.
+fn reply<Q: Query>(value: Q::Reply) -> Option<Bytes> {
+    serde_json::to_vec(&value).ok().map(Bytes::from)
+}
+
+/// Returns `None` if this node has failed to handle the request.
+async fn handle_request(api: Api, request: PeerRequest) -> Option<Bytes> {
     let PeerRequest {
         question,
         user,
@@ -56,64 +66,100 @@ async fn handle_request(api: Api, request: PeerRequest) -> Vec<Value> {
     match question {
         PeerQuery::Close { name, reason } => {
             routes::clients::close_local(&api, &name, &reason).await;
-            return Vec::new();
+            return reply::<queries::Close>([]);
         }
         PeerQuery::Why { vhost, queue } => {
-            return routes::diagnostics::diagnose_for_peer(api, &vhost, &queue).await;
+            let why = routes::diagnostics::diagnose_for_peer(api, &vhost, &queue).await?;
+            return reply::<queries::Why>([why]);
         }
         PeerQuery::Errand(operation) => {
-            return routes::messages::forward::run_for_peer(*operation, api, query).await;
+            let response = routes::messages::forward::run_for_peer(*operation, api, query).await?;
+            return reply::<queries::Forward>(response);
         }
         PeerQuery::Permission(ticket, request) => {
-            return delegation::answer(&api, ticket, request).await;
+            let is_permitted = delegation::answer(&api, ticket, request).await;
+            return reply::<PermissionQuery>([is_permitted]);
         }
         PeerQuery::NodeAction(action) => {
             routes::nodes::run_local_action(&api, action).await;
-            return vec![Value::Bool(true)];
+            return reply::<queries::RunAction>([true]);
         }
         _ => {}
     }
-    let rendered = tokio::task::spawn_blocking(move || {
-        let user = user.as_deref();
-        match question {
-            PeerQuery::Node => vec![routes::nodes::local_node_json(&api, &query)],
-            PeerQuery::Connections => routes::clients::local_connections(&api, user, &query),
-            PeerQuery::Channels => routes::clients::local_channels(&api, user, &query),
-            PeerQuery::Channel(name) => routes::clients::local_channel(&api, user, &name, &query),
-            PeerQuery::Consumers(which) => routes::consumers::local_reports_json(&api, &which),
-            PeerQuery::Permission(..) => Vec::new(),
-            PeerQuery::NodeAction(_) => Vec::new(),
-            PeerQuery::Audit => vec![render::json(&routes::audit::local_records(&api))],
-            PeerQuery::ClearAuthCache => routes::auth_cache::clear_local(&api),
-            PeerQuery::ClientTotals => vec![routes::overview::client_totals(&api, user)],
-            PeerQuery::DelayedMessages => delayed_counts::local_counts(&api),
-            PeerQuery::Problems(filter) => vec![render::json(&problems::local_list(&api, &filter))],
-            PeerQuery::QueueProblems => problems::local_queue_kinds(&api),
-            PeerQuery::Links => links::local_statuses(&api)
-                .iter()
-                .map(render::json)
-                .collect(),
-            PeerQuery::RestartLink(id) => links::restart_local(&api, &id),
-            PeerQuery::Connection(name) => routes::clients::local_connection(&api, &name, &query),
-            PeerQuery::Traffic(which) => traffic::local_rows_json(&api, &which, &query),
-            PeerQuery::Queue(id) => routes::queue_reports::local_report_json(&api, id, &query),
-            PeerQuery::DelayedPage(store) => {
-                routes::messages::delayed::local_page_json(&api, store, &query)
-            }
-            PeerQuery::Memory => vec![render::json(&breakdown(&api))],
-            PeerQuery::MemoryTree => vec![render::json(&memory_tree(&api))],
-            PeerQuery::Disk(queues) => vec![render::json(&routes::disk::local_disk(&api, queues))],
-            PeerQuery::Publishers { name, user } => {
-                vec![render::json(&publisher::local_matches(
-                    &api,
-                    &name,
-                    user.as_deref(),
-                ))]
-            }
-            PeerQuery::Scrub { start } => vec![routes::scrub::run_local(&api, start)],
-            PeerQuery::Groups => routes::groups::local_logs_json(&api),
-            PeerQuery::Close { .. } | PeerQuery::Why { .. } | PeerQuery::Errand(_) => Vec::new(),
+    let handle = move || handle_blocking(&api, question, user.as_deref(), &query);
+    tokio::task::spawn_blocking(handle).await.ok()?
+}
+
+/// Handles the queries that wait for nothing, but may take long.
+fn handle_blocking(
+    api: &Api,
+    question: PeerQuery,
+    user: Option<&str>,
+    query: &ListQuery,
+) -> Option<Bytes> {
+    match question {
+        PeerQuery::Node => reply::<queries::Node>([routes::nodes::local_node_json(api, query)]),
+        PeerQuery::Connections => {
+            reply::<queries::Clients>(routes::clients::local_connections(api, user, query))
         }
-    });
-    rendered.await.unwrap_or_default()
+        PeerQuery::Channels => {
+            reply::<queries::Clients>(routes::clients::local_channels(api, user, query))
+        }
+        PeerQuery::Connection(name) => {
+            reply::<queries::Connection>(routes::clients::local_connection(api, &name, query))
+        }
+        PeerQuery::Channel(name) => {
+            reply::<queries::Channel>(routes::clients::local_channel(api, user, &name, query))
+        }
+        PeerQuery::Consumers(which) => {
+            reply::<ConsumersQuery>(routes::consumers::local_reports(api, &which))
+        }
+        PeerQuery::Audit => reply::<queries::Audit>([routes::audit::local_records(api)]),
+        PeerQuery::ClearAuthCache => {
+            api.authenticator().clear_cache();
+            reply::<queries::ClearAuthCache>([true])
+        }
+        PeerQuery::ClientTotals => {
+            reply::<queries::Summary>([routes::overview::local_summary(api, user)])
+        }
+        PeerQuery::DelayedMessages => {
+            reply::<queries::DelayedMessages>(delayed_counts::local_counts(api))
+        }
+        PeerQuery::Problems(filter) => {
+            reply::<queries::Problems>([problems::local_list(api, &filter)])
+        }
+        PeerQuery::QueueProblems => {
+            reply::<queries::QueueProblems>(problems::local_queue_kinds(api))
+        }
+        PeerQuery::Links => reply::<queries::Links>(links::local_statuses(api)),
+        PeerQuery::RestartLink(id) => {
+            links::restart_local(api, &id);
+            reply::<queries::RestartLink>([])
+        }
+        PeerQuery::Traffic(which) => {
+            reply::<TrafficQuery>(traffic::local_rows(api, &which, query).ok()?)
+        }
+        PeerQuery::Queue(id) => {
+            reply::<QueueQuery>(routes::queue_reports::local_report(api, id, query))
+        }
+        PeerQuery::DelayedPage(store) => {
+            let page = routes::messages::delayed::local_page(api, store, query).ok()?;
+            reply::<queries::DelayedPage>([page])
+        }
+        PeerQuery::Memory => reply::<queries::Memory>([breakdown(api)]),
+        PeerQuery::MemoryTree => reply::<queries::MemoryTree>([memory_tree(api)]),
+        PeerQuery::Disk(queues) => reply::<queries::Disk>([routes::disk::local_disk(api, queues)]),
+        PeerQuery::Publishers { name, user } => {
+            reply::<PublishersQuery>([publisher::local_matches(api, &name, user.as_deref())])
+        }
+        PeerQuery::Scrub { start } => {
+            reply::<queries::Scrub>([routes::scrub::run_local(api, start)])
+        }
+        PeerQuery::Groups => reply::<queries::Groups>(routes::groups::local_logs(api)),
+        PeerQuery::Close { .. }
+        | PeerQuery::Why { .. }
+        | PeerQuery::Errand(_)
+        | PeerQuery::Permission(..)
+        | PeerQuery::NodeAction(_) => None,
+    }
 }

@@ -10,10 +10,8 @@ use std::time::Duration;
 use broker::{ExternalPermissions, PermissionSource, RemoteCheck};
 use broker_core::grants::AccessRequest;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use super::{PeerQuery, query_node_with_timeout};
-use crate::http::list::ListQuery;
+use super::{PeerQuery, PeerRequest, Query, ask};
 use crate::state::Api;
 
 /// How long the leader waits for one answer, which may have to come from a back end's server.
@@ -52,26 +50,34 @@ impl Drop for Delegation {
 /// Returns permissions that are checked by the node that issued the ticket.
 pub(crate) fn permissions_of(api: &Api, ticket: Ticket) -> PermissionSource {
     let api = api.clone();
-    let check: RemoteCheck = Arc::new(move |request| Box::pin(ask(api.clone(), ticket, request)));
+    let check: RemoteCheck =
+        Arc::new(move |request| Box::pin(is_permitted(api.clone(), ticket, request)));
     PermissionSource::Remote(check)
 }
 
-async fn ask(api: Api, ticket: Ticket, request: AccessRequest<'static>) -> bool {
-    let question = PeerQuery::Permission(ticket, request);
-    let query = ListQuery::default();
-    let rows = query_node_with_timeout(&api, ticket.node, question, &query, ANSWER_TIMEOUT).await;
-    rows.first() == Some(&Value::Bool(true))
+/// Asks the node that issued the ticket whether its user may do something.
+pub(crate) struct PermissionQuery(Ticket, AccessRequest<'static>);
+
+impl Query for PermissionQuery {
+    type Reply = [bool; 1];
+    const TIMEOUT: Option<Duration> = Some(ANSWER_TIMEOUT);
+
+    fn into_request(self) -> PeerRequest {
+        PeerRequest::new(PeerQuery::Permission(self.0, self.1))
+    }
 }
 
-/// Returns the response to [`PeerQuery::Permission`].
-pub(crate) async fn answer(
-    api: &Api,
-    ticket: Ticket,
-    request: AccessRequest<'static>,
-) -> Vec<Value> {
+/// Nothing is permitted if the node does not respond.
+async fn is_permitted(api: Api, ticket: Ticket, request: AccessRequest<'static>) -> bool {
+    let reply = ask(&api, ticket.node, PermissionQuery(ticket, request)).await;
+    matches!(reply, Ok([true]))
+}
+
+/// Returns this node's reply to a [`PermissionQuery`]. An expired ticket permits nothing.
+pub(crate) async fn answer(api: &Api, ticket: Ticket, request: AccessRequest<'static>) -> bool {
     let Some(source) = api.delegations().get(ticket.number) else {
-        return Vec::new();
+        return false;
     };
     let permissions = ExternalPermissions::new(source);
-    vec![Value::Bool(permissions.fetch(request).await)]
+    permissions.fetch(request).await
 }

@@ -9,19 +9,17 @@ use broker::admin::MessageStateFilter;
 use broker_core::metadata::QueueId;
 use broker_core::permission::Operation;
 use management_api::QueuedMessage;
-use serde_json::Value;
 
 use super::check_session_access;
 use super::peek::{PAGE_QUERY, PeekOptions, read_page};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
-use crate::cluster::peers::{self, PeerQuery};
+use crate::cluster::peers::{self, queries};
 use crate::error::{ApiError, Result};
 use crate::http::list::ListQuery;
 use crate::http::methods::get;
 use crate::http::path_params::Path;
 use crate::http::paths::exchange_name;
-use crate::render;
 use crate::routes::RouteTable;
 use crate::state::Api;
 use crate::state::memory_budget::Reservation;
@@ -45,11 +43,11 @@ async fn list(
     let (store, is_durable) =
         readable_store(&api, &caller, &vhost, exchange_name(&exchange)).await?;
     let options = PeekOptions::parse(&query)?;
-    let question = PeerQuery::DelayedPage(store);
+    let question = queries::DelayedPage { store, query };
     let pages = if !is_durable {
-        peers::query_all(&api, question, None, &query).await
+        peers::ask_all(&api, question).await.partial()
     } else if let Some(leader) = api.broker().remote_leader_of(store) {
-        let page = peers::query_required(&api, leader, question, &query).await?;
+        let [page] = peers::ask(&api, leader, question).await?;
         return Ok(Json(page));
     } else if api.broker().leads_queue(store) {
         Vec::new()
@@ -59,8 +57,8 @@ async fn list(
         ));
     };
     let mut messages = run_blocking(move || read(&api, store, &options, &memory)).await?;
-    for page in pages {
-        messages.extend(serde_json::from_value::<Vec<QueuedMessage>>(page).unwrap_or_default());
+    for [page] in pages {
+        messages.extend(page);
     }
     Ok(Json(messages))
 }
@@ -87,11 +85,14 @@ pub(super) async fn readable_store(
     Ok((store, record.durable))
 }
 
-/// Returns this node's response to [`PeerQuery::DelayedPage`]: one row with all messages.
-pub(crate) fn local_page_json(api: &Api, store: QueueId, query: &ListQuery) -> Vec<Value> {
-    let memory = api.memory().reservation();
-    let page = PeekOptions::parse(query).and_then(|options| read(api, store, &options, &memory));
-    page.iter().map(render::json).collect()
+/// Returns this node's reply to [`queries::DelayedPage`].
+pub(crate) fn local_page(
+    api: &Api,
+    store: QueueId,
+    query: &ListQuery,
+) -> Result<Vec<QueuedMessage>> {
+    let options = PeekOptions::parse(query)?;
+    read(api, store, &options, &api.memory().reservation())
 }
 
 fn read(

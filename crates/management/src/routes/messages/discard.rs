@@ -20,7 +20,7 @@ use super::{forward, selection};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
-use crate::cluster::peers::{QueueOperation, QueueOperationKind};
+use crate::cluster::peers::{self, QueueOperation, QueueOperationKind};
 use crate::error::{ApiError, Result};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
@@ -97,17 +97,13 @@ async fn discard_on_all_nodes(
              'filter' instead of 'entries', 'after' or 'until'",
         ));
     }
+    peers::require_all_responding(&api).await?;
     let (limit, here) = (request.limit, api.broker().cluster_node());
     let mut sum = DiscardReport {
         dry_run: request.dry_run,
         ..DiscardReport::default()
     };
-    for node in api
-        .broker()
-        .cluster_nodes()
-        .into_iter()
-        .filter(|node| node.is_up)
-    {
+    for node in api.broker().cluster_nodes() {
         (request.after, request.until) = (None, None);
         while limit != Some(sum.matched) {
             request.limit = limit.map(|limit| limit.saturating_sub(sum.matched));

@@ -2,7 +2,6 @@
 //! does not know which consumer holds which message.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -12,20 +11,16 @@ use broker_core::metadata::QueueRecord;
 use broker_core::permission::Operation;
 use broker_core::refusal::StreamError;
 use broker_core::settings::QueueKind;
-use serde_json::{Value, json};
 
 use super::delayed::readable_store;
 use super::discard::{self, DiscardSource};
 use super::{browse, check_session_access, death_summary, groups, move_messages, peek};
 use crate::cluster::peers::delegation::{self, Delegation};
-use crate::cluster::peers::{self, PeerQuery, QueueOperation, QueueOperationKind};
+use crate::cluster::peers::{self, QueueOperation, QueueOperationKind, queries};
 use crate::error::{ApiError, Result};
 use crate::http::list::ListQuery;
 use crate::state::Api;
 
-/// The timeout of a forwarded operation. It exceeds the longest time that a rate-limited move
-/// takes.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(50);
 /// The largest response body that is sent to another node.
 const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
@@ -60,30 +55,18 @@ pub(super) async fn run_on(
     let permissions = operation.caller.permission_source();
     let delegation = permissions.map(|permissions| Delegation::begin(&api, permissions));
     operation.ticket = delegation.as_ref().map(|delegation| delegation.ticket);
-    let rows = peers::query_node_with_timeout(
-        &api,
-        node,
-        PeerQuery::Errand(Box::new(operation)),
-        &query,
-        FORWARD_TIMEOUT,
-    )
-    .await;
-    let (status, body): (u16, String) = serde_json::from_value(rows.into()).map_err(|_| {
-        ApiError::Unavailable(format!(
-            "node {}, which hosts the queue, did not respond",
-            api.node_name(node)
-        ))
-    })?;
+    let (status, body) = peers::ask(&api, node, queries::Forward { operation, query }).await?;
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
     Ok((status, [(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
-/// Runs an operation that a peer forwarded. Returns the HTTP status and the body as two rows.
+/// Runs an operation that a peer forwarded. Returns the HTTP status and the body, or `None` if the
+/// body is too large.
 pub(crate) async fn run_for_peer(
     mut operation: QueueOperation,
     api: Api,
     query: ListQuery,
-) -> Vec<Value> {
+) -> Option<(u16, String)> {
     if let Some(ticket) = operation.ticket {
         let permissions = delegation::permissions_of(&api, ticket);
         operation.caller.set_permission_source(permissions);
@@ -92,16 +75,9 @@ pub(crate) async fn run_for_peer(
         .await
         .into_response()
         .into_parts();
-    let body = axum::body::to_bytes(body, RESPONSE_BYTES_MAX).await;
-    body.map_or_else(
-        |_| Vec::new(),
-        |body| {
-            vec![
-                json!(head.status.as_u16()),
-                json!(String::from_utf8_lossy(&body)),
-            ]
-        },
-    )
+    let body = axum::body::to_bytes(body, RESPONSE_BYTES_MAX).await.ok()?;
+    let body = String::from_utf8_lossy(&body).into_owned();
+    Some((head.status.as_u16(), body))
 }
 
 async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> Result<Response> {

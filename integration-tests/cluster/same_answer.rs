@@ -1,0 +1,157 @@
+//! Every node gives the same answer over HTTP, and none reports success for a node that is silent.
+
+use std::thread;
+
+use integration_tests::http::{Answer, Http};
+use integration_tests::{BrokerProcess, Connection, Login, QueueSpec, expect_soon};
+use serde_json::{Value, json};
+
+use crate::local_cluster::{NODES, TestCluster, name_of, others};
+
+/// A method, a path below `/api`, and a body or `null`.
+type Call = (&'static str, String, Value);
+
+fn call(verb: &'static str, path: &str, body: Value) -> Call {
+    (verb, format!("/api{path}"), body)
+}
+
+/// Sends all calls at once, because each may wait for a timeout.
+fn send_all(http: Http, calls: &[Call]) -> Vec<Answer> {
+    thread::scope(|scope| {
+        let mut sending = Vec::new();
+        for (verb, path, body) in calls {
+            let body = (!body.is_null()).then_some(body);
+            sending.push(scope.spawn(move || http.send(verb, path, body)));
+        }
+        let answers = sending.into_iter().map(|request| request.join());
+        answers
+            .map(|answer| answer.expect("The API must answer."))
+            .collect()
+    })
+}
+
+fn is_unavailable(answer: &Answer, node: u64) -> bool {
+    answer.status == 503 && answer.text.contains(&name_of(node))
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().expect("The field must be a string.")
+}
+
+/// Returns the calls that need `node`, which has the queue `q` and the connection of `bob`.
+fn calls_that_need(node: u64, connection: &str) -> Vec<Call> {
+    let node = format!("/nodes/{}", name_of(node));
+    let connection = connection.replace(' ', "%20").replace('>', "%3E");
+    let mut calls = vec![
+        call("DELETE", &format!("/connections/{connection}"), Value::Null),
+        call("DELETE", "/connections/username/bob", Value::Null),
+        call("DELETE", "/auth/cache", Value::Null),
+        call(
+            "POST",
+            &format!("{node}/actions"),
+            json!({"action": "drain"}),
+        ),
+        call("POST", "/rebalance/queues", json!({})),
+        call("POST", "/scrub", json!({})),
+        call("POST", "/queues/%2F/q/move", json!({"to": {"queue": "in"}})),
+        call("POST", "/queues/%2F/q/redrive", json!({})),
+        call("POST", "/queues/%2F/q/discard", json!({"limit": 1})),
+        call(
+            "POST",
+            "/exchanges/%2F/later/delayed/discard",
+            json!({"limit": 1}),
+        ),
+    ];
+    for report in ["memory", "memory/relative", "memory/tree", "disk"] {
+        calls.push(call("GET", &format!("{node}/{report}"), Value::Null));
+    }
+    for report in ["peek", "unacked", "deaths", "groups"] {
+        calls.push(call("GET", &format!("/queues/%2F/q/{report}"), Value::Null));
+    }
+    calls
+}
+
+/// Returns the calls that need `node` and are no peer queries. They wait longer for a node that
+/// still counts as reachable.
+fn broker_calls_that_need(node: u64) -> Vec<Call> {
+    let node = json!({"node": name_of(node)});
+    let get = json!({"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"});
+    vec![
+        call("DELETE", "/queues/%2F/q/contents", Value::Null),
+        call("DELETE", "/queues/%2F/q?if-empty=true", Value::Null),
+        call("POST", "/queues/%2F/q/get", get),
+        call("POST", "/backup", json!({})),
+        call("POST", "/queues/quorum/%2F/in/leader", node.clone()),
+        call("POST", "/queues/quorum/%2F/in/replicas/add", node),
+    ]
+}
+
+#[test]
+fn no_action_on_a_paused_node_succeeds() {
+    let (cluster, upstream) = (TestCluster::start(), BrokerProcess::start());
+    for queue in ["in", "out"] {
+        cluster.channel(1).declare(&QueueSpec::quorum(queue));
+    }
+    cluster.http(1).add_shovel("s", &json!({}));
+    let shovel_state = || cluster.http(1).shovel_status()["state"].clone();
+    expect_soon("the shovel", &json!("running"), shovel_state);
+    let runner = cluster.http(1).shovel_status()["node"].clone();
+    let paused = (1..=NODES).find(|node| runner == name_of(*node));
+    let paused = paused.expect("A node must run the shovel.");
+    let [asked, _] = others(paused);
+    let http = cluster.http(asked);
+
+    cluster.channel(paused).declare(&QueueSpec::durable("q"));
+    upstream.channel().declare(&QueueSpec::durable("q"));
+    let uri = format!("amqp://guest:guest@{}", upstream.address());
+    http.add_upstream("up", &json!({"uri": uri}));
+    http.add_policy("q", &json!({"federation-upstream": "up"}));
+    let link = || http.get("/api/federation-links")[0].clone();
+    expect_soon("the link", &json!("running"), || link()["status"].clone());
+    let arguments = json!({"x-delayed-type": "direct"});
+    let delayed = json!({"type": "x-delayed-message", "durable": false, "arguments": arguments});
+    http.put("/api/exchanges/%2F/later", &delayed);
+    http.add_user("bob", "secret", ".*", ".*", ".*");
+    let bob = Connection::open_as(cluster.node(paused).address(), &Login::of("bob", "secret"));
+    let of_bob = "/api/connections/username/bob";
+    let calls = calls_that_need(paused, text(&http.get(of_bob)[0]["name"]));
+    let restart_link = format!(
+        "/federation-links/vhost/%2F/{}/any/restart",
+        text(&link()["id"])
+    );
+    let restarts = [
+        call("DELETE", "/shovels/vhost/%2F/s/restart", Value::Null),
+        call("DELETE", &restart_link, Value::Null),
+    ];
+
+    cluster.node(paused).pause();
+    let answers = send_all(http, &[&calls[..], &restarts[..]].concat());
+    for (call, answer) in calls.iter().zip(&answers) {
+        assert!(is_unavailable(answer, paused), "{call:?}: {answer:?}");
+    }
+    let lists = ["/api/shovels", "/api/federation-links"];
+    for (list, answer) in lists.into_iter().zip(&answers[calls.len()..]) {
+        // A link leaves its node as soon as that counts as unreachable.
+        let has_moved = || http.get(list)[0]["node"] != name_of(paused);
+        assert!(
+            is_unavailable(answer, paused) || has_moved(),
+            "{list}: {answer:?}"
+        );
+    }
+
+    cluster.expect_missed(asked);
+    for (call, answer) in calls.iter().zip(send_all(http, &calls)) {
+        assert!(is_unavailable(&answer, paused), "{call:?}: {answer:?}");
+    }
+    let calls = broker_calls_that_need(paused);
+    for (call, answer) in calls.iter().zip(send_all(http, &calls)) {
+        assert!(matches!(answer.status, 400 | 503), "{call:?}: {answer:?}");
+    }
+    assert_eq!(http.get(of_bob), json!([]), "a list is partial");
+
+    cluster.node(paused).resume();
+    expect_soon("the close", &204, || {
+        http.send("DELETE", of_bob, None).status
+    });
+    assert_eq!(bob.expect_close(0).code, 320);
+}
