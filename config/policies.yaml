@@ -84,9 +84,11 @@
 #           stream-max-segment-size-bytes: 500MB
 #           initial-cluster-size: 3
 #
+#           # the node of a new classic queue
+#           queue-leader-locator: balanced
+#
 #           # accepted so that RabbitMQ's policies import, but without effect
 #           consumer-disconnected-timeout: 1m
-#           queue-leader-locator: balanced
 #           target-group-size: 3
 #           max-in-memory-length: 0
 #           max-in-memory-bytes: 0

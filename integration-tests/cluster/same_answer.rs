@@ -6,6 +6,7 @@ use integration_tests::http::{Answer, Http};
 use integration_tests::{BrokerProcess, Connection, Login, QueueSpec, expect_soon};
 use serde_json::{Value, json};
 
+use crate::classic_queues::sluicectl;
 use crate::local_cluster::{NODES, TestCluster, name_of, others};
 
 /// A method, a path below `/api`, and a body or `null`.
@@ -154,4 +155,66 @@ fn no_action_on_a_paused_node_succeeds() {
         http.send("DELETE", of_bob, None).status
     });
     assert_eq!(bob.expect_close(0).code, 320);
+}
+
+#[test]
+fn all_nodes_list_all_listeners_and_count_each_queue_once() {
+    let cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("replicated"));
+    cluster.channel(2).declare(&QueueSpec::durable("classic"));
+    let sum = |metric: &str| {
+        (1..=NODES)
+            .map(|node| cluster.node(node).metric(metric))
+            .sum::<u64>()
+    };
+    expect_soon("the queues", &2, || sum("rabbitmq_queues "));
+
+    let amqp_port = |node: u64| json!([name_of(node), cluster.node(node).address().port()]);
+    for asked in 1..=NODES {
+        let mut nodes = Vec::from_iter(1..=NODES);
+        nodes.sort_by_key(|node| *node != asked);
+        let wanted = Vec::from_iter(nodes.into_iter().map(amqp_port));
+        expect_soon("the listeners, the own one first", &wanted, || {
+            let overview = cluster.http(asked).get("/api/overview");
+            let all = overview["listeners"].as_array().into_iter().flatten();
+            all.filter(|listener| listener["protocol"] == "amqp")
+                .map(|listener| json!([listener["node"], listener["port"]]))
+                .collect::<Vec<Value>>()
+        });
+    }
+    let (exit, printed) = sluicectl(&cluster, "listeners");
+    assert_eq!(exit, Some(0), "{printed}");
+    assert_eq!(printed.matches("protocol: amqp,").count(), 1, "{printed}");
+}
+
+#[test]
+fn a_classic_queue_is_placed_on_the_named_node_or_by_its_locator() {
+    let mut cluster = TestCluster::start();
+    let (http, channel) = (cluster.http(1), cluster.channel(1));
+    let path = |queue: &str| format!("/api/queues/%2F/{queue}");
+    let home = |queue: &str| text(&http.get(&path(queue))["node"]).to_owned();
+    let on = |node: u64| json!({"durable": true, "node": name_of(node)});
+    let balanced =
+        |queue: &str| QueueSpec::durable(queue).argument("x-queue-leader-locator", "balanced");
+
+    channel.declare(&QueueSpec::durable("local"));
+    http.put(&path("named"), &on(2));
+    channel.declare(&balanced("by-argument"));
+    assert_eq!(
+        ["local", "named", "by-argument"].map(home),
+        [1, 2, 3].map(name_of)
+    );
+
+    channel.declare(&balanced("exclusive").exclusive());
+    http.put(&path("named-too"), &on(3));
+    http.add_policy("by-policy", &json!({"queue-leader-locator": "balanced"}));
+    http.put(&path("by-policy"), &json!({"durable": true}));
+    assert_eq!(["exclusive", "by-policy"].map(home), [1, 2].map(name_of));
+    channel.put_all("by-policy", ["m"]);
+    assert_eq!(channel.take_all("by-policy"), ["m"]);
+
+    cluster.kill(3);
+    let refused = http.send("PUT", &path("new"), Some(&on(3)));
+    assert!(is_unavailable(&refused, 3), "{refused:?}");
+    assert_eq!(http.status(&path("new")), 404);
 }

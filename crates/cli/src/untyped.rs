@@ -15,6 +15,12 @@ pub(crate) fn items<'a>(object: &'a Value, field: &str) -> &'a [Value] {
     elements(&object[field])
 }
 
+/// Returns the listeners of the node that has sent an overview, which lists those of all nodes.
+pub(crate) fn own_listeners(overview: &Value) -> impl Iterator<Item = &Value> {
+    let all = items(overview, "listeners").iter();
+    all.filter(move |listener| listener["node"] == overview["node"])
+}
+
 pub(crate) fn elements(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }

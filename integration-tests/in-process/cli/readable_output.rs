@@ -19,7 +19,10 @@ fn policy_why_has_units_and_leaves_out_what_is_unset() {
     for (key, rest) in [
         ("capacity", "104857600 (100.0 MiB) policy p"),
         ("hold-timeout", "120000 (2 min 0 s) default"),
-        ("queue-leader-locator", "balanced policy p (has no effect)"),
+        (
+            "queue-leader-locator",
+            "balanced policy p (only for new classic queues)",
+        ),
     ] {
         assert_eq!(row(&why, key), Some(format!("{key} {rest}")), "{why}");
     }

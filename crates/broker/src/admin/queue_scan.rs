@@ -7,22 +7,22 @@ use std::sync::atomic::Ordering;
 use broker_core::Millis;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::settings::QueueKind;
-use rustc_hash::FxHashMap;
+use rustc_hash::FxHashSet;
 
 use super::QueueSelection;
 use super::queue::QueueIdRange;
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::queue::QueueRole;
+use crate::queue::{QueueDriver, QueueRole};
 use crate::stats::traffic::QueueTraffic;
 
 /// The sums over this node's queues and replicas, and the queues that have more to report. The lists
 /// are in the order of the ids.
 #[derive(Clone, Debug, Default)]
 pub struct QueueScan {
-    /// The number of queues.
+    /// The number of queues that this node leads, so that a sum over all nodes counts each once.
     pub queues: u64,
-    /// Their consumers.
+    /// The consumers that this node knows.
     pub consumers: u64,
     /// The traffic of each type, in the order of [`QueueKind::ALL`]. It includes deleted queues, so
     /// that it does not decrease.
@@ -48,6 +48,7 @@ impl Broker {
             time_at_prefetch: Millis(stats.deleted_at_prefetch_ms.load(Ordering::Relaxed)),
             ..QueueScan::default()
         };
+        let led = self.led_drivers();
         self.visit_queues(&QueueSelection::All, |queue| {
             let ((counts, traffic), range) = match &queue.role {
                 QueueRole::Stream(stream) => (stream.local_stats(), None),
@@ -62,7 +63,7 @@ impl Broker {
                     (stats, QueueIdRange::of_state(&state))
                 }
             };
-            scan.queues += 1;
+            scan.queues += u64::from(led.contains(&queue.driver));
             scan.consumers += counts.consumers;
             let mut sums = QueueKind::ALL.iter().zip(&mut scan.traffic);
             if let Some((_, sum)) = sums.find(|(kind, _)| **kind == queue.kind) {
@@ -82,15 +83,19 @@ impl Broker {
     /// Returns the queues that this node leads with a majority, in the order of their ids. It does not
     /// touch the others.
     pub fn led_queues(&self) -> Vec<Arc<QueueRecord>> {
+        let drivers = self.led_drivers();
         let queues = &self.node().context().queues;
-        let drivers = queues.one_of_each_driver();
-        let is_led = FxHashMap::from_iter(
-            drivers.map(|queue| (queue.driver, self.stats_source(&queue).is_led_here())),
-        );
         let led = queues
             .drivers()
-            .filter(|(_, driver)| is_led.get(driver) == Some(&true));
+            .filter(|(_, driver)| drivers.contains(driver));
         self.records_of(led.map(|(id, _)| id))
+    }
+
+    /// Returns the drivers whose queues this node leads with a majority.
+    fn led_drivers(&self) -> FxHashSet<QueueDriver> {
+        let queues = self.node().context().queues.one_of_each_driver();
+        let led = queues.filter(|queue| self.stats_source(queue).is_led_here());
+        led.map(|queue| queue.driver).collect()
     }
 
     /// Returns the streams, in no particular order.

@@ -10,7 +10,7 @@ use crate::failure::Result;
 use crate::output::{Table, bytes, cell, count_of, duration_ms};
 use crate::problems;
 use crate::queue_counts;
-use crate::untyped::{elements, items};
+use crate::untyped::{elements, own_listeners};
 use crate::usage;
 
 use super::watch::WatchOption;
@@ -122,7 +122,7 @@ fn text(overview: &Value, nodes: &Value, unknown_queues: Option<u64>) -> String 
             line(&format!("  {resource}"), usage::text(&used) + mark);
         }
     }
-    for listener in items(overview, "listeners") {
+    for listener in own_listeners(overview) {
         let part = |key: &str| cell(listener.get(key));
         let (protocol, address, port) = (part("protocol"), part("ip_address"), part("port"));
         line("listener", format!("{protocol} on {address}:{port}"));

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
 use crate::failure::Result;
-use crate::untyped::{into_elements, items, string};
+use crate::untyped::{items, own_listeners, string};
 
 /// Returns the description that is printed for a listener's protocol.
 fn purpose(protocol: &str) -> &'static str {
@@ -31,9 +31,10 @@ pub(super) fn listener_line(listener: &Value) -> String {
     format!("Interface: {address}, port: {port}, protocol: {protocol}, purpose: {purpose}\n")
 }
 
+/// Returns the listeners of the node that is asked.
 pub(super) fn listeners(context: &CommandContext) -> Result<Vec<Value>> {
-    let mut overview = context.client()?.get("/api/overview")?;
-    Ok(into_elements(overview["listeners"].take()))
+    let overview = context.client()?.get("/api/overview")?;
+    Ok(own_listeners(&overview).cloned().collect())
 }
 
 /// Returns the listeners of one node.

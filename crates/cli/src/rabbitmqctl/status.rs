@@ -7,7 +7,7 @@ use crate::commands::list::node_name;
 use crate::failure::{EX_USAGE, Failure, Result};
 use crate::output::cell;
 use crate::terminal::print;
-use crate::untyped::{elements, items, string};
+use crate::untyped::{elements, own_listeners, string};
 
 use super::command_line::CommandLine;
 use super::listeners::{listener_line, listeners_json};
@@ -171,7 +171,7 @@ fn status_text(
         totals["connections"], totals["queues"],
     ));
     text.push_str("Listeners\n\n");
-    for listener in items(overview, "listeners") {
+    for listener in own_listeners(overview) {
         text.push_str(&listener_line(listener));
     }
     text

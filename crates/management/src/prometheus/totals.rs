@@ -69,7 +69,8 @@ pub(super) fn write(api: &Api, totals: &QueueScan, out: &mut Exposition) {
     out.add(Gauge, "rabbitmq_connections", help, &[], connections.len());
     out.add(Gauge, "rabbitmq_channels", "Open channels.", &[], channels);
     out.add(Gauge, "rabbitmq_consumers", "Consumers.", &[], consumers);
-    out.add(Gauge, "rabbitmq_queues", "Queues.", &[], queues);
+    let help = "Queues that this node leads.";
+    out.add(Gauge, "rabbitmq_queues", help, &[], queues);
 }
 
 pub(super) fn write_churn(api: &Api, prefix: &str, out: &mut Exposition) {

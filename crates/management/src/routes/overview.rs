@@ -65,6 +65,10 @@ async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> R
         let mut overview = render_overview(&caller, &api, traffic.total(), histories);
         for [summary] in summaries.partial() {
             add_clients(&mut overview.object_totals, &summary);
+            // This node's listeners stay first, for programs that take the first of a protocol.
+            if let Some(all) = &mut overview.listeners {
+                all.extend(summary.listeners);
+            }
         }
         Ok(query.respond_one(render::json(&overview)))
     })
@@ -148,6 +152,7 @@ pub(crate) fn local_summary(api: &Api, user: Option<&str>) -> NodeSummary {
     NodeSummary {
         connections: channels.len(),
         channels: channels.iter().sum(),
+        listeners: listeners(api),
     }
 }
 

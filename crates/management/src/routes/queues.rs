@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::metadata::{
-    Destination, MetadataChange, QueueDeclaration, QueueDeletion, QueueRecord, Vhost,
+    Destination, MetadataChange, NodeId, QueueDeclaration, QueueDeletion, QueueRecord, Vhost,
 };
 use broker_core::permission::Operation;
 use broker_core::refusal::StreamError;
@@ -19,7 +19,7 @@ use super::bindings::to_destination;
 use super::{RouteTable, consumers, put_status, queue_reports};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
-use crate::cluster::peers::ConsumerFilter;
+use crate::cluster::peers::{self, ConsumerFilter, queries};
 use crate::error::{ApiError, Result};
 use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::http::json_body::Body;
@@ -286,6 +286,18 @@ async fn one(
     Ok(query.respond_one(render::json(&rendered)))
 }
 
+/// Returns the number of the node that a declaration names. A standalone node has none.
+fn requested_node(api: &Api, body: &Body) -> Result<Option<u64>> {
+    let Some(name) = body.text("node")? else {
+        return Ok(None);
+    };
+    if name == api.node() {
+        return Ok(api.broker().cluster_node());
+    }
+    let unknown = || ApiError::bad_request(format!("Node {name} is not a cluster member"));
+    api.node_number(name).map(Some).ok_or_else(unknown)
+}
+
 async fn put(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
@@ -294,19 +306,19 @@ async fn put(
 ) -> Result<StatusCode> {
     let (vhost, queue) = (VhostName::new(vhost), QueueName::sanitized(&queue));
     let arguments = body.arguments()?;
-    if let Some(node) = body.text("node")?
-        && node != api.node()
-    {
-        return Err(ApiError::bad_request(match api.node_number(node) {
-            Some(_) => format!("to declare a queue on node {node}, send the request to that node"),
-            None => format!("Node {node} is not a cluster member"),
-        }));
-    }
+    let node = requested_node(&api, &body)?;
     let operation = Operation::QueueDeclare {
         queue: queue.as_str(),
         arguments: &arguments,
     };
     caller.authorize(&api, &vhost, &operation).await?;
+    if let Some(node) = node
+        && api.broker().cluster_node() != Some(node)
+        && find(&api, &caller, &vhost, queue.as_str()).is_err()
+    {
+        // A new classic queue on a node that does not respond could not be used.
+        peers::ask(&api, node, queries::Node::default()).await?;
+    }
     let declaration = QueueDeclaration {
         vhost,
         queue,
@@ -317,7 +329,7 @@ async fn put(
         arguments,
         connection: None,
         user: Some(caller.user.clone()),
-        node: Default::default(),
+        node: node.map(NodeId).unwrap_or_default(),
         groups: 1,
         group: None,
     };

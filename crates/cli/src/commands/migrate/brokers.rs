@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result, optional};
-use crate::untyped::{items, string};
+use crate::untyped::{own_listeners, string};
 
 use super::address::Address;
 use super::names;
@@ -117,7 +117,7 @@ impl<'a> Brokers<'a> {
         let target = self.target_address();
         let is_target_host =
             address.is_loopback() || target.is_some_and(|target| target.host == address.host);
-        let mut listeners = items(&self.target_overview, "listeners").iter();
+        let mut listeners = own_listeners(&self.target_overview);
         is_target_host && listeners.any(|listener| listener["port"] == address.amqp_port())
     }
 }

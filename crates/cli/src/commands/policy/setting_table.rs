@@ -11,12 +11,16 @@ pub(super) fn format(settings: &[QueueSetting], hints: &[SettingHint]) -> String
     for QueueSetting { key, value, origin } in settings {
         let hint = hints.iter().find(|hint| hint.name == *key);
         let has_effect = hint.is_none_or(|hint| hint.has_effect);
-        if origin == "default" && (value.is_null() || !has_effect) {
+        let remark = match key.as_str() {
+            _ if !has_effect => " (has no effect)",
+            "queue-leader-locator" => " (only for new classic queues)",
+            _ => "",
+        };
+        if origin == "default" && (value.is_null() || !remark.is_empty()) {
             continue;
         }
         let unit = hint.and_then(|hint| hint.unit.as_deref());
         let value = value_text(key, value, unit);
-        let remark = if has_effect { "" } else { " (has no effect)" };
         table.push([key.clone(), value, format!("{origin}{remark}")]);
     }
     table.to_string()

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bridge::{LinkId, LinkStatus};
 use broker_core::metadata::QueueId;
-use management_api::{AuditRecord, MemoryBreakdown, NodeDisk, QueueWhyWithBalance, QueuedMessage};
+use management_api::{
+    AuditRecord, Listener, MemoryBreakdown, NodeDisk, QueueWhyWithBalance, QueuedMessage,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -205,6 +207,9 @@ impl Query for Close {
 pub(crate) struct NodeSummary {
     pub(crate) connections: usize,
     pub(crate) channels: usize,
+    /// Release 0.3.0 does not send them.
+    #[serde(default)]
+    pub(crate) listeners: Vec<Listener>,
 }
 
 /// Asks for the node's part of the overview, with the clients of one user or of all.

@@ -4,8 +4,6 @@
 const WITHOUT_EFFECT: &[&str] = &[
     "max-in-memory-bytes",
     "max-in-memory-length",
-    "queue-leader-locator",
-    "queue-master-locator",
     "queue-mode",
     "queue-version",
     "stream-filter-size-bytes",
@@ -194,6 +192,14 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "Another name of x-flow-resume-capacity",
     ),
     ("qpid.group_header_key", "Qpid's name for x-group-header"),
+    (
+        "queue-leader-locator",
+        "With balanced, a new classic queue is placed on the node that has the fewest",
+    ),
+    (
+        "queue-master-locator",
+        "Another name of x-queue-leader-locator",
+    ),
     (
         "queue-type",
         "A classic queue is on one node, a quorum queue is replicated, and a stream is a log",
