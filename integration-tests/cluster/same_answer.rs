@@ -218,3 +218,28 @@ fn a_classic_queue_is_placed_on_the_named_node_or_by_its_locator() {
     assert!(is_unavailable(&refused, 3), "{refused:?}");
     assert_eq!(http.status(&path("new")), 404);
 }
+
+#[test]
+fn a_queue_has_its_counts_throughout_a_failover() {
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    cluster.channel(1).put_all("q", ["m"]);
+    cluster.expect_voters(["q".to_owned()].into_iter());
+    cluster.expect_equal_members(["q".to_owned()].into_iter());
+    let leader = cluster.leader("q", 1);
+    let http = cluster.http(others(leader)[0]);
+    let calls = ["/queues/%2F", "/queues/%2F/q"].map(|path| call("GET", path, Value::Null));
+    expect_soon("the count", &json!(1), || {
+        http.get(&calls[0].1)[0]["messages"].clone()
+    });
+
+    cluster.kill(leader);
+    expect_soon("another leader", &true, || {
+        let answers = send_all(http, &calls);
+        let (listed, single) = (&answers[0].body[0], &answers[1].body);
+        for queue in [listed, single] {
+            assert_eq!(queue["messages"], 1, "{queue}");
+        }
+        listed["leader"].is_string() && listed["leader"] != name_of(leader)
+    });
+}

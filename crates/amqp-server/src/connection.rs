@@ -98,12 +98,14 @@ pub(crate) async fn serve_connection<R, W>(
     W: AsyncWrite + Send + Unpin + 'static,
 {
     let peer = endpoint.peer;
-    tracing::info!(%peer, local = %endpoint.local, "connection accepted");
     // Boxed so that the handshake's state is freed afterwards. The connection may live for months.
     let opening = Box::pin(handshake::open(
         reader, writer, endpoint, &context, &shutdown,
     ));
     match opening.await {
+        Err(error @ handshake::HandshakeError::NoData(_)) => {
+            tracing::debug!(%peer, reason = %error, "connection ended without data");
+        }
         Err(error) => tracing::info!(%peer, reason = %error, "connection handshake failed"),
         Ok(opened) => {
             let traits = &opened.capabilities;

@@ -81,6 +81,9 @@ pub(crate) enum HandshakeError {
     /// The client sent `connection.close`.
     #[error("client closed the connection during the handshake")]
     ClosedByClient,
+    /// The socket ended before its first byte, as with a load balancer's TCP check.
+    #[error("socket error: {0}")]
+    NoData(std::io::Error),
     /// The socket failed or was closed.
     #[error("socket error: {0}")]
     Socket(#[from] std::io::Error),
@@ -107,6 +110,8 @@ where
 {
     let mut wire = HandshakeTransport::new(reader, writer, context.options.accepts_tokens);
     let exchange = async {
+        wire.wait_for_data().await?;
+        tracing::info!(peer = %endpoint.peer, local = %endpoint.local, "connection accepted");
         let greeted = AwaitHeader.header(&mut wire, context).await?;
         let known = greeted.start_ok(&mut wire, endpoint, context).await?;
         let tuned = known.tune_ok(&mut wire).await?;
@@ -178,7 +183,10 @@ async fn close_after_failure(
             linger::until_eof(&mut wire.reader, linger::CLIENT_DISCONNECT_TIMEOUT).await;
             wire.shutdown().await;
         }
-        HandshakeError::Socket(_) | HandshakeError::TimedOut | HandshakeError::Shutdown => {}
+        HandshakeError::NoData(_)
+        | HandshakeError::Socket(_)
+        | HandshakeError::TimedOut
+        | HandshakeError::Shutdown => {}
     }
 }
 

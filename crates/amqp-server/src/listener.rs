@@ -304,17 +304,30 @@ async fn serve_encrypted(
     shutdown: CancellationToken,
 ) {
     let timeout = host.options.current().handshake_timeout;
-    let (reader, writer) = stream.into_split();
+    let (mut reader, writer) = stream.into_split();
     let writer = Arc::new(writer);
     let socket = Arc::downgrade(&writer);
-    let stream = tokio::io::join(reader, SharedWriter(writer));
+    let acceptor = &tls.acceptor;
+    let accepting = async move {
+        // A load balancer's TCP check ends before its first byte, and is no failed handshake.
+        let mut first = [0];
+        if !matches!(reader.peek(&mut first).await, Ok(1..)) {
+            return None;
+        }
+        let stream = tokio::io::join(reader, SharedWriter(writer));
+        Some(acceptor.accept(stream).await)
+    };
     let accepted = tokio::select! {
         () = shutdown.cancelled() => return,
-        accepted = tokio::time::timeout(timeout, tls.acceptor.accept(stream)) => accepted,
+        accepted = tokio::time::timeout(timeout, accepting) => accepted,
     };
     let accepted = match accepted {
-        Ok(Ok(accepted)) => accepted,
-        Ok(Err(error)) => {
+        Ok(Some(Ok(accepted))) => accepted,
+        Ok(None) => {
+            tracing::debug!(peer = %endpoint.peer, "connection ended without data");
+            return;
+        }
+        Ok(Some(Err(error))) => {
             tracing::info!(peer = %endpoint.peer, %error, "TLS handshake failed");
             return;
         }

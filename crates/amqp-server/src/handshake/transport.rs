@@ -41,6 +41,11 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> HandshakeTransport<R, W> {
         }
     }
 
+    /// Waits for the client's first bytes, and keeps them.
+    pub(super) async fn wait_for_data(&mut self) -> Result<(), HandshakeError> {
+        self.fill().await.map_err(HandshakeError::NoData)
+    }
+
     /// Reads the eight-byte protocol header.
     pub(super) async fn read_protocol_header(&mut self) -> Result<ProtocolHeader, HandshakeError> {
         loop {

@@ -11,11 +11,13 @@ use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use broker_core::definitions::{
-    Definitions, ExporterInfo, ImportNote, ImportPlan, ImportReport, ImportedObject,
+    Definitions, ExporterInfo, ImportError, ImportNote, ImportPlan, ImportReport, ImportedObject,
 };
 use broker_core::metadata::{Destination, Metadata, MetadataChange};
 use broker_core::{Refusal, UserName, VhostName};
 use management_api::{ImportItem, encoded};
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::RouteTable;
 use crate::access::Caller;
@@ -226,25 +228,47 @@ async fn import_vhost(
 
 /// Parses definitions from a JSON body, or from the first part of a multipart form.
 fn parse(body: &[u8]) -> Result<Definitions> {
-    // rabbitmq: an empty body imports nothing
-    if body.is_empty() {
-        return Ok(Definitions::default());
-    }
     let json = first_part(body).unwrap_or(body);
+    // RabbitMQ imports nothing and succeeds, which hides the failure that left the file empty.
+    if json.is_empty() {
+        return Err(ApiError::bad_request(
+            "the definitions file is empty; check how it is generated",
+        ));
+    }
     // Some editors write a UTF-8 byte order mark.
     let json = json.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(json);
     if !json.trim_ascii_start().starts_with(b"{") {
         return Err(ApiError::bad_request("failed_to_parse_json"));
     }
     // Parse to a value first, so that the last of two duplicate sections wins.
-    let json = crate::http::json::parse(json, "failed_to_parse_json")?;
-    let mut definitions: Definitions =
-        serde_json::from_value(json).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let parse_value = || crate::http::json::parse(json, "failed_to_parse_json");
+    let mut definitions: Definitions = serde_json::from_value(parse_value()?).map_err(|error| {
+        // Parse again, because keeping the value would double the memory of every import.
+        let entry = parse_value().ok().and_then(|value| malformed_entry(&value));
+        ApiError::bad_request(entry.unwrap_or_else(|| error.to_string()))
+    })?;
     definitions.hash_passwords(HashedPassword::hash_for_storage);
     for user in definitions.users.iter().flatten() {
         decode_base64(&user.password_hash)?;
     }
     Ok(definitions)
+}
+
+/// Describes the first entry that cannot be read, with its position. Serde's error has none.
+fn malformed_entry(definitions: &Value) -> Option<String> {
+    for (section, entries) in definitions.as_object()? {
+        let read = |entries: &[Value]| Definitions::deserialize(&json!({ section: entries })).err();
+        // A key that does not hold a list is wrong as a whole.
+        let Some(entries) = entries.as_array().filter(|_| read(&[]).is_none()) else {
+            continue;
+        };
+        for (index, entry) in entries.iter().enumerate() {
+            if let Some(error) = read(std::slice::from_ref(entry)) {
+                return Some(format!("{section}[{index}]: {error}"));
+            }
+        }
+    }
+    None
 }
 
 /// Returns the content of the first part of a multipart body.
@@ -281,7 +305,7 @@ async fn apply(
     wants_report: bool,
 ) -> Result<Response> {
     let imported = api.broker().import_plan(plan, author).await;
-    let mut report = imported.map_err(|error| definitions_error(error.refusal))?;
+    let mut report = imported.map_err(|error| import_error(&error))?;
     let skipped = std::mem::take(&mut report.unsupported_queues);
     let mut response = if wants_report || report.is_incomplete {
         Json(render(report)).into_response()
@@ -329,6 +353,14 @@ fn render(report: ImportReport) -> management_api::ImportReport {
 fn definitions_error(refusal: Refusal) -> ApiError {
     match refusal.into() {
         ApiError::NotFound(reason) => ApiError::bad_request(reason.to_string()),
+        other => other,
+    }
+}
+
+/// Like [`definitions_error`], with the refused object in the reason of a 400.
+fn import_error(error: &ImportError) -> ApiError {
+    match definitions_error(error.refusal.clone()) {
+        ApiError::BadRequest { .. } => ApiError::bad_request(error.to_string()),
         other => other,
     }
 }

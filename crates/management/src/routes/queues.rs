@@ -1,12 +1,15 @@
 //! Routes for queues.
 
+use std::cell::RefCell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::metadata::{
-    Destination, MetadataChange, NodeId, QueueDeclaration, QueueDeletion, QueueRecord, Vhost,
+    Destination, MetadataChange, NodeId, QueueDeclaration, QueueDeletion, QueueId, QueueRecord,
+    Vhost,
 };
 use broker_core::permission::Operation;
 use broker_core::refusal::StreamError;
@@ -29,6 +32,11 @@ use crate::http::path_params::Path;
 use crate::render::{self, QueueDetail, stats};
 use crate::state::Api;
 use crate::statistics::MESSAGES;
+
+/// How long a request waits for the counts of a queue that has a majority. This covers an election
+/// and the new leader's first report.
+const COUNTS_WAIT_MAX: Duration = Duration::from_secs(5);
+const COUNTS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
@@ -87,15 +95,9 @@ fn sorted_by_name<'a>(queues: impl Iterator<Item = &'a Arc<QueueRecord>>) -> Vec
 }
 
 async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    run_blocking(move || {
-        list_response(
-            &api,
-            &query,
-            visible_queues(&api, &caller),
-            requested_detail(&query),
-        )
-    })
-    .await
+    let detail = requested_detail(&query);
+    let select = move |api: &Api| Ok(visible_queues(api, &caller));
+    list_selected(api, query, detail, select).await
 }
 
 async fn list_detailed(
@@ -103,15 +105,8 @@ async fn list_detailed(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    run_blocking(move || {
-        list_response(
-            &api,
-            &query,
-            visible_queues(&api, &caller),
-            QueueDetail::Detailed,
-        )
-    })
-    .await
+    let select = move |api: &Api| Ok(visible_queues(api, &caller));
+    list_selected(api, query, QueueDetail::Detailed, select).await
 }
 
 fn visible_queues(api: &Api, caller: &Caller) -> Vec<Arc<QueueRecord>> {
@@ -128,16 +123,13 @@ async fn list_of_vhost(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let vhost = VhostName::new(vhost);
-    run_blocking(move || {
-        let rows = {
-            let metadata = api.broker().metadata();
-            caller.check_vhost_access(&metadata, &vhost)?;
-            sorted(metadata.vhost(&vhost)?)
-        };
-        list_response(&api, &query, rows, requested_detail(&query))
-    })
-    .await
+    let (vhost, detail) = (VhostName::new(vhost), requested_detail(&query));
+    let select = move |api: &Api| -> Result<Vec<Arc<QueueRecord>>> {
+        let metadata = api.broker().metadata();
+        caller.check_vhost_access(&metadata, &vhost)?;
+        Ok(sorted(metadata.vhost(&vhost)?))
+    };
+    list_selected(api, query, detail, select).await
 }
 
 /// Lists the queues that a user has declared.
@@ -146,20 +138,17 @@ async fn list_of_user(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    let user = UserName::new(user);
-    run_blocking(move || {
-        let rows = {
-            let metadata = api.broker().metadata();
-            metadata.user(&user).ok_or(ApiError::ObjectNotFound)?;
-            let is_own = |record: &&Arc<QueueRecord>| record.declared_by.as_ref() == Some(&user);
-            metadata
-                .vhosts()
-                .flat_map(|vhost| sorted_by_name(vhost.queues().filter(is_own)))
-                .collect()
-        };
-        list_response(&api, &query, rows, requested_detail(&query))
-    })
-    .await
+    let (user, detail) = (UserName::new(user), requested_detail(&query));
+    let select = move |api: &Api| -> Result<Vec<Arc<QueueRecord>>> {
+        let metadata = api.broker().metadata();
+        metadata.user(&user).ok_or(ApiError::ObjectNotFound)?;
+        let is_own = |record: &&Arc<QueueRecord>| record.declared_by.as_ref() == Some(&user);
+        let own = metadata
+            .vhosts()
+            .flat_map(|vhost| sorted_by_name(vhost.queues().filter(is_own)));
+        Ok(own.collect())
+    };
+    list_selected(api, query, detail, select).await
 }
 
 // rabbitmq: disable_stats and enable_queue_totals
@@ -174,24 +163,87 @@ fn requested_detail(query: &ListQuery) -> QueueDetail {
     }
 }
 
+/// Lists the queues that `select` returns. If the counts of some are missing because of a failover,
+/// it waits for them and renders the list again.
+async fn list_selected(
+    api: Api,
+    query: ListQuery,
+    detail: QueueDetail,
+    select: impl Fn(&Api) -> Result<Vec<Arc<QueueRecord>>> + Clone + Send + 'static,
+) -> Result<Response> {
+    let own = api.clone();
+    let attempt = move || list_response(&own, &query, select(&own)?, detail);
+    let first_attempt = attempt.clone();
+    let (response, awaited) = run_blocking(first_attempt).await?;
+    if awaited.is_empty() {
+        return Ok(response);
+    }
+    drop(response);
+    wait_for_counts(&api, awaited).await;
+    let (response, _) = run_blocking(attempt).await?;
+    Ok(response)
+}
+
+/// Returns whether the queue was rendered without counts that its group will soon have again.
+/// Autoscalers read a missing count as 0, so a late response is better.
+fn awaits_counts(
+    api: &Api,
+    queue: QueueId,
+    rendered: &management_api::Queue,
+    detail: QueueDetail,
+) -> bool {
+    let has_counts = rendered.figures.is_some() || rendered.totals.is_some();
+    !has_counts && detail != QueueDetail::Static && has_majority(api, queue)
+}
+
+fn has_majority(api: &Api, queue: QueueId) -> bool {
+    let group = api.broker().group_of(queue);
+    group.is_some_and(|group| group.has_majority())
+}
+
+/// Waits until each queue has counts or no majority, for at most [`COUNTS_WAIT_MAX`].
+async fn wait_for_counts(api: &Api, queues: Vec<QueueId>) {
+    let all_known = async {
+        for queue in queues {
+            while api.broker().known_queue_counts(queue).is_none() && has_majority(api, queue) {
+                tokio::time::sleep(COUNTS_POLL_INTERVAL).await;
+            }
+            // The list can be very long.
+            tokio::task::yield_now().await;
+        }
+    };
+    // After the timeout, the counts are left out.
+    let _ = tokio::time::timeout(COUNTS_WAIT_MAX, all_known).await;
+}
+
+/// Returns the response, and those of its queues whose counts are worth waiting for.
 fn list_response(
     api: &Api,
     query: &ListQuery,
     rows: Vec<Arc<QueueRecord>>,
     detail: QueueDetail,
-) -> Result<Response> {
+) -> Result<(Response, Vec<QueueId>)> {
     let histories = HistoryRanges::of(api, query)?;
     let is_keyed = |field: &str| {
         let first = rows.first();
         first.is_none_or(|record| sort_key(api, record, field).is_some())
     };
     histories.check_list(query.rendered_rows(rows.len(), is_keyed))?;
-    query.respond_keyed(
+    let awaited = RefCell::new(Vec::new());
+    let show = |record: &Arc<QueueRecord>| {
+        let rendered = render_queue(api, record, detail, histories);
+        if awaits_counts(api, record.id, &rendered, detail) {
+            awaited.borrow_mut().push(record.id);
+        }
+        render::json(&rendered)
+    };
+    let response = query.respond_keyed(
         rows,
         |record| record.name.as_str(),
-        |record| render::json(&render_queue(api, record, detail, histories)),
+        show,
         |record, field| sort_key(api, record, field),
-    )
+    )?;
+    Ok((response, awaited.into_inner()))
 }
 
 /// Returns the value of a common sort or filter field without rendering the whole queue. An unknown
@@ -265,25 +317,40 @@ async fn one(
     State(api): State<Api>,
 ) -> Result<Response> {
     let record = find(&api, &caller, &VhostName::new(vhost), &queue)?;
-    let histories = HistoryRanges::of(&api, &query)?;
     let detail = match requested_detail(&query) {
         QueueDetail::Listed => QueueDetail::Single,
         fewer => fewer,
     };
+    let mut rendered = render_one(&api, &record, &query, detail).await?;
+    if awaits_counts(&api, record.id, &rendered, detail) {
+        wait_for_counts(&api, vec![record.id]).await;
+        rendered = render_one(&api, &record, &query, detail).await?;
+    }
+    Ok(query.respond_one(render::json(&rendered)))
+}
+
+/// Renders one queue, with what other nodes know about it if `detail` needs that.
+async fn render_one(
+    api: &Api,
+    record: &Arc<QueueRecord>,
+    query: &ListQuery,
+    detail: QueueDetail,
+) -> Result<management_api::Queue> {
+    let histories = HistoryRanges::of(api, query)?;
     let is_led_here =
         api.broker().leads_queue(record.id) && api.broker().known_queue_counts(record.id).is_some();
-    let mut rendered = render_queue(&api, &record, detail, histories);
+    let mut rendered = render_queue(api, record, detail, histories);
     if detail == QueueDetail::Single {
-        let consumers = consumers::all(&api, ConsumerFilter::of_queue(&record));
-        let reports = queue_reports::gather(&api, record.id, &query);
+        let consumers = consumers::all(api, ConsumerFilter::of_queue(record));
+        let reports = queue_reports::gather(api, record.id, query);
         let (consumers, reports) = futures::future::join(consumers, reports).await;
         rendered.consumer_details = Some(consumers?);
         if !is_led_here {
             queue_reports::use_counts_of_leader(&mut rendered, &reports);
         }
-        queue_reports::complete(&api, record.id, &mut rendered, reports, histories);
+        queue_reports::complete(api, record.id, &mut rendered, reports, histories);
     }
-    Ok(query.respond_one(render::json(&rendered)))
+    Ok(rendered)
 }
 
 /// Returns the number of the node that a declaration names. A standalone node has none.

@@ -198,6 +198,38 @@ async fn an_import_records_its_user_and_is_not_stopped_by_that_users_queue_limit
 }
 
 #[tokio::test]
+async fn a_refused_import_names_the_entry() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let valid = json!({"name": "orders", "pattern": "", "definition": {"message-ttl": 1}});
+    let quoted = json!({"name": "news", "pattern": "", "definition": {"message-ttl": "1"}});
+    for (body, start) in [
+        (
+            json!({"policies": [valid, quoted]}),
+            r#"policy "news" in vhost "/": "#,
+        ),
+        (
+            json!({"queues": [{"name": "q"}, {"durable": true}]}),
+            "queues[1]: ",
+        ),
+    ] {
+        let answer = admin.post("/api/definitions/%2F", body).await;
+        let refusal = answer.expect_status(400).json();
+        let reason = refusal["reason"].as_str().expect("a text");
+        assert!(reason.starts_with(start), "{reason}");
+    }
+}
+
+#[tokio::test]
+async fn an_empty_file_is_refused() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let answer = admin.send("POST", "/api/definitions", "").await;
+    let reason = "the definitions file is empty; check how it is generated";
+    answer.expect_refusal(400, "bad_request", reason);
+}
+
+#[tokio::test]
 async fn a_refused_import_changes_nothing() {
     let server = TestServer::start().await;
     let admin = server.admin();

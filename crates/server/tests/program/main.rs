@@ -11,7 +11,8 @@ mod support;
 mod tls;
 mod version;
 
-use std::net::{TcpListener, TcpStream};
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -31,6 +32,24 @@ fn the_broker_starts_with_nothing_but_a_directory_and_stops_with_zero_on_term() 
         TcpStream::connect(address).is_err(),
         "the listener is still there"
     );
+}
+
+#[test]
+fn a_connection_is_logged_only_if_it_sends_data() {
+    let dir = temp_dir();
+    let mut program = Program::start(command(dir.path(), &[]));
+    let address = program.ready();
+    for sent in ["", "AM"] {
+        let mut stream = TcpStream::connect(address).expect("it listens");
+        stream.write_all(sent.as_bytes()).expect("it reads");
+        stream.shutdown(Shutdown::Write).expect("it is connected");
+        stream.read_to_end(&mut Vec::new()).expect("it closes");
+    }
+    program.signal(Signal::TERM);
+    let (_, log) = program.end();
+    for line in ["connection accepted", "connection handshake failed"] {
+        assert_eq!(log.matches(line).count(), 1, "{log}");
+    }
 }
 
 #[test]

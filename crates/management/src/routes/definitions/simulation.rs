@@ -6,7 +6,7 @@ use broker_core::definitions::{
 use broker_core::metadata::{Metadata, MetadataChange, ParameterAuthor};
 use broker_core::value_checks;
 
-use super::definitions_error;
+use super::import_error;
 use crate::cluster::links;
 use crate::error::{ApiError, Result};
 
@@ -52,8 +52,11 @@ pub(super) fn check(plan: &ImportPlan, mut metadata: Metadata) -> Result<()> {
     let mut progress = ImportProgress::new(ImportReport::default());
     for change in &plan.changes {
         apply_change(&mut progress, change, &mut metadata).map_err(|error| match error {
-            ChangeError::Link(reason) => ApiError::bad_request(reason),
-            ChangeError::Refused(error) => definitions_error(error.refusal),
+            ChangeError::Link(reason) => ApiError::bad_request(match ImportedObject::of(change) {
+                Some(object) => format!("{object}: {reason}"),
+                None => reason,
+            }),
+            ChangeError::Refused(error) => import_error(&error),
         })?;
     }
     Ok(())
