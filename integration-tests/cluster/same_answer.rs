@@ -3,6 +3,7 @@
 use std::thread;
 
 use integration_tests::http::{Answer, Http};
+use integration_tests::ports::free_addresses;
 use integration_tests::{BrokerProcess, Connection, Login, QueueSpec, expect_soon};
 use serde_json::{Value, json};
 
@@ -242,4 +243,41 @@ fn a_queue_has_its_counts_throughout_a_failover() {
         }
         listed["leader"].is_string() && listed["leader"] != name_of(leader)
     });
+}
+
+#[test]
+fn a_new_cluster_has_no_guest_if_one_node_names_a_user() {
+    let addresses = free_addresses(NODES);
+    let members = (1..)
+        .zip(&addresses)
+        .map(|(node, address): (u64, _)| format!("{node}@{address}"));
+    let members = Vec::from_iter(members).join(",");
+    let start = |node: u64| {
+        let mut environment = vec![
+            ("SLUICEMQ__CLUSTER__NODES", members.as_str()),
+            (
+                "SLUICEMQ__CLUSTER__SECRET",
+                "what the nodes of the test know",
+            ),
+        ];
+        if node == 1 {
+            environment.push(("RABBITMQ_DEFAULT_USER", "shop"));
+            environment.push(("RABBITMQ_DEFAULT_PASS", "secret"));
+        }
+        let number = format!("cluster.node={node}");
+        let listener = format!("listeners.cluster={}", addresses[node as usize - 1]);
+        BrokerProcess::start_in(&[number.as_str(), listener.as_str()], &environment)
+    };
+    let nodes: Vec<BrokerProcess> = thread::scope(|scope| {
+        let starting = Vec::from_iter((1..=NODES).map(|node| scope.spawn(move || start(node))));
+        let started = starting.into_iter().map(|node| node.join());
+        started
+            .map(|node| node.expect("The node must start."))
+            .collect()
+    });
+    for node in &nodes {
+        let request = node.http().request("GET", "/api/users?columns=name");
+        let users = request.as_user("shop", "secret").send();
+        assert_eq!(users.body, json!([{"name": "shop"}]), "{users:?}");
+    }
 }

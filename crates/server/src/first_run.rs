@@ -6,8 +6,13 @@
 //!
 //! The setup takes several changes. A global parameter exists from the first to the last of them, so
 //! that the next start completes a setup that was interrupted.
+//!
+//! In a new cluster, one node alone may name a user. So a node that would create the default `guest`
+//! records its *consent* in another global parameter, and creates it only once all other nodes have
+//! consented too. The last node to consent sees all consents, whatever the order of the starts.
 
 use std::path::Path;
+use std::time::Duration;
 
 use auth::{FirstUser, HashedPassword, HashingAlgorithm};
 use broker::Broker;
@@ -15,9 +20,17 @@ use broker_core::metadata::{ClusterDefaults, Metadata, MetadataChange, initial_c
 use broker_core::policy_value::PolicyValue;
 use broker_core::{Refusal, UserName, VhostName};
 use settings::Auth;
+use tokio::time::{Instant, sleep};
 
 /// The maximum number of users listed in the log at startup.
 const USERS_LOGGED_MAX: usize = 20;
+
+/// The name and the password of the user that is created if nothing else is configured.
+const GUEST: &str = "guest";
+/// How long a node of a new cluster waits for the others to consent or to create a user, so that its
+/// first client can log in. All nodes run by then, but one may fail before it has done either.
+const CONSENT_WAIT_MAX: Duration = Duration::from_secs(10);
+const CONSENT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Records that the broker is new, before an import creates virtual hosts in it.
 pub(crate) async fn begin(broker: &Broker) -> Result<(), Refusal> {
@@ -53,6 +66,77 @@ fn awaits_first_user(metadata: &Metadata) -> bool {
         && (metadata.vhosts().next().is_none() || unfinished_setup(metadata).is_some())
 }
 
+fn is_default_guest(first: &FirstUser) -> bool {
+    !first.is_explicit && first.user == GUEST && first.password == GUEST
+}
+
+fn consent_prefix() -> String {
+    format!("{}.", Metadata::UNFINISHED_FIRST_USER)
+}
+
+fn consent(node: u64) -> MetadataChange {
+    MetadataChange::SetGlobalParameter {
+        name: format!("{}{node}", consent_prefix()).into(),
+        value: PolicyValue::text(GUEST),
+    }
+}
+
+/// Returns the names of the parameters that hold consents, each with its node.
+fn consents(metadata: &Metadata) -> Vec<(&str, u64)> {
+    let prefix = consent_prefix();
+    let mut found = Vec::new();
+    for (name, _) in metadata.global_parameters() {
+        let node = name.strip_prefix(prefix.as_str());
+        if let Some(node) = node.and_then(|node| node.parse::<u64>().ok()) {
+            found.push((name, node));
+        }
+    }
+    found
+}
+
+/// Returns those of the other nodes whose consent this node needs before it creates its first user.
+fn missing_consents(metadata: &Metadata, first: &FirstUser, others: &[u64]) -> Vec<u64> {
+    if !is_default_guest(first) || !awaits_first_user(metadata) {
+        return Vec::new();
+    }
+    let given = consents(metadata);
+    let mut missing = others.to_vec();
+    missing.retain(|other| !given.iter().any(|(_, node)| node == other));
+    missing
+}
+
+/// Consents to the default `guest` if this node would create it, and waits for the other nodes.
+async fn exchange_consents(
+    broker: &Broker,
+    first: &FirstUser,
+    others: &[u64],
+) -> Result<(), Refusal> {
+    let Some(node) = broker.cluster_node().filter(|_| !others.is_empty()) else {
+        return Ok(());
+    };
+    let would_create = is_default_guest(first) && awaits_first_user(&broker.metadata());
+    if !would_create {
+        return Ok(());
+    }
+    broker.apply(&consent(node)).await?;
+    let end = Instant::now() + CONSENT_WAIT_MAX;
+    loop {
+        let missing = missing_consents(&broker.metadata(), first, others);
+        if missing.is_empty() {
+            return Ok(());
+        }
+        if Instant::now() >= end {
+            tracing::warn!(
+                nodes = ?missing,
+                "the cluster has no user yet, because these nodes may name the first one and have \
+                 not finished their first start; check their logs"
+            );
+            return Ok(());
+        }
+        sleep(CONSENT_POLL_INTERVAL).await;
+    }
+}
+
 /// Creates the first user and virtual host if the broker is new, or if the environment names a
 /// user that is missing. Then logs the existing users and where they came from.
 pub(crate) async fn populate(
@@ -61,7 +145,10 @@ pub(crate) async fn populate(
     rights: &Auth,
     imported: Option<&Path>,
 ) -> Result<(), Refusal> {
-    let missing = missing_changes(&broker.metadata(), first, rights);
+    let mut others = Vec::from_iter(broker.cluster_nodes().iter().map(|node| node.node));
+    others.retain(|node| Some(*node) != broker.cluster_node());
+    exchange_consents(broker, first, &others).await?;
+    let missing = missing_changes(&broker.metadata(), first, rights, &others);
     for change in &missing {
         broker.apply(change).await?;
     }
@@ -81,7 +168,20 @@ pub(crate) async fn populate(
 
 /// Returns the changes that the setup of the first user still needs, in order. An existing user is
 /// never replaced, and gets a permission only if its creation was interrupted.
-fn missing_changes(metadata: &Metadata, first: &FirstUser, rights: &Auth) -> Vec<MetadataChange> {
+fn missing_changes(
+    metadata: &Metadata,
+    first: &FirstUser,
+    rights: &Auth,
+    others: &[u64],
+) -> Vec<MetadataChange> {
+    let lacks_vhost = metadata.vhost(&VhostName::new(&first.vhost)).is_err();
+    if !missing_consents(metadata, first, others).is_empty() {
+        // The policy files and links that this start applies next may need the vhost.
+        let [vhost, ..] = changes(first, rights);
+        let mut missing = Vec::from_iter(beginning(metadata));
+        missing.extend(lacks_vhost.then_some(vhost));
+        return missing;
+    }
     let name = UserName::new(&first.user);
     let exists = metadata.user(&name).is_some();
     let is_new = !exists && (first.is_explicit || awaits_first_user(metadata));
@@ -96,7 +196,7 @@ fn missing_changes(metadata: &Metadata, first: &FirstUser, rights: &Auth) -> Vec
         if is_new {
             missing.push(mark_setup(&first.user));
         }
-        if metadata.vhost(&VhostName::new(&first.vhost)).is_err() {
+        if lacks_vhost {
             missing.push(vhost);
         }
         if is_new {
@@ -108,6 +208,9 @@ fn missing_changes(metadata: &Metadata, first: &FirstUser, rights: &Auth) -> Vec
         missing.push(MetadataChange::ClearGlobalParameter {
             name: Metadata::UNFINISHED_FIRST_USER.into(),
         });
+    }
+    for (name, _) in consents(metadata) {
+        missing.push(MetadataChange::ClearGlobalParameter { name: name.into() });
     }
     missing
 }
@@ -190,7 +293,7 @@ mod tests {
             vhost: "shop".to_owned(),
             is_explicit: false,
         };
-        let missing = missing_changes(metadata, &first, &Auth::default());
+        let missing = missing_changes(metadata, &first, &Auth::default(), &[]);
         for change in missing.iter().take(changes_max) {
             metadata.apply(change).unwrap();
         }
@@ -206,6 +309,39 @@ mod tests {
             let permission = metadata.permission(&UserName::new("ann"), &VhostName::new("shop"));
             assert!(permission.is_some(), "killed after {killed_after} changes");
             assert_eq!(metadata.global_parameters().count(), 0);
+        }
+    }
+
+    /// Runs the start of one of three nodes, without its wait for the others.
+    fn start_node(metadata: &mut Metadata, node: u64, user: &str) {
+        let first = FirstUser {
+            user: user.to_owned(),
+            password: GUEST.to_owned(),
+            vhost: "/".to_owned(),
+            is_explicit: false,
+        };
+        if is_default_guest(&first) && awaits_first_user(metadata) {
+            metadata.apply(&consent(node)).unwrap();
+        }
+        let others = Vec::from_iter((1..=3).filter(|other| *other != node));
+        for change in missing_changes(metadata, &first, &Auth::default(), &others) {
+            metadata.apply(&change).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_cluster_gets_guest_only_if_no_node_names_a_user_in_any_order_of_starts() {
+        for order in [[1, 2, 3, 2], [2, 1, 3, 1], [2, 3, 1, 3], [2, 3, 2, 1]] {
+            for user_of_node_1 in [GUEST, "shop"] {
+                let mut metadata = Metadata::default();
+                for node in order {
+                    let user = if node == 1 { user_of_node_1 } else { GUEST };
+                    start_node(&mut metadata, node, user);
+                }
+                let users = Vec::from_iter(metadata.users().map(|(name, _)| name.as_str()));
+                assert_eq!(users, [user_of_node_1], "{order:?}");
+                assert_eq!(metadata.global_parameters().count(), 0, "{order:?}");
+            }
         }
     }
 
