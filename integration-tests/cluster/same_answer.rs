@@ -281,3 +281,36 @@ fn a_new_cluster_has_no_guest_if_one_node_names_a_user() {
         assert_eq!(users.body, json!([{"name": "shop"}]), "{users:?}");
     }
 }
+
+#[test]
+fn a_former_member_shows_a_queue_without_a_majority_with_its_real_members() {
+    let mut cluster = TestCluster::of_nodes(5, &[]);
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    let http = cluster.http(1);
+    let groups = http.get("/api/cluster/groups");
+    let mut groups = groups.as_array().into_iter().flatten();
+    let group = groups.find(|group| group["queues"] == 1);
+    let group = &group.expect("A group must have the queue.")["group"];
+    let path = format!("/api/cluster/groups/{group}/members");
+    for nodes in [[1, 2, 3], [3, 4, 5]] {
+        let body = json!({"nodes": nodes.map(name_of)});
+        expect_soon("the change", &204, || {
+            http.send("PUT", &path, Some(&body)).status
+        });
+    }
+
+    cluster.kill(4);
+    cluster.kill(5);
+    // Node 1 forgets the leader's last announcement, and has only its outdated log.
+    cluster.stop_and_start(1);
+    let http = cluster.http(1);
+    let members = [3, 4, 5].map(name_of);
+    let wanted = json!([{"state": "minority", "members": members, "online": [name_of(3)]}]);
+    for asked in 1..=3 {
+        expect_soon(&format!("the queue on node {asked}"), &wanted, || {
+            let path = "/api/queues?columns=state,members,online,leader";
+            cluster.http(asked).get(path)
+        });
+    }
+    http.expect_problem("1 of 3 members");
+}

@@ -3,6 +3,7 @@
 
 pub(crate) mod delayed_counts;
 pub(crate) mod group_queues;
+pub(crate) mod group_views;
 pub(crate) mod links;
 pub(crate) mod node_version;
 pub(crate) mod peers;

@@ -4,6 +4,7 @@ mod delegations;
 pub(crate) mod memory_budget;
 mod operator_access;
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -50,9 +51,17 @@ struct Inner {
     statistics: Mutex<Statistics>,
     operator_access: OperatorAccess,
     findings: FindingStore,
+    reported_members: Mutex<HashMap<u32, ReportedMembers>>,
     memory: MemoryBudget,
     event_streams: Arc<Semaphore>,
     get_permits: Semaphore,
+}
+
+/// The members of a replica group in another node's log, and the last index of that log.
+#[derive(Clone)]
+pub(crate) struct ReportedMembers {
+    pub(crate) last_index: u64,
+    pub(crate) members: Vec<u64>,
 }
 
 /// A weak handle to the shared state.
@@ -85,6 +94,7 @@ impl Api {
             certificates: OnceLock::new(),
             auth_attempts: LoginAttempts::default(),
             findings: FindingStore::default(),
+            reported_members: Mutex::default(),
             login_throttle: Mutex::default(),
             started_at_ms: now_ms(),
         }))
@@ -112,6 +122,11 @@ impl Api {
 
     pub(crate) fn findings(&self) -> &FindingStore {
         &self.0.findings
+    }
+
+    /// Returns the groups that other nodes report without this node, by number.
+    pub(crate) fn reported_members(&self) -> &Mutex<HashMap<u32, ReportedMembers>> {
+        &self.0.reported_members
     }
 
     pub(crate) fn memory(&self) -> &MemoryBudget {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use broker::admin::GroupView;
 use broker_core::metadata::{QueueId, QueueRecord};
 
+use crate::cluster::group_views;
 use crate::state::Api;
 
 /// Returns the number of quorum queues and streams in each group.
@@ -42,7 +43,7 @@ pub(crate) fn queues_in_groups(
         if let Some(is_selected) = by_record.get(&record.group) {
             return *is_selected;
         }
-        let Some(view) = api.broker().group_of(record.id) else {
+        let Some(view) = group_views::of_queue(api, record.id) else {
             return false;
         };
         *by_record.entry(record.group).or_insert(group_is(&view))

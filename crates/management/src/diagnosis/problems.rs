@@ -33,6 +33,7 @@ pub(super) use self::queue_checks::keeps_default_dead_letters;
 use crate::base::blocking::run_blocking;
 use crate::base::periodic::PassTimer;
 use crate::base::time::now_ms;
+use crate::cluster::group_views;
 use crate::cluster::peers::{self, ProblemFilter, queries};
 use crate::error::Result;
 use crate::findings::{Backlogs, Condition, Finding, Kind, Onsets};
@@ -193,6 +194,7 @@ pub(crate) async fn monitor(api: WeakApi) {
         let rows = replies.partial_rows();
         let kinds = rows.into_iter().filter_map(parse_queue_kind).collect();
         api.findings().set_remote_kinds(kinds);
+        group_views::refresh(&api).await;
     }
 }
 

@@ -20,6 +20,7 @@ use super::saturation;
 use super::stream::explain_stream;
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
+use crate::cluster::group_views;
 use crate::error::Result;
 use crate::findings::Kind;
 use crate::render;
@@ -66,7 +67,7 @@ pub(crate) async fn diagnose(
     remote: Vec<Holds>,
 ) -> Result<QueueWhyWithBalance> {
     // The diagnosis scans the queue's consumers, so it runs on the blocking pool.
-    let group = api.broker().group_of(record.id);
+    let group = group_views::of_queue(&api, record.id);
     let down = api
         .broker()
         .is_queue_down(&record)

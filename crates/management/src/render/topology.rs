@@ -19,6 +19,7 @@ use super::usage::vhost_usage;
 use super::{balance, client, flow, incidents, stats, stream, strings, table};
 use crate::base::time::{iso8601, now_ms};
 use crate::cluster::delayed_counts::DelayedCounts;
+use crate::cluster::group_views;
 use crate::cluster::traffic::ClusterTraffic;
 use crate::http::history_ranges::HistoryRanges;
 use crate::http::paths;
@@ -50,7 +51,7 @@ pub(crate) enum QueueDetail {
 pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
     let is_led = |group: GroupView| group.leader.is_some() && group.has_majority();
     let group = match record.kind {
-        QueueKind::Quorum | QueueKind::Stream => api.broker().group_of(record.id),
+        QueueKind::Quorum | QueueKind::Stream => group_views::of_queue(api, record.id),
         QueueKind::Classic => None,
     };
     match group.map(is_led) {
@@ -64,7 +65,7 @@ pub(crate) fn queue_state(api: &Api, record: &QueueRecord) -> &'static str {
 
 /// Fills in the members, online members and leader of a quorum queue or a stream.
 fn add_replicas(api: &Api, record: &QueueRecord, rendered: &mut Queue) {
-    let Some(group) = api.broker().group_of(record.id) else {
+    let Some(group) = group_views::of_queue(api, record.id) else {
         let node = api.node().to_owned();
         rendered.members = Some(vec![node.clone()]);
         rendered.online = Some(vec![node.clone()]);

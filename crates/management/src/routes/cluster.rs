@@ -10,7 +10,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use super::RouteTable;
-use crate::cluster::node_version;
+use crate::cluster::{group_views, node_version};
 use crate::error::{ApiError, Result};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
@@ -26,7 +26,7 @@ pub(super) fn paths() -> RouteTable {
 
 async fn list(query: ListQuery, State(api): State<Api>) -> Response {
     let metadata = api.broker().metadata_group();
-    let groups = api.broker().queue_groups();
+    let groups = group_views::all(&api);
     let here = api.broker().cluster_node();
     let mut rows = Vec::new();
     for node in api.broker().cluster_nodes() {

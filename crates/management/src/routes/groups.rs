@@ -13,8 +13,8 @@ use serde_json::Value;
 use super::RouteTable;
 use crate::base::blocking::run_blocking;
 use crate::cluster::group_queues::queue_counts;
-use crate::cluster::peers;
 use crate::cluster::peers::queries::{self, MemberLog};
+use crate::cluster::{group_views, peers};
 use crate::error::{ApiError, Result};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
@@ -29,22 +29,19 @@ pub(super) fn paths() -> RouteTable {
         .route("/cluster/groups/{group}/members", put(set_members))
 }
 
-fn all_groups(api: &Api) -> Vec<GroupView> {
-    let metadata = api.broker().metadata_group().into_iter();
-    metadata.chain(api.broker().queue_groups()).collect()
-}
-
 /// Returns this node's reply to [`queries::Groups`].
 pub(crate) fn local_logs(api: &Api) -> Vec<MemberLog> {
     let Some(node) = api.broker().cluster_node() else {
         return Vec::new();
     };
-    let groups = all_groups(api).into_iter();
+    let metadata = api.broker().metadata_group().into_iter();
+    let groups = metadata.chain(api.broker().queue_groups());
     let logs = groups.map(|view| MemberLog {
         group: view.group,
         node,
         last_index: view.last_index,
         applied_index: view.applied_index,
+        members: view.members,
     });
     logs.collect()
 }
@@ -56,7 +53,8 @@ async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
     logs.extend(replies.partial_rows());
     run_blocking(move || {
         let queues = queue_counts(&api);
-        let groups = all_groups(&api).into_iter().map(|view| {
+        let metadata = api.broker().metadata_group().into_iter();
+        let groups = metadata.chain(group_views::all(&api)).map(|view| {
             let queues = queues.get(&view.group).copied().unwrap_or(0);
             render_group(&api, &view, queues, &logs)
         });

@@ -22,6 +22,7 @@ use super::bindings::to_destination;
 use super::{RouteTable, consumers, put_status, queue_reports};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
+use crate::cluster::group_views;
 use crate::cluster::peers::{self, ConsumerFilter, queries};
 use crate::error::{ApiError, Result};
 use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
@@ -197,7 +198,7 @@ fn awaits_counts(
 }
 
 fn has_majority(api: &Api, queue: QueueId) -> bool {
-    let group = api.broker().group_of(queue);
+    let group = group_views::of_queue(api, queue);
     group.is_some_and(|group| group.has_majority())
 }
 

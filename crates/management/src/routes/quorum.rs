@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use super::RouteTable;
 use super::queues::find;
 use crate::access::Caller;
-use crate::cluster::peers;
+use crate::cluster::{group_views, peers};
 use crate::error::{ApiError, Result};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
@@ -77,7 +77,10 @@ async fn status(
             "classic_queue_not_supported",
         )));
     }
-    let members = api.broker().members_of(record.id).await;
+    let mut members = api.broker().members_of(record.id).await;
+    if let Some(group) = group_views::of_queue(&api, record.id) {
+        members.retain(|member| group.members.contains(&member.node));
+    }
     let has_leader = members.iter().any(|member| member.is_leader);
     let rendered = if members.is_empty() {
         vec![render_standalone_member(

@@ -343,6 +343,9 @@ pub(crate) struct MemberLog {
     pub(crate) node: u64,
     pub(crate) last_index: u64,
     pub(crate) applied_index: u64,
+    /// The members as this node knows them. Release 0.3.0 does not send them.
+    #[serde(default)]
+    pub(crate) members: Vec<u64>,
 }
 
 /// Asks for the state of the node's logs in the replica groups.

@@ -9,6 +9,7 @@ use management_api::{Problem, ProblemObject};
 
 use super::Check;
 use crate::cluster::group_queues::{queue_counts, queues_in_groups};
+use crate::cluster::group_views;
 use crate::findings::{Condition, Tracked};
 
 /// A group that has a majority is reported once it has been without a leader for this long.
@@ -22,10 +23,7 @@ pub(super) fn run(check: &mut Check<'_>) {
     // Counting takes a pass over the queues, so it waits until a group is unavailable.
     let mut counts = None;
     let (mut views, mut first_since_ms) = (Vec::new(), u64::MAX);
-    for view in metadata_group
-        .into_iter()
-        .chain(api.broker().queue_groups())
-    {
+    for view in metadata_group.into_iter().chain(group_views::all(api)) {
         // A node with an empty log does not know the members yet.
         if view.members.is_empty() || view.unavailable_reason().is_none() {
             continue;
