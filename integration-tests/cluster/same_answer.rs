@@ -168,7 +168,9 @@ fn all_nodes_list_all_listeners_and_count_each_queue_once() {
             .map(|node| cluster.node(node).metric(metric))
             .sum::<u64>()
     };
-    expect_soon("the queues", &2, || sum("rabbitmq_queues "));
+    for metric in ["rabbitmq_queues ", "rabbitmq_queues_created_total "] {
+        expect_soon(metric, &2, || sum(metric));
+    }
 
     let amqp_port = |node: u64| json!([name_of(node), cluster.node(node).address().port()]);
     for asked in 1..=NODES {

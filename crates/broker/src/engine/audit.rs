@@ -75,7 +75,7 @@ fn is_bookkeeping(change: &MetadataChange, actor: &Actor) -> bool {
     match change {
         MetadataChange::SetGlobalParameter { name, .. }
         | MetadataChange::ClearGlobalParameter { name } => {
-            let is_progress = &**name == Metadata::UNFINISHED_FIRST_USER
+            let is_progress = name.starts_with(Metadata::UNFINISHED_FIRST_USER)
                 || name.starts_with(Metadata::SHOVEL_POSITION_PREFIX);
             is_progress && *actor == Actor::BROKER
         }

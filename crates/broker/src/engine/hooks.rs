@@ -101,6 +101,9 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// leaves this list before its groups elect other leaders.
     fn responsive_peers(&self) -> Vec<NodeId>;
 
+    /// Returns whether another node is reachable and not in maintenance mode.
+    fn can_lead(&self, node: NodeId) -> bool;
+
     /// Sends a direct reply to the node of its requester.
     fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>);
 

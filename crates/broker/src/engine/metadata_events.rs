@@ -13,7 +13,7 @@ impl Engine {
     /// Handles the events that a committed metadata change has produced.
     pub(crate) fn on_events(&self, events: &[MetadataEvent]) {
         for event in events {
-            self.context.stats.traffic.on_event(event);
+            self.context.stats.traffic.on_event(event, self.node_id());
             self.context.stats.events.metadata(event);
             match event {
                 MetadataEvent::QueueDeclared {

@@ -56,6 +56,7 @@ impl Engine {
             return None;
         }
         let mut nodes = hooks.responsive_peers();
+        nodes.retain(|node| hooks.can_lead(*node));
         if !self.maintenance.is_drained() {
             nodes.push(self.node_id());
         }

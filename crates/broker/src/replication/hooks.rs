@@ -121,6 +121,10 @@ impl ClusterHooks for Replication {
         peers
     }
 
+    fn can_lead(&self, node: NodeId) -> bool {
+        Self::can_lead(self, node)
+    }
+
     fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
         Self::forward_reply(self, to, name, reply);
     }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
 use broker_core::VhostName;
 use broker_core::dead_letter::DeathReason;
-use broker_core::metadata::MetadataEvent;
+use broker_core::metadata::{MetadataEvent, NodeId};
 use broker_core::settings::QueueKind;
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -206,6 +206,12 @@ pub struct ChurnCounts {
     pub queues_created: u64,
     /// Queues deleted.
     pub queues_deleted: u64,
+    /// The part of `queues_declared` whose home is this node. Every node counts the whole.
+    pub home_queues_declared: u64,
+    /// The part of `queues_created` whose home is this node.
+    pub home_queues_created: u64,
+    /// The part of `queues_deleted` whose home is this node.
+    pub home_queues_deleted: u64,
 }
 
 /// The node-wide counters, and the totals inherited from closed channels, closed connections and
@@ -219,6 +225,9 @@ pub(crate) struct NodeTraffic {
     queues_declared: AtomicU64,
     queues_created: AtomicU64,
     queues_deleted: AtomicU64,
+    home_queues_declared: AtomicU64,
+    home_queues_created: AtomicU64,
+    home_queues_deleted: AtomicU64,
     pub(crate) exchanges: ExchangeTable,
     /// The totals of closed channels, by vhost. Bounded by the vhosts that exist.
     closed_by_vhost: DashMap<VhostName, TrafficCounts>,
@@ -384,15 +393,27 @@ impl NodeTraffic {
     }
 
     /// Updates the counters for a queue, exchange or vhost that was declared or deleted.
-    pub(crate) fn on_event(&self, event: &MetadataEvent) {
+    pub(crate) fn on_event(&self, event: &MetadataEvent, this_node: NodeId) {
+        let count_queue = |all: &AtomicU64, at_home: &AtomicU64, home: NodeId| {
+            count(all);
+            if home == this_node {
+                count(at_home);
+            }
+        };
         match event {
-            MetadataEvent::QueueDeclared { created, .. } => {
-                count(&self.queues_declared);
+            MetadataEvent::QueueDeclared { record, created } => {
+                count_queue(
+                    &self.queues_declared,
+                    &self.home_queues_declared,
+                    record.home,
+                );
                 if *created {
-                    count(&self.queues_created);
+                    count_queue(&self.queues_created, &self.home_queues_created, record.home);
                 }
             }
-            MetadataEvent::QueueDeleted { .. } => count(&self.queues_deleted),
+            MetadataEvent::QueueDeleted { record, .. } => {
+                count_queue(&self.queues_deleted, &self.home_queues_deleted, record.home);
+            }
             MetadataEvent::ExchangeDeleted { record, .. } => {
                 self.exchanges.remove(&record.vhost, record.name.as_str());
             }
@@ -417,6 +438,9 @@ impl NodeTraffic {
             queues_declared: load(&self.queues_declared),
             queues_created: load(&self.queues_created),
             queues_deleted: load(&self.queues_deleted),
+            home_queues_declared: load(&self.home_queues_declared),
+            home_queues_created: load(&self.home_queues_created),
+            home_queues_deleted: load(&self.home_queues_deleted),
         }
     }
 

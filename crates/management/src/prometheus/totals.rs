@@ -21,9 +21,9 @@ const CHURN: &[Metric<ChurnCounts>] = &[
     counter("connections_closed_total", |c| c.connections_closed, "Connections closed."),
     counter("channels_opened_total", |c| c.channels_opened, "Channels opened."),
     counter("channels_closed_total", |c| c.channels_closed, "Channels closed."),
-    counter("queues_declared_total", |c| c.queues_declared, "Queue declarations."),
-    counter("queues_created_total", |c| c.queues_created, "Queues created."),
-    counter("queues_deleted_total", |c| c.queues_deleted, "Queues deleted."),
+    counter("queues_declared_total", |c| c.home_queues_declared, "Queue declarations."),
+    counter("queues_created_total", |c| c.home_queues_created, "Queues created."),
+    counter("queues_deleted_total", |c| c.home_queues_deleted, "Queues deleted."),
 ];
 
 #[rustfmt::skip]
