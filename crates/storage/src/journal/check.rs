@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::record::{self, JournalFileHeader, RecordHeader};
+use super::scan::{header_within_one_bit, is_within_one_bit};
 use crate::damage::FileCheck;
 use crate::error::{Result, StorageError};
 use crate::location::{FileId, LogStreamId};
@@ -61,13 +62,23 @@ pub(crate) fn walk_with_offsets(
             record::record_bytes(header.len.into())
         });
         let next = next_record(walk.bytes, at + skipped, id);
-        if next.is_some() || !is_newest {
+        if next.is_some() || !is_newest || has_flipped_bit(&walk.bytes[at as usize..], id) {
             walk.add_damage(at, next, "invalid record");
         }
         let Some(next) = next else { break };
         at = next;
     }
     Ok(())
+}
+
+/// Returns whether the invalid record at the start of `bytes` is one that a strict recovery does not
+/// take for a torn write.
+fn has_flipped_bit(bytes: &[u8], id: FileId) -> bool {
+    header_within_one_bit(bytes, id).is_some_and(|header| {
+        let start = record::RECORD_HEADER_BYTES as usize;
+        let payload = bytes.get(start..start + header.len as usize);
+        payload.is_some_and(|payload| is_within_one_bit(payload, header.payload_crc))
+    })
 }
 
 fn record_at(bytes: &Bytes, at: u64, id: FileId) -> Option<(RecordHeader, Bytes)> {

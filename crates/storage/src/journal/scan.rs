@@ -20,6 +20,8 @@ use crate::location::{FileId, LogStreamId, Position};
 
 /// Bytes read in one call, unless a record is larger.
 const WINDOW_BYTES: usize = 1 << 20;
+/// A longer payload that is torn would too often look like one with a flipped bit.
+const FLIPPED_PAYLOAD_BYTES_MAX: usize = 1 << 20;
 
 /// A journal record that was read during recovery.
 #[derive(Debug, Clone)]
@@ -65,6 +67,21 @@ pub(crate) fn check_end(
         return Err(StorageError::Corrupt { path, offset, what });
     }
     Ok(())
+}
+
+/// Decodes a record header of which one bit may be flipped. Returns `None` for an end mark.
+pub(super) fn header_within_one_bit(bytes: &[u8], id: FileId) -> Option<RecordHeader> {
+    let len = record::RECORD_HEADER_BYTES as usize;
+    let decode = |bytes: &[u8]| record::decode_record_header(bytes, id);
+    let mut copy = bytes.get(..len)?.to_vec();
+    correct_header(&mut copy, 0..len, |bytes| decode(bytes).is_some());
+    decode(&copy).filter(|header| !header.end)
+}
+
+/// Returns whether a payload has this checksum, apart from at most one flipped bit.
+pub(super) fn is_within_one_bit(payload: &[u8], crc: u32) -> bool {
+    crc32c::crc32c(payload) == crc
+        || correct_body(&mut payload.to_vec(), crc, FLIPPED_PAYLOAD_BYTES_MAX)
 }
 
 /// Whether a file is the newest one. Only that one can have a torn tail, because a file is synced
@@ -157,22 +174,12 @@ impl<'a> Scanner<'a> {
     /// which an interrupted write hardly ever does.
     pub(crate) fn has_flipped_bit_at(mut self, offset: u64) -> Result<bool> {
         let id = self.id;
-        let decode = |bytes: &[u8]| record::decode_record_header(bytes, id);
-        let read = self.read(offset, record::RECORD_HEADER_BYTES)?;
-        let mut bytes = read.unwrap_or_default().to_vec();
-        correct_header(
-            &mut bytes,
-            0..record::RECORD_HEADER_BYTES as usize,
-            |bytes| decode(bytes).is_some(),
-        );
-        let Some(header) = decode(&bytes).filter(|header| !header.end) else {
+        let bytes = self.read(offset, record::RECORD_HEADER_BYTES)?;
+        let Some(header) = bytes.and_then(|bytes| header_within_one_bit(bytes, id)) else {
             return Ok(false);
         };
         let payload = self.read(offset + record::RECORD_HEADER_BYTES, header.len.into())?;
-        Ok(payload.is_some_and(|payload| {
-            crc32c::crc32c(payload) == header.payload_crc
-                || correct_body(&mut payload.to_vec(), header.payload_crc, WINDOW_BYTES)
-        }))
+        Ok(payload.is_some_and(|payload| is_within_one_bit(payload, header.payload_crc)))
     }
 
     fn record(&self, start: u64, header: &RecordHeader, payload: Bytes) -> ReplayedRecord {

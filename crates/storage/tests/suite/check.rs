@@ -109,6 +109,24 @@ fn a_damaged_last_item_that_was_synced_is_not_taken_for_a_torn_write() {
 }
 
 #[test]
+fn a_flipped_bit_in_the_last_record_is_not_taken_for_a_torn_write() {
+    let (last, end): (usize, usize) = (40 + 2 * 168, 40 + 3 * 168);
+    // The first offset is in the record's header, and the second in its payload.
+    for (at, bits) in [(10_usize, 0b100_u8), (45, 0b100), (10, 0b110), (45, 0b110)] {
+        let disk = disk();
+        disk.damage(JOURNAL, |bytes| {
+            // A killed process leaves no end mark.
+            bytes[end..].fill(0);
+            bytes[last + at] ^= bits;
+        });
+        let (checked, _, records) = checked(&disk);
+        assert_eq!(records, [2, 3]);
+        let found = checked.damage.first().map(|damage| damage.offset as usize);
+        assert_eq!(found, bits.is_power_of_two().then_some(last), "byte {at}");
+    }
+}
+
+#[test]
 fn damaged_headers_and_states_hide_nothing_else() {
     let disk = disk();
     disk.damage(SEGMENT, |bytes| bytes[0] ^= 4);
