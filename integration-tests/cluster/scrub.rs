@@ -180,6 +180,10 @@ fn a_stream_is_repaired_after_a_read_a_scrub_and_a_start() {
     flip(cluster.node(3), FIRST, 100);
     cluster.restart(&[3]);
     read(&cluster, 3);
+    let unreadable = "sluicemq_incidents_total{kind=\"messages-unreadable\"";
+    expect_soon("the gap is reported", &true, || {
+        cluster.node(3).metric(unreadable) > 0
+    });
 
     for node in 1..=NODES {
         cluster.stop_and_start(node);

@@ -206,6 +206,13 @@ impl Pass<'_> {
                         self.why.get_or_insert(why);
                         None
                     }
+                    outcome if stream.has_lost(offsets.start, &outcome) => {
+                        let (first, last) = (offsets.start, offsets.end - 1);
+                        self.why.get_or_insert_with(|| {
+                            format!("this node's replica lacks the offsets {first} to {last}")
+                        });
+                        None
+                    }
                     ReadOutcome::Skip { .. } | ReadOutcome::End => None,
                 };
                 let block = RepairedBlock::collect(segment, offsets.clone(), |offset| {
