@@ -68,25 +68,33 @@ impl Dispute {
 pub(in crate::replication) struct Disputes {
     by_queue: Mutex<BTreeMap<QueueId, Dispute>>,
     is_unsaved: AtomicBool,
+    /// Whether the file could not be read at the start, so that any message may have been in it.
+    was_unreadable: bool,
 }
 
 impl Disputes {
     pub(in crate::replication) fn load(dir: &DataDir) -> Self {
-        let stored = json_file::read(dir, DISPUTES).unwrap_or_else(|error| {
+        let stored = json_file::read::<BTreeMap<QueueId, Dispute>>(dir, DISPUTES);
+        if let Err(error) = &stored {
             let path = dir.join(DISPUTES);
-            tracing::warn!(path = %path.display(), %error, "ignoring the stored differences between replicas");
-            None
-        });
+            tracing::error!(path = %path.display(), %error,
+                "failed to read the stored differences between replicas; until this node starts \
+                 without that damage, it keeps every message that a comparison finds only here. \
+                 Check the disk");
+        }
         Self {
-            by_queue: Mutex::new(stored.unwrap_or_default()),
+            was_unreadable: stored.is_err(),
+            by_queue: Mutex::new(stored.ok().flatten().unwrap_or_default()),
             is_unsaved: AtomicBool::new(false),
         }
     }
 
     pub(super) fn may_be_lost(&self, queue: QueueId, id: u64) -> bool {
         let all = self.by_queue.lock();
-        all.get(&queue)
-            .is_some_and(|own| own.may_be_lost && (own.first..=own.last).contains(&id))
+        self.was_unreadable
+            || all
+                .get(&queue)
+                .is_some_and(|own| own.may_be_lost && (own.first..=own.last).contains(&id))
     }
 
     /// Returns the messages of a queue that a snapshot must not remove.
@@ -162,5 +170,27 @@ impl Replication {
             })
         });
         named.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_message_may_be_the_last_copy_if_the_file_is_damaged() {
+        let path = tempfile::tempdir().expect("a directory");
+        let dir = DataDir::local(path.path());
+        let may_be_lost = |id| Disputes::load(&dir).may_be_lost(QueueId(1), id);
+        assert!(!may_be_lost(7));
+
+        let mut dispute = Dispute::default();
+        dispute.add(7, true);
+        let stored = BTreeMap::from([(QueueId(1), dispute)]);
+        json_file::write(&dir, DISPUTES, &stored).expect("written");
+        assert!(may_be_lost(7) && !may_be_lost(8));
+
+        dir.write(DISPUTES, b"{").expect("written");
+        assert!(may_be_lost(7) && may_be_lost(8));
     }
 }
