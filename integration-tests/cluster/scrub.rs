@@ -195,3 +195,42 @@ fn a_stream_is_repaired_after_a_read_a_scrub_and_a_start() {
         );
     }
 }
+
+#[test]
+fn a_consumer_skips_a_gap_only_if_every_member_lacks_it() {
+    for damaged in [&[2, 3][..], &[1, 2, 3][..]] {
+        let mut cluster = TestCluster::of_nodes(NODES, &FAST);
+        let (channel, texts) = (cluster.channel(1), ["a", "b", "c"]);
+        let names = || ["s", "filler"].map(str::to_owned).into_iter();
+        channel.declare(&stream("s"));
+        channel.declare(&QueueSpec::quorum("filler"));
+        cluster.expect_voters(names());
+        cluster.expect_led(names());
+        channel.put_all("s", texts);
+        fill(&channel, "filler", 6);
+        cluster.expect_equal_members(names());
+        cluster.terminate();
+        for node in damaged {
+            flip(cluster.node(*node), FIRST, 100);
+        }
+
+        cluster.restart(&[2, 3]);
+        let consumer = start_reading(cluster.channel(3), 10, &reader("s", "first"));
+        let incidents = |cluster: &TestCluster, kind: &str| {
+            let name = format!("sluicemq_incidents_total{{kind=\"{kind}\"");
+            cluster.node(3).metric(&name)
+        };
+        let before = incidents(&cluster, "messages-unreadable");
+        expect_soon("further attempts", &true, || {
+            incidents(&cluster, "messages-unreadable") > before + 1
+        });
+        assert_eq!(incidents(&cluster, "consumer-overtaken"), 0);
+
+        cluster.restart(&[1]);
+        if damaged.contains(&1) {
+            expect_soon("the skip", &1, || incidents(&cluster, "consumer-overtaken"));
+        } else {
+            expect_from(&consumer, 0, &texts);
+        }
+    }
+}

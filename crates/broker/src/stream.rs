@@ -27,6 +27,7 @@ mod segments;
 mod shared_blocks;
 mod slots;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use broker_core::Timestamp;
@@ -62,6 +63,8 @@ pub(crate) struct Stream {
     shared_blocks: SharedBlocks,
     readers: Mutex<Readers>,
     activity: Mutex<Activity>,
+    /// The last offsets of which every other member has said that it lacks them.
+    lost_everywhere: Mutex<Range<u64>>,
 }
 
 /// The result of reading at an offset.
@@ -101,6 +104,7 @@ impl Stream {
             shared_blocks: SharedBlocks::default(),
             readers: Mutex::default(),
             activity: Mutex::default(),
+            lost_everywhere: Mutex::default(),
         }
     }
 

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker_core::Timestamp;
 use broker_core::channel::PublishOutcome;
@@ -32,6 +33,9 @@ const DISK_READS_MAX: usize = 4;
 /// Streams copy their messages out of a batch that is this many times larger. A slow stream would
 /// otherwise keep the batches of the busy queues in its group in memory.
 const COPY_RATIO: usize = 4;
+
+/// How long a reader pauses at a gap that another member may still fill.
+const GAP_PAUSE: Duration = Duration::from_millis(500);
 
 /// The streams of a node.
 pub(crate) struct Streams {
@@ -305,6 +309,7 @@ impl Engine {
     }
 
     /// Like `read_replica`. If the replica has lost the message, waits for one attempt to repair it.
+    /// A gap is skipped only as far as all members lack it. Until they have said so, it reads as `End`.
     pub(crate) async fn read_repaired(&self, stream: &Arc<Stream>, offset: u64) -> ReadOutcome {
         let outcome = self.read_replica(stream, offset).await;
         if !self.context.is_clustered() || !stream.has_lost(offset, &outcome) {
@@ -326,6 +331,15 @@ impl Engine {
                 tokio::task::spawn_blocking(move || cluster.fetch_block(id, offset)).await
         {
             return ReadOutcome::Block(block);
+        }
+        if let ReadOutcome::Skip { to } = outcome
+            && stream.has_lost(offset, &outcome)
+        {
+            let Some(end) = stream.lost_everywhere_until(offset) else {
+                tokio::time::sleep(GAP_PAUSE).await;
+                return ReadOutcome::End;
+            };
+            return ReadOutcome::Skip { to: to.min(end) };
         }
         outcome
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker_core::metadata::QueueId;
 use cluster::{Capability, NodeId};
@@ -10,12 +11,16 @@ use tokio::task::spawn_blocking;
 
 use super::Replication;
 use super::protocol::{Call, CallResponse, Wire};
+use super::proxy::stream::{StreamCall, StreamResponse};
 use super::rpc::wait_for;
 use crate::engine::hooks::ClusterHooks;
 use crate::format::batch::Blob;
 use crate::format::stream_block::StreamBlock;
 use crate::queue::log_throttle::LogThrottle;
 use crate::queue::repair::RepairItem;
+
+/// How long a member has to say whether it lacks an offset of a stream.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Repairs {
@@ -24,10 +29,46 @@ pub(super) struct Repairs {
 }
 
 impl Replication {
-    /// Returns another node's block with this offset of a stream. Blocks.
+    /// Returns another node's block with this offset of a stream. If all members lack it, records
+    /// that in the stream. Blocks.
     pub(crate) fn fetch_block(&self, stream: QueueId, offset: u64) -> Option<Arc<StreamBlock>> {
         let this = self.weak_self.upgrade()?;
-        wait_for(async move { this.read_other_replicas(stream, offset).await })
+        wait_for(async move {
+            let block = this.read_other_replicas(stream, offset).await;
+            if block.is_none() {
+                this.confirm_loss(stream, offset).await;
+            }
+            block
+        })
+    }
+
+    /// Records the offsets from this one on that all other members lack. Returns `None` if a member
+    /// may have the first of them.
+    async fn confirm_loss(&self, id: QueueId, offset: u64) -> Option<()> {
+        let queue = self.context().queue(id)?;
+        let members = self.context().groups.status(queue.driver.group()?)?.members;
+        if members.is_empty() || members.iter().any(|node| self.is_unreachable(*node)) {
+            return None;
+        }
+        let mut until = u64::MAX;
+        for node in members {
+            if node == self.me() {
+                continue;
+            }
+            let call = Call::Stream(StreamCall::ReadReplica { offset });
+            match self
+                .call_with_timeout(node, id, call, ANSWER_TIMEOUT)
+                .await?
+            {
+                CallResponse::Stream(
+                    StreamResponse::Skip { to: end } | StreamResponse::Unreadable { end, .. },
+                ) => until = until.min(end),
+                // A member whose replica ends earlier may have the offset in its log.
+                _ => return None,
+            }
+        }
+        queue.as_stream()?.record_lost_everywhere(offset..until);
+        Some(())
     }
 
     /// Returns the nodes that can be asked for copies. Learners and former members may have them too.

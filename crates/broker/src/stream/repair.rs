@@ -49,6 +49,17 @@ impl RepairedBlock {
 }
 
 impl Stream {
+    /// Records that every other member has said that it lacks these offsets.
+    pub(crate) fn record_lost_everywhere(&self, offsets: Range<u64>) {
+        *self.lost_everywhere.lock() = offsets;
+    }
+
+    /// Returns the end of the recorded offsets, if this one is among them.
+    pub(crate) fn lost_everywhere_until(&self, offset: u64) -> Option<u64> {
+        let lost = self.lost_everywhere.lock();
+        lost.contains(&offset).then_some(lost.end)
+    }
+
     /// Returns the segment whose repair restores an offset.
     pub(crate) fn segment_at(&self, offset: u64) -> (StoreId, u32) {
         match self.log.lock().find(offset) {
