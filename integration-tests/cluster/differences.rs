@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_soon};
 
+use crate::backup::Archive;
 use crate::local_cluster::{NODES, SMALL, TestCluster, others};
 
 const QUEUE: &str = "q";
@@ -315,6 +316,41 @@ fn the_only_copy_of_a_message_is_kept_and_reported() {
     });
     assert_eq!(lead(&cluster, 3).take_all(QUEUE), [text(100)]);
     expect_soon("no problem", &0, || problems(&cluster).len());
+}
+
+#[test]
+fn a_copy_that_a_comparison_removes_is_saved() {
+    let mut cluster = start(MESSAGES);
+    cluster.terminate();
+    move_floor(&cluster, 1, 11);
+    move_floor(&cluster, 2, 11);
+    cluster.restart(&[1, 2, 3]);
+    expect_soon("a repair", &1, || {
+        incidents(&cluster, 3, "replica-repaired")
+    });
+    let path = cluster.node(3).data_dir().join("removed-0-1.jsonl");
+    let saved = std::fs::read_to_string(path).expect("The file exists.");
+    let message: serde_json::Value = serde_json::from_str(&saved).expect("It has one message.");
+    // "message 0010"
+    assert_eq!(message["body"], "bWVzc2FnZSAwMDEw");
+}
+
+#[test]
+fn a_dispute_is_backed_up_and_restored() {
+    let mut cluster = start(MESSAGES);
+    cluster.terminate();
+    lose(&cluster, 1, 100);
+    lose(&cluster, 2, 100);
+    cluster.restart(&[1, 2, 3]);
+    let path = cluster.node(3).data_dir().join("disputes.json");
+    expect_soon("a dispute", &true, || path.exists());
+    let (archive, stored) = (Archive::new(), std::fs::read(&path).ok());
+    archive.save(cluster.node(1));
+    cluster.lose_disk(3);
+    let path = cluster.node(3).data_dir().join("disputes.json");
+    assert!(!path.exists());
+    archive.restore(cluster.node(3), &[]);
+    assert_eq!(std::fs::read(&path).ok(), stored);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use storage::{BackupFile, StorageError};
 use tokio::sync::oneshot;
 
 use super::Engine;
-use crate::base::data_dir::{IDENTITY, PEERS, RESTORED};
+use crate::base::data_dir::{DISPUTES, IDENTITY, PEERS, RESTORED};
 use crate::format::backup_archive;
 
 /// The longest time that the journal stays paused, as it does while another node's disk is slow.
@@ -199,11 +199,11 @@ impl TarStream {
             // The marker is part of the archive, so that a member is safe even if the archive is
             // unpacked by hand.
             files.push_back(BackupFile::in_memory(RESTORED, Vec::new()));
-            for name in [IDENTITY, PEERS] {
+            for name in [IDENTITY, PEERS, DISPUTES] {
                 let path = engine.context.data_dir.join(name);
                 match engine.context.data_dir.read_remembered(name) {
                     Ok(content) => files.push_back(BackupFile::in_memory(name, content)),
-                    Err(error) if error.kind() == ErrorKind::NotFound && name == PEERS => {}
+                    Err(error) if error.kind() == ErrorKind::NotFound && name != IDENTITY => {}
                     Err(source) => {
                         let doing = "read";
                         return Err(StorageError::Io {

@@ -4,17 +4,13 @@
 //! The entry point is [`check_data`]. It changes nothing in the data directory. `storage` reads the
 //! files, and this module interprets the batches and checkpoints in them.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use broker_core::metadata::QueueId;
 use broker_core::settings::QueueKind;
-use serde::Serialize;
 use storage::{DirectoryReport, LogStreamId, ScannedData, StorageError};
 
 use super::check_stream::StreamScan;
@@ -25,6 +21,7 @@ use crate::engine::route::is_persisted;
 use crate::format::batch::{BatchCommand, BatchCommands, Blob};
 use crate::format::ids::{METADATA_STREAM, entry_id};
 use crate::format::stream_block::StreamBlock;
+use crate::replication::comparison::set_aside::write_message;
 
 /// The maximum number of salvage files that are open at once.
 const OPEN_FILES_MAX: usize = 128;
@@ -150,18 +147,6 @@ struct MessageScanner<'a> {
     stream_blocks: u64,
     open_files: HashMap<u64, BufWriter<File>>,
     error: Option<CheckError>,
-}
-
-#[derive(Serialize)]
-struct SalvagedMessage<'a> {
-    entry: u64,
-    exchange: &'a str,
-    routing_key: Cow<'a, str>,
-    /// The exact key, if it is not UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    routing_key_base64: Option<String>,
-    properties: String,
-    body: String,
 }
 
 impl MessageScanner<'_> {
@@ -309,17 +294,7 @@ impl MessageScanner<'_> {
         let Some(file) = self.open_files.get_mut(&queue) else {
             return Ok(());
         };
-        let key = blob.routing_key.bytes();
-        let line = SalvagedMessage {
-            entry: id,
-            exchange: blob.exchange,
-            routing_key: String::from_utf8_lossy(&key),
-            routing_key_base64: str::from_utf8(&key).is_err().then(|| STANDARD.encode(&key)),
-            properties: STANDARD.encode(blob.properties),
-            body: STANDARD.encode(blob.body),
-        };
-        serde_json::to_writer(&mut *file, &line)?;
-        file.write_all(b"\n")
+        write_message(file, id, blob)
     }
 
     fn close(&mut self) {

@@ -2,13 +2,15 @@
 //! where it differs from the majority. `docs/internals/snapshots.md` has the rules.
 //!
 //! A `round` finds candidates by `digest`, and judges them by their `presence` on all members. Then
-//! this member applies its `correction`, and records the `disputes` that need an operator.
+//! this member applies its `correction`, and records the `disputes` that need an operator. What it
+//! removes is `set_aside` first.
 
 mod correction;
 pub(super) mod digest;
 pub(crate) mod disputes;
 pub(super) mod presence;
 mod round;
+pub(crate) mod set_aside;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

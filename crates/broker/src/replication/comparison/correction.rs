@@ -8,6 +8,7 @@ use broker_core::metadata::{GroupId, QueueId};
 use cluster::{CommittedEntry, NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 
+use super::set_aside;
 use crate::engine::restore::restore_removals;
 use crate::format::batch::{BatchCommand, BatchCommands};
 use crate::queue::Queue;
@@ -120,6 +121,14 @@ fn correct(
     let _exclusive = group.machine().replacement.try_lock()?;
     // A former leader's checkpoint must not show removals that are not committed.
     replication.wait_until(|| context.groups.flush_removals(id).is_none())?;
+    if let Err(error) = set_aside::save(context, queue, &correction.extra) {
+        tracing::error!(
+            vhost = %queue.vhost, queue = %queue.name, %error,
+            "failed to save the messages that only this replica has; it keeps them and retries. \
+             Check the disk and its free space"
+        );
+        return None;
+    }
     for ids in correction.extra.chunks(MESSAGES_PER_LOCK) {
         restore_removals(engine, queue, ids.iter().copied())
             .map_err(fail)
