@@ -6,13 +6,14 @@
 //!   it needs to recycle journal files. `scrub` looks for damage, and `repair` empties damaged segments.
 //! - On a stopped node, `check` verifies a directory and salvages its messages, `restore` unpacks a
 //!   backup, and `data_loss` and `member_recovery` make a directory usable after files were lost.
-//!   `stored_state` reads the directory for these tools.
+//!   `stored_state` reads the directory for these tools, and `lost_checkpoints` replaces definitions.
 
 mod affected;
 pub(crate) mod check;
 mod check_stream;
 pub(crate) mod data_loss;
 pub(crate) mod flush;
+mod lost_checkpoints;
 pub(crate) mod member_recovery;
 pub(crate) mod preload;
 pub(crate) mod recovery;

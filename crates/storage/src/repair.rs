@@ -12,8 +12,7 @@ use std::sync::Arc;
 
 pub use self::correction::correct_flipped_bits;
 use crate::check::read_whole;
-use crate::checkpoint::Checkpoints;
-use crate::checkpoint::require_checkpoint_file;
+use crate::checkpoint::{self, Checkpoints, require_checkpoint_file};
 use crate::damage::FileCheck;
 use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, RealDisk};
@@ -40,6 +39,10 @@ pub struct Repair {
     pub damaged: BTreeSet<PathBuf>,
     /// Whether a missing checkpoint file is replaced by an empty one.
     pub creates_checkpoints: bool,
+    /// Where the damage in the checkpoint file begins. The rest of the file is given up.
+    pub checkpoint_damage: Option<u64>,
+    /// Checkpoints that replace lost ones, each with its store and covered index.
+    pub checkpoints: Vec<(StoreId, u64, Vec<u8>)>,
 }
 
 /// Accepts every loss in a data directory that no process uses. Returns the new paths of the files
@@ -65,6 +68,10 @@ pub(crate) fn apply(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Result<
     }
     if !repair.creates_checkpoints {
         require_checkpoint_file(&*disk, dir, &[&journal_dir, &segments_dir])?;
+    }
+    let mut set_aside = Vec::new();
+    if let Some(offset) = repair.checkpoint_damage {
+        set_aside.extend(cut_checkpoints(&*disk, dir, offset)?);
     }
     let stored = manifest::read(&*disk, dir)?;
     let listing = stored.as_ref().map(|stored| &stored.listing);
@@ -96,7 +103,6 @@ pub(crate) fn apply(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Result<
             unusable.push(segments_dir.join(&name));
         }
     }
-    let mut set_aside = Vec::new();
     for loss in losses {
         let remains = loss.kind != LossKind::Missing && !unusable.contains(&loss.path);
         match loss.file {
@@ -135,7 +141,9 @@ pub(crate) fn apply(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Result<
     }
     // The number of a lost journal file is not used again either.
     let newest_file = newest_file.unwrap_or(FileId(0));
-    checkpoints.put_before_release(&[], &Default::default(), &repair.last_indexes, newest_file)?;
+    let set = repair.checkpoints.iter();
+    let set = Vec::from_iter(set.map(|(store, covered, blob)| (*store, *covered, &blob[..])));
+    checkpoints.put_before_release(&set, &Default::default(), &repair.last_indexes, newest_file)?;
     for path in &unusable {
         set_aside.push(rename_aside(&*disk, path)?);
     }
@@ -173,4 +181,20 @@ pub(crate) fn apply(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Result<
         set_aside.push(replacement.original);
     }
     Ok(set_aside)
+}
+
+/// Cuts the checkpoint file at an offset. Returns where its original is now, if there was one.
+fn cut_checkpoints(disk: &dyn Disk, dir: &Path, offset: u64) -> Result<Option<PathBuf>> {
+    let path = dir.join(checkpoint::NAME);
+    let old = match read_whole(disk, &path) {
+        Err(error) if error.is_not_found() => return Ok(None),
+        read => read?,
+    };
+    if offset == 0 {
+        return rename_aside(disk, &path).map(Some);
+    }
+    let replacement = Replacement::prepare(disk, &path, &old, &old[..offset as usize])?;
+    replacement
+        .commit(disk)
+        .map(|()| Some(replacement.original))
 }

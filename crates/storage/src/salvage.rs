@@ -19,8 +19,8 @@ use self::journal::JournalFile;
 pub use self::journal::JournalPart;
 use self::segments::names_in;
 pub use self::segments::{SegmentFiles, SegmentIndex, StoredItem};
-use crate::check::{DirectoryReport, ScannedData, check_checkpoints, read_whole};
-use crate::checkpoint::{self, Checkpoint};
+use crate::check::{DirectoryReport, ScannedData, check_checkpoints};
+use crate::checkpoint::Checkpoint;
 use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, DiskLock};
 use crate::error::{IoContext, Result, StorageError};
@@ -267,9 +267,7 @@ impl DamagedDirectory {
                 set_aside.push(rename_aside(disk, path)?);
             }
         }
-        if let Some(offset) = self.checkpoint_damage {
-            set_aside.extend(self.cut_checkpoints(offset)?);
-        }
+        repair.checkpoint_damage = self.checkpoint_damage;
         for (path, (file, _)) in &self.findings {
             if matches!(file, LostFile::Segment(..)) && disk.open(path).is_ok() {
                 repair.damaged.insert(path.clone());
@@ -297,20 +295,5 @@ impl DamagedDirectory {
             &write_beside(&*self.disk, &path, &file)?,
             &path,
         )
-    }
-
-    fn cut_checkpoints(&self, offset: u64) -> Result<Option<PathBuf>> {
-        let (disk, path) = (&*self.disk, self.dir.join(checkpoint::NAME));
-        let old = match read_whole(disk, &path) {
-            Err(error) if error.is_not_found() => return Ok(None),
-            read => read?,
-        };
-        if offset == 0 {
-            return rename_aside(disk, &path).map(Some);
-        }
-        let replacement = Replacement::prepare(disk, &path, &old, &old[..offset as usize])?;
-        replacement
-            .commit(disk)
-            .map(|()| Some(replacement.original))
     }
 }

@@ -15,10 +15,11 @@ use storage::{
 };
 
 use super::affected::{LISTED_MAX, describe_durable_queues, describe_store};
+use super::lost_checkpoints;
 use super::member_recovery::{self, has_no_messages};
 use super::stored_state::StoredState;
 use super::unfinished_refetch;
-use crate::base::data_dir::{DataDir, IDENTITY, RESTORING};
+use crate::base::data_dir::{DataDir, IDENTITY, PEERS, RESTORING};
 use crate::base::error::OpenError;
 use crate::format::ids::{index_of, stream_of};
 use crate::options::BrokerOptions;
@@ -35,7 +36,8 @@ pub enum AcceptLossError {
         "the data directory belongs to the only member of its cluster, so no peer has its data"
     )]
     Clustered,
-    /// Without the metadata, the remaining messages cannot be assigned to their queues.
+    /// The checkpoints cannot be replaced: the directory may be that of a cluster member, or an intact
+    /// checkpoint cannot be decoded.
     #[error("the file `checkpoints` is missing, damaged, or too old for the other files")]
     Metadata,
     /// Queue ids follow from the order of the declarations, one of which may be in this file.
@@ -119,7 +121,7 @@ fn give_up_unreadable(
         lost.push("stored definitions or queue states cannot be read".to_owned());
     }
     let damaged = checked.damage.iter().map(|damage| damage.path.clone());
-    let repair = Repair {
+    let mut repair = Repair {
         damaged: damaged.collect(),
         ..Repair::default()
     };
@@ -136,6 +138,13 @@ fn give_up_unreadable(
     } else if known.is_clustered {
         member_recovery::accept_loss(dir, &repair.damaged)?;
         Vec::new()
+    } else if !checked.has_checkpoints() || has_lost_checkpoints(checked) {
+        // Only the lost checkpoints may have shown that this is a cluster member.
+        if [IDENTITY, PEERS].iter().any(|name| dir.join(name).exists()) {
+            return Err(AcceptLossError::Metadata);
+        }
+        lost.extend(lost_checkpoints::plan(dir, known, &mut repair)?);
+        storage::accept_loss(dir, &repair)?
     } else if has_states {
         storage::accept_loss(dir, &plan_repair(dir, known, checked, repair)?)?
     } else {
@@ -191,9 +200,6 @@ fn plan_repair(
 ) -> Result<Repair, AcceptLossError> {
     let lacks_declarations = known.lacks_declarations();
     let mut unknown_stores = known.unknown_stores(checked);
-    if has_lost_checkpoints(checked) && (lacks_declarations || !unknown_stores.is_empty()) {
-        return Err(AcceptLossError::Metadata);
-    }
     let first_lost = checked.losses.iter().find_map(|loss| match loss.file {
         LostFile::Journal(file) => Some(file),
         _ => None,

@@ -151,26 +151,67 @@ fn accept_loss_keeps_everything_else_for_each_kind_of_file() {
 }
 
 #[test]
-fn accept_loss_changes_nothing_if_definitions_cannot_be_recovered() {
+fn accept_loss_keeps_the_messages_of_queues_whose_checkpoints_are_lost() {
+    /// `rescue:rescue`, in base64.
+    const RESCUE: &str = "cmVzY3VlOnJlc2N1ZQ==";
     let whole = prepare();
-    for (name, fault, place) in [
-        (NEWEST, FlipTwo, Text(DECLARED[0])),
-        (CHECKPOINTS, FlipTwo, Text("alice")),
-        (CHECKPOINTS, Cut, Text("alice")),
-    ] {
+    for fault in [Some(FlipTwo), Some(Cut), None] {
+        println!("{fault:?}");
         let root = copy(whole.path());
-        damage(&root.path().join(name), fault, place);
-        // The correction of this bit must be undone.
-        damage(&root.path().join(JOURNAL), Flip, Start(16));
-        let before = copy(root.path());
-        let (code, output) = run_task("accept-loss", root.path());
-        assert_eq!(code, Some(64), "{output}");
+        let (dir, path) = (root.path(), root.path().join(CHECKPOINTS));
+        let damaged = fault.map(|fault| damage(&path, fault, Text("alice")));
+        if fault.is_none() {
+            fs::remove_file(&path).expect("it exists");
+        }
+        let (code, output) = run_task("accept-loss", dir);
+        assert_eq!(code, Some(0), "{output}");
         assert!(
-            output.contains(name) && output.contains("sluicemq restore"),
+            output.contains("'queue-1' in vhost 'recovered'"),
             "{output}"
         );
-        let mut diff = Command::new("diff");
-        diff.arg("-r").args([before.path(), root.path()]);
-        assert!(diff.status().expect("diff can be run").success());
+        assert!(fs::read(dir.join("checkpoints.set-aside-1")).ok() == damaged);
+        let (code, output) = run_task("check-data", dir);
+        assert_eq!(code, Some(0), "{output}");
+
+        // The second start reads what the first one has stored.
+        for _ in 0..2 {
+            let mut start = node(dir);
+            start.envs([
+                ("RABBITMQ_DEFAULT_USER", "rescue"),
+                ("RABBITMQ_DEFAULT_PASS", "rescue"),
+                ("RABBITMQ_DEFAULT_VHOST", "recovered"),
+            ]);
+            let mut program = Program::start(start);
+            let address = program.listens("management");
+            for (id, name, numbers) in [(0, "quorum", 5..100), (1, "classic", 5..70)] {
+                let path = format!("/api/queues/recovered/queue-{id}/get");
+                let body = r#"{"count":200,"ackmode":"ack_requeue_true","encoding":"auto"}"#;
+                let (status, answer) = http_as(RESCUE, address, "POST", &path, body);
+                assert_eq!(status, 200, "{answer}");
+                for number in numbers {
+                    let text = format!("\"{name}-{number}-");
+                    assert_eq!(answer.matches(&text).count(), 1, "{text}");
+                }
+            }
+            stop(vec![program]);
+        }
     }
+}
+
+#[test]
+fn accept_loss_changes_nothing_if_definitions_cannot_be_recovered() {
+    let root = prepare();
+    damage(&root.path().join(NEWEST), FlipTwo, Text(DECLARED[0]));
+    // The correction of this bit must be undone.
+    damage(&root.path().join(JOURNAL), Flip, Start(16));
+    let before = copy(root.path());
+    let (code, output) = run_task("accept-loss", root.path());
+    assert_eq!(code, Some(64), "{output}");
+    assert!(
+        output.contains(NEWEST) && output.contains("sluicemq restore"),
+        "{output}"
+    );
+    let mut diff = Command::new("diff");
+    diff.arg("-r").args([before.path(), root.path()]);
+    assert!(diff.status().expect("diff can be run").success());
 }
