@@ -10,7 +10,7 @@ use integration_tests::{
 };
 use serde_json::json;
 
-use crate::local_cluster::TestCluster;
+use crate::local_cluster::{NODES, SHORT_NODE_TIMEOUT, TestCluster};
 
 #[test]
 fn what_is_confirmed_while_the_node_of_a_queue_starts_is_in_the_queue() {
@@ -94,7 +94,7 @@ fn an_exclusive_queue_whose_connection_ends_without_a_majority_is_deleted_later(
 
 #[test]
 fn dead_letters_go_as_soon_as_the_node_of_their_target_is_back() {
-    let cluster = TestCluster::start();
+    let cluster = TestCluster::of_nodes(NODES, &[SHORT_NODE_TIMEOUT]);
     let source = QueueSpec::quorum("source")
         .argument("x-dead-letter-exchange", "")
         .argument("x-dead-letter-routing-key", "target")
@@ -106,8 +106,12 @@ fn dead_letters_go_as_soon_as_the_node_of_their_target_is_back() {
         crate::local_cluster::others(leader),
     );
     cluster.channel(home).declare(&QueueSpec::durable("target"));
+    cluster
+        .channel(home)
+        .declare(&QueueSpec::transient("transient"));
     cluster.node(home).pause();
-    cluster.expect_missed(leader);
+    // Until the epoch has ended, the dead letter would wait for the node and need no retry.
+    cluster.expect_deleted("transient", leader);
     channel.put("source", "m");
     channel.discard(&channel.get_soon("source"));
     channel.sync();

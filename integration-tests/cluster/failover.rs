@@ -83,16 +83,20 @@ fn neither_does_a_leader_that_returns_after_an_election() {
 #[test]
 fn a_client_that_recovers_its_exclusive_queue_keeps_its_auto_delete_exchange() {
     let mut cluster = TestCluster::start();
-    let declare = |channel: &integration_tests::Channel| {
-        channel.declare_exchange(&ExchangeSpec::transient("events", "fanout").auto_delete());
+    let exchange = ExchangeSpec::transient("events", "fanout").auto_delete();
+    let subscribe = |channel: &integration_tests::Channel| {
         channel.declare(&QueueSpec::transient("mine").exclusive());
         channel.bind("mine", "events", "");
     };
     let (first, second) = (cluster.channel(3), cluster.channel(1));
-    declare(&first);
+    first.declare_exchange(&exchange);
+    subscribe(&first);
     cluster.kill(3);
     cluster.expect_missed(1);
-    declare(&second);
+    second.declare_exchange(&exchange);
+    // The name of the queue is locked until the epoch of its node ends.
+    cluster.expect_deleted("mine", 1);
+    subscribe(&second);
     assert!(second.publish_confirmed(&Publication::new("events", "", "event")));
     assert_eq!(second.take_all("mine"), ["event"]);
 }

@@ -220,7 +220,7 @@ fn a_deletion_whose_answer_is_lost_does_not_take_the_next_queue_of_that_name() {
         .into_iter()
         .for_each(|node| cluster.net().cut(node, 2));
     deleting.send(&queue_delete("q"));
-    // Until the link is given up, and the deletion with it.
+    // Until the link is given up.
     sleep(FAULT);
     let has_arrived = cluster.http(1).status("/api/queues/%2F/q") == 404;
     if has_arrived {
@@ -240,7 +240,7 @@ fn an_ack_that_is_lost_with_a_link_is_resent_to_the_same_leader() {
     };
     cluster.channel(1).declare(&QueueSpec::quorum("q"));
     let leader = cluster.leader("q", 1);
-    let (watching, [follower, _]) = (cluster.channel(leader), others(leader));
+    let [follower, _] = others(leader);
     let channel = cluster.channel(follower);
     channel.put("q", "m");
     let delivery = channel.get_soon("q");
@@ -248,9 +248,10 @@ fn an_ack_that_is_lost_with_a_link_is_resent_to_the_same_leader() {
         .into_iter()
         .for_each(|node| cluster.net().part(node, follower));
     channel.ack(&delivery);
-    watching.expect_ready("q", 1);
+    cluster.expect_missed(leader);
+    cluster.expect_messages("q", 1, leader);
     cluster.net().heal();
-    watching.expect_ready("q", 0);
+    cluster.expect_messages("q", 0, leader);
 }
 
 #[test]

@@ -21,6 +21,8 @@ const SECRET: &str = "what the nodes of the test know";
 
 /// Journals whose files are flushed all the time.
 pub(crate) const SMALL: [&str; 2] = ["storage.journal_file_size=1MiB", "storage.journal_cap=4MiB"];
+/// Ends the epoch of a silent node as early as a cluster allows.
+pub(crate) const SHORT_NODE_TIMEOUT: &str = "cluster.node_timeout=3s";
 
 pub(crate) struct TestCluster {
     /// In the order of their numbers, from 1.
@@ -406,6 +408,25 @@ impl TestCluster {
         let path = "/api/health/checks/reached-target-cluster-size";
         expect_soon("a node is missed", &503, || {
             self.http(seen_from).status(path)
+        });
+    }
+
+    /// Waits until this node no longer has the queue. For a transient queue of a lost node, that
+    /// shows that the node's epoch has ended.
+    #[track_caller]
+    pub(crate) fn expect_deleted(&self, queue: &str, seen_from: u64) {
+        let path = format!("/api/queues/%2F/{queue}");
+        expect_soon(&format!("the status of {queue}"), &404, || {
+            self.http(seen_from).status(&path)
+        });
+    }
+
+    /// Waits until the queue has so many messages, ready or unacknowledged, as this node sees it.
+    #[track_caller]
+    pub(crate) fn expect_messages(&self, queue: &str, wanted: u64, seen_from: u64) {
+        let path = format!("/api/queues/%2F/{queue}");
+        expect_soon(&format!("messages in {queue}"), &Some(wanted), || {
+            self.http(seen_from).get(&path)["messages"].as_u64()
         });
     }
 

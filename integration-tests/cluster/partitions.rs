@@ -19,11 +19,10 @@ fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
     here.confirm_select();
     there.confirm_select();
     cluster.net().part(1, 2);
-    // It takes a while until they notice, and messages that were under way meanwhile are refused.
+    // A message waits until the two have noticed, and then goes through the third node.
     for (channel, queue) in [(&here, "there"), (&there, "here")] {
         let message = Publication::to_queue(queue, "!");
-        let publish = || channel.publish_confirmed(&message);
-        expect_soon(&format!("a confirm for {queue}"), &true, publish);
+        assert!(channel.publish_confirmed(&message), "{queue}");
         assert_eq!(channel.get_soon(queue).text(), "!");
     }
     let partitions = || {
@@ -37,8 +36,8 @@ fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
     cluster.net().heal();
     sleep(FAULT);
     for (channel, queue) in [(&here, "there"), (&there, "here")] {
-        let publish = || channel.publish_confirmed(&Publication::to_queue(queue, "?"));
-        expect_soon(&format!("a confirm for {queue}"), &true, publish);
+        let message = Publication::to_queue(queue, "?");
+        assert!(channel.publish_confirmed(&message), "{queue}");
     }
 }
 
@@ -53,15 +52,16 @@ fn an_ack_that_was_lost_with_its_link_is_sent_again_by_a_node_outside_the_group(
     cluster.channel(1).put_all("q", ["m"]);
     let leader = cluster.leader("q", 1);
     let [outside, third] = others(leader);
-    let (consumer, watcher) = (cluster.channel(outside), cluster.channel(leader));
+    let consumer = cluster.channel(outside);
     let held = consumer.get_soon("q");
     cluster.net().part(outside, leader);
     cluster.net().part(outside, third);
     consumer.ack(&held);
-    watcher.expect_ready("q", 1);
     cluster.expect_missed(outside);
+    cluster.expect_missed(leader);
+    cluster.expect_messages("q", 1, leader);
     cluster.net().heal();
-    watcher.expect_ready("q", 0);
+    cluster.expect_messages("q", 0, leader);
 }
 
 #[test]

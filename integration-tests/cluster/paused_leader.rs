@@ -42,7 +42,8 @@ fn consumers_of_every_node_go_on_when_their_leader_has_faltered() {
 #[test]
 fn a_deposed_leader_delivers_nothing_that_was_acked_meanwhile() {
     let cluster = TestCluster::start();
-    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    let spec = QueueSpec::quorum("q").argument("x-consumer-disconnected-timeout", 1_000);
+    cluster.channel(1).declare(&spec);
     let leader = cluster.leader("q", 1);
     let (own, other) = (cluster.channel(leader), cluster.channel(others(leader)[0]));
     own.put_all("q", ["first", "second"]);

@@ -129,8 +129,12 @@ fn a_member_that_had_a_snapshot_counts_a_delivery_that_is_lost_with_the_leader()
     // The receiver gets the longer log, so that it is the next leader.
     cluster.kill(other);
     fill(&publisher, 1);
+    let ready = publisher.ready(QUEUE);
     cluster.kill(leader);
     cluster.restart(&[other]);
-    let again = cluster.channel(receiver).get_soon(QUEUE);
+    let next = cluster.channel(receiver);
+    // The held message is requeued when the epoch of its node ends.
+    next.expect_ready(QUEUE, ready + 1);
+    let again = next.get_soon(QUEUE);
     assert_eq!(count(&again), 1);
 }

@@ -70,6 +70,8 @@ fn only_the_deliveries_of_a_minority_leader_are_flagged_redelivered() {
     cluster.kill(leader);
     cluster.restart(&others(leader));
     let next = cluster.channel(others(leader)[0]);
+    // What the consumer held is requeued when the epoch of its node ends.
+    next.expect_ready("q", MESSAGES as u64);
     next.consume(&ConsumerSpec::of("q"));
     let again = next.expect_deliveries(MESSAGES);
     let marked = again
@@ -116,7 +118,8 @@ fn an_ack_counts_though_the_leader_is_back_before_it_knows_the_queue() {
 #[test]
 fn an_ack_counts_though_the_leader_has_given_the_message_to_another_meanwhile() {
     let cluster = TestCluster::start();
-    let (leader, consumer) = consume(&cluster, &QueueSpec::quorum("q"));
+    let spec = QueueSpec::quorum("q").argument("x-consumer-disconnected-timeout", 1_000);
+    let (leader, consumer) = consume(&cluster, &spec);
     consumer.put_all("q", ["m"]);
     let held = consumer.expect_delivery();
     let (away, other) = (cluster.node(others(leader)[0]), cluster.channel(leader));
