@@ -1,9 +1,10 @@
-//! A TCP proxy that delays what it receives, for kernels that have no `netem`.
+//! A TCP proxy that delays what it receives, for kernels that have no `netem`, and that can end its
+//! connections.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, Weak, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,8 @@ pub(crate) struct DelayProxy {
 struct Shared {
     delay_ms: AtomicU64,
     bytes: AtomicU64,
+    /// Both sockets of each connection. Only the forwarding threads keep them open.
+    sockets: Mutex<Vec<Weak<TcpStream>>>,
 }
 
 impl DelayProxy {
@@ -45,20 +48,35 @@ impl DelayProxy {
     pub(crate) fn set_delay_ms(&self, delay_ms: u64) {
         self.shared.delay_ms.store(delay_ms, Ordering::Relaxed);
     }
+
+    /// Ends the current connections and drops their bytes in transit. New ones are accepted.
+    pub(crate) fn reset(&self) {
+        let mut sockets = self.shared.sockets.lock().expect("No holder panics.");
+        for socket in sockets.drain(..).filter_map(|socket| socket.upgrade()) {
+            // The peer may have closed it already.
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+    }
 }
 
 fn connect(client: TcpStream, target: SocketAddr, shared: &Arc<Shared>) -> io::Result<()> {
-    let server = TcpStream::connect(target)?;
-    forward(client.try_clone()?, server.try_clone()?, shared.clone())?;
+    let (client, server) = (Arc::new(client), Arc::new(TcpStream::connect(target)?));
+    let sockets = [&client, &server].map(Arc::downgrade);
+    shared
+        .sockets
+        .lock()
+        .expect("No holder panics.")
+        .extend(sockets);
+    forward(client.clone(), server.clone(), shared.clone())?;
     forward(server, client, shared.clone())
 }
 
-fn forward(mut from: TcpStream, mut to: TcpStream, shared: Arc<Shared>) -> io::Result<()> {
+fn forward(from: Arc<TcpStream>, to: Arc<TcpStream>, shared: Arc<Shared>) -> io::Result<()> {
     to.set_nodelay(true)?;
     let (sender, in_transit) = mpsc::channel::<(Instant, Vec<u8>)>();
     thread::spawn(move || {
         let mut buffer = vec![0; 1 << 16];
-        while let Ok(len @ 1..) = from.read(&mut buffer) {
+        while let Ok(len @ 1..) = from.as_ref().read(&mut buffer) {
             shared.bytes.fetch_add(len as u64, Ordering::Relaxed);
             let due =
                 Instant::now() + Duration::from_millis(shared.delay_ms.load(Ordering::Relaxed));
@@ -70,7 +88,7 @@ fn forward(mut from: TcpStream, mut to: TcpStream, shared: Arc<Shared>) -> io::R
     thread::spawn(move || {
         for (due, bytes) in in_transit {
             thread::sleep(due.saturating_duration_since(Instant::now()));
-            if to.write_all(&bytes).is_err() {
+            if to.as_ref().write_all(&bytes).is_err() {
                 break;
             }
         }

@@ -56,6 +56,7 @@ mod scenario;
 mod scrub;
 mod shared_settings;
 mod shovels;
+mod silent_node;
 mod slow_node;
 mod small_journal;
 mod snapshots;
