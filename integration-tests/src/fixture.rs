@@ -9,6 +9,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
 
 use crate::broker_process::BrokerProcess;
 use crate::channel::Channel;
@@ -26,13 +27,16 @@ const HTTP_ADDRESS: &str = "SLUICEMQ_TEST_HTTP";
 const METRICS_ADDRESS: &str = "SLUICEMQ_TEST_METRICS";
 /// If set, our own broker is a node of a cluster in which another node leads all quorum queues.
 const LED_ELSEWHERE: &str = "SLUICEMQ_TEST_LED_ELSEWHERE";
+/// If set, our own broker is a cluster of three, and each connection of a test goes to the next node.
+const SPREAD: &str = "SLUICEMQ_TEST_SPREAD";
 /// RabbitMQ's modes where our own defaults differ; the `defaults` tests look at ours.
 const AS_RABBITMQ: &[&str] = &["compatibility.rabbitmq=true"];
 
 /// The broker that the tests of this process share.
 enum Target {
-    /// Of this workspace, started once for the whole test binary.
-    Own(Box<BrokerProcess>),
+    /// Of this workspace, started once for the whole test binary: the nodes that tests connect to.
+    /// The first one serves their HTTP requests.
+    Own(Vec<BrokerProcess>),
     /// Somebody else's.
     Foreign {
         amqp: SocketAddr,
@@ -52,31 +56,40 @@ fn target() -> &'static Target {
                 metrics: named(METRICS_ADDRESS),
             }
         }
-        Err(_) if env::var_os(LED_ELSEWHERE).is_some() => {
-            Target::Own(Box::new(start_behind_leader()))
-        }
-        Err(_) => Target::Own(Box::new(BrokerProcess::start_with(AS_RABBITMQ))),
+        Err(_) if env::var_os(SPREAD).is_some() => Target::Own(start_three_nodes()),
+        Err(_) if env::var_os(LED_ELSEWHERE).is_some() => Target::Own(vec![start_behind_leader()]),
+        Err(_) => Target::Own(vec![BrokerProcess::start_with(AS_RABBITMQ)]),
     })
 }
 
 fn start_behind_leader() -> BrokerProcess {
     static LEADER: OnceLock<BrokerProcess> = OnceLock::new();
     let addresses = crate::ports::free_addresses(2);
-    let start = |number: usize| {
-        let known = (1..=number)
-            .zip(&addresses)
-            .map(|(node, at)| format!("{node}@{at}"));
-        let own = [
-            &*format!("cluster.node={number}"),
-            &format!("cluster.nodes={}", Vec::from_iter(known).join(",")),
-            &format!("listeners.cluster={}", addresses[number - 1]),
-            "cluster.group_size=1",
-            "cluster.secret=what the nodes of the test know",
-        ];
-        BrokerProcess::start_with(&[&own, AS_RABBITMQ].concat())
-    };
+    let start = |number: usize| start_node(number, &addresses[..number], &["cluster.group_size=1"]);
     LEADER.get_or_init(|| start(1));
     start(2)
+}
+
+/// Starts the nodes side by side, because none is ready without a majority.
+fn start_three_nodes() -> Vec<BrokerProcess> {
+    let addresses = &crate::ports::free_addresses(3);
+    thread::scope(|scope| {
+        let starting =
+            [1, 2, 3].map(|number| scope.spawn(move || start_node(number, addresses, &[])));
+        Vec::from(starting.map(|node| node.join().expect("The node must start.")))
+    })
+}
+
+/// Starts a node of a cluster. `known` has the cluster addresses of nodes 1 and up, with its own.
+fn start_node(number: usize, known: &[SocketAddr], further: &[&str]) -> BrokerProcess {
+    let members = (1..).zip(known).map(|(node, at)| format!("{node}@{at}"));
+    let own: [&str; 4] = [
+        &format!("cluster.node={number}"),
+        &format!("cluster.nodes={}", Vec::from_iter(members).join(",")),
+        &format!("listeners.cluster={}", known[number - 1]),
+        "cluster.secret=what the nodes of the test know",
+    ];
+    BrokerProcess::start_with(&[own.as_slice(), further, AS_RABBITMQ].concat())
 }
 
 fn resolve(address: &str) -> SocketAddr {
@@ -94,7 +107,10 @@ pub fn is_foreign() -> bool {
 /// The broker and the unique names of one test.
 #[derive(Debug)]
 pub struct TestContext {
-    address: SocketAddr,
+    /// Where each node serves AMQP. The first one is the node of `http`.
+    addresses: Vec<SocketAddr>,
+    /// The index of the address that was returned last.
+    last_node: Cell<usize>,
     http: Option<SocketAddr>,
     suffix: String,
     names: Cell<u32>,
@@ -141,11 +157,11 @@ fn run(name: &str, body: &dyn Fn(&TestContext)) {
             )
         }
         (Err(cause), None) => {
-            if let Target::Own(broker) = target() {
-                say(&format!(
-                    "The end of the broker's log:\n{}",
-                    broker.stderr_tail()
-                ));
+            if let Target::Own(nodes) = target() {
+                for node in nodes {
+                    let (address, log) = (node.address(), node.stderr_tail());
+                    say(&format!("The end of the log of {address}:\n{log}"));
+                }
             }
             panic::resume_unwind(cause)
         }
@@ -184,7 +200,10 @@ impl TestContext {
     /// A context on the shared broker.
     pub fn shared() -> TestContext {
         match target() {
-            Target::Own(broker) => TestContext::new(broker.address(), broker.management()),
+            Target::Own(nodes) => TestContext {
+                addresses: nodes.iter().map(BrokerProcess::address).collect(),
+                ..TestContext::new(nodes[0].address(), nodes[0].management())
+            },
             Target::Foreign { amqp, http, .. } => TestContext::new(*amqp, *http),
         }
     }
@@ -199,7 +218,8 @@ impl TestContext {
             rand::random::<u32>()
         );
         TestContext {
-            address,
+            addresses: vec![address],
+            last_node: Cell::default(),
             http,
             suffix,
             names: Cell::default(),
@@ -210,9 +230,18 @@ impl TestContext {
         }
     }
 
-    /// Where AMQP is served.
+    /// Where the next connection goes. With several nodes, each call returns the next one, starting
+    /// with a node that does not serve the test's HTTP requests.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        let node = (self.last_node.get() + 1) % self.addresses.len();
+        self.last_node.set(node);
+        self.addresses[node]
+    }
+
+    /// Where AMQP is served by the node that also serves [`Self::http`] and [`Self::metrics`], for
+    /// a test that concerns a single node.
+    pub fn address_of_http_node(&self) -> SocketAddr {
+        self.addresses[0]
     }
 
     /// The HTTP API as guest, if the broker serves one; a test without it says loudly that it did
@@ -230,7 +259,7 @@ impl TestContext {
     /// did not run.
     pub fn metrics(&self, test: &str) -> Option<Http> {
         let address = match target() {
-            Target::Own(broker) => broker.metrics(),
+            Target::Own(nodes) => nodes[0].metrics(),
             Target::Foreign { metrics, .. } => *metrics,
         };
         if address.is_none() {
@@ -287,13 +316,13 @@ impl TestContext {
     /// A fresh connection as guest.
     #[track_caller]
     pub fn connect(&self) -> Connection {
-        Connection::open(self.address)
+        Connection::open(self.address())
     }
 
     /// A fresh connection.
     #[track_caller]
     pub fn connect_as(&self, login: &Login) -> Connection {
-        Connection::open_as(self.address, login)
+        Connection::open_as(self.address(), login)
     }
 
     /// Channel 1 of a fresh connection.

@@ -26,7 +26,7 @@ fn expect_kind(object: &Json, keys: &[&str], is: fn(&Json) -> bool) {
 }
 
 fn port(ctx: &TestContext) -> Json {
-    json!(ctx.address().port())
+    json!(ctx.address_of_http_node().port())
 }
 
 #[test]
