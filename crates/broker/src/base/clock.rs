@@ -33,7 +33,7 @@ pub(crate) fn offset_ms() -> i64 {
 
 /// The smallest difference that counts as a jump. A clock that is adjusted gradually gains or loses
 /// less than this between two polls.
-const JUMP_MS_MIN: u64 = 2_000;
+pub(crate) const JUMP_MS_MIN: u64 = 2_000;
 
 /// Detects jumps of the wall clock by comparing it with the monotonic clock.
 pub(crate) struct JumpDetector(Instant, Timestamp);

@@ -1,8 +1,8 @@
 //! State that nodes send to each other without being asked.
 //!
 //! [`Gossip`] owns all of it: the [`Announced`] values, which each describe a whole node, and the
-//! statistics of queues, streams and latencies. It reaches the rest of the node only through
-//! [`Host`].
+//! statistics of queues, streams, latencies and clocks. It reaches the rest of the node only
+//! through [`Host`].
 //!
 //! A link can lose messages, and its two ends notice a break at different times. A node forgets a
 //! peer's state in [`Gossip::peer_down`], possibly after the peer has already resent it. Therefore
@@ -10,6 +10,8 @@
 //! that its own has.
 
 mod announced;
+mod clock_rule;
+pub(super) mod clocks;
 pub(super) mod latency;
 pub(super) mod queue_balance;
 pub(crate) mod queue_depth;
@@ -25,6 +27,7 @@ use std::sync::Arc;
 use cluster::{Links, NodeId};
 
 use self::announced::{Announced, AnyAnnounced, OnPeerDown};
+use self::clocks::ClockMonitor;
 use self::latency::LatencyMonitor;
 use self::queue_balance::RemoteBalances;
 use self::queue_depth::{SentDepths, on_queue_depth};
@@ -93,6 +96,7 @@ pub(crate) struct Gossip {
     pub(super) depths: SentDepths,
     pub(super) streams: StreamReporter,
     pub(crate) latency: LatencyMonitor,
+    pub(crate) clocks: ClockMonitor,
 }
 
 impl Default for Gossip {
@@ -113,6 +117,7 @@ impl Default for Gossip {
             depths: SentDepths::default(),
             streams: StreamReporter::default(),
             latency: LatencyMonitor::default(),
+            clocks: ClockMonitor::default(),
         }
     }
 }
@@ -140,7 +145,15 @@ impl Gossip {
         let disk = host.engine().context.flow.disk.status();
         self.disk_holds.set(host, &disk.holds);
         self.latency.tick(host);
+        self.compare_clocks(host);
         self.usage.tick(host);
+    }
+
+    /// Judges this node's clock, and asks for the other clocks at once if deliveries may wait for them.
+    pub(super) fn compare_clocks(&self, host: &impl Host) {
+        if self.clocks.tick(host) {
+            self.latency.probe(host);
+        }
     }
 
     /// Handles a gossip message from another node.
@@ -176,7 +189,17 @@ impl Gossip {
                 bytes,
             } => on_queue_depth(host, queue, messages, bytes),
             Wire::StreamReports(reports) => on_stream_reports(&engine.context, from, reports),
-            Wire::LatencyProbe { sent_ms } => self.latency.on_probe(host.links(), from, sent_ms),
+            Wire::LatencyProbe { sent_ms } => {
+                let is_clock_off = self.clocks.ahead_ms().is_some();
+                self.latency
+                    .on_probe(host.links(), from, sent_ms, is_clock_off);
+                clocks::on_probe(host.links(), from, sent_ms);
+            }
+            Wire::ClockReport { sent_ms, now_ms } => {
+                if let Some(round_trip_ms) = self.latency.ms_since_probe(sent_ms) {
+                    self.clocks.on_report(host, from, now_ms, round_trip_ms);
+                }
+            }
             Wire::LatencyReport { sent_ms, report } => {
                 self.latency.on_report(host.links(), from, sent_ms, report);
             }
@@ -197,6 +220,7 @@ impl Gossip {
         self.stats.resend_all();
         self.depths.forget(node);
         self.streams.resend_all();
+        self.clocks.link_reset();
     }
 
     /// Forgets the state of a node that cannot be reached.

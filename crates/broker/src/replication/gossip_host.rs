@@ -85,12 +85,14 @@ impl Replication {
         self.gossip.depths.send_if_changed(self, to, queue);
     }
 
-    /// Returns whether a node, which may be this one, was slow at its last report.
+    /// Returns whether a node, which may be this one, was slow at its last report or has a clock
+    /// that is off.
     pub(super) fn is_slow(&self, node: NodeId) -> bool {
         if node == self.me() {
-            return self.gossip.latency.slowness().is_some();
+            return self.gossip.latency.slowness().is_some()
+                || self.gossip.clocks.ahead_ms().is_some();
         }
-        self.gossip.latency.is_peer_slow(node)
+        self.gossip.latency.is_peer_slow(node) || self.gossip.clocks.is_peer_off(node)
     }
 
     /// Returns the queue's leader if that is another node.

@@ -2,7 +2,8 @@
 //!
 //! A leader delivers only while a majority has recently confirmed its leadership. A leader whose
 //! process was paused, or whose disk stalled, learns late that it has been replaced. By then its
-//! messages may have been acknowledged under the next leader.
+//! messages may have been acknowledged under the next leader. A leader also waits while its wall
+//! clock is in doubt (`gossip::clocks`).
 //!
 //! `log::leadership` makes the check. This module runs the queues again once the check passes.
 
@@ -13,7 +14,7 @@ impl Replication {
     /// Runs the queues of the groups that are no longer fenced. Called on each tick.
     pub(in crate::replication) fn resume_unfenced_groups(&self) {
         let waiting = self.context().leaders.take_fenced();
-        // The check puts a group that still lacks its lease back on the list.
+        // The check puts a group that is still fenced back on the list.
         let free = waiting
             .into_iter()
             .filter(|group| !self.context().is_fenced(QueueDriver::Replicated(*group)));

@@ -28,6 +28,7 @@ const TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(in crate::replication) struct LatencyReport {
     latencies: Latencies,
+    /// Also set while the node's clock is off, because it should get no group in either case.
     is_slow: bool,
 }
 
@@ -104,14 +105,25 @@ impl LatencyMonitor {
         let after = state.detector.slowness();
         drop(state);
         log_change(before, after);
+        self.probe(host);
+    }
+
+    /// Sends a probe to every other node.
+    pub(super) fn probe(&self, host: &impl Host) {
         let sent_ms = self.now_ms();
         for node in host.peers() {
             send_urgent(host.links(), node, &Wire::LatencyProbe { sent_ms });
         }
     }
 
-    pub(super) fn on_probe(&self, links: &Links, from: NodeId, sent_ms: u64) {
-        let report = self.state.lock().own_report;
+    /// Returns the time since a probe was sent, or `None` if it must be from before a restart.
+    pub(super) fn ms_since_probe(&self, sent_ms: u64) -> Option<u64> {
+        self.now_ms().checked_sub(sent_ms)
+    }
+
+    pub(super) fn on_probe(&self, links: &Links, from: NodeId, sent_ms: u64, is_clock_off: bool) {
+        let mut report = self.state.lock().own_report;
+        report.is_slow |= is_clock_off;
         send_urgent(links, from, &Wire::LatencyReport { sent_ms, report });
     }
 
@@ -218,7 +230,7 @@ fn log_change(before: Option<Slowness>, after: Option<Slowness>) {
 }
 
 /// The message is urgent, so that a round trip does not include the backlog of a busy link.
-fn send_urgent(links: &Links, to: NodeId, message: &Wire) {
+pub(super) fn send_urgent(links: &Links, to: NodeId, message: &Wire) {
     if let Some(bytes) = protocol::encode(message) {
         links.urgent_message(to, &bytes);
     }
