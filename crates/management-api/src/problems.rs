@@ -33,8 +33,9 @@ pub struct Problem {
     /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `store-limit`, `temp-limit`,
     /// `auth-backend-failing`, `certificate-expiring`, `reload-failed`, `settings-differ`,
     /// `node-slow`, `node-drained`, `in-flight-memory`, `cluster-too-small`, `files-damaged`,
-    /// `disk-saturated`, `replica-differs`. For all unavailable replica groups together:
-    /// `no-majority`. For a virtual host: `vhost-disk-limit`. For a queue: `publishers-refused`,
+    /// `disk-saturated`, `replica-differs`, `clock-differs`.
+    /// For all unavailable replica groups together: `no-majority`.
+    /// For a virtual host: `vhost-disk-limit`. For a queue: `publishers-refused`,
     /// `publishers-blocked`, `consumer-stuck`, `unacked-without-consumer`, `dead-letters-held`,
     /// `poison-loop`, `messages-dropped`, `dead-letters-waiting`, `queue-growing`, `disk-pinned`.
     /// For a delayed exchange: `messages-dropped`. For a shovel or a federation link: `link-down`.

@@ -32,6 +32,7 @@ pub(crate) enum Kind {
     SettingsDiffer,
     DiskSaturated,
     NodeSlow,
+    ClockDiffers,
     NodeDrained,
     InFlightMemory,
     LinkDown,
@@ -48,7 +49,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 29] = [
+    pub(crate) const ALL: [Self; 30] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::ReplicaDiffers,
@@ -65,6 +66,7 @@ impl Kind {
         Self::SettingsDiffer,
         Self::DiskSaturated,
         Self::NodeSlow,
+        Self::ClockDiffers,
         Self::NodeDrained,
         Self::InFlightMemory,
         Self::LinkDown,
@@ -99,6 +101,7 @@ impl Kind {
             Self::SettingsDiffer => "settings-differ",
             Self::DiskSaturated => "disk-saturated",
             Self::NodeSlow => "node-slow",
+            Self::ClockDiffers => "clock-differs",
             Self::NodeDrained => "node-drained",
             Self::InFlightMemory => "in-flight-memory",
             Self::LinkDown => "link-down",
@@ -183,6 +186,8 @@ pub(crate) enum NodeCondition {
     /// Has the bytes that the disk takes per second.
     DiskSaturated(u64),
     Slow(Slowness),
+    /// Has the milliseconds that the clock is ahead, which are negative if it is behind.
+    ClockDiffers(i64),
     Drained,
     /// Has the accounts of the in-flight budget, of which some wait.
     InFlightMemory(Vec<InFlightAccount>),
@@ -295,6 +300,7 @@ impl Condition {
                 NodeCondition::SettingsDiffer(_) => Kind::SettingsDiffer,
                 NodeCondition::DiskSaturated(_) => Kind::DiskSaturated,
                 NodeCondition::Slow(_) => Kind::NodeSlow,
+                NodeCondition::ClockDiffers(_) => Kind::ClockDiffers,
                 NodeCondition::Drained => Kind::NodeDrained,
                 NodeCondition::InFlightMemory(_) => Kind::InFlightMemory,
             },
@@ -335,6 +341,7 @@ impl Condition {
                 | NodeCondition::Drained
                 | NodeCondition::SettingsDiffer(_)
                 | NodeCondition::DiskSaturated(_)
+                | NodeCondition::ClockDiffers(_)
                 | NodeCondition::Slow(_) => false,
             },
             Self::Group { .. } | Self::VhostDiskLimit(..) => true,

@@ -45,6 +45,7 @@ impl ProblemFilter {
                     condition.kind(),
                     Kind::AuthBackendFailing
                         | Kind::CertificateExpiring
+                        | Kind::ClockDiffers
                         | Kind::FilesDamaged
                         | Kind::NodeDrained
                         | Kind::ReloadFailed

@@ -206,6 +206,12 @@ impl Audience<'_> {
                 super::slowness_check::next_step(slowness),
                 None,
             ),
+            NodeCondition::ClockDiffers(ahead_ms) => (
+                "has a wrong clock, and avoids leading replica groups",
+                super::slowness_check::clock_cause(*ahead_ms),
+                "synchronise its clock, for example with NTP; it leads again once the clocks agree",
+                None,
+            ),
         };
         Problem {
             object: ProblemObject {

@@ -1,5 +1,5 @@
-//! Checks that this node's disk and links are not much slower than those of the other nodes, and
-//! that its disk is not saturated.
+//! Checks that this node's disk and links are not much slower than those of the other nodes, that
+//! its disk is not saturated, and that its clock agrees with theirs.
 
 use broker::admin::{SlowPart, Slowness};
 use management_api::text::duration_ms;
@@ -15,6 +15,15 @@ pub(super) fn run(check: &mut Check<'_>) {
     if let Some(slowness) = api.broker().slowness() {
         super::node_checks::add(check, api.node(), NodeCondition::Slow(slowness));
     }
+    if let Some(ahead_ms) = api.broker().clock_ahead_ms() {
+        super::node_checks::add(check, api.node(), NodeCondition::ClockDiffers(ahead_ms));
+    }
+}
+
+pub(super) fn clock_cause(ahead_ms: i64) -> String {
+    let direction = if ahead_ms < 0 { "behind" } else { "ahead of" };
+    let difference = duration_ms(ahead_ms.unsigned_abs());
+    format!("its clock is {difference} {direction} those of most nodes")
 }
 
 /// Returns the cause of the problem, with both latencies.
