@@ -285,7 +285,7 @@ pub(crate) enum Event {
     },
     /// The operator transfers the leadership of this group.
     TransferRequested(u32),
-    /// The operator drains or stops this node, which then transfers its leaderships.
+    /// This node is drained or stopped, or its clock is off, so it transfers its leaderships.
     HandsOver(u64),
     /// The wall clock of a node has jumped.
     ClockJumped,
