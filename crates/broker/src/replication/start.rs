@@ -195,6 +195,8 @@ impl Replication {
     pub(crate) fn mark_started(&self) {
         self.identity().set_blank(false);
         self.inherited_links.record(&self.engine);
+        // Queues can run before the first tick, and must not use an unverified clock then.
+        self.gossip.compare_clocks(self);
         self.context().finish_start();
     }
 

@@ -27,6 +27,7 @@ impl Replication {
         if let Some((attempt, faster)) = self.gossip.latency.next_transfer_attempt() {
             self.transfer_groups_to(&faster, attempt);
         }
+        self.tick_clock_handover();
         self.tick_metadata_compaction();
         if self.engine.maintenance.is_drained() {
             // A drained node can still win an election.
