@@ -28,8 +28,8 @@ const APPLICATION_REASON: &str = "x-death-application-reason";
 pub struct Death<'a> {
     /// The queue from which it is dead-lettered.
     pub queue: &'a str,
-    /// Why it is dead-lettered.
-    pub reason: DeathReason,
+    /// Why it is dead-lettered: the name of a [`DeathReason`], or `queue_deleted`.
+    pub reason: &'a str,
     /// When it is dead-lettered.
     pub at: Timestamp,
     /// The exchange to which it had been published.
@@ -133,7 +133,7 @@ fn write_death_summary(headers: &mut Table, which: &str, death: &Death<'_>, agai
     let facts = [
         ("exchange", death.exchange),
         ("queue", death.queue),
-        ("reason", death.reason.name()),
+        ("reason", death.reason),
     ];
     for (what, fact) in facts {
         let name = format!("{which}-{what}");
@@ -170,7 +170,7 @@ fn take_event(headers: &mut Table, death: &Death<'_>, expiration: Option<&[u8]>)
     }
     let keys = std::iter::once(Value::LongString(death.routing_key.into())).chain(copies);
     event.insert("count", Value::I64(1));
-    event.insert("reason", death.reason.name());
+    event.insert("reason", death.reason);
     event.insert("queue", death.queue);
     event.insert("time", Value::Timestamp(death.at.seconds()));
     event.insert("exchange", death.exchange);
@@ -179,7 +179,7 @@ fn take_event(headers: &mut Table, death: &Death<'_>, expiration: Option<&[u8]>)
 }
 
 fn is_same_death(event: &Value, death: &Death<'_>) -> bool {
-    queue_of(event) == Some(death.queue) && reason_of(event) == Some(death.reason.name())
+    queue_of(event) == Some(death.queue) && reason_of(event) == Some(death.reason)
 }
 
 fn queue_of(event: &Value) -> Option<&str> {
@@ -238,7 +238,7 @@ mod tests {
     fn death<'a>(queue: &'a str, reason: DeathReason, second: u64) -> Death<'a> {
         Death {
             queue,
-            reason,
+            reason: reason.name(),
             at: Timestamp(second * 1000),
             exchange: "work",
             routing_key: b"key",

@@ -156,7 +156,7 @@ impl<'a> DeadLetter<'a> {
         let blob = job.loaded.as_ref()?.blob()?;
         let death = Death {
             queue: queue.name.as_str(),
-            reason: job.reason,
+            reason: job.reason.name(),
             at: clock::now(),
             exchange: blob.exchange,
             routing_key: &blob.routing_key.bytes(),
