@@ -8,6 +8,7 @@
 mod access;
 pub(crate) mod channel;
 mod control_exchange;
+mod dead_letter_files;
 pub(crate) mod default_dead_letters;
 pub(crate) mod external;
 pub(crate) mod incoming_body;

@@ -38,7 +38,8 @@ pub enum RemovalReason {
     DeadLetterCycle,
     /// Its dead letter was dropped, because no target accepted it.
     DeadLetterRefused,
-    /// It was a pending dead letter when the queue's settings ceased to keep those.
+    /// It was a pending dead letter when the queue's settings ceased to keep those. Or a cut-off
+    /// node accepted it for a deleted queue, and the default dead-letter queue is off.
     DeadLetterDropped,
     /// Its stored bytes could not be read.
     Unreadable,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,6 +19,8 @@ pub(crate) const PEERS: &str = "peers.json";
 pub(crate) const SCRUB: &str = "scrub.json";
 /// The messages that this member keeps although other members lack them.
 pub(crate) const DISPUTES: &str = "disputes.json";
+/// Where the messages begin that this member has accepted without a metadata lease.
+pub(crate) const CUT_OFF: &str = "cut-off.json";
 /// Marks a member that may have lost log entries that it had acknowledged. The next start logs that
 /// in every replica group, and then removes the marker.
 pub(crate) const RESTORED: &str = "restored";
@@ -66,9 +68,18 @@ impl DataDir {
         names.is_ok_and(|names| names.iter().any(|found| found == name))
     }
 
+    /// Returns the names of the files, in no particular order.
+    pub(crate) fn names(&self) -> io::Result<Vec<String>> {
+        self.disk.list(&self.path)
+    }
+
+    pub(crate) fn open(&self, name: &str) -> io::Result<OpenFile> {
+        self.disk.open(&self.join(name)).map(OpenFile::new)
+    }
+
     pub(crate) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        OpenFile::new(self.disk.open(&self.join(name))?).read_to_end(&mut bytes)?;
+        self.open(name)?.read_to_end(&mut bytes)?;
         Ok(bytes)
     }
 
@@ -116,13 +127,30 @@ impl DataDir {
 
     /// Like `replace`, for a file that is not scrubbed. Callers must not write it concurrently.
     pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        self.write_with(name, |out| out.write_all(bytes))
+    }
+
+    /// Like `write`, for contents that `fill` produces piece by piece.
+    pub(crate) fn write_with(
+        &self,
+        name: &str,
+        fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()> {
         let path = self.join(name);
         let temporary = path.with_extension("tmp");
         ignore_not_found(self.disk.remove(&temporary))?;
         let file = self.disk.create(&temporary)?;
-        OpenFile::new(Arc::clone(&file)).write_all(bytes)?;
+        let mut out = BufWriter::new(OpenFile::new(Arc::clone(&file)));
+        fill(&mut out)?;
+        out.flush()?;
         file.sync()?;
         self.disk.rename(&temporary, &path)?;
+        self.disk.sync_dir(&self.path)
+    }
+
+    /// Renames a file that is not scrubbed, durably.
+    pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.disk.rename(&self.join(from), &self.join(to))?;
         self.disk.sync_dir(&self.path)
     }
 

@@ -7,17 +7,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use amqp::Properties;
+use broker_core::channel::PublishOutcome;
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, RemovalReason};
 use broker_core::{Millis, Timestamp, VhostName};
 use parking_lot::Mutex;
+use tokio::sync::mpsc;
 
 use super::Engine;
 use super::dead_letter::{DeadLetter, attempt_of};
 use super::route::Route;
+use super::transient::TransientBatch;
 use crate::base::clock;
-use crate::format::batch::NewMessage;
+use crate::format::batch::{Blob, EntryMeta, NewMessage};
+use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::Queue;
 use crate::queue::dead_letter::DeadLetterJob;
 use crate::stats::deaths::DeathStrategy;
@@ -47,7 +52,55 @@ impl WaitingDeadLetters {
     }
 }
 
+/// Passes on the outcomes of [`Engine::publish_to_default_queue`].
+struct OutcomeSender(mpsc::Sender<(u32, PublishOutcome)>);
+
+impl PeerReceipt for OutcomeSender {
+    fn complete(&self, position: u32, outcome: PublishOutcome) {
+        // There is room for every outcome, so this fails only if nobody waits any more.
+        let _ = self.0.try_send((position, outcome));
+    }
+}
+
 impl Engine {
+    /// Publishes the blobs of dead letters that have no source queue. Returns the outcomes, each with
+    /// its position. There are none if the default dead-letter queue is missing.
+    pub(crate) fn publish_to_default_queue(
+        &self,
+        vhost: &VhostName,
+        blobs: &[Vec<u8>],
+    ) -> mpsc::Receiver<(u32, PublishOutcome)> {
+        let (sender, outcomes) = mpsc::channel(blobs.len().max(1));
+        let Some(target) = self.default_queue_of(vhost) else {
+            return outcomes;
+        };
+        let route = Arc::new(Route::of(std::iter::once(target)));
+        let (receipt, mut turn) = (Arc::new(OutcomeSender(sender)), TransientBatch::default());
+        for (position, blob) in (0..).zip(blobs) {
+            let Some(blob) = Blob::parse(blob) else {
+                receipt.complete(position, PublishOutcome::Rejected);
+                continue;
+            };
+            let (message, properties) =
+                (blob.as_new_message(), Properties::trusted(blob.properties));
+            let scan = properties.scan();
+            let meta = EntryMeta {
+                persistent: scan.delivery_mode == Some(2),
+                priority: scan.priority,
+                published_at: clock::now(),
+                has_delivery_time: self.has_delivery_time(properties),
+                is_moved: true,
+                ..EntryMeta::default()
+            };
+            route.admit_internal(self, &message);
+            route.send(self, &meta, &message, &mut turn, || {
+                Completion::Peer(receipt.clone(), position)
+            });
+        }
+        turn.flush(self);
+        outcomes
+    }
+
     /// Sends a pending dead letter to the default dead-letter queue. If it can never fit there, it
     /// is dropped for the reason `if_dropped`.
     pub(super) fn send_to_default_queue(

@@ -122,6 +122,9 @@ impl Engine {
     }
 
     pub(crate) fn remove_queue(&self, id: QueueId) {
+        if self.may_have_unsaved_messages(id) {
+            return;
+        }
         let Some(queue) = self.context.queues.remove(id) else {
             return;
         };

@@ -1,4 +1,4 @@
-//! Remembers the queues that were recently deleted with `if-empty`.
+//! Remembers the queues that were recently deleted with `if-empty`, or while this node was cut off.
 //!
 //! A message that was in flight to such a queue is rejected. It arrived too late to prevent the
 //! deletion, so it must not be confirmed as stored.

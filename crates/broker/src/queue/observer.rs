@@ -41,7 +41,8 @@ pub enum QueueEvent<'a> {
     Purging,
     /// A message becomes a dead letter. It is removed then, or once a target has it.
     Died(EntryId, DeathReason),
-    /// A message leaves the queue.
+    /// A message leaves the queue. One that a cut-off home keeps from a deleted queue leaves for the
+    /// default dead-letter queue without having died.
     Removed(EntryId, RemovalReason),
 }
 
@@ -51,6 +52,10 @@ impl QueueContext {
         if let Some(observer) = &self.observer {
             observer.observe(queue, event());
         }
+    }
+
+    pub(crate) fn is_observed(&self) -> bool {
+        self.observer.is_some()
     }
 
     /// Reports the arrival of each message of a committed batch.

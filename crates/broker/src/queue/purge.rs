@@ -77,11 +77,14 @@ impl Queue {
         }
         let empty = QueueMachine::new(self.kind, &QueueSettings::default(), Timestamp::default());
         let machine = std::mem::replace(&mut state.machine, empty);
+        let removals = state.removals.as_deref();
+        let counted = removals.map_or(0, |own| own.counted_before_deletion);
         drop(state);
         let (this, messages) = (self.clone(), machine.counts().messages());
-        if messages > 0 && context.leads(self.driver) {
-            self.count_outside_balance(context, RemovalReason::QueueDeleted, messages);
-            tracing::info!(vhost = %self.vhost, queue = %self.name, messages,
+        let dropped = messages.saturating_sub(counted);
+        if dropped > 0 && context.leads(self.driver) {
+            self.count_outside_balance(context, RemovalReason::QueueDeleted, dropped);
+            tracing::info!(vhost = %self.vhost, queue = %self.name, messages = dropped,
                 "dropped the messages of a deleted queue");
         }
         offload::in_background(context.runtime.as_ref(), messages, move || {

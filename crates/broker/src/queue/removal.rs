@@ -19,6 +19,8 @@ pub(crate) struct QueueRemovals {
     counts: RemovalCounts,
     /// Dead letters that the queue no longer has, and whose outcome is not known yet.
     in_transit: u64,
+    /// Messages that the queue still has, and that its deletion must not count again.
+    pub(super) counted_before_deletion: u64,
     pub(crate) deaths: QueueDeaths,
 }
 

@@ -26,8 +26,10 @@
 //!
 //! A node without a lease is *catching up*, and makes client requests wait. After four seconds it
 //! is *cut off*: it serves from its possibly stale copy, but does not confirm publishes that a
-//! missed change could have routed differently.
+//! missed change could have routed differently. It first marks where its classic queues' new messages
+//! begin (`mark`), because a missed change may have deleted those queues.
 
 pub(crate) mod barrier;
 pub(crate) mod grant;
+mod mark;
 pub(crate) mod renew;

@@ -9,22 +9,28 @@ use broker_core::metadata::MetadataChange;
 use broker_core::{Refusal, Timestamp, VhostName};
 use tokio::task::JoinHandle;
 
+use super::dead_letter_files::FilePublisher;
 use super::node::Node;
 use crate::stats::audit_scope::AuditScope;
 
 /// The delay before a creation that has failed is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The running creations, at most one for each vhost. The node's tick owns them.
+/// The tasks that create default dead-letter queues. The node's tick owns them.
 #[derive(Default)]
-pub(crate) struct DefaultQueueCreator(BTreeMap<VhostName, JoinHandle<()>>);
+pub(crate) struct DefaultQueueCreator {
+    /// At most one for each vhost.
+    creations: BTreeMap<VhostName, JoinHandle<()>>,
+    files: FilePublisher,
+}
 
 impl DefaultQueueCreator {
     /// Sends the dead letters that wait for a default queue, and creates those that are missing.
     pub(crate) fn tick(&mut self, node: &Node, now: Timestamp) {
-        self.0.retain(|_, task| !task.is_finished());
+        self.files.tick(node);
+        self.creations.retain(|_, task| !task.is_finished());
         for vhost in node.engine.resend_to_default_queues(now) {
-            self.0.entry(vhost.clone()).or_insert_with(|| {
+            self.creations.entry(vhost.clone()).or_insert_with(|| {
                 let node = node.clone();
                 tokio::spawn(async move {
                     let created = node.ensure_default_queue(&vhost).await;

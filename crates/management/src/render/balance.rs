@@ -64,7 +64,7 @@ pub(crate) fn removal_text(reason: RemovalReason) -> &'static str {
         R::DeadLetterUnroutable => "dropped because the dead letter was routed to no queue",
         R::DeadLetterCycle => "dropped because dead-lettering would have formed a cycle",
         R::DeadLetterRefused => "dropped because no target queue accepted the dead letter",
-        R::DeadLetterDropped => "dropped as a pending dead letter when the settings changed",
+        R::DeadLetterDropped => "dropped because the settings did not keep the dead letter",
         R::Unreadable => "dropped because the stored bytes could not be read",
         R::HoldTimeout => "refused by flow control; the publisher was notified",
         R::PublisherGone => "still parked and unconfirmed when the publisher's channel closed",

@@ -8,6 +8,7 @@
 //! - *Catching up*: it holds no lease, and client requests wait.
 //! - *Cut off*: it has failed to get a lease for [`CATCHING_UP_MAX`]. It serves from its local
 //!   copy, but does not confirm publishes that a missed change could have routed differently.
+//!   It enters this state only after it has set its `mark`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,7 +19,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::grant::LEASE_DURATION;
+use super::mark::MarkState;
 use crate::base::wait::until;
+use crate::log::LOCAL_GROUP;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
@@ -26,6 +29,9 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(250);
 /// How long client requests wait for a lease. That is enough for two elections, and shorter than
 /// the time that clients wait for a reply.
 const CATCHING_UP_MAX: Duration = Duration::from_secs(4);
+/// When a node without a lease sets its mark. It is stored by [`CATCHING_UP_MAX`], unless the disk
+/// is slow.
+const MARK_AFTER: Duration = Duration::from_millis(3_500);
 
 /// If the log has not been applied up to the index of a grant within this time, the grant is
 /// dropped and a new one is requested.
@@ -55,6 +61,19 @@ struct LeaseState {
     failing_for: Duration,
     /// The last time at which the node was cut off.
     cut_off_at: Option<Instant>,
+    /// Changes only in `update`, so that it always agrees with its copy.
+    is_cut_off: bool,
+    mark: MarkState,
+    is_changing_mark: bool,
+    /// How far the local group's log was applied when the node last held a lease.
+    leased_index: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MarkChange {
+    /// With the last index of the local group's log that precedes the mark.
+    Set(u64),
+    Clear,
 }
 
 /// A grant that takes effect once this node has applied the log up to `last_index`.
@@ -98,6 +117,34 @@ impl LeaseState {
             // Cap the step, because a paused process was not trying in the meantime.
             self.failing_for + (now - before).min(RENEW_INTERVAL)
         };
+        self.is_cut_off = self.failing_for >= CATCHING_UP_MAX
+            && matches!(self.mark, MarkState::InMemory | MarkState::Complete);
+    }
+
+    /// Returns the change of the mark that the caller must make, if one is due. `local_index` is how
+    /// far the local group's log was applied before `now`.
+    fn begin_mark_change(&mut self, now: Instant, local_index: u64) -> Option<MarkChange> {
+        let has_lease = self.is_younger_than(LEASE_DURATION, now);
+        if has_lease {
+            self.leased_index = Some(local_index);
+        }
+        let change = match self.mark {
+            _ if self.is_changing_mark => return None,
+            MarkState::Absent if has_lease => return None,
+            _ if has_lease => {
+                self.mark = MarkState::Absent;
+                MarkChange::Clear
+            }
+            MarkState::Complete => return None,
+            _ if self.failing_for < MARK_AFTER => return None,
+            _ => MarkChange::Set(self.leased_index.unwrap_or(local_index)),
+        };
+        self.is_changing_mark = true;
+        Some(change)
+    }
+
+    fn end_mark_change(&mut self, mark: MarkState) {
+        (self.mark, self.is_changing_mark) = (mark, false);
     }
 
     fn is_younger_than(&self, than: Duration, now: Instant) -> bool {
@@ -111,7 +158,7 @@ impl LeaseState {
     }
 
     fn is_cut_off(&self) -> bool {
-        self.failing_for >= CATCHING_UP_MAX
+        self.is_cut_off
     }
 }
 
@@ -135,6 +182,10 @@ impl MetadataLease {
         }
     }
 
+    pub(super) fn set_mark_state(&self, mark: MarkState) {
+        self.state.lock().end_mark_change(mark);
+    }
+
     /// Returns whether this node holds a lease, and so has applied every change that any node has
     /// acknowledged.
     pub(crate) fn is_up_to_date(&self) -> bool {
@@ -148,7 +199,8 @@ impl MetadataLease {
         !state.is_younger_than(LEASE_DURATION, Instant::now()) && !state.is_cut_off()
     }
 
-    /// Waits until the node is up to date or cut off, which takes at most [`CATCHING_UP_MAX`].
+    /// Waits until the node is up to date or cut off, which takes [`CATCHING_UP_MAX`] at most, or
+    /// until a slow disk has stored the mark.
     pub(crate) async fn wait(&self) {
         until(&self.changed, || !self.is_catching_up()).await;
     }
@@ -179,6 +231,7 @@ impl Replication {
         };
         let (own, now) = (&self.metadata_lease, Instant::now());
         own.update(status.applied_index, status.term);
+        self.tick_mark();
         let is_due = own.state.lock().is_renewal_due(now);
         let Some(leader) = status.leader.filter(|_| is_due) else {
             return;
@@ -189,6 +242,28 @@ impl Replication {
         } else {
             self.send_unreliably(leader, &Wire::LeaseRequest { requested_ms });
         }
+    }
+
+    /// Sets or clears the mark on another thread, because that writes to the disk.
+    fn tick_mark(&self) {
+        let Some(local) = self.context().groups.status(LOCAL_GROUP) else {
+            return;
+        };
+        let mut state = self.metadata_lease.state.lock();
+        let Some(change) = state.begin_mark_change(Instant::now(), local.applied_index) else {
+            return;
+        };
+        drop(state);
+        let weak = self.weak_self.clone();
+        tokio::task::spawn_blocking(move || {
+            if let Some(this) = weak.upgrade() {
+                let mark = match change {
+                    MarkChange::Set(local_index) => this.set_mark(local_index),
+                    MarkChange::Clear => this.clear_mark(),
+                };
+                this.metadata_lease.set_mark_state(mark);
+            }
+        });
     }
 
     /// Handles a lease grant from the metadata leader.
@@ -261,6 +336,7 @@ mod tests {
     fn a_node_is_cut_off_by_failed_renewals_and_not_by_a_pause() {
         let began = Instant::now();
         let mut state = granted_at_index_seven(began);
+        state.mark = MarkState::Complete;
         state.update(began, 7, 1);
         let woken = began + 10 * CATCHING_UP_MAX;
         state.update(woken, 7, 1);
@@ -270,5 +346,29 @@ mod tests {
             state.update(woken + after, 7, 1);
         }
         assert!(state.is_cut_off());
+    }
+
+    #[test]
+    fn a_node_serves_as_cut_off_only_with_a_mark_and_clears_it_with_a_lease() {
+        let mut now = Instant::now();
+        let mut state = granted_at_index_seven(now);
+        state.update(now, 7, 1);
+        assert_eq!(state.begin_mark_change(now, 20), None);
+        while state.failing_for < CATCHING_UP_MAX {
+            now += RENEW_INTERVAL;
+            state.update(now, 7, 1);
+        }
+        assert!(!state.is_cut_off());
+        assert_eq!(state.begin_mark_change(now, 25), Some(MarkChange::Set(20)));
+        assert_eq!(state.begin_mark_change(now, 25), None);
+        state.end_mark_change(MarkState::Complete);
+        state.update(now, 7, 1);
+        assert!(state.is_cut_off());
+
+        state.pending_grant = granted_at_index_seven(now).pending_grant;
+        state.update(now, 6, 1);
+        assert_eq!(state.begin_mark_change(now, 30), None);
+        state.update(now, 7, 1);
+        assert_eq!(state.begin_mark_change(now, 30), Some(MarkChange::Clear));
     }
 }

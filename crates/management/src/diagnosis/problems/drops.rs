@@ -159,6 +159,9 @@ fn remedy(drops: &Drops, reason: RemovalReason) -> String {
              queue that they have not been in"
         }
         RemovalReason::DeadLetterRefused => REFUSED_STEP,
+        RemovalReason::DeadLetterDropped if queue.is_none() => {
+            "keep quorum.default_dead_letter_queue on"
+        }
         RemovalReason::DeadLetterDropped => {
             "let pending dead letters reach their target before changing the dead-letter settings"
         }

@@ -1,0 +1,52 @@
+//! The queue's part of keeping its unleased messages when it is deleted. See `engine::unleased`.
+
+use broker_core::Timestamp;
+use broker_core::queue::{EntryId, RemovalReason};
+
+use super::Queue;
+use super::context::QueueContext;
+use crate::format::message_ref::LoadedBlob;
+
+impl Queue {
+    /// Returns the id that the next message of a transient queue gets.
+    pub(crate) fn next_transient_id(&self) -> Option<EntryId> {
+        let state = self.lock_unloaded()?;
+        Some(EntryId(state.next_transient_id))
+    }
+
+    /// Makes the queue refuse publishes until it is removed. Returns the id of its last message and
+    /// the number of its messages from `first` on, or `None` if there are none.
+    pub(crate) fn refuse_publishes(&self, first: EntryId) -> Option<(EntryId, u64)> {
+        let mut state = self.lock()?;
+        state.deleting_until = Timestamp(u64::MAX);
+        state.is_deleting_if_empty = true;
+        let ids = state.machine.live_from(first).map(|entry| entry.id);
+        ids.zip(1..).last()
+    }
+
+    /// Returns the first message from this id on. Its blob is `None` if it cannot be read.
+    pub(crate) fn load_first_from(
+        &self,
+        context: &QueueContext,
+        first: EntryId,
+    ) -> Option<(EntryId, Option<LoadedBlob>)> {
+        // The lock is held for the read, because a compaction may move the message.
+        let state = self.lock()?;
+        let entry = state.machine.live_from(first).next()?;
+        Some((entry.id, context.load_blob(self.store(), &entry.content)))
+    }
+
+    /// Counts messages that leave with the queue, but for another reason than its deletion.
+    pub(crate) fn count_before_deletion(
+        &self,
+        context: &QueueContext,
+        reason: RemovalReason,
+        messages: u64,
+    ) {
+        self.with_state(|state| {
+            let removals = state.removals.get_or_insert_default();
+            removals.counted_before_deletion += messages;
+        });
+        self.count_outside_balance(context, reason, messages);
+    }
+}
