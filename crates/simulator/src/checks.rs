@@ -96,6 +96,12 @@ pub(crate) struct Verdict {
     pub(crate) attributions: Vec<String>,
 }
 
+/// Returns a message that a cut-off home has kept, and that has not passed through the default
+/// dead-letter queue yet. It may be in a file, where a look at the queues does not find it.
+pub(crate) fn pending_unleased(records: &[Record], group_size: usize) -> Option<MessageId> {
+    removals::pending_unleased(&Timeline::of(records, group_size))
+}
+
 /// Applies all rules. `is_drained` says whether consumers have emptied all queues.
 pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> Verdict {
     let mut violations = Vec::new();

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use self::contents::{compare_members, compare_streams, is_pipeline_empty};
 use self::health::{has_new_message, health, is_source_read};
+use crate::checks::pending_unleased;
 use crate::clients::{self, Role};
 use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
@@ -83,6 +84,13 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
 /// Compares the members, and waits until the consumers have emptied all queues.
 fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
     let plan = Arc::clone(&cluster.plan);
+    wait_for(cluster, |_| {
+        let pending = history::read(|records| pending_unleased(records, plan.group_size));
+        pending.map_or(Ok(()), |message| {
+            let text = format!("m{message} of a deleted queue has not arrived as a dead letter");
+            Err((Check::Lost, text))
+        })
+    })?;
     wait_for(cluster, |cluster| {
         compare_members(cluster, |queue| queue != Queue::Backlog)
     })?;

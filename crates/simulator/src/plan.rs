@@ -227,6 +227,12 @@ impl Plan {
             plan.queues
                 .extend(chosen.filter(|queue| !(may_lose_data && queue.is_classic())));
         }
+        let mut queues = plan.queues.iter();
+        if queues.any(|queue| queue.may_have_unleased_dead_letters())
+            && !plan.queues.contains(&Queue::DefaultDeadLetters)
+        {
+            plan.queues.push(Queue::DefaultDeadLetters);
+        }
         plan
     }
 

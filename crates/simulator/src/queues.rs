@@ -80,7 +80,7 @@ pub(crate) enum Queue {
     NoExchange,
     /// Like `Retries`, but its dead letters are at-most-once and have no route.
     Unroutable,
-    /// The default dead-letter queue, which the broker creates for `NoExchange` or `Unroutable`.
+    /// The default dead-letter queue, which the broker creates on first use.
     DefaultDeadLetters,
     /// Blocks its publishers when it is full.
     Capacity,
@@ -179,6 +179,11 @@ impl Queue {
     /// Returns whether there are times at which it does not exist.
     pub(crate) fn may_be_absent(self) -> bool {
         self.is_temporary() || self.is_purged() || self == Self::Replies
+    }
+
+    /// Returns whether others may delete it while its home is cut off and accepts messages for it.
+    pub(crate) fn may_have_unleased_dead_letters(self) -> bool {
+        self.is_temporary() || self == Self::PurgedClassic
     }
 
     pub(crate) fn has_automatic_acks(self) -> bool {

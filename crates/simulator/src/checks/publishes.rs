@@ -23,6 +23,9 @@ pub(super) fn check(
         match published.filter(|own| own.at < delivery.at) {
             Some(own) if own.queue == delivery.queue => {}
             Some(own) if own.queue.dead_letter_target() == Some(delivery.queue) => {}
+            Some(own)
+                if delivery.queue == Queue::DefaultDeadLetters
+                    && is_kept_as_unleased(timeline, own) => {}
             None if find(Step::Buffered).is_some() => {
                 report(
                     Check::Transaction,
@@ -113,6 +116,11 @@ pub(super) fn check(
             "was confirmed by a node that was cut off",
         );
     }
+}
+
+fn is_kept_as_unleased(timeline: &Timeline, published: &Entry) -> bool {
+    let mut copies = timeline.queues.copies_of(published.message).iter();
+    copies.any(|copy| copy.kept_as_unleased().is_some())
 }
 
 /// Returns whether no client has the message, and no removal explains that.

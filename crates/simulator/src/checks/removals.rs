@@ -11,7 +11,7 @@ use broker_core::queue::RemovalReason;
 use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
 use super::timeline::{Entry, MessageCopy, NEVER, Observation, Timeline};
-use crate::history::{Check, CopyStep, Step};
+use crate::history::{Check, CopyStep, MessageId, Step};
 use crate::pipeline::{DELAY, Hop, Pipeline, Setting, Stage, StageKind};
 use crate::queues::{LENGTH_LIMIT, Queue};
 
@@ -61,6 +61,16 @@ pub(super) fn check(
                 report(check, at, &format!("left as {}, but {why}", reason.name()));
             }
         }
+        if let Some(kept) = copy.kept_as_unleased() {
+            if let Err(why) = subject.judge_unleased(kept) {
+                let text = format!("was kept as a dead letter of a cut-off node, but {why}");
+                report(Check::Removal, kept.at, &text);
+            } else if is_drained && !is_taken_from_default_queue(timeline, copy) {
+                let text =
+                    "was kept from its queue's deletion, but did not arrive as a dead letter";
+                report(Check::Lost, kept.at, text);
+            }
+        }
         match removal {
             _ if !is_drained => {}
             None if !subject.is_in_stream() && !subject.is_deleted_with_queue() => {
@@ -80,6 +90,20 @@ pub(super) fn check(
             _ => {}
         }
     }
+}
+
+fn is_taken_from_default_queue(timeline: &Timeline, copy: &MessageCopy) -> bool {
+    let mut steps = timeline.steps_of(copy.message).iter();
+    steps.any(|entry| entry.step == Step::Acked && entry.queue.is_default_dead_letter_queue())
+}
+
+/// Returns a message that was kept as unleased, and that no consumer of its dead letter has acked.
+pub(super) fn pending_unleased(timeline: &Timeline) -> Option<MessageId> {
+    let mut copies = timeline.queues.copies();
+    let pending = copies.find(|copy| {
+        copy.kept_as_unleased().is_some() && !is_taken_from_default_queue(timeline, copy)
+    });
+    pending.map(|copy| copy.message)
 }
 
 impl<'a> Subject<'a> {
@@ -300,13 +324,32 @@ impl<'a> Subject<'a> {
                     "it was the first with its key",
                 )
             }
+            // Without a death, `judge_unleased` applies.
+            RemovalReason::DefaultDeadLetterQueue => Ok(()),
             RemovalReason::DeadLettered
-            | RemovalReason::DefaultDeadLetterQueue
             | RemovalReason::DeadLetterRefused
             | RemovalReason::DeadLetterUnroutable => require(has_died(), "it had not died"),
             RemovalReason::Purged => Ok(()),
             _ => Err("no workload asks for that"),
         }
+    }
+
+    /// A cut-off node keeps the messages that it accepts for "a classic queue that the other nodes
+    /// have deleted" (`docs/reference/quorum-queues.md`).
+    fn judge_unleased(&self, kept: &Observation) -> Result<(), &'static str> {
+        let is_classic = self.stage.map_or(self.queue().is_classic(), |stage| {
+            stage.kind == StageKind::Classic
+        });
+        require(is_classic, "its queue is not a classic queue")?;
+        require(
+            self.timeline.queues.deleted_at(self.copy.queue) < NEVER,
+            "its queue was not deleted",
+        )?;
+        let time = self.copy.arrived..kept.at;
+        require(
+            self.timeline.may_be_cut_off(kept.node, time),
+            "its home was not disturbed",
+        )
     }
 
     fn require_not_held(&self, at: Duration) -> Result<(), &'static str> {

@@ -108,6 +108,7 @@ impl AimedRun {
     /// The plan does not depend on the fault, so the run equals that without a fault until the message.
     pub(crate) fn into_plan(self) -> Plan {
         let queue = self.operation.queue;
+        let unleased = queue.may_have_unleased_dead_letters();
         Plan {
             machines: 3,
             groups: 1,
@@ -129,6 +130,7 @@ impl AimedRun {
             queues: [queue, Queue::Backlog]
                 .into_iter()
                 .chain(queue.dead_letter_target())
+                .chain(unleased.then_some(Queue::DefaultDeadLetters))
                 .collect(),
             pipeline: None,
             episodes: Vec::new(),

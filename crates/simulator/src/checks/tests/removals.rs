@@ -168,6 +168,34 @@ fn a_deletion_explains_only_messages_that_had_entered_or_were_entering() {
 }
 
 #[test]
+fn a_cut_off_home_keeps_what_it_confirms_for_a_deleted_queue() {
+    let created = |queue| History::of(queue).queue_step(Created);
+    let deleted = |queue| {
+        let requested = created(queue).request(Delete);
+        requested.queue_step(Deleted).answer(Done(0))
+    };
+    let kept = |history: History| {
+        let stored = history.stored(1);
+        stored.removed(1, RemovalReason::DefaultDeadLetterQueue)
+    };
+    let arrived = |history: History| {
+        let dead = history.in_queue(Queue::DefaultDeadLetters);
+        in_the_end(&dead.steps(2, 1, &[FIRST, Acked]))
+    };
+    let classic = Queue::PurgedClassic;
+    assert_eq!(arrived(kept(deleted(classic).fault(1))), []);
+    assert_eq!(in_the_end(&kept(deleted(classic).fault(1))), [Check::Lost]);
+    for wrong in [
+        deleted(classic).fault(2),
+        created(classic).fault(1),
+        deleted(Queue::Purged).fault(1),
+    ] {
+        assert_eq!(arrived(kept(wrong)), [Check::Removal]);
+    }
+    assert!(arrived(deleted(classic).fault(1).stored(1)).contains(&Check::Invented));
+}
+
+#[test]
 fn a_plain_publisher_is_told_of_a_loss_soon_after_the_recovery() {
     let closed_after = |ms| {
         let lost = History::of(Queue::Plain)

@@ -77,6 +77,13 @@ impl Timeline {
         periods.flat_map(|own| own.nodes.iter().copied()).collect()
     }
 
+    /// Returns whether a node may have lacked a majority in this time. That takes a fault that
+    /// disturbs it, or at least two other nodes.
+    pub(in crate::checks) fn may_be_cut_off(&self, node: u64, time: Range<Duration>) -> bool {
+        let disturbed = self.disturbed(&time);
+        disturbed.contains(&node) || disturbed.len() >= 2
+    }
+
     /// Returns whether the queue has had an election, or a disturbed leader, in this time.
     pub(in crate::checks) fn has_failover(&self, queue: Queue, time: Range<Duration>) -> bool {
         let disturbed = self.disturbed(&time);

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use broker_core::queue::RemovalReason;
+
 use super::NEVER;
 use crate::history::{
     Answer, ConnectionId, CopyStep, Event, Incarnation, MessageId, QueueStep, Request,
@@ -33,6 +35,15 @@ impl MessageCopy {
         self.steps
             .iter()
             .filter(|seen| seen.step == CopyStep::Dispatched)
+    }
+
+    /// Returns when its home kept it from the deletion of its queue. Only then does a message leave
+    /// for the default dead-letter queue without having died.
+    pub(in crate::checks) fn kept_as_unleased(&self) -> Option<&Observation> {
+        let mut steps = self.steps.iter();
+        let has_died = steps.any(|seen| matches!(seen.step, CopyStep::Died(_)));
+        let kept = CopyStep::Removed(RemovalReason::DefaultDeadLetterQueue);
+        self.removals().find(|seen| seen.step == kept && !has_died)
     }
 
     /// Returns its removals. There are several if a leader could not commit one.
