@@ -56,6 +56,7 @@ pub(crate) mod testing;
 mod tombstones;
 pub(crate) mod transient;
 mod unacked_quota;
+mod unleased;
 mod unpin;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -74,6 +75,7 @@ use self::maintenance::Maintenance;
 use self::recent_history::RecentHistories;
 use self::streams::Streams;
 use self::tombstones::Tombstones;
+use self::unleased::Unleased;
 use self::unpin::Unpinner;
 use crate::base::data_dir::DataDir;
 use crate::client::flow::{FlowControl, FlowOptions};
@@ -119,6 +121,7 @@ pub(crate) struct Engine {
     pub(crate) publish_rates: PublishRates,
     pub(crate) maintenance: Maintenance,
     pub(crate) tombstones: Tombstones,
+    pub(crate) unleased: Unleased,
     /// When a limit at which a replicated queue refuses messages was last changed.
     pub(crate) rejecting_limit_changed_at: parking_lot::Mutex<Option<std::time::Instant>>,
     pub(crate) journal_index: JournalIndex,
@@ -170,6 +173,7 @@ impl Engine {
             publish_rates: PublishRates::default(),
             maintenance: Maintenance::default(),
             tombstones: Tombstones::default(),
+            unleased: Unleased::default(),
             rejecting_limit_changed_at: Default::default(),
             journal_index: JournalIndex::default(),
             direct_replies: DirectReplies::default(),

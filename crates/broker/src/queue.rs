@@ -15,7 +15,7 @@
 //! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
 //! | Transactions | `commit_turn`, `readers` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
-//! | Removing | `effects`, `removal`, `dead_letter`, `purge`, `logged_removal`, `deletion` |
+//! | Removing | `effects`, `removal`, `dead_letter`, `purge`, `logged_removal`, `deletion`, `unleased` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `repair`, `repair_schedule`, `disk_usage` |
 //! | Replication | `leadership`, `amend`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
 //! | Work queues | `work`, `late_deliveries` |
@@ -63,6 +63,7 @@ pub(crate) mod resident;
 mod scratch;
 mod size_estimate;
 pub(crate) mod timers;
+mod unleased;
 mod unreadable;
 mod wait_list;
 mod work;

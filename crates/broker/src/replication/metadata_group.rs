@@ -113,6 +113,10 @@ impl StateMachine for ReplicatedMetadata {
 pub(super) fn checkpoint_now(
     replication: &Replication,
 ) -> Result<Option<(u64, u64)>, StorageError> {
+    // A failed node may not have completed a deletion, which the next start must apply again.
+    if replication.context().failure.has_failed() {
+        return Ok(None);
+    }
     let mut blob = Vec::new();
     let Some(index) = replication.engine.metadata.checkpoint(&mut blob) else {
         return Ok(None);

@@ -77,6 +77,7 @@ impl Replication {
         self.identity().set_blank(last_index == Some(0));
         self.inherited_links
             .set_started_blank(last_index == Some(0));
+        self.load_mark();
         self.require_enabled_features();
         self.group_counts.adopt(&self.engine);
         runtime.block_on(async {

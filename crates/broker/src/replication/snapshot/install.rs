@@ -45,6 +45,7 @@ pub(super) fn install_metadata(
 ) -> Result<(), SnapshotError> {
     let engine = &replication.engine;
     let context = replication.context();
+    engine.save_unleased_of_snapshot(blob)?;
     context
         .storage
         .checkpoints()
