@@ -197,7 +197,7 @@ pub(crate) fn cluster_options(
         network: Arc::new(TcpNetwork::new(listener, security)),
         force_new_cluster: false,
         group_size: cluster.group_size as usize,
-        node_timeout: cluster.node_timeout.duration(),
+        node_timeout: cluster.node_timeout.as_duration(),
     }
 }
 

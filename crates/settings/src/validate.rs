@@ -481,7 +481,7 @@ fn cluster(settings: &Settings, violations: &mut Violations) {
         "it must be from 1 to 9",
     );
     violations.require(
-        (3..=3_600).contains(&cluster.node_timeout.duration().as_secs()),
+        (3..=3_600).contains(&cluster.node_timeout.as_duration().as_secs()),
         "cluster.node_timeout",
         "it must be from 3s to 1h",
     );
