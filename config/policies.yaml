@@ -84,11 +84,13 @@
 #           stream-max-segment-size-bytes: 500MB
 #           initial-cluster-size: 3
 #
+#           # how long a consumer on a silent node keeps its deliveries
+#           consumer-disconnected-timeout: 1m
+#
 #           # the node of a new classic queue
 #           queue-leader-locator: balanced
 #
 #           # accepted so that RabbitMQ's policies import, but without effect
-#           consumer-disconnected-timeout: 1m
 #           target-group-size: 3
 #           max-in-memory-length: 0
 #           max-in-memory-bytes: 0

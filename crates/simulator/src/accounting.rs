@@ -48,8 +48,7 @@ pub(crate) fn check(broker: &Broker, plan: &Plan) {
         .iter()
         .filter(|queue| queue.has_plain_publishers())
     {
-        let blocked = (queue.name(), RemovalReason::DroppedWhileBlocked);
-        drops.retain(|dropped| (dropped.name.as_str(), dropped.reason) != blocked);
+        drops.retain(|dropped| dropped.name.as_str() != queue.name() || !is_told(dropped.reason));
     }
     if let Some(pipeline) = &plan.pipeline {
         drops.retain(|dropped| !is_explained(pipeline, dropped));
@@ -59,13 +58,21 @@ pub(crate) fn check(broker: &Broker, plan: &Plan) {
     }
 }
 
+/// Returns whether a publisher without confirms gets an error for such a drop.
+fn is_told(reason: RemovalReason) -> bool {
+    matches!(
+        reason,
+        RemovalReason::DroppedWhileBlocked | RemovalReason::QueueUnreachable
+    )
+}
+
 fn is_explained(pipeline: &Pipeline, dropped: &DroppedMessages) -> bool {
     let name = dropped.name.as_str();
     let stage = pipeline.stages().find(|(queue, _)| queue.name() == name);
     match dropped.reason {
         // The close of such a publisher fails, which the rules for clients check. It can also
         // publish to a sibling, a delayed exchange or a federation buffer.
-        RemovalReason::DroppedWhileBlocked => {
+        reason if is_told(reason) => {
             pipeline.publishing == Publishing::Close
                 && dropped.vhost.as_str() == pipeline.stages[0].site.vhost()
                 && stage.is_none_or(|(queue, _)| queue == Queue::Stage(0))

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 pub(crate) use self::availability::stalls;
 use self::timeline::{Entry, MessageCopy, Timeline};
-use crate::history::{Check, ConnectionId, Event, Incarnation, MessageId, NOTICE_TIME, Record};
+use crate::history::{Check, ConnectionId, Event, Incarnation, MessageId, Record};
 use crate::pipeline::Pipeline;
 use crate::queues::Queue;
 
@@ -36,8 +36,6 @@ pub(crate) struct Violation {
     /// The connection whose last events explain it.
     pub(crate) connection: Option<ConnectionId>,
     pub(crate) queue: Option<Queue>,
-    /// Whether a fault or an election of that queue was close in time.
-    pub(crate) is_near_fault: bool,
 }
 
 impl Violation {
@@ -49,7 +47,6 @@ impl Violation {
             message: None,
             connection: None,
             queue: None,
-            is_near_fault: false,
         }
     }
 
@@ -127,14 +124,6 @@ pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> V
     streams::check(records, &timeline, &mut violations);
     overload::check(records, &mut violations);
     let longest_stall = availability::check(records, &timeline, &mut violations);
-    for violation in &mut violations {
-        let time =
-            violation.at.saturating_sub(NOTICE_TIME)..violation.at.saturating_add(NOTICE_TIME);
-        violation.is_near_fault = timeline.faults_during(time.clone()) > 0
-            || violation
-                .queue
-                .is_some_and(|queue| timeline.has_failover(queue, time));
-    }
     violations.sort_by_key(|violation| violation.at);
     Verdict {
         violations,

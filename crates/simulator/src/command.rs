@@ -34,9 +34,6 @@ struct Options {
     /// Give each message one fault instead of all
     #[arg(long, conflicts_with = "first")]
     quick: bool,
-    /// Fail on expected failures too, and print them
-    #[arg(long)]
-    strict: bool,
     /// Run this many seeds at a time
     #[arg(long, short, default_value = "1")]
     jobs: NonZeroUsize,
@@ -109,13 +106,7 @@ fn run_here(name: &str, options: &Options) {
     if options.history || options.log.is_some() {
         history::print_events();
     }
-    run::run(
-        plan,
-        seed,
-        &options.ignore,
-        options.strict,
-        options.log.clone(),
-    );
+    run::run(plan, seed, &options.ignore, options.log.clone());
 }
 
 /// Runs each seed or aimed run in a child process, several at a time.

@@ -15,6 +15,8 @@ const PERIODIC: &[&str] = &[
     "LeaseGrant",
     "LatencyProbe",
     "LatencyReport",
+    "ClockReport",
+    "SessionStatus",
     "ExtendedQueueStats",
     "TimeAtPrefetch",
     "QueueBalances",
@@ -24,7 +26,10 @@ const PERIODIC: &[&str] = &[
 ];
 
 /// These only carry another kind.
-const ENVELOPES: &[&str] = &["Message", "Call", "Reply"];
+const ENVELOPES: &[&str] = &["Message", "SessionMessage", "Call", "TimedCall", "Reply"];
+
+/// These go only to nodes of release 0.3.0, which are not simulated.
+const FOR_PREVIOUS_RELEASE: &[&str] = &["Publish"];
 
 /// An operation with more messages than this, such as a failover, is aimed at once for each kind.
 const MESSAGES_MAX: usize = 12;
@@ -88,7 +93,9 @@ impl Enumeration {
     pub(crate) fn missing_kinds(&self) -> Vec<String> {
         let all = InspectedFrame::kinds()
             .chain(broker::peer_message_kinds().into_iter().map(str::to_owned));
-        all.filter(|kind| !self.kinds.contains(kind) && !ENVELOPES.contains(&kind.as_str()))
+        let is_exempt =
+            |kind: &str| ENVELOPES.contains(&kind) || FOR_PREVIOUS_RELEASE.contains(&kind);
+        all.filter(|kind| !self.kinds.contains(kind) && !is_exempt(kind))
             .collect()
     }
 }

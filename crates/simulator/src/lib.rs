@@ -8,7 +8,6 @@
 //! | `command` | The command line; runs each seed in a child process |
 //! | `enumeration` | Lists the aimed runs |
 //! | `run` | One seed, from the start of the scheduler to the report |
-//! | `expected_failures` | The known defects of the broker |
 //! | `coverage` | The features and rare branches that a run has reached |
 //! | `director` | The phases of a run: setup, faults, recovery, final comparison |
 //! | `faults` | Starts and ends each kind of fault |
@@ -34,7 +33,6 @@ mod coverage;
 mod director;
 mod enumeration;
 mod environment;
-mod expected_failures;
 mod faults;
 mod history;
 mod link_starts;

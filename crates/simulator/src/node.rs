@@ -6,6 +6,7 @@ mod restore;
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker::{Broker, BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret, ParallelApply};
 use tokio::runtime::Builder;
@@ -23,6 +24,8 @@ use crate::plan::{Alarm, Plan};
 
 /// Only repair looks for this on the real file system, where it must find nothing.
 pub(crate) const DATA_DIR: &str = "/nonexistent/sluicemq-simulator";
+/// The default of `cluster.node_timeout`.
+const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The memory that every node reports to use.
 const RESIDENT_BYTES: u64 = 32 << 20;
 

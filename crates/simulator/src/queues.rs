@@ -326,6 +326,7 @@ impl Queue {
         table.push("x-delivery-limit", Value::I64(delivery_limit));
         let length_limit = Value::I64(LENGTH_LIMIT as i64);
         match self {
+            Self::Reconnects => table.push("x-consumer-disconnected-timeout", Value::I64(1_000)),
             Self::Retries => {
                 table.push("x-dead-letter-exchange", "");
                 table.push("x-dead-letter-routing-key", Self::DeadLetters.name());

@@ -17,7 +17,6 @@ use crate::checks::{self, Setup, Violation};
 use crate::coverage::{self, BranchRecorder};
 use crate::director;
 use crate::environment::scheduler;
-use crate::expected_failures;
 use crate::history::{self, Check, Event, NOTICE_TIME, Record, Step};
 use crate::link_starts::LinkStartRecorder;
 use crate::plan::{Plan, Scenario};
@@ -42,8 +41,6 @@ pub(crate) struct Summary {
     pub(crate) switches: u64,
     /// The names of the violated checks, including ignored ones.
     pub(crate) violated: BTreeSet<String>,
-    /// The names of the checks that are violated by [expected failures](expected_failures).
-    pub(crate) expected: BTreeSet<String>,
     /// See [`Event::Sent`].
     pub(crate) sent: Vec<String>,
     /// See [`coverage`].
@@ -57,7 +54,7 @@ impl fmt::Display for Summary {
         write!(
             f,
             "hash={:016x} simulated_ms={} faults={} confirmed={} longest_stall_ms={} switches={} \
-             violated={} expected={} sent={} reached={}",
+             violated={} sent={} reached={}",
             self.hash,
             self.simulated_ms,
             self.faults,
@@ -65,7 +62,6 @@ impl fmt::Display for Summary {
             self.longest_stall_ms,
             self.switches,
             list(&self.violated),
-            list(&self.expected),
             self.sent.join(","),
             list(&self.reached)
         )
@@ -87,7 +83,6 @@ impl FromStr for Summary {
             stall,
             switches,
             violated,
-            expected,
             sent,
             reached,
         ] = Vec::from_iter(values)[..]
@@ -102,7 +97,6 @@ impl FromStr for Summary {
             longest_stall_ms: stall.parse().map_err(drop)?,
             violated: violated.split_terminator(',').map(str::to_owned).collect(),
             switches: switches.parse().map_err(drop)?,
-            expected: expected.split_terminator(',').map(str::to_owned).collect(),
             sent: sent.split_terminator(',').map(str::to_owned).collect(),
             reached: reached.split_terminator(',').map(str::to_owned).collect(),
         })
@@ -110,9 +104,8 @@ impl FromStr for Summary {
 }
 
 /// Runs the plan with this seed for its scheduler. Prints the first violation of each check that is
-/// neither ignored nor expected, and then the summary. With `is_strict`, none is expected. The
-/// threads of the nodes remain, so the process must exit afterwards.
-pub(crate) fn run(plan: Plan, seed: u64, ignored: &[Check], is_strict: bool, log: Option<Targets>) {
+/// not ignored, and then the summary. The threads of the nodes remain, so the process must exit afterwards.
+pub(crate) fn run(plan: Plan, seed: u64, ignored: &[Check], log: Option<Targets>) {
     read_logs(&plan, log);
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match scheduler::current_node() {
@@ -145,13 +138,9 @@ pub(crate) fn run(plan: Plan, seed: u64, ignored: &[Check], is_strict: bool, log
             is_drained,
         );
         verdict.attributions.iter().for_each(history::print);
-        let (mut violated, mut expected) = (BTreeSet::new(), BTreeSet::new());
+        let mut violated = BTreeSet::new();
         for violation in &verdict.violations {
-            if !is_strict && expected_failures::covers(&plan, violation) {
-                expected.insert(violation.check.to_string());
-            } else if violated.insert(violation.check.to_string())
-                && !ignored.contains(&violation.check)
-            {
+            if violated.insert(violation.check.to_string()) && !ignored.contains(&violation.check) {
                 report(&plan, records, violation);
             }
         }
@@ -176,7 +165,6 @@ pub(crate) fn run(plan: Plan, seed: u64, ignored: &[Check], is_strict: bool, log
             longest_stall_ms: verdict.longest_stall.as_millis() as u64,
             switches,
             violated,
-            expected,
             sent: records
                 .iter()
                 .find_map(|record| match &record.event {

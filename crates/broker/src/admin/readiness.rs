@@ -60,7 +60,10 @@ impl Broker {
             return Ok(());
         };
         let metadata = self.metadata_group();
-        if self.is_cut_off() || metadata.is_some_and(|group| !group.has_majority()) {
+        if self.is_cut_off()
+            || replication.is_out_of_service()
+            || metadata.is_some_and(|group| !group.has_majority())
+        {
             return Err(NotReady::NoMajority);
         }
         for (node, groups) in replication.group_conflicts() {

@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker_core::MetadataChange;
 use broker_core::metadata::{Feature, GroupId, NodeId, QueueDeclaration, initial_changes};

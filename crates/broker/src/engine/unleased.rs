@@ -87,6 +87,7 @@ fn drops_unleased(change: &MetadataChange, why: QueueDeleteReason) -> bool {
         QueueDeleteReason::Deleted
         | QueueDeleteReason::NodeForgotten
         | QueueDeleteReason::Replaced
+        | QueueDeleteReason::EpochEnded
         | QueueDeleteReason::Restarted => false,
     }
 }

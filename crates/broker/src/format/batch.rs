@@ -133,8 +133,8 @@ impl EntryMeta {
                 0 => at,
                 ms => Timestamp(ms.saturating_add_signed(offset_ms).max(1)),
             };
-            self.published_at = shift(self.published_at);
             self.expires_at = self.expires_at.map(shift);
+            self.published_at = shift(self.published_at);
         }
         self
     }

@@ -17,7 +17,7 @@ use rustc_hash::FxHashMap;
 use super::context::QueueContext;
 use super::delivery_records::DeliveryRecords;
 use super::demand::DemandSignal;
-use super::{Deferred, Queue, QueueRole, QueueState};
+use super::{Deferred, Queue, QueueRole};
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
 use crate::stats::traffic::QueueTraffic;

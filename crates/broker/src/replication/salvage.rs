@@ -20,7 +20,7 @@ use tokio::task::spawn_blocking;
 use super::membership::json_file;
 use super::protocol::{self, Call, CallResponse, Wire};
 use super::protocol_salvage::{SalvageCall, SalvageReply};
-use super::rpc::{PendingCalls, wait_for};
+use super::rpc::{Lifetime, PendingCalls, wait_for};
 use super::{ClusterOptions, Replication};
 use crate::base::data_dir::{DataDir, LOG_ENDS};
 use crate::format::ids::{METADATA_STREAM, group_of, stream_of};
@@ -218,7 +218,7 @@ impl SalvageLinks {
         } else {
             CALL_TIMEOUT
         };
-        let (number, response) = self.calls.add(node, None);
+        let (number, response) = self.calls.add(node, None, Lifetime::Link);
         let (queue, call) = (QueueId(store.0), Call::Salvage(call));
         let is_sent = self.links.message(
             node,
@@ -231,7 +231,7 @@ impl SalvageLinks {
         let response = is_sent.then(|| {
             wait_for(async move { tokio::time::timeout(limit, response).await.ok()?.ok() })
         });
-        self.calls.fail_calls_to(node);
+        self.calls.fail_calls_to(node, Lifetime::Link);
         match response?? {
             CallResponse::Salvage(reply) => reply,
             _ => None,
@@ -268,7 +268,7 @@ impl Service for SalvageLinks {
                 drop(self.calls.complete(number, response))
             }
             // The node's own link has just come up, so it may have failed to send a reply.
-            Some(Wire::Reattach) => self.calls.fail_calls_to(from),
+            Some(Wire::Reattach) => self.calls.fail_calls_to(from, Lifetime::Link),
             _ => {}
         }
     }
@@ -280,6 +280,6 @@ impl Service for SalvageLinks {
     }
 
     fn down(&self, node: NodeId) {
-        self.calls.fail_calls_to(node);
+        self.calls.fail_calls_to(node, Lifetime::Link);
     }
 }

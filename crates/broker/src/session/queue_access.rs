@@ -278,7 +278,8 @@ impl Node {
         }
         for _ in 0..DELETION_ATTEMPTS_MAX {
             let ready = self.try_delete_queue(queue, deletion.clone()).await?;
-            if deletion.id.is_none() || self.engine.metadata.read().queue(queue.id).is_none() {
+            if deletion.id.is_none() || self.engine.metadata.read().queue_by_id(queue.id).is_none()
+            {
                 return Ok(ready);
             }
         }

@@ -55,6 +55,8 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
                 .on_transfer_notice(from, Instant::now()),
             LinkFrameKind::Reply
             | LinkFrameKind::Message
+            | LinkFrameKind::SessionMessage
+            | LinkFrameKind::SessionStatus
             | LinkFrameKind::Join
             | LinkFrameKind::Relay => {}
         }

@@ -367,6 +367,10 @@ impl Connection {
             properties = properties.message_id(message.to_string());
             headers.push(GROUP_HEADER, Value::I64((message % GROUP_COUNT) as i64));
         }
+        // A reply with a copy takes another way between nodes.
+        if self.inbox.queue == Queue::Replies && message.is_multiple_of(2) {
+            headers.push("BCC", Value::Array(vec![Value::from("nobody")]));
+        }
         if self.schedules {
             let due = SystemTime::now() + scheduled_delay(message);
             let due_ms = due

@@ -6,6 +6,7 @@ use broker_core::Refusal;
 
 use super::connection::Connection;
 use super::{Workload, topology};
+use crate::history;
 use crate::queues::Queue;
 
 /// Tells the publishers of [`Queue::Replies`] the address of a connection that consumes it. The
@@ -52,4 +53,12 @@ pub(super) async fn announce_address(
             .pause_long(workload.publish_interval(), workload)
             .await?;
     }
+}
+
+/// Declares the latest requester's address, as a responder does before an expensive reply.
+pub(super) async fn find_requester(connection: &mut Connection, workload: &Workload) {
+    let address = workload.state.with(|state| state.reply_address.clone());
+    let declaration = topology::declaration(&address, Queue::Replies);
+    let found = connection.channel().await.declare_queue(declaration).await;
+    history::note(format!("the requester exists: {}", found.is_ok()));
 }

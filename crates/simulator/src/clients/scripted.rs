@@ -151,6 +151,7 @@ async fn perform(
         Act::Send(request) => requests::send(connection, queue, request).await?,
         Act::Discard => worker::discard_one(connection, &broker, workload).await?,
         Act::Declare => topology::declare(connection, queue).await?,
+        Act::FindRequester => replies::find_requester(connection, workload).await,
         Act::Bind => topology::bind(connection, KEY).await?,
         Act::Unbind => topology::unbind(connection, KEY).await?,
         Act::SetLimit => {

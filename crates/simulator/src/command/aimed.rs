@@ -1,11 +1,10 @@
-//! Runs the aimed faults, and checks that the expected failures still fail.
+//! Runs the aimed faults.
 
 use std::collections::BTreeMap;
 
 use super::totals::Totals;
 use super::{Options, run_all, run_named};
 use crate::enumeration::Enumeration;
-use crate::expected_failures;
 use crate::plan::aimed::AimedRun;
 use crate::plan::operations;
 
@@ -49,23 +48,6 @@ pub(super) fn run(chosen: &str, options: &Options, totals: &mut Totals) {
     run_all(runs.into_iter(), options, |name, outcome| {
         totals.add(name, &outcome, options)
     });
-    for (name, check) in
-        expected_failures::runs().filter(|(name, _)| is_chosen(name) && !options.strict)
-    {
-        let has_failed = (0..ATTEMPTS).any(|seed| {
-            let name = format!("{name}@{seed}");
-            let outcome = run_named(&name, options);
-            totals.add(&name, &outcome, options);
-            outcome
-                .summary
-                .is_some_and(|summary| summary.expected.contains(&check.to_string()))
-        });
-        if !has_failed {
-            totals.fail(&format!(
-                "{name} no longer violates {check}; remove it from expected_failures.rs"
-            ));
-        }
-    }
 }
 
 /// Tries other seeds for the kinds of messages that no operation has sent yet. Some depend on which

@@ -22,8 +22,6 @@ pub(super) struct Totals {
     stalls: Vec<(u64, String)>,
     /// The runs that violate each check.
     violations: BTreeMap<String, Vec<String>>,
-    /// The same for expected failures.
-    expected: BTreeMap<String, Vec<String>>,
     /// The number of seeds that have reached each feature and branch.
     reached: BTreeMap<String, u64>,
 }
@@ -79,12 +77,6 @@ impl Totals {
                 .first
                 .map(|_| (summary.longest_stall_ms, name.to_owned())),
         );
-        for check in &summary.expected {
-            self.expected
-                .entry(check.clone())
-                .or_default()
-                .push(name.to_owned());
-        }
         for name in &summary.reached {
             *self.reached.entry(name.clone()).or_default() += 1;
         }
@@ -139,9 +131,6 @@ impl Totals {
                 "longest wait for a confirm under a fault of one node: {longest} ms (seed {seed}); \
                  at most {p99} ms in 99 % of the seeds"
             );
-        }
-        for (check, runs) in &mut self.expected {
-            print_runs(&format!("{check} (expected)"), runs);
         }
         for (check, runs) in &mut self.violations {
             let ignored = if is_ignored(check, options) {

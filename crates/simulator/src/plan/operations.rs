@@ -38,6 +38,8 @@ pub(crate) enum Act {
     Send(Request),
     Discard,
     Declare,
+    /// Asks whether the latest requester of direct replies exists.
+    FindRequester,
     Bind,
     Unbind,
     /// Gives the virtual host a limit that all nodes enforce together.
@@ -136,7 +138,12 @@ fn messages() -> Vec<Operation> {
         deliver("deliver-exclusive", Queue::Exclusive),
         deliver("timeout-close", Queue::TimeoutClose),
         deliver("timeout-cancel", Queue::TimeoutCancel),
-        deliver("direct-reply", Queue::Replies),
+        Operation::new("direct-reply", Queue::Replies, Act::Publish(2))
+            .on(LEADER)
+            .consumed(),
+        Operation::new("find-requester", Queue::Replies, Act::FindRequester)
+            .on(LEADER)
+            .consumed(),
         Operation::new("get", Queue::Work, Act::Get).filled(),
         Operation::new("get-auto-ack", Queue::Fetched, Act::Get).filled(),
     ]
@@ -162,6 +169,11 @@ fn consumers() -> Vec<Operation> {
             .consumed()
             .blocking(),
         holding("reject", Queue::Retries, Act::Settle(Step::Rejected)),
+        holding(
+            "silent-consumer",
+            Queue::Reconnects,
+            Act::Cause(Fault::Pause(CLIENT)),
+        ),
         holding("annotate", Queue::Work, Act::Annotate),
         holding("throttle", Queue::Work, Act::Throttle),
         holding("cancel", Queue::Work, Act::Cancel),

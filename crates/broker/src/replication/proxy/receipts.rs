@@ -13,11 +13,14 @@ use parking_lot::Mutex;
 use crate::queue::Queue;
 use crate::replication::Replication;
 
+/// Consecutive deliveries from one queue to one channel.
+type ReceiptRun = (Arc<Queue>, ChannelId, Vec<EntryId>);
+
 /// The receipts of the frames that are being read. They are sent together at the end of that turn.
 #[derive(Default)]
 pub(in crate::replication) struct Receipts {
     /// Locked while they are sent, so that nothing overtakes them after a flush.
-    pending: Mutex<Vec<(Arc<Queue>, ChannelId, Vec<EntryId>)>>,
+    pending: Mutex<Vec<ReceiptRun>>,
     has_pending: AtomicBool,
 }
 

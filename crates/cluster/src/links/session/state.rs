@@ -104,10 +104,6 @@ impl Default for Half {
 }
 
 impl Half {
-    pub(super) fn is_paired(&self) -> bool {
-        self.is_paired
-    }
-
     pub(super) fn unacked_bytes(&self) -> usize {
         self.unacked_bytes
     }
@@ -285,7 +281,7 @@ mod tests {
         }
         for own in 0..2 {
             assert!(nodes[own].wire.is_empty(), "seed {seed} does not settle");
-            assert!(nodes[own].half.is_paired(), "seed {seed}");
+            assert!(nodes[own].half.is_paired, "seed {seed}");
             assert_eq!(nodes[own].sent, nodes[1 - own].got.1, "seed {seed}");
         }
         nodes
