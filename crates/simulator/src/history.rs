@@ -244,6 +244,8 @@ pub(crate) enum Event {
     Failed(ConnectionId),
     /// The client consumes from this queue.
     Subscribed(ConnectionId, Incarnation),
+    /// The broker has sent `basic.cancel`.
+    Cancelled(ConnectionId),
     /// The queue is the one that the client's node knows by that name.
     Requested(ConnectionId, Incarnation, Request),
     Answered(ConnectionId, Answer),
@@ -366,6 +368,7 @@ impl fmt::Display for Record {
                 write!(f, "c{connection} {} m{message} {step:?}", queue.name())
             }
             Event::Failed(connection) => write!(f, "c{connection} has failed"),
+            Event::Cancelled(connection) => write!(f, "the consumer of c{connection} is cancelled"),
             Event::Subscribed(connection, queue) => write!(f, "c{connection} consumes {queue}"),
             Event::Requested(connection, queue, request) => {
                 write!(f, "c{connection} requests {request:?} of {queue}")

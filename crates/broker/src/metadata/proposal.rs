@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::Refusal;
-use broker_core::metadata::{MetadataChange, QueueDeleteReason, QueueId};
+use broker_core::metadata::{EpochChange, MetadataChange, QueueDeleteReason, QueueId};
 use cluster::Staging;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -30,6 +30,10 @@ use crate::base::limits::METADATA_MS_MAX;
 
 /// The delay before a probe that was not applied is staged again.
 const PROBE_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The time limit for ending an epoch. A proposer that needs longer may be the one that
+/// is cut off, and its finding must not take effect when it is back.
+const END_OF_EPOCH_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The number of origins that are kept. Those of attempts that were never applied accumulate.
 const ORIGINS_MAX: usize = 65_536;
@@ -117,8 +121,13 @@ impl MetadataProposer {
             was_sent: false,
         };
 
+        let time_limit = match change {
+            MetadataChange::ChangeEpochs {
+                step: EpochChange::End { .. },
+            } => END_OF_EPOCH_TIME_MAX,
+            _ => Duration::from_millis(METADATA_MS_MAX),
+        };
         runtime.spawn(async move {
-            let time_limit = Duration::from_millis(METADATA_MS_MAX);
             let result = timeout(time_limit, request.run(has_majority))
                 .await
                 .ok()

@@ -147,6 +147,7 @@ impl Replication {
     pub(super) fn tick_epochs(&self) {
         self.links.tick_sessions();
         let (others, now) = (self.other_nodes(), Instant::now());
+        self.end_sessions_of_former_members(&others);
         let step = self.measure_silences(&others, now);
         let has_ended = self.epoch_of(self.me()).has_ended;
         let lacks_majority =
@@ -163,6 +164,14 @@ impl Replication {
             if self.must_end_session(node, lacks_majority, now) {
                 self.links.end_session(node);
             }
+        }
+    }
+
+    fn end_sessions_of_former_members(&self, others: &[NodeId]) {
+        let peers = Vec::from_iter(self.epochs.state.lock().peers.keys().copied());
+        for node in peers.into_iter().filter(|node| !others.contains(node)) {
+            self.links.end_session(node);
+            self.epochs.state.lock().peers.remove(&node);
         }
     }
 
@@ -183,7 +192,6 @@ impl Replication {
             };
         };
         count(&mut state.without_lease_for, !has_lease);
-        state.peers.retain(|node, _| others.contains(node));
         for (node, is_connected, has_session) in views {
             let peer = state.peers.entry(node).or_default();
             count(&mut peer.silent_for, !is_connected);

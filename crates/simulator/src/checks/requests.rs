@@ -305,13 +305,20 @@ impl<'a> Judge<'a> {
     }
 
     /// A cluster may give up on a consumer that it cannot reach, but must then close its connection.
-    /// As in RabbitMQ, a consumer of a classic queue also ends with the queue's node.
+    /// As in RabbitMQ, a consumer of a classic queue also ends with the queue's node, or is cancelled
+    /// when a fault hides that node.
     fn require_unused(&self, queue: Incarnation, since: Duration) -> Result<(), Violation> {
         let at = self.timeline.queues.deleted_at(queue);
         let mut subscriptions = self.timeline.queues.subscriptions.iter();
         let user = subscriptions.find(|(subscribed_at, connection, subscribed)| {
             let client = &self.timeline.connections[connection];
+            let is_cancelled = self.timeline.queues.cancellations.iter().any(|(at, own)| {
+                own == connection
+                    && (*subscribed_at..since).contains(at)
+                    && self.timeline.faults_during(*subscribed_at..*at) > 0
+            });
             *subscribed == queue
+                && !is_cancelled
                 && *subscribed_at < at
                 && client.ended() > since
                 && !self.timeline.has_lost_home(queue.queue, *subscribed_at..at)

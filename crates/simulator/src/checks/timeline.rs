@@ -196,6 +196,7 @@ impl Timeline {
             }
             Event::Failed(id) => drop(self.connections.entry(id).and_modify(|own| own.failed = at)),
             Event::Subscribed(..)
+            | Event::Cancelled(_)
             | Event::Requested(..)
             | Event::Answered(..)
             | Event::Queue { .. }

@@ -147,6 +147,7 @@ impl Outbox for Inbox {
                 }
                 Outgoing::CommitOk => self.received.with(|own| own.is_committed = true),
                 Outgoing::CancelConsumer { .. } => {
+                    history::record(Event::Cancelled(self.connection));
                     self.received.with(|own| own.is_cancelled = true)
                 }
             }

@@ -165,6 +165,10 @@ fn consumers() -> Vec<Operation> {
         .after(LEADER, Act::Cause(Fault::Pause(LEADER)))
         // Either of the two nodes can be the next leader.
         .after(OTHER, Act::Settle(Step::Requeued)),
+        holding("ack-in-failover", Queue::Work, Act::Settle(Step::Acked))
+            .after(OTHER, Act::Consume)
+            .after(LEADER, Act::Cause(Fault::Pause(LEADER)))
+            .after(OTHER, Act::Settle(Step::Acked)),
         Operation::new("forward-blocked", Queue::Capacity, Act::Forward)
             .consumed()
             .blocking(),

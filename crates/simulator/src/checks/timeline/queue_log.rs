@@ -74,6 +74,7 @@ pub(in crate::checks) struct QueueLog {
     /// When a node began to purge a queue.
     pub(in crate::checks) purges: Vec<(Duration, u64, Incarnation)>,
     pub(in crate::checks) requests: Vec<ClientRequest>,
+    pub(in crate::checks) cancellations: Vec<(Duration, ConnectionId)>,
     pub(in crate::checks) subscriptions: Vec<(Duration, ConnectionId, Incarnation)>,
 }
 
@@ -83,6 +84,7 @@ impl QueueLog {
             Event::Subscribed(connection, queue) => {
                 self.subscriptions.push((at, connection, queue))
             }
+            Event::Cancelled(connection) => self.cancellations.push((at, connection)),
             Event::Requested(connection, queue, kind) => self.requests.push(ClientRequest {
                 connection,
                 queue,

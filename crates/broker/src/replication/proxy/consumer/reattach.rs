@@ -61,7 +61,7 @@ impl Replication {
             .filter(|own| !own.is_attaching)
             .filter(|own| match self.queue_leader(&own.queue) {
                 Leader::Local => own.attached_to != Some(self.me()),
-                Leader::Remote(node) => own.attached_to != Some(node),
+                Leader::Remote(node) => own.attached_to != Some(node) && self.links.is_up(node),
                 Leader::Unknown => false,
             })
             .map(|own| *own.key())
@@ -175,8 +175,10 @@ impl Replication {
         if !is_wanted {
             self.undo_attach(&queue, &channel, id, at);
         }
-        tracing::info!(queue = %queue.name, consumer = id.0, at = at.map(|node| node.0), held = held.len(),
-            "reattached a consumer to its queue's leader");
+        if let Some(at) = at {
+            tracing::info!(queue = %queue.name, consumer = id.0, at = at.0, held = held.len(),
+                "reattached a consumer to its queue's leader");
+        }
         self.respond_to_resyncs();
     }
 
