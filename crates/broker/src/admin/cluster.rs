@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use broker_core::Refusal;
 use broker_core::metadata::{QueueDeletion, QueueId, QueueRecord};
 use broker_core::settings::QueueKind;
 use cluster::{GroupStatus, NodeId, Role};
@@ -191,6 +192,21 @@ impl Broker {
     /// Returns whether the queue is a classic queue whose home node is unreachable.
     pub fn is_queue_down(&self, record: &QueueRecord) -> bool {
         record.kind == QueueKind::Classic && self.node().is_unreachable(record.home)
+    }
+
+    /// Refuses a queue that [is down](Self::is_queue_down), for a caller that does not wait for its node.
+    ///
+    /// # Errors
+    /// The queue is down.
+    pub fn require_queue_up(&self, record: &QueueRecord) -> Result<(), Refusal> {
+        match &self.node().replication {
+            Some(replication) if self.is_queue_down(record) => Err(Refusal::QueueDown {
+                node: replication.node_name(record.home).into(),
+                queue: record.name.clone(),
+                vhost: record.vhost.clone(),
+            }),
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether this node runs the queue, as opposed to forwarding to another node. Sums

@@ -99,12 +99,10 @@ impl RemovalResults {
     }
 }
 
-impl RemovalRequest {
-    fn reason(self) -> RemovalReason {
-        match self.bound {
-            Some(_) => RemovalReason::Purged,
-            None => RemovalReason::DiscardedByOperator,
-        }
+fn reason_of(request: RemovalRequest) -> RemovalReason {
+    match request.bound {
+        Some(_) => RemovalReason::Purged,
+        None => RemovalReason::DiscardedByOperator,
     }
 }
 
@@ -161,7 +159,7 @@ impl Queue {
         };
         let request = RemovalRequest { id, bound, is_last };
         for entry in &entries {
-            context.observe(self.id, || QueueEvent::Removed(*entry, request.reason()));
+            context.observe(self.id, || QueueEvent::Removed(*entry, reason_of(request)));
         }
         state.awaits_removal = true;
         state.machine.set_suspended(true);
@@ -195,7 +193,7 @@ impl Queue {
                 removed += u64::from(self.remove_committed(context, state, id)?);
             }
             if is_own && removed > 0 {
-                self.count_committed_removals(context, state, request.reason(), removed);
+                self.count_committed_removals(context, state, reason_of(request), removed);
                 self.report_size(context, clock::now(), state);
             }
             Ok(())

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use broker_core::Timestamp;
 use broker_core::queue::{ConsumerId, EntryId, Pause};
 use bytes::Bytes;
 use cluster::{Capability, NodeId, PeerStatus, Service};
@@ -10,7 +9,9 @@ use cluster::{Capability, NodeId, PeerStatus, Service};
 use super::Replication;
 use super::protocol::{self, CallResponse, Wire, WireError};
 use super::protocol_delivery::Delivery;
+use super::proxy::held_batches::ReceivedBatch;
 use super::rpc::{Leader, Lifetime};
+use crate::base::clock;
 use crate::client::outbox;
 use crate::queue::Queue;
 use crate::replication::failover::resync::{apply_replayed_requeues, apply_replayed_settlements};
@@ -70,6 +71,7 @@ impl Service for Replication {
         self.invalidate_attachments(node);
         self.settlement_buffer.on_link_change(node);
         self.give_up_remote_batches(node, has_restarted);
+        self.held_batches.drop_from(node);
         self.remote_channels.detach_all(self, node);
     }
 }
@@ -181,12 +183,32 @@ impl Replication {
             Wire::ReattachGroup { stream } => self
                 .attachments
                 .invalidate_group(storage::LogStreamId(stream), from),
-            Wire::Publish { number, batch } => self.on_remote_publish(from, number, &batch, None),
+            Wire::Publish {
+                number,
+                batch: payload,
+            } => self.on_remote_publish(
+                from,
+                ReceivedBatch {
+                    number,
+                    payload,
+                    clock_offset_ms: 0,
+                },
+            ),
             Wire::TimedPublish {
                 now_ms,
                 number,
-                batch,
-            } => self.on_remote_publish(from, number, &batch, Some(Timestamp(now_ms))),
+                batch: payload,
+            } => {
+                let clock_offset_ms = clock::now().0.wrapping_sub(now_ms).cast_signed();
+                self.on_remote_publish(
+                    from,
+                    ReceivedBatch {
+                        number,
+                        payload,
+                        clock_offset_ms,
+                    },
+                )
+            }
             Wire::PublishResult {
                 number,
                 rejected: refused,

@@ -4,6 +4,7 @@
 mod capacity;
 pub(crate) mod consumer;
 mod direct_reply;
+pub(super) mod held_batches;
 pub(crate) mod publish;
 mod purge;
 pub(crate) mod queue_ops;

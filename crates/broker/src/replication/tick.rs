@@ -10,6 +10,7 @@ impl Replication {
         self.tick_epochs();
         self.remote_channels.drop_unused();
         self.remote_channels.resume(self);
+        self.release_held_batches();
         self.tick_attachments();
         self.respond_to_resyncs();
         self.tick_resyncs();

@@ -295,6 +295,8 @@ impl Channel {
             .detach(&self.state, ReturnCause::ChannelClosed)
             .await;
         self.wait_for_settlements().await;
+        let consumed = Vec::from_iter(self.consumers.values().map(|(queue, _)| queue.clone()));
+        self.node.await_leaders(&consumed).await;
         self.node.commit_named_offsets(&streams).await;
         self.state.close_confirms();
         let ended = {

@@ -98,11 +98,11 @@ impl Node {
         }
     }
 
-    /// Waits until the queue's leader has handled this node's earlier requests, so that clients of
+    /// Waits until the queues' leaders have handled this node's earlier requests, so that clients of
     /// other nodes see their effects.
-    pub(super) async fn await_leader(&self, queue: &Queue) {
+    pub(super) async fn await_leaders(&self, queues: &[Arc<Queue>]) {
         if let Some(replication) = &self.replication {
-            Box::pin(replication.await_leader(queue)).await;
+            Box::pin(replication.await_leaders(queues)).await;
         }
     }
 

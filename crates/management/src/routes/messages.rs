@@ -232,16 +232,15 @@ async fn get_messages(
     body: RequestBody,
 ) -> Result<Json<Vec<GotMessage>>> {
     let vhost = check_session_access(&api, &caller, &vhost)?;
-    if api
+    let record = api
         .broker()
         .metadata()
         .vhost(&vhost)?
         .queue(&queue)
-        .is_none()
-    {
-        return Err(ApiError::NotFound("queue_not_found".into()));
-    }
+        .cloned();
+    let record = record.ok_or_else(|| ApiError::NotFound("queue_not_found".into()))?;
     let wanted = GetOptions::of(&Body::parse(&body.read(DEFAULT_BYTES_MAX).await?)?)?;
+    api.broker().require_queue_up(&record)?;
     let _turn = api.get_permits().acquire().await;
     let mut client = InternalClient::open(api.broker(), &caller, &vhost).await?;
     let bytes_max = api.memory().message_bytes_max();

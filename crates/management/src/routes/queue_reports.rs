@@ -4,7 +4,7 @@
 //! channels, and each leader has counted the time for which the queue blocked publishers.
 
 use broker_core::metadata::QueueId;
-use management_api::{Queue, QueueFigures, QueueFlow};
+use management_api::{ConnectionDetails, Queue, QueueFigures, QueueFlow};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -38,6 +38,9 @@ pub(crate) struct QueueReport {
     blocked: Readings,
     /// Set by the queue's leader.
     figures: Option<QueueFigures>,
+    /// Set by the node that has the connection of an exclusive queue. Release 0.3.0 does not send it.
+    #[serde(default)]
+    owner: Option<ConnectionDetails>,
 }
 
 /// Returns this node's reply to a [`QueueQuery`].
@@ -58,6 +61,7 @@ pub(crate) fn local_report(api: &Api, queue: QueueId, query: &ListQuery) -> Vec<
     );
     let report = QueueReport {
         flow: rendered.flow,
+        owner: rendered.owner_pid_details,
         refusals: local_refusals(api, queue),
         blocked: blocked_time(api, queue, histories),
         figures: rendered.figures.filter(|_| api.broker().leads_queue(queue)),
@@ -137,6 +141,7 @@ pub(super) fn complete(
     let mut flows = vec![rendered.flow.take()];
     for report in reports {
         blocked.add(&report.blocked);
+        rendered.owner_pid_details = rendered.owner_pid_details.take().or(report.owner);
         if report.figures.is_some() {
             flows.insert(0, report.flow);
         } else {

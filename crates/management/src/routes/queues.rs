@@ -427,6 +427,9 @@ async fn delete(
         consumers: 0,
         ready: 0,
     };
+    if deletion.if_unused || deletion.if_empty {
+        api.broker().require_queue_up(&record)?;
+    }
     api.broker().delete_queue(record.id, deletion).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -460,6 +463,7 @@ async fn purge(
         let queue = record.name.clone();
         return Err(Refusal::ResourceLocked { queue, vhost }.into());
     }
+    api.broker().require_queue_up(&record)?;
     let purged = api.broker().purge(record.id).await;
     purged.ok_or(ApiError::ObjectNotFound)??;
     Ok(StatusCode::NO_CONTENT)

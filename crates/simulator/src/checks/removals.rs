@@ -382,10 +382,23 @@ impl<'a> Subject<'a> {
             "its queue has no such limit",
         )?;
         let copies = self.timeline.queues.copies();
+        // A purge is observed when it chooses its messages, and removes them once that is committed.
+        let is_being_purged = |removal: &Observation| {
+            let mut requests = self.timeline.queues.requests.iter();
+            removal.step == CopyStep::Removed(RemovalReason::Purged)
+                && requests.any(|own| {
+                    own.queue == self.copy.queue
+                        && own.time.contains(&removal.at)
+                        && own.time.contains(&at)
+                })
+        };
         let present = copies.filter(|copy| {
             copy.queue == self.copy.queue
                 && copy.arrived < at
-                && copy.removals().next_back().is_none_or(|last| last.at >= at)
+                && copy
+                    .removals()
+                    .next_back()
+                    .is_none_or(|last| last.at >= at || is_being_purged(last))
         });
         // "Just after a failover, unacknowledged messages count as ready, so `reject-publish` may
         // refuse early" (`docs/internals/replication.md`).

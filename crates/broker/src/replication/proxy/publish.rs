@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use broker_core::Timestamp;
 use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
 use broker_core::queue::RemovalReason;
@@ -20,6 +19,7 @@ use cluster::{
 };
 use parking_lot::{Mutex, RwLock};
 
+use super::held_batches::ReceivedBatch;
 use crate::base::clock;
 use crate::engine::route::Route;
 use crate::engine::transient::TransientBatch;
@@ -225,14 +225,9 @@ impl RemoteBatchReceipt {
 }
 
 impl Replication {
-    /// Handles a batch that another node publishes to classic queues on this node.
-    pub(in crate::replication) fn on_remote_publish(
-        &self,
-        from: NodeId,
-        number: u64,
-        batch: &[u8],
-        sent_at: Option<Timestamp>,
-    ) {
+    /// Submits a batch from another node, and responds when all its messages have outcomes.
+    pub(super) fn accept_remote_batch(&self, from: NodeId, received: &ReceivedBatch) {
+        let (number, batch) = (received.number, &received.payload[..]);
         // The count starts at one, which is released when all messages have been submitted.
         let receipt = Arc::new(RemoteBatchReceipt {
             replication: self.weak_self.clone(),
@@ -243,8 +238,7 @@ impl Replication {
             limited: Mutex::default(),
         });
         let mut place = 0;
-        let clock_offset_ms =
-            sent_at.map_or(0, |at| clock::now().0.wrapping_sub(at.0).cast_signed());
+        let clock_offset_ms = received.clock_offset_ms;
         if let Err(fault) = self.submit_remote_batch((batch, clock_offset_ms), &receipt, &mut place)
         {
             tracing::error!(node = from.0, %fault, "rejected an unreadable batch from another node");

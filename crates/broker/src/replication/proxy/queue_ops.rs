@@ -4,6 +4,7 @@
 //!
 //! It also handles the leader's notification that deliveries have timed out.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,9 @@ use crate::queue::context::QueueContext;
 use crate::replication::Replication;
 use crate::replication::protocol::{Call, CallResponse, Wire};
 use crate::replication::rpc::{CallError, Leader, no_leader_refusal};
+
+/// How long the end of a consumer waits for its queue's leader.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
 /// The numbers of ready messages and of consumers.
 type Counts = (u64, u64);
@@ -144,13 +148,19 @@ impl Replication {
         Ok(Some(counts.unwrap_or_default()))
     }
 
-    /// Waits for a round trip to the queue's leader, if that is another node and reachable.
-    pub(crate) async fn await_leader(&self, queue: &Queue) {
-        if let Leader::Remote(leader) = self.queue_leader(queue)
-            && !queue.is_stream()
-            && self.links.is_connected(leader)
-        {
-            self.call(leader, queue.id, Call::Counts).await;
+    /// Waits for a round trip to each other node that leads one of these queues, unless it is silent.
+    pub(crate) async fn await_leaders(&self, queues: &[Arc<Queue>]) {
+        let mut leaders = BTreeMap::new();
+        for queue in queues.iter().filter(|queue| !queue.is_stream()) {
+            if let Leader::Remote(leader) = self.queue_leader(queue) {
+                leaders.insert(leader, queue.id);
+            }
+        }
+        for (leader, queue) in leaders {
+            if self.links.is_connected(leader) {
+                self.call_with_timeout(leader, queue, Call::Counts, ROUND_TRIP_MAX)
+                    .await;
+            }
         }
     }
 

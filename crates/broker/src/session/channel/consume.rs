@@ -270,7 +270,7 @@ impl Channel {
         if let Some(deletion) = self.node.engine.run_deferred(&queue, deferred) {
             let _ = deletion.await;
         }
-        self.node.await_leader(&queue).await;
+        self.node.await_leaders(std::slice::from_ref(&queue)).await;
         if self.has_named_offsets {
             self.node.commit_named_offsets(&[queue]).await;
         }

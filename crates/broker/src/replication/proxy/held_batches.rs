@@ -1,0 +1,80 @@
+//! Holds the batches of other nodes whose classic queues this node has not declared yet.
+//!
+//! A sender can apply a declaration before the queue's home does. Its later batches wait too, so they
+//! keep their order. The senders' write windows bound what is held.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use broker_core::metadata::QueueId;
+use bytes::Bytes;
+use cluster::NodeId;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::format::batch::{BatchCommand, BatchCommands};
+use crate::replication::Replication;
+
+/// After this time the messages for unknown queues are rejected. It allows for two elections.
+const HOLD_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// A batch from another node.
+pub(in crate::replication) struct ReceivedBatch {
+    pub(in crate::replication) number: u64,
+    pub(in crate::replication) payload: Bytes,
+    /// How far this node's clock is ahead of the sender's.
+    pub(in crate::replication) clock_offset_ms: i64,
+}
+
+/// The batches by sender, each with the time of its arrival. Locked while they are submitted.
+#[derive(Default)]
+pub(in crate::replication) struct HeldBatches(
+    Mutex<BTreeMap<NodeId, VecDeque<(Instant, ReceivedBatch)>>>,
+);
+
+impl HeldBatches {
+    /// Drops the batches of a node whose session has ended, and which has given them up.
+    pub(in crate::replication) fn drop_from(&self, node: NodeId) {
+        self.0.lock().remove(&node);
+    }
+}
+
+impl Replication {
+    /// Handles a batch that another node publishes to classic queues on this node.
+    pub(in crate::replication) fn on_remote_publish(&self, from: NodeId, batch: ReceivedBatch) {
+        let is_ready = self.knows_queues_of(&batch.payload);
+        let mut held = self.held_batches.0.lock();
+        if is_ready && !held.contains_key(&from) {
+            drop(held);
+            self.accept_remote_batch(from, &batch);
+        } else {
+            held.entry(from)
+                .or_default()
+                .push_back((Instant::now(), batch));
+        }
+    }
+
+    /// Called on each tick.
+    pub(in crate::replication) fn release_held_batches(&self) {
+        self.held_batches.0.lock().retain(|from, batches| {
+            while let Some((arrived_at, batch)) = batches.front()
+                && (arrived_at.elapsed() >= HOLD_TIME_MAX || self.knows_queues_of(&batch.payload))
+            {
+                self.accept_remote_batch(*from, batch);
+                batches.pop_front();
+            }
+            !batches.is_empty()
+        });
+    }
+
+    fn knows_queues_of(&self, batch: &[u8]) -> bool {
+        let mut commands = BatchCommands::of(batch).into_iter().flatten().flatten();
+        !self.context().is_starting()
+            && commands.all(|command| match command {
+                BatchCommand::Publish { targets, .. } => targets
+                    .iter()
+                    .all(|id| self.engine.is_known_queue(QueueId(id))),
+                _ => true,
+            })
+    }
+}
