@@ -175,7 +175,7 @@ impl Engine {
         Staging::new(group, move |batch, why| {
             let waiting = completion::message_count(&batch.contexts);
             if is_remote {
-                // This happens for every batch while the link is down, which has been logged.
+                // This happens for every batch while there is no session, which has been logged.
                 tracing::debug!(
                     waiting,
                     "rejected publishes to classic queues: their node cannot be reached"

@@ -41,7 +41,7 @@ use crate::replication::protocol::Wire;
 /// redelivered.
 const BUFFERED_SETTLEMENTS_MAX: usize = 1 << 20;
 /// How long to wait before requesting another barrier. A request or its confirmation may be lost
-/// when a link breaks.
+/// when a session ends.
 const BARRIER_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// How long a closing channel waits for its settlements to be committed. After that, their group is

@@ -21,8 +21,8 @@ use super::queue_ops::commit_removals;
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::format::batch::RemovalRequest;
 use crate::log::completion::{Completion, PeerReceipt};
-use crate::queue::Queue;
 use crate::queue::logged_removal::Selection;
+use crate::queue::{Queue, QueueDriver};
 use crate::replication::Replication;
 use crate::replication::protocol::{Call, CallResponse, WireError};
 use crate::replication::rpc::{Attempts, CallError, unknown_outcome};
@@ -32,6 +32,16 @@ const PURGE_STEP_MESSAGES: usize = 32 << 10;
 
 /// Tells a task that its batch has an outcome.
 struct CommitWaiter(Mutex<Option<oneshot::Sender<()>>>);
+
+impl CommitWaiter {
+    fn completion() -> (Completion, oneshot::Receiver<()>) {
+        let (sender, outcome) = oneshot::channel();
+        (
+            Completion::Peer(Arc::new(Self(Mutex::new(Some(sender)))), 0),
+            outcome,
+        )
+    }
+}
 
 impl PeerReceipt for CommitWaiter {
     fn complete(&self, _position: u32, _outcome: PublishOutcome) {
@@ -107,6 +117,15 @@ impl Replication {
             };
         }
         let messages = self.engine.purge_local(&queue);
+        if let QueueDriver::Logged(group) = queue.driver {
+            let (waiter, synced) = CommitWaiter::completion();
+            context
+                .groups
+                .stage_barrier(group, &context.write_backlog, waiter);
+            if synced.await.is_err() || context.failure.has_failed() {
+                return CallResponse::Error(WireError::OutcomeUnknown);
+            }
+        }
         if !context.is_remote(&queue) && commit_removals(context, &queue).await.is_ok() {
             CallResponse::Purged { messages }
         } else {
@@ -184,8 +203,7 @@ impl Replication {
             self.engine.with_queue(queue, |deferred| {
                 queue.begin_removal(context, id, selection, deferred)
             })?;
-        let (sender, outcome) = oneshot::channel();
-        let waiter = Completion::Peer(Arc::new(CommitWaiter(Mutex::new(Some(sender)))), 0);
+        let (waiter, outcome) = CommitWaiter::completion();
         context.groups.stage_removal(
             group,
             &context.write_backlog,
