@@ -115,17 +115,34 @@ impl Route {
         }
     }
 
-    /// Returns the group that forwards the message, if it is only a direct reply for another node. It
-    /// then waits and is confirmed like a message for a classic queue there.
-    pub(crate) fn reply_group(&self, engine: &Engine, message: &NewMessage<'_>) -> Option<GroupId> {
-        let [name] = &self.replies[..] else {
-            return None;
-        };
-        let is_plain_reply = self.is_empty()
+    /// Like [`Route::send_replies`], for a publisher that waits for the outcome. Returns what it must
+    /// stage for other nodes: the reply itself if that names its only requester, or else a barrier, which
+    /// follows the reply in the nodes' session.
+    #[inline]
+    pub(crate) fn forward_replies<'a>(
+        &self,
+        engine: &Engine,
+        message: &'a NewMessage<'a>,
+    ) -> Vec<(GroupId, &'a NewMessage<'a>)> {
+        if !self.has_replies() {
+            return Vec::new();
+        }
+        let groups = self.replies.iter().filter_map(|name| {
+            let (cluster, node) = remote_requester_node(engine, name.as_str())?;
+            cluster
+                .has_epochs()
+                .then(|| engine.open_remote_group(&*cluster, node))
+        });
+        let groups = Vec::from_iter(groups);
+        if let ([name], [group]) = (&self.replies[..], &groups[..])
+            && self.is_empty()
             && !message.has_bcc
-            && name.as_str().as_bytes() == message.routing_key.stored;
-        let (cluster, node) = remote_requester_node(engine, name.as_str())?;
-        (is_plain_reply && cluster.has_epochs()).then(|| engine.open_remote_group(&*cluster, node))
+            && name.as_str().as_bytes() == message.routing_key.stored
+        {
+            return vec![(*group, message)];
+        }
+        self.send_replies(engine, message);
+        Vec::from_iter(groups.into_iter().map(|group| (group, &NewMessage::EMPTY)))
     }
 
     /// Like [`Route::send_replies`], unless an earlier attempt has already sent them.

@@ -20,8 +20,8 @@ impl Replication {
             )
     }
 
-    /// Forwards a direct reply to the node of its requester, without an outcome. Most replies take
-    /// the way of publishes instead; see `Route::reply_group`.
+    /// Forwards a direct reply to the node of its requester, without an outcome. See
+    /// `Route::forward_replies`.
     pub(crate) fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
         let owner = Bytes::copy_from_slice(reply.body);
         let message = WireMessage::of(&MessageView {

@@ -279,10 +279,7 @@ impl Channel {
         }
         self.record_in_histories(&message, &prepared.histories);
         let route = &prepared.route;
-        let reply_group = route.reply_group(&self.node.engine, &message);
-        if reply_group.is_none() {
-            route.send_replies(&self.node.engine, &message);
-        }
+        let forwarded = route.forward_replies(&self.node.engine, &message);
         let taken = prepared.counts_as_routed;
         if !prepared.is_counted {
             self.count_publish(publish, route, taken);
@@ -302,7 +299,7 @@ impl Channel {
                 .flow
                 .block_if_alarmed(&self.state.connection);
         }
-        let outcome_count = route.outcome_count() + u32::from(reply_group.is_some());
+        let outcome_count = route.outcome_count() + forwarded.len() as u32;
         let number =
             (self.mode == ChannelMode::Confirm).then(|| self.state.register_publish(outcome_count));
         if outcome_count == 0 {
@@ -318,15 +315,15 @@ impl Channel {
         self.state.connection.submit(u64::from(outcome_count));
         let channel = &self.state;
         let completion = || Completion::publish(channel, number, receipt);
-        if let Some(group) = reply_group {
-            let context = self.node.context();
+        for (group, message) in forwarded {
+            let (context, meta) = (self.node.context(), &meta);
             let reply = PublishCommand {
                 queues: &[],
-                meta: &meta,
-                message: &message,
+                meta,
+                message,
                 logged: false,
             };
-            return context
+            context
                 .groups
                 .publish(group, &context.write_backlog, &reply, completion());
         }
