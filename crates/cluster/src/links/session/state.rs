@@ -155,10 +155,6 @@ impl Half {
             let has_restarted = self.peer.is_some_and(|(own, _)| own != status.process);
             return Reaction::Ended { has_restarted };
         }
-        if !knows_this && status.peer_id != 0 {
-            // Its id is about to change, when it learns that this half has a new one.
-            return Reaction::SendStatus;
-        }
         if is_new {
             (self.peer, self.received) = (Some((status.process, status.id)), status.id);
         }
