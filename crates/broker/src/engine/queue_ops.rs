@@ -159,7 +159,7 @@ impl Engine {
     ) -> Result<(), StorageError> {
         let entries = Vec::from_iter(entries.iter().map(EntryId));
         let messages = entries.len() as u64;
-        let is_own = !self.context.is_starting()
+        let is_own = self.context.removal_results.is_own(request.id)
             && batch::request_id(batch).is_some_and(|id| id.node == self.node_id());
         offload::in_place(messages, || {
             queue.apply_removal(&self.context, request, entries, is_own)

@@ -50,6 +50,9 @@ struct ResultTable {
     latest: VecDeque<(u64, Instant, RemovalResult)>,
     /// Every request that was made after this time, and that this node has applied, is listed.
     complete_since: Instant,
+    /// The latest requests that this process has logged. After a restart they are applied again, but
+    /// not counted again.
+    own: VecDeque<u64>,
 }
 
 impl Default for RemovalResults {
@@ -57,6 +60,7 @@ impl Default for RemovalResults {
         Self(Mutex::new(ResultTable {
             latest: VecDeque::new(),
             complete_since: Instant::now(),
+            own: VecDeque::new(),
         }))
     }
 }
@@ -71,6 +75,16 @@ impl RemovalResults {
     /// Returns whether a request of this age would be listed if it had been applied.
     pub(crate) fn covers(&self, age: Duration) -> bool {
         self.0.lock().complete_since.elapsed() > age
+    }
+
+    pub(crate) fn is_own(&self, request: u64) -> bool {
+        self.0.lock().own.contains(&request)
+    }
+
+    fn record_own(&self, request: u64) {
+        let own = &mut self.0.lock().own;
+        own.truncate(RESULTS_MAX - 1);
+        own.push_front(request);
     }
 
     /// Notes that this node has skipped entries.
@@ -161,6 +175,7 @@ impl Queue {
         for entry in &entries {
             context.observe(self.id, || QueueEvent::Removed(*entry, reason_of(request)));
         }
+        context.removal_results.record_own(id);
         state.awaits_removal = true;
         state.machine.set_suspended(true);
         Some((request, entries))
