@@ -118,15 +118,11 @@ impl Route {
     /// Like [`Route::send_replies`], for a publisher that waits for the outcome. Returns what it must
     /// stage for other nodes: the reply itself if that names its only requester, or else a barrier, which
     /// follows the reply in the nodes' session.
-    #[inline]
     pub(crate) fn forward_replies<'a>(
         &self,
         engine: &Engine,
         message: &'a NewMessage<'a>,
     ) -> Vec<(GroupId, &'a NewMessage<'a>)> {
-        if !self.has_replies() {
-            return Vec::new();
-        }
         let groups = self.replies.iter().filter_map(|name| {
             let (cluster, node) = remote_requester_node(engine, name.as_str())?;
             cluster

@@ -279,7 +279,13 @@ impl Channel {
         }
         self.record_in_histories(&message, &prepared.histories);
         let route = &prepared.route;
-        let forwarded = route.forward_replies(&self.node.engine, &message);
+        let replies;
+        let forwarded: &[_] = if route.has_replies() {
+            replies = route.forward_replies(&self.node.engine, &message);
+            &replies
+        } else {
+            &[]
+        };
         let taken = prepared.counts_as_routed;
         if !prepared.is_counted {
             self.count_publish(publish, route, taken);
@@ -315,7 +321,7 @@ impl Channel {
         self.state.connection.submit(u64::from(outcome_count));
         let channel = &self.state;
         let completion = || Completion::publish(channel, number, receipt);
-        for (group, message) in forwarded {
+        for &(group, message) in forwarded {
             let (context, meta) = (self.node.context(), &meta);
             let reply = PublishCommand {
                 queues: &[],
