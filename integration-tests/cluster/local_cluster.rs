@@ -444,7 +444,13 @@ impl TestCluster {
     /// Asks a node that another lead the queue from now on.
     pub(crate) fn move_leader(&self, queue: &str, to: u64, asked_at: u64) {
         let path = format!("/api/queues/quorum/%2F/{queue}/leader");
-        let next = json!({"node": name_of(to)});
+        // A node in a network of its own has another host in its name.
+        let nodes = self.http(asked_at).get("/api/cluster/nodes");
+        let names = nodes.as_array().into_iter().flatten();
+        let name = names
+            .filter_map(|node| node["name"].as_str())
+            .find(|name| name.starts_with(&format!("rabbit-{to}@")));
+        let next = json!({"node": name.expect("The node must be a member.")});
         self.http(asked_at).post(&path, &next);
     }
 
