@@ -79,7 +79,10 @@ impl Replication {
                     response
                 }
                 Err(CallError::Queue(_)) => return Ok(0),
-                Err(CallError::Refused(refusal)) => return Err(refusal),
+                Err(CallError::Refused(refusal)) => {
+                    self.outlast_deadline(queue, &mut attempts).await;
+                    return Err(refusal);
+                }
             };
             match response {
                 CallResponse::Purged { messages } => return Ok(messages),
@@ -91,6 +94,19 @@ impl Replication {
                 _ => return Err(unknown_outcome(queue)),
             }
         }
+    }
+
+    /// Waits until an unanswered purge of a classic queue can no longer run. The session with a paused
+    /// home can end before that, and the home reads its socket before it learns so.
+    async fn outlast_deadline(&self, queue: &Queue, attempts: &mut Attempts) {
+        let may_run = attempts.unanswered_for().is_some()
+            && matches!(queue.driver, QueueDriver::Remote(_))
+            && self.has_epochs();
+        while may_run
+            && !self.is_refusing(queue.home)
+            && !self.is_stopping()
+            && attempts.pause().await
+        {}
     }
 
     /// Runs a purge on the queue's leader. It must be a task of its own, because it must not be
