@@ -357,8 +357,10 @@ impl Replication {
         completions: &[Completion],
     ) {
         on_remote_batch_completed(&self.engine, payload);
-        let is_gone = self.has_epochs()
-            && (has_restarted || self.is_refusing(node) || self.epoch_of(node).has_ended);
+        // Without a lease, this node may be the one that is cut off.
+        let has_stopped = self.is_refusing(node) && self.metadata_lease.is_up_to_date();
+        let is_gone =
+            self.has_epochs() && (has_restarted || has_stopped || self.epoch_of(node).has_ended);
         let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
         let publishes = commands.filter_map(|command| match command {
             BatchCommand::Publish { targets, .. } => Some(targets),
