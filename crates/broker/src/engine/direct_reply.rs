@@ -160,8 +160,8 @@ impl DirectReplies {
     }
 }
 
-/// Returns the cluster hooks and the node that generated the name, if that is another node and has a
-/// session with this one.
+/// Returns the cluster hooks and the node that generated the name, if that is another node and is not
+/// known to be gone.
 pub(crate) fn remote_requester_node(
     engine: &Engine,
     name: &str,

@@ -84,7 +84,8 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Sends capacity grants. Each is paired with the id of the node that it is for.
     fn distribute_grants(&self, queue: &Queue, grants: Vec<(u64, CapacityGrant)>);
 
-    /// Returns whether `node` is another node that has a session with this one.
+    /// Returns whether `node` is another node that has a session with this one, or that this one may
+    /// be cut off from.
     fn is_linked_peer(&self, node: NodeId) -> bool;
 
     /// Returns whether all nodes have sessions and epochs, which release 0.3.0 lacks.

@@ -96,7 +96,10 @@ impl ClusterHooks for Replication {
     }
 
     fn is_linked_peer(&self, node: NodeId) -> bool {
-        node != self.me() && self.nodes.address(node).is_some() && self.links.has_session(node)
+        let may_be_cut_off = || self.has_epochs() && !self.metadata_lease.is_up_to_date();
+        node != self.me()
+            && self.nodes.address(node).is_some()
+            && (self.links.has_session(node) || may_be_cut_off())
     }
 
     fn has_epochs(&self) -> bool {
