@@ -292,6 +292,24 @@ fn members_that_each_differ_from_the_majority_repair_themselves() {
 }
 
 #[test]
+fn a_repaired_message_keeps_its_place_although_its_source_has_flagged_it_as_redelivered() {
+    let mut cluster = start(MESSAGES);
+    // A new leader flags the messages that its predecessor may have delivered.
+    lead(&cluster, 2);
+    lead(&cluster, 1).expect_ready(QUEUE, MESSAGES as u64 - 10);
+    cluster.terminate_nodes(&[3]);
+    lose(&cluster, 3, 100);
+    cluster.restart(&[3]);
+    expect_soon("a repair", &1, || {
+        incidents(&cluster, 3, "replica-repaired")
+    });
+    assert_eq!(
+        lead(&cluster, 3).take_all(QUEUE),
+        Vec::from_iter((10..MESSAGES).map(text))
+    );
+}
+
+#[test]
 fn the_only_copy_of_a_message_is_kept_and_reported() {
     let mut cluster = start(MESSAGES);
     cluster.terminate();

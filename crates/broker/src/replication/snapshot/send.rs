@@ -522,12 +522,21 @@ fn delivery_state_of(state: &QueueState, entry: &EntryView<'_, MessageRef>) -> D
     // The receiver misses the log entry with this record, and needs it to count a lost delivery.
     let record = state.checkpoint.delivery_state_of(entry.id.0);
     let unacked = record.filter(|record| record.requeue_state == RequeueState::Unacked);
+    let is_only_flagged = entry.acquired_count > 0
+        && entry.delivery_count == 0
+        && record.is_none_or(|record| record.acquired_count == 0);
     let requeue_state = match (entry.state, unacked) {
         (EntryState::Delayed { until }, _) => RequeueState::Delayed(until),
         (EntryState::DeadLettering { reason }, _) => RequeueState::DeadLetterPending(reason),
         (_, Some(record)) => return record,
-        _ if entry.acquired_count == 0 && state.is_recorded_as_late(entry.id) => {
-            RequeueState::MaybeDelivered
+        // With a count, the receiver would take the message for a returned one, which overtakes others.
+        _ if is_only_flagged
+            || entry.acquired_count == 0 && state.is_recorded_as_late(entry.id) =>
+        {
+            return DeliveryState {
+                requeue_state: RequeueState::MaybeDelivered,
+                ..DeliveryState::default()
+            };
         }
         _ => RequeueState::Ready,
     };
