@@ -11,7 +11,7 @@ use std::time::Duration;
 use integration_tests::connection::{Instead, QUIET, TIMEOUT};
 use integration_tests::request::{queue_declare, queue_purge};
 use integration_tests::{
-    Channel, ConsumerSpec, Delivery, ExchangeSpec, Properties, Publication, QueueSpec,
+    Channel, ConsumerSpec, Delivery, ExchangeSpec, Properties, Publication, QueueSpec, Value,
     expect_after, expect_soon,
 };
 
@@ -248,6 +248,25 @@ fn reset_links_and_a_paused_leader_only_delay_clients() {
 #[test]
 fn reset_links_and_a_paused_follower_only_delay_clients() {
     expect_only_delays(1, Duration::from_secs(5));
+}
+
+#[test]
+fn a_direct_reply_with_a_copy_for_a_limited_queue_is_confirmed_by_the_requesters_node() {
+    let cluster = TestCluster::of_nodes(NODES, &[ONE_GROUP]);
+    let limited = QueueSpec::durable("copies").argument("x-capacity-messages", 10);
+    let (requester, publisher) = (cluster.channel(SILENT), declare(&cluster, 2, &limited));
+    let address = reply_address(&cluster, &requester);
+    let copy = Properties::default().header("CC", Value::Array(vec![Value::from("copies")]));
+    publisher.confirm_select();
+    cluster.node(SILENT).pause();
+    publisher.publish(&Publication::to_queue(&address, "reply").with(copy));
+    cluster.channel(2).expect_ready("copies", 1);
+    let (connection, outcomes) = (publisher.connection(), ["basic.ack", "basic.nack"]);
+    let outcome = connection.wait_within(publisher.number(), &outcomes, QUIET);
+    assert!(matches!(outcome, Err(Instead::Nothing(_))), "{outcome:?}");
+    cluster.node(SILENT).resume();
+    assert_eq!(publisher.outcomes(), [(1, true)]);
+    assert_eq!(requester.expect_texts(1), ["reply"]);
 }
 
 #[test]

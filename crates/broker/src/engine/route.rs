@@ -25,6 +25,9 @@ use crate::queue::admission::Load;
 use crate::queue::{Queue, QueueDriver};
 use crate::stats::exchange::ExchangeTraffic;
 
+/// A direct reply or a barrier, and the group that stands for the node of the requester.
+pub(crate) type ForwardedReply<'a> = (GroupId, &'a NewMessage<'a>);
+
 /// The targets of one routing decision, grouped by how they are reached.
 #[derive(Default)]
 pub(crate) struct Route {
@@ -122,7 +125,7 @@ impl Route {
         &self,
         engine: &Engine,
         message: &'a NewMessage<'a>,
-    ) -> Vec<(GroupId, &'a NewMessage<'a>)> {
+    ) -> Vec<ForwardedReply<'a>> {
         let groups = self.replies.iter().filter_map(|name| {
             let (cluster, node) = remote_requester_node(engine, name.as_str())?;
             cluster
@@ -348,6 +351,28 @@ impl Route {
         if !self.transient.is_empty() {
             turn.add(self, meta, message, completion());
         }
+    }
+}
+
+/// Stages the result of [`Route::forward_replies`]. Each part has one outcome.
+#[inline]
+pub(crate) fn stage_replies(
+    engine: &Engine,
+    forwarded: &[ForwardedReply<'_>],
+    meta: &EntryMeta,
+    completion: impl Fn() -> Completion,
+) {
+    let context = &engine.context;
+    for &(group, message) in forwarded {
+        let reply = PublishCommand {
+            queues: &[],
+            meta,
+            message,
+            logged: false,
+        };
+        context
+            .groups
+            .publish(group, &context.write_backlog, &reply, completion());
     }
 }
 

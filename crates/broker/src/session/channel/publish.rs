@@ -23,12 +23,12 @@ use super::publish_counts::Unroutable;
 use crate::client::channel_state::plain_publishes::routed_while_cut_off;
 use crate::client::outbox::Outgoing;
 use crate::client::trace::TraceCopy;
+use crate::engine::route::stage_replies;
 use crate::engine::{complete, firehose};
 use crate::format::batch::{EncodedPublish, NewMessage};
 use crate::format::blind_copies::without_bcc;
 use crate::format::message_view::MessageView;
 use crate::format::routing_key::RoutingKey;
-use crate::log::PublishCommand;
 use crate::log::completion::{CommitReceipt, Completion};
 
 /// A message as a client publishes it.
@@ -297,7 +297,7 @@ impl Channel {
         }
         if !route.skips_admission(&self.node.engine, message.body.len()) {
             if !route.is_empty() {
-                return self.send_with_admission(publish, prepared, &message, receipt);
+                return self.send_with_admission(publish, prepared, &message, forwarded, receipt);
             }
             // rabbitmq: an alarm blocks every publisher, wherever its message goes.
             self.node
@@ -321,18 +321,7 @@ impl Channel {
         self.state.connection.submit(u64::from(outcome_count));
         let channel = &self.state;
         let completion = || Completion::publish(channel, number, receipt);
-        for &(group, message) in forwarded {
-            let (context, meta) = (self.node.context(), &meta);
-            let reply = PublishCommand {
-                queues: &[],
-                meta,
-                message,
-                logged: false,
-            };
-            context
-                .groups
-                .publish(group, &context.write_backlog, &reply, completion());
-        }
+        stage_replies(&self.node.engine, forwarded, &meta, completion);
         route.send(
             &self.node.engine,
             &meta,

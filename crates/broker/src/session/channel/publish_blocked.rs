@@ -11,7 +11,7 @@ use super::prepare::PreparedPublish;
 use super::publish::Publish;
 use crate::client::outbox::Outgoing;
 use crate::engine::release::complete_for_deleted_queue;
-use crate::engine::route::Route;
+use crate::engine::route::{ForwardedReply, Route, stage_replies};
 use crate::format::batch::NewMessage;
 use crate::format::message_view::MessageView;
 use crate::format::routing_key::RoutingKey;
@@ -30,6 +30,7 @@ impl Channel {
         publish: &Publish<'_>,
         prepared: &PreparedPublish,
         message: &NewMessage<'_>,
+        forwarded: &[ForwardedReply<'_>],
         receipt: Option<&Arc<CommitReceipt>>,
     ) {
         let meta = prepared.meta(self.turn_time());
@@ -59,10 +60,14 @@ impl Channel {
             .with_delays_of(&prepared.route)
             .without_delay_stores(|store| closed.iter().any(|(queue, ..)| queue.id == store));
         let route = Arc::new(open);
-        let outcome_count = route.outcome_count() + closed.len() as u32;
+        let outcome_count = route.outcome_count() + (closed.len() + forwarded.len()) as u32;
         let number =
             (self.mode == ChannelMode::Confirm).then(|| channel.register_publish(outcome_count));
         let completion = || Completion::publish(channel, number, receipt);
+        if !forwarded.is_empty() {
+            channel.connection.submit(forwarded.len() as u64);
+            stage_replies(&node.engine, forwarded, &meta, completion);
+        }
         if !route.is_empty() {
             channel.connection.submit(u64::from(route.outcome_count()));
             route.send(
