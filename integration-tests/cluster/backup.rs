@@ -329,3 +329,16 @@ fn damage_on_another_node_fails_the_backup_until_it_is_accepted() {
     assert_eq!(cluster.channel(3).ready("classic"), 399);
     archive.save(cluster.node(1));
 }
+
+#[test]
+fn a_backup_fails_while_a_file_of_dead_letters_would_be_missing_from_it() {
+    let node = BrokerProcess::start();
+    let (archive, file) = (Archive::new(), node.data_dir().join("dead-letters.0a"));
+    std::fs::write(&file, "").expect("It can be written.");
+    let refused = archive.try_save(&node, &[]);
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success(), "{refused:?}");
+    assert!(said.contains("default dead-letter queue"), "{said}");
+    std::fs::remove_file(file).expect("It exists.");
+    archive.save(&node);
+}

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::Engine;
 use crate::base::data_dir::{DISPUTES, IDENTITY, PEERS, RESTORED};
-use crate::format::backup_archive;
+use crate::format::{backup_archive, dead_letter_file};
 
 /// The longest time that the journal stays paused, as it does while another node's disk is slow.
 const PAUSE_MAX: Duration = Duration::from_millis(2_500);
@@ -30,6 +30,9 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// until it has been indexed. The coordinator recognises the text, which all releases use.
 pub(crate) const STILL_INDEXING: &str =
     "it is still indexing its queues after a start; try again shortly";
+/// The reply to `Pause` while confirmed messages are only in a file that a backup does not include.
+const HAS_DEAD_LETTER_FILE: &str = "it is still moving the messages of a deleted queue to the default \
+    dead-letter queue; try again shortly, and read its log if this lasts";
 /// Why a step failed on a node that sent no reply.
 pub(crate) const NO_ANSWER: &str = "it did not answer; check that it runs, and try again";
 const CHUNK_BYTES: usize = 1 << 20;
@@ -136,13 +139,22 @@ fn serve(
     if !engine.context.preload.is_finished() {
         return Some((paused, Err(STILL_INDEXING.to_owned())));
     }
-    let (mut paused, mut next) = (Some(paused), None);
+    let (mut paused, mut next, mut is_incomplete) = (Some(paused), None, false);
     let image = engine.context.storage.capture_backup(|| {
+        // A file that is gone by now was confirmed by nodes that had not paused yet.
+        let names = engine.context.data_dir.names().unwrap_or_default();
+        is_incomplete = names.iter().any(|name| dead_letter_file::is_name(name));
+        if is_incomplete {
+            return;
+        }
         if let Some(paused) = paused.take() {
             let _ = paused.send(Ok(BackupReply::Done));
         }
         next = next_while_paused(engine, requests);
     });
+    if is_incomplete {
+        return Some((paused?, Err(HAS_DEAD_LETTER_FILE.to_owned())));
+    }
     let resumed = match next {
         Some((BackupStep::Resume, reply_to)) => reply_to,
         Some((_, reply_to)) => return Some((reply_to, Ok(BackupReply::Done))),
