@@ -10,8 +10,8 @@
 //! A batch is not sent once one of its proposals has ended. Its other changes are then retried.
 //!
 //! The exception is a snapshot that is installed in the meantime, which may contain the change
-//! without this node having applied it. The change is then retried anyway, unless it deletes a
-//! queue or a virtual host. In that case the caller is told that the outcome is unknown.
+//! without this node having applied it. The change is then retried only if a repeat is harmless.
+//! Otherwise the caller is told that the outcome is unknown.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -43,6 +43,35 @@ const PROBE: MetadataChange = MetadataChange::RemoveQueue {
     queue: QueueId(u64::MAX),
     why: QueueDeleteReason::Expired,
 };
+
+/// Returns whether a change can neither remove nor overwrite what a later one has set. That holds for
+/// declarations, for changes that name an id, and for the steps by which the nodes reach a state of the
+/// cluster that they check again.
+fn may_repeat(change: &MetadataChange) -> bool {
+    use MetadataChange as C;
+    matches!(
+        change,
+        C::DeclareExchange { .. }
+            | C::CreateEventExchange { .. }
+            | C::DeclareQueue(_)
+            | C::CreateDefaultDeadLetterQueue(_)
+            | C::Bind { .. }
+            | C::RemoveQueue { .. }
+            | C::RemoveUnusedQueue { .. }
+            | C::EndConnection { .. }
+            | C::DropTransient { .. }
+            | C::ChangeEpochs { .. }
+            | C::JoinNode { .. }
+            | C::AssignClusterId { .. }
+            | C::NameCluster { .. }
+            | C::AssignHome { .. }
+            | C::ChangeGroups { .. }
+            | C::RecoverGroups { .. }
+            | C::SetDefaults { .. }
+            | C::UpgradeRules
+            | C::EnableFeature { .. }
+    )
+}
 
 /// What this node has learned about an attempt.
 pub(crate) enum AttemptEvent {
@@ -83,8 +112,7 @@ struct Proposal {
     staging: Arc<Staging<ProposalWaiter>>,
     change: Vec<u8>,
     origin: ChangeOrigin,
-    /// Whether repeating the change could delete the messages of a new queue with the same name.
-    is_destructive: bool,
+    may_repeat: bool,
     was_sent: bool,
 }
 
@@ -114,10 +142,7 @@ impl MetadataProposer {
             staging: staging.clone(),
             change: written,
             origin,
-            is_destructive: matches!(
-                change,
-                MetadataChange::DeleteQueue(_) | MetadataChange::DeleteVhost { .. }
-            ),
+            may_repeat: may_repeat(change),
             was_sent: false,
         };
 
@@ -188,7 +213,7 @@ impl Proposal {
                     AttemptEvent::Abandoned => {}
                 }
             }
-            if is_unknown && self.is_destructive {
+            if is_unknown && !self.may_repeat {
                 return None;
             }
         }
