@@ -233,6 +233,26 @@ fn other_damage_on_every_member_loses_nothing() {
 }
 
 #[test]
+fn the_loss_of_a_last_write_that_looks_unfinished_does_not_decide_the_election() {
+    let mut cluster = start();
+    cluster.terminate_nodes(&[2]);
+    // After a crash, the manifest may be a second old.
+    let manifests = ["manifest.1", "manifest.2"].map(|name| {
+        let path = cluster.node(3).data_dir().join(name);
+        (fs::read(&path).expect("It exists."), path)
+    });
+    cluster.channel(1).put_all(QUEUE, [text(QUEUE, MESSAGES)]);
+    cluster.kill(3);
+    cluster.kill(1);
+    for (older, path) in manifests {
+        fs::write(path, older).expect("It can be written.");
+    }
+    inflict(&cluster, (3, Message(MESSAGES), Truncation));
+    cluster.restart(&ALL);
+    assert_eq!(take_replica(&cluster).len(), MESSAGES + 1);
+}
+
+#[test]
 fn members_wait_until_the_loss_of_the_last_copy_is_accepted() {
     for lost in [10, 70] {
         let mut cluster = start();

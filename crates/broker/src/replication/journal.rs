@@ -9,7 +9,7 @@ use storage::{FileId, LogStreamId, Position, Recovery, ReplayedRecord, StoreId};
 
 use super::Replication;
 use super::membership::identity;
-use crate::base::data_dir::RESTORED;
+use crate::base::data_dir::{LOG_ENDS, RESTORED};
 use crate::base::error::OpenError;
 use crate::engine::Engine;
 use crate::format::ids::{METADATA_STREAM, control_store, group_of, stream_of, stream_of_control};
@@ -24,12 +24,16 @@ impl Replication {
             .chain([METADATA_STREAM]);
         let mut logs = self.replayed_logs.lock();
         let is_restored = self.context().data_dir.contains(RESTORED);
+        let has_crashed = !self.context().data_dir.contains(LOG_ENDS);
         for stream in streams {
             let saved = recovery.checkpoint(control_store(stream))?;
             let saved = saved.as_ref().map(|saved| &saved.blob[..]);
             let mut log = ReplayedLog::new(stream, saved)?;
             if is_restored {
                 log.mark_restored();
+            }
+            if has_crashed {
+                log.mark_crashed();
             }
             logs.insert(stream, log);
         }

@@ -48,6 +48,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::crash_start::CrashStart;
 use super::encoding;
 use super::replica::Replica;
 use super::types::{LogId, Raft, TypeConfig, Vote};
@@ -231,6 +232,7 @@ pub(super) struct Bootstrap {
     participation: AtomicU8,
     since: Instant,
     catch_up: CatchUpTarget,
+    crash_start: CrashStart,
     /// The initial members from the configuration, because an empty log names none.
     configured_members: BTreeSet<NodeId>,
     /// The leader that this member may follow while it is behind, because no member knew a later
@@ -247,6 +249,7 @@ impl Bootstrap {
         replica: Arc<Replica>,
         is_blank: bool,
         behind: bool,
+        has_crashed: bool,
         configured_members: &[NodeId],
     ) -> Self {
         let participation = match (behind, is_blank) {
@@ -259,6 +262,7 @@ impl Bootstrap {
             participation: AtomicU8::new(participation as u8),
             since: Instant::now(),
             catch_up: CatchUpTarget::default(),
+            crash_start: CrashStart::new(has_crashed && participation == Participation::Full),
             configured_members: configured_members.iter().copied().collect(),
             approved_leader: Mutex::default(),
             incarnations: Incarnations::new(),
@@ -499,7 +503,7 @@ impl Bootstrap {
     /// behind, it may only if all other members reply and none has a newer log.
     pub(super) async fn may_vote_for(&self, last: Option<LogId>) -> bool {
         if self.may_vote() {
-            return true;
+            return !self.crash_start.is_active() || self.may_vote_after_crash(last).await;
         }
         if !self.is_behind() {
             return false;
@@ -514,6 +518,18 @@ impl Bootstrap {
                 last,
                 &self.replica.members(),
             )
+    }
+
+    async fn may_vote_after_crash(&self, last: Option<LogId>) -> bool {
+        let mut others = Vec::from_iter(self.replica.members().into_iter().map(NodeId));
+        others.retain(|node| *node != self.replica.node());
+        // The probe of a silent member would outlast the candidate's request.
+        let asked = others.iter().copied();
+        let asked = asked.filter(|node| self.replica.links.is_responsive(*node));
+        let replies = self.probe(asked, &[]).await;
+        let logs = Vec::from_iter(replies.iter().map(|reply| reply.log.last));
+        self.crash_start
+            .allows(last, &logs, others.len(), Instant::now())
     }
 
     /// Returns whether this member may vote for itself.
@@ -591,6 +607,9 @@ impl Bootstrap {
     /// Checks whether a member that was elected while behind has caught up. No other leader will
     /// send it a commit index.
     pub(super) async fn check_caught_up_as_leader(&self) {
+        if self.crash_start.is_active() && self.replica.leading_term().is_some() {
+            self.crash_start.end();
+        }
         if self.is_behind() {
             let applied = self
                 .replica
@@ -602,6 +621,12 @@ impl Bootstrap {
 
     /// Removes the `behind` mark if the log is applied up to a commit index of the leader.
     pub(super) async fn check_caught_up(&self, commit_index: Option<u64>) {
+        if self.crash_start.is_active()
+            && commit_index.is_some()
+            && self.replica.log.last_log_id().map(|last| last.index) >= commit_index
+        {
+            self.crash_start.end();
+        }
         if !self.is_behind() || self.since.elapsed() < STALE_MESSAGE_TIME_MAX {
             return;
         }

@@ -82,7 +82,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         };
         let stream = replayed.stream();
         let covered = replayed.covered();
-        let is_restored = replayed.is_restored;
+        let (is_restored, has_crashed) = (replayed.is_restored, replayed.has_crashed);
         let mut state = replayed.into_state();
         state.resign(links.node());
         let log = RaftLog::new(stream, state, disk, observer);
@@ -106,6 +106,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             Arc::clone(&replica),
             is_blank,
             is_behind,
+            has_crashed,
             members,
         ));
         let shared = Arc::new_cyclic(|this| GroupState {

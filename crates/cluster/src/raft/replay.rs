@@ -41,6 +41,7 @@ pub struct ReplayedLog {
     leader: Option<LeaderId>,
     saved_leaders: Vec<(u64, LeaderId)>,
     pub(super) is_restored: bool,
+    pub(super) has_crashed: bool,
 }
 
 impl ReplayedLog {
@@ -71,6 +72,7 @@ impl ReplayedLog {
             leader: None,
             saved_leaders: saved.leaders,
             is_restored: false,
+            has_crashed: false,
         })
     }
 
@@ -144,6 +146,12 @@ impl ReplayedLog {
     /// member is then treated like one that lost its disk: it votes once it has caught up.
     pub fn mark_restored(&mut self) {
         self.is_restored = true;
+    }
+
+    /// Marks the log as that of a node that did not stop cleanly. Its member then prefers the candidate
+    /// with the newest log, in case its own last write is damaged.
+    pub fn mark_crashed(&mut self) {
+        self.has_crashed = true;
     }
 
     /// Makes new control records continue after this index.

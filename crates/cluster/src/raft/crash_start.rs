@@ -1,0 +1,96 @@
+//! After a crash, a member votes only for a candidate with the newest log of all members.
+//!
+//! A start cuts off an unreadable end of the journal as an unfinished write. If it was damaged instead,
+//! the member has forgotten entries that it acknowledged, and could elect a leader that lacks them while
+//! a third member has them intact.
+//!
+//! The member cannot tell the two cases apart, and the first is common. So the rule lasts for a limited
+//! time, unlike that for a member that is behind (`bootstrap`): a majority must be able to continue
+//! after a power failure that the other members have not survived.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::types::LogId;
+
+/// How long a member that does not reply is awaited.
+const SILENT_MEMBER_WAIT: Duration = Duration::from_secs(5);
+/// How long the member with the newest log has to win an election. It may be unable to lead.
+const NEWEST_LOG_WAIT: Duration = Duration::from_secs(10);
+
+pub(super) struct CrashStart {
+    is_active: AtomicBool,
+    /// When a majority first replied. No election can succeed before that.
+    since: OnceLock<Instant>,
+}
+
+impl CrashStart {
+    pub(super) fn new(has_crashed: bool) -> Self {
+        Self {
+            is_active: AtomicBool::new(has_crashed),
+            since: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Acquire)
+    }
+
+    /// Call when this member has all committed entries.
+    pub(super) fn end(&self) {
+        self.is_active.store(false, Ordering::Release);
+    }
+
+    /// Returns whether a candidate whose log ends at `last` may get a vote. `logs` has the last entries
+    /// of those of the `others` that have replied.
+    pub(super) fn allows(
+        &self,
+        last: Option<LogId>,
+        logs: &[Option<LogId>],
+        others: usize,
+        now: Instant,
+    ) -> bool {
+        if logs.len() < others.div_ceil(2) && self.since.get().is_none() {
+            return false;
+        }
+        let waited = now.duration_since(*self.since.get_or_init(|| now));
+        let is_complete = logs.len() == others || waited >= SILENT_MEMBER_WAIT;
+        waited >= NEWEST_LOG_WAIT || is_complete && logs.iter().all(|own| *own <= last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::leader_id;
+
+    fn log(index: u64) -> Option<LogId> {
+        Some(LogId::new(leader_id(1, 1), index))
+    }
+
+    #[test]
+    fn only_the_newest_log_is_elected_until_its_member_has_had_time_to_win() {
+        let (rule, start) = (CrashStart::new(true), Instant::now());
+        let logs = [log(7), log(9)];
+        assert!(rule.allows(log(9), &logs, 2, start));
+        assert!(!rule.allows(log(7), &logs, 2, start + SILENT_MEMBER_WAIT));
+        assert!(rule.allows(log(7), &logs, 2, start + NEWEST_LOG_WAIT));
+    }
+
+    #[test]
+    fn a_silent_member_is_awaited_from_the_time_when_a_majority_replies() {
+        let (rule, start) = (CrashStart::new(true), Instant::now());
+        assert!(!rule.allows(log(7), &[], 2, start));
+        let later = start + 2 * NEWEST_LOG_WAIT;
+        assert!(!rule.allows(log(7), &[log(7)], 2, later));
+        assert!(rule.allows(log(7), &[log(7)], 2, later + SILENT_MEMBER_WAIT));
+    }
+
+    #[test]
+    fn the_only_member_does_not_wait() {
+        assert!(CrashStart::new(true).allows(log(7), &[], 0, Instant::now()));
+    }
+}
