@@ -103,7 +103,7 @@ pub(crate) struct Replication {
     /// Whether the groups are shutting down, so that nothing should wait for them any more.
     is_shutting_down: AtomicBool,
     /// A copy of `Metadata::has_request_ids`, so that proposing a batch needs no lock.
-    has_request_ids: AtomicBool,
+    has_epochs: AtomicBool,
 
     metadata_group: OnceLock<Arc<RaftGroup<ReplicatedMetadata>>>,
     metadata_compaction: metadata_compaction::MetadataCompaction,
@@ -179,7 +179,7 @@ impl Replication {
             replayed_logs: Mutex::default(),
             early_batches: EarlyBatches::default(),
             is_shutting_down: AtomicBool::new(false),
-            has_request_ids: AtomicBool::new(false),
+            has_epochs: AtomicBool::new(false),
 
             metadata_group: OnceLock::new(),
             metadata_compaction: Default::default(),

@@ -86,7 +86,7 @@ pub(crate) trait ClusterHooks: Send + Sync {
 
     /// Returns whether `node` is another node that has a session with this one, or that this one may
     /// be cut off from.
-    fn is_linked_peer(&self, node: NodeId) -> bool;
+    fn is_live_peer(&self, node: NodeId) -> bool;
 
     /// Returns whether all nodes have sessions and epochs, which release 0.3.0 lacks.
     fn has_epochs(&self) -> bool;

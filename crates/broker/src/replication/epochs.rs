@@ -69,7 +69,7 @@ struct PeerState {
 impl Replication {
     /// Returns whether all nodes have sessions and epochs.
     pub(crate) fn has_epochs(&self) -> bool {
-        self.has_request_ids.load(Ordering::Acquire)
+        self.has_epochs.load(Ordering::Acquire)
     }
 
     pub(super) fn epoch_of(&self, node: NodeId) -> Epoch {

@@ -95,7 +95,7 @@ impl ClusterHooks for Replication {
         Self::distribute_grants(self, queue, grants);
     }
 
-    fn is_linked_peer(&self, node: NodeId) -> bool {
+    fn is_live_peer(&self, node: NodeId) -> bool {
         let may_be_cut_off = || self.has_epochs() && !self.metadata_lease.is_up_to_date();
         node != self.me()
             && self.nodes.address(node).is_some()

@@ -1,7 +1,6 @@
 //! The state machine of a replicated group of queues: what a member does as a follower, and when
 //! the leader changes. The leader applies batches through `engine::apply`.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -241,8 +240,7 @@ impl StateMachine for ReplicatedGroup {
     }
 
     fn has_request_ids(&self) -> bool {
-        self.replication()
-            .is_some_and(|own| own.has_request_ids.load(Ordering::Acquire))
+        self.replication().is_some_and(|own| own.has_epochs())
     }
 
     fn with_request_id(payload: Bytes, id: RequestId, term: u64) -> Bytes {

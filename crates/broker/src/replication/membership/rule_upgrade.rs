@@ -67,7 +67,7 @@ impl Replication {
     pub(in crate::replication) fn require_enabled_features(&self) {
         if self.has_feature(Feature::CompatibleDeclarations) {
             self.identity().require(Capability::CompatibleDeclarations);
-            self.has_request_ids.store(true, Ordering::Release);
+            self.has_epochs.store(true, Ordering::Release);
         }
     }
 }
