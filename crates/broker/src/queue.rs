@@ -754,11 +754,6 @@ impl QueueState {
     /// Records that an entry is now at this location in a segment. Returns false if the entry is no
     /// longer live.
     pub(crate) fn relocate(&mut self, tier: Tier, id: EntryId, location: Location) -> bool {
-        // A store that has been empty restarts its segment numbers, so the read-ahead data may be
-        // from another segment with the same number.
-        if let Some(ahead) = &mut self.read_ahead {
-            *ahead.of(tier) = None;
-        }
         if self.deleted {
             return false;
         }

@@ -25,6 +25,7 @@ mod recovered;
 mod removal;
 mod salvage;
 mod scrub;
+mod used_sequences;
 mod writer;
 
 use std::collections::HashMap;
@@ -43,6 +44,7 @@ pub use self::read_buffer::SegmentBuffer;
 use self::reader::SegmentFile;
 pub(crate) use self::reader::{has_damaged_checksum, read_ids};
 pub use self::recovered::{RecoveredItem, RecoveredItems, SegmentSpan};
+use self::used_sequences::UsedSequences;
 use self::writer::SegmentWriter;
 use crate::disk::{Disk, read_full_at};
 use crate::error::{IoContext, Result, StorageError};
@@ -114,6 +116,7 @@ pub struct SegmentStore {
     compaction_queue: Mutex<Vec<StoreId>>,
     /// Stores that have a segment.
     stores: Mutex<HashMap<StoreId, Arc<Store>>>,
+    used_sequences: Mutex<UsedSequences>,
     /// The sum of their `StoreUsage::file_bytes`.
     file_bytes: Arc<AtomicU64>,
     /// Dead segments, for the background thread to remove.
@@ -135,9 +138,9 @@ struct Store {
 }
 
 impl Store {
-    fn new(tier_bytes: &Arc<AtomicU64>) -> Arc<Self> {
+    fn new(tier_bytes: &Arc<AtomicU64>, last_sequence: u32) -> Arc<Self> {
         Arc::new(Self {
-            writer: Mutex::default(),
+            writer: Mutex::new(SegmentWriter::after(last_sequence)),
             accounting: Mutex::new(StoreAccounting::new(tier_bytes.clone())),
         })
     }
@@ -165,7 +168,7 @@ impl SegmentStore {
         for (store, segment) in names.iter().filter_map(|name| open_files::parse_name(name)) {
             stores
                 .entry(store)
-                .or_insert_with(|| Store::new(&file_bytes))
+                .or_insert_with(|| Store::new(&file_bytes, 0))
                 .accounting
                 .lock()
                 .add_unloaded(segment);
@@ -186,6 +189,7 @@ impl SegmentStore {
             store_count: AtomicU64::new(stores.len() as u64),
             compaction_queue: Mutex::default(),
             stores: Mutex::new(stores),
+            used_sequences: Mutex::default(),
             file_bytes,
             dead: Mutex::default(),
             notifier,
@@ -374,7 +378,7 @@ impl SegmentStore {
         let mut stores = self.stores.lock();
         Arc::clone(stores.entry(store).or_insert_with(|| {
             self.store_count.fetch_add(1, Ordering::Relaxed);
-            Store::new(&self.file_bytes)
+            Store::new(&self.file_bytes, self.used_sequences.lock().take(store))
         }))
     }
 }

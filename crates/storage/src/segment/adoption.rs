@@ -133,9 +133,6 @@ impl SegmentStore {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
             linked => linked.during("link", path)?,
         }
-        // A store that was empty in between restarts its numbering, so a cached handle may be
-        // stale.
-        self.files.forget(key);
         self.files.sync_dir().during("sync", self.files.dir())?;
         Ok(true)
     }

@@ -118,6 +118,8 @@ impl SegmentStore {
             // A thread that waits for this writer sees the flag and looks the store up again.
             writer.retired = true;
             drop(account);
+            let newest = key.1.max(writer.next_sequence() - 1);
+            self.used_sequences.lock().record(key.0, newest);
             self.stores.lock().remove(&key.0);
             self.store_count.fetch_sub(1, Ordering::Relaxed);
         }

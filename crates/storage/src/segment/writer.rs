@@ -45,6 +45,14 @@ struct OpenSegment {
 }
 
 impl SegmentWriter {
+    /// Returns a writer that uses no sequence number up to this one.
+    pub(super) fn after(newest: u32) -> Self {
+        Self {
+            newest,
+            ..Self::default()
+        }
+    }
+
     /// Continues with the newest segment on disk, and appends to it if it is not closed.
     pub(super) fn load(&mut self, key: SegmentKey, contents: &Contents) {
         self.loaded = true;

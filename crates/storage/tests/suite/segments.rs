@@ -390,3 +390,17 @@ fn synced_items_survive_a_power_cut() {
         }
     }
 }
+
+#[test]
+fn a_location_in_a_deleted_segment_never_reads_a_later_item() {
+    let storage = start(&SimulatedDisk::default());
+    let segments = storage.segments();
+    // Both items have the same length.
+    let (_, first) = append(segments, STORE, 1..2)[0];
+    segments.sync(&[STORE]).unwrap();
+    segments.release(STORE, &[first]);
+    wait_until("the store is empty", || segments.stores().is_empty());
+    append(segments, STORE, 301..302);
+    segments.sync(&[STORE]).unwrap();
+    assert!(segments.read(STORE, &first).is_err());
+}
