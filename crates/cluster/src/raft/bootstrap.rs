@@ -619,14 +619,18 @@ impl Bootstrap {
         }
     }
 
-    /// Removes the `behind` mark if the log is applied up to a commit index of the leader.
-    pub(super) async fn check_caught_up(&self, commit_index: Option<u64>) {
+    /// Notes the commit index of a leader whose request this member has accepted.
+    pub(super) fn on_accepted(&self, commit_index: Option<u64>) {
         if self.crash_start.is_active()
             && commit_index.is_some()
             && self.replica.log.last_log_id().map(|last| last.index) >= commit_index
         {
             self.crash_start.end();
         }
+    }
+
+    /// Removes the `behind` mark if the log is applied up to a commit index of the leader.
+    pub(super) async fn check_caught_up(&self, commit_index: Option<u64>) {
         if !self.is_behind() || self.since.elapsed() < STALE_MESSAGE_TIME_MAX {
             return;
         }

@@ -54,6 +54,9 @@ impl<M: SnapshotMachine> GroupState<M> {
                 return;
             };
             self.replica.reply(from, number, &(reply, self.can_lead()));
+            if matches!(reply, Ok(AppendReply::Success)) {
+                self.bootstrap.on_accepted(committed);
+            }
             if matches!(reply, Ok(AppendReply::Success | AppendReply::Conflict))
                 && self.bootstrap.is_behind()
                 && let Ok(_marking) = self.replica.marking_behind.try_lock()
