@@ -97,6 +97,21 @@ fn a_publisher_that_shares_its_connection_with_a_consumer_fills_its_disk_part_at
 }
 
 #[test]
+fn a_channel_that_stops_publishing_after_a_dropped_message_is_closed_too() {
+    let limits = [
+        "flow.park_memory=1MiB",
+        "flow.park_disk=1MiB",
+        "flow.grace=1s",
+    ];
+    let broker = BrokerProcess::start_with(&limits);
+    let publisher = broker.channel();
+    declare(&publisher, "q", 1, 0);
+    broker.channel().put_all("q", ["a", "b"]);
+    publisher.publish(&Publication::to_queue("q", vec![b'x'; 2 << 20]));
+    assert_eq!(publisher.expect_close().code, 406);
+}
+
+#[test]
 fn the_alarm_of_memory_ends_when_the_queue_that_filled_it_is_empty() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=100MiB"]);
     let control = broker.channel();

@@ -159,6 +159,8 @@ impl Node {
         options.flow.resident_bytes = || Some(RESIDENT_BYTES);
         // Small enough for parked messages to spill.
         options.flow.bounds.memory_bytes = 4 << 10;
+        // A publisher without confirms must learn of a drop within `NOTICE_TIME`.
+        options.flow.bounds.grace_ms = 1_000;
         if self.plan.machines == 1 || self.number == REMOTE_NODE {
             return options;
         }

@@ -288,8 +288,8 @@ impl ChannelState {
     }
 
     /// Handles the refusal of a publish without confirms. Such publishes are dropped during the
-    /// grace period after the first one. After that, the channel is closed. If it stays open, the
-    /// client learns of the loss when it closes the channel.
+    /// grace period after the first one. At its end the channel is closed, even if the client has
+    /// stopped publishing.
     pub(crate) fn on_unconfirmed_refusal(
         self: &Arc<Self>,
         node_flow: &FlowControl,
@@ -299,9 +299,14 @@ impl ChannelState {
         self.plain_publishes
             .record_loss(|| held_too_long(vhost, queue));
         let now = clock::now();
-        let since = *self.flow.lock().refused_since.get_or_insert(now);
+        let mut flow = self.flow.lock();
+        let is_first = flow.refused_since.is_none();
+        let since = *flow.refused_since.get_or_insert(now);
+        drop(flow);
         if now.since(since).0 >= node_flow.options.bounds.grace_ms {
             self.close_for_refusal(node_flow, vhost, queue);
+        } else if is_first {
+            node_flow.close_after_grace(self, vhost, queue);
         }
     }
 

@@ -43,13 +43,16 @@
 //! Locks are taken in this order: queue, admission control, the channel's flow state, the
 //! connection's signal mailbox. A staging lock is never taken under an admission lock.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use broker_core::Refusal;
 use broker_core::flow::{FlowPolicy, HoldBounds};
 use broker_core::metadata::QueueId;
 use broker_core::queue::ChannelId;
+use broker_core::{QueueName, VhostName};
 use parking_lot::{Mutex, RwLock};
 use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::sync::Notify;
@@ -148,6 +151,16 @@ pub(crate) struct FlowControl {
     pub(crate) memory_wait_added: Arc<Notify>,
     /// The held channels. Bounded by the number of channels.
     held: Mutex<FxHashMap<ChannelId, Arc<ChannelState>>>,
+    /// Oldest first. A channel is added once, and stays for the grace period.
+    refused: Mutex<VecDeque<RefusedChannel>>,
+}
+
+/// A channel without confirms of which a message was dropped, and the queue that had no space for it.
+struct RefusedChannel {
+    channel: Weak<ChannelState>,
+    close_at: Instant,
+    vhost: VhostName,
+    queue: QueueName,
 }
 
 impl FlowControl {
@@ -181,6 +194,7 @@ impl FlowControl {
             memory_waits: Mutex::default(),
             memory_wait_added: Arc::default(),
             held: Mutex::default(),
+            refused: Mutex::default(),
         }
     }
 
@@ -202,6 +216,34 @@ impl FlowControl {
         if let Some(reason) = self.alarms.reason() {
             session.flow.block_for_alarm(&session.signals, reason);
             self.connections_alarmed.store(true, Ordering::Release);
+        }
+    }
+
+    /// Has a channel closed by [`Self::close_refused_channels`] at the end of the grace period.
+    pub(crate) fn close_after_grace(
+        &self,
+        channel: &Arc<ChannelState>,
+        vhost: &VhostName,
+        queue: &QueueName,
+    ) {
+        self.refused.lock().push_back(RefusedChannel {
+            channel: Arc::downgrade(channel),
+            close_at: Instant::now() + Duration::from_millis(self.options.bounds.grace_ms),
+            vhost: vhost.clone(),
+            queue: queue.clone(),
+        });
+    }
+
+    /// Closes the channels whose grace period has ended. Called on each tick.
+    pub(crate) fn close_refused_channels(&self) {
+        let next = || {
+            let mut refused = self.refused.lock();
+            refused.pop_front_if(|own| own.close_at <= Instant::now())
+        };
+        while let Some(refused) = next() {
+            if let Some(channel) = refused.channel.upgrade() {
+                channel.close_for_refusal(self, &refused.vhost, &refused.queue);
+            }
         }
     }
 
