@@ -269,14 +269,16 @@ impl Pipeline {
         self.stages.iter().any(|stage| stage.drops_by(setting))
     }
 
-    /// Returns whether a purge can remove a message whose copy still arrives: a pending dead letter,
-    /// or a message that a link has returned because the other target refuses it.
-    pub(crate) fn may_purge_original(&self) -> bool {
+    /// Returns whether a message can be dropped although its copy arrives. A purge can remove a pending
+    /// dead letter. It and a length limit can remove a message that a link or a move has returned
+    /// because the other target refuses it.
+    pub(crate) fn may_drop_original(&self) -> bool {
         let mut pairs = self.stages.iter().zip(self.stages.iter().skip(1));
-        self.actions.contains(&Action::Purge)
-            && pairs.any(|(stage, next)| {
-                stage.hop.is_some_and(Hop::dead_letters) || next.entrance.has_sibling()
-            })
+        let purges = self.actions.contains(&Action::Purge);
+        pairs.any(|(stage, next)| {
+            purges && stage.hop.is_some_and(Hop::dead_letters)
+                || (purges || stage.drops_by(Setting::DropHead)) && next.entrance.has_sibling()
+        })
     }
 
     /// Returns whether the manual allows a second copy of a message although nothing fails.

@@ -351,7 +351,7 @@ fn check_counts(
     }
     // A drop of a second copy is counted too.
     let is_exact = !pipeline.may_duplicate()
-        && !pipeline.may_purge_original()
+        && !pipeline.may_drop_original()
         && !may_repeat(timeline, pipeline, Duration::ZERO..NEVER);
     if is_exact && counted > missing {
         report(format!(

@@ -317,8 +317,12 @@ impl<'a> Judge<'a> {
                     && (*subscribed_at..since).contains(at)
                     && self.timeline.faults_during(*subscribed_at..*at) > 0
             });
+            // A client that closes by itself leaves its node no connection to close.
+            let has_left = client.ended() <= self.timeline.notice_deadline(at)
+                && self.timeline.faults_during(*subscribed_at..at) > 0;
             *subscribed == queue
                 && !is_cancelled
+                && !has_left
                 && *subscribed_at < at
                 && client.ended() > since
                 && !self.timeline.has_lost_home(queue.queue, *subscribed_at..at)
