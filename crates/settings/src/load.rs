@@ -30,7 +30,7 @@ use crate::yaml;
 pub const VARIABLE_PREFIX: &str = "SLUICEMQ__";
 
 /// The defaults of `policies.path`, beside the configuration file. The first that exists is used.
-pub(crate) const POLICIES_DEFAULTS: [&str; 2] = ["policies.yaml", "policies.d"];
+pub(crate) const POLICIES_DEFAULTS: [&str; 3] = ["policies.yaml", "policies.yml", "policies.d"];
 /// The default of `shovels.path`, beside the configuration file.
 pub(crate) const SHOVELS_DEFAULT: &str = "shovels.yaml";
 /// The default of `federation.path`, beside the configuration file.
@@ -191,19 +191,15 @@ pub(crate) fn config_files(file: &Path, errors: &mut Vec<Diagnostic>) -> Vec<Pat
     if !dir.is_dir() {
         return files;
     }
-    match yaml_files(&dir) {
+    match files_in(&dir, &["yaml"]) {
         Ok(found) => files.extend(found),
         Err(why) => errors.push(unreadable(&dir, why)),
     }
     files
 }
 
-pub(crate) fn yaml_files(dir: &Path) -> Result<Vec<PathBuf>, String> {
-    files_in(dir, "yaml")
-}
-
-/// Returns the directory's files with this extension, sorted by name. Hidden files are skipped.
-pub(crate) fn files_in(dir: &Path, ending: &str) -> Result<Vec<PathBuf>, String> {
+/// Returns the directory's files with these extensions, sorted by name. Hidden files are skipped.
+pub(crate) fn files_in(dir: &Path, endings: &[&str]) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).map_err(|error| error.to_string())? {
         let entry = entry.map_err(|error| error.to_string())?;
@@ -212,7 +208,7 @@ pub(crate) fn files_in(dir: &Path, ending: &str) -> Result<Vec<PathBuf>, String>
         let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
         if path
             .extension()
-            .is_some_and(|extension| extension == ending)
+            .is_some_and(|extension| endings.iter().any(|ending| extension == *ending))
             && !is_hidden
             && path.is_file()
         {

@@ -21,7 +21,7 @@ use crate::error::{Diagnostic, Problem, SettingsError};
 use crate::key_path::KeyPath;
 use crate::keys;
 use crate::layer::LayerSource;
-use crate::load::{read_text, unreadable, yaml_files};
+use crate::load::{files_in, read_text, unreadable};
 use crate::plain_terms::{is_number_or_boolean, without_erlang};
 use crate::scalar::{ByteSize, ScalarError, TimeSpan};
 use crate::yaml::{self, LocateTarget};
@@ -39,7 +39,7 @@ pub struct PolicyFiles {
     pub defaults: Vec<FileDefaults>,
 }
 
-/// Reads a policy file and the directory `NAME.d` beside it, or a directory of `*.yaml` files.
+/// Reads a policy file and the directory `NAME.d` beside it, or a directory of `*.yaml` and `*.yml` files.
 ///
 /// # Errors
 /// Returns the errors of every file, up to a limit per file. None of the files may then be applied.
@@ -70,7 +70,7 @@ pub(crate) fn files_of(path: &Path, errors: &mut Vec<Diagnostic>) -> Vec<PathBuf
         (vec![path.to_owned()], path.with_extension("d"))
     };
     if dir.is_dir() {
-        match yaml_files(&dir) {
+        match files_in(&dir, &["yaml", "yml"]) {
             Ok(found) => files.extend(found),
             Err(why) => errors.push(unreadable(&dir, why)),
         }

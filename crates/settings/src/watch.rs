@@ -42,9 +42,10 @@ impl Fingerprint {
     /// Returns the fingerprint of the files beside a configuration file that are the default of a
     /// path which `settings` lacks, such as a `shovels.yaml` that was created after the last load.
     pub fn of_new_defaults(file: &Path, settings: &Settings) -> Self {
-        let [policy_file, policy_directory] = load::POLICIES_DEFAULTS;
+        let [policy_file, short_policy_file, policy_directory] = load::POLICIES_DEFAULTS;
         let defaults = [
             (&settings.policies.path, policy_file),
+            (&settings.policies.path, short_policy_file),
             (&settings.policies.path, policy_directory),
             (&settings.shovels.path, load::SHOVELS_DEFAULT),
             (&settings.federation.path, load::FEDERATION_DEFAULT),

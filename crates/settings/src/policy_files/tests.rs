@@ -80,7 +80,7 @@ fn policy_values_are_read_with_their_units() {
 #[test]
 fn a_directory_is_read_in_name_order_without_hidden_entries() {
     let dir = PolicyDir::new();
-    dir.write("d/b.yaml", &ORDERS.replace("orders", "b"));
+    dir.write("d/b.yml", &ORDERS.replace("orders", "b"));
     dir.write("d/a.yaml", &ORDERS.replace("orders", "a"));
     dir.write("d/.hidden.yaml", "not: [valid");
     dir.write("d/notes.txt", "not: [valid");

@@ -93,7 +93,7 @@ impl ConfFileReader<'_> {
     /// Returns the `*.conf` files of a directory, or the files that match a pattern.
     fn additional_files(&mut self, path: &Path) -> Vec<PathBuf> {
         let found = if path.is_dir() {
-            files_in(path, "conf")
+            files_in(path, &["conf"])
         } else {
             matching_files(path)
         };

@@ -32,7 +32,7 @@ WARNING: configuration.{{ $setting }} has no effect; use the chart value {{ $val
 {{- end -}}
 {{- end -}}
 {{- range $file, $_ := .Values.policies -}}
-{{- if not (hasSuffix ".yaml" $file) }}
+{{- if not (or (hasSuffix ".yaml" $file) (hasSuffix ".yml" $file)) }}
 WARNING: the broker does not read the policy file {{ $file }}; give it a name that ends in .yaml.
 {{- end -}}
 {{- end -}}
