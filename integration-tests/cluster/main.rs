@@ -24,6 +24,7 @@ mod failover;
 mod fairness;
 mod faults;
 mod federation;
+mod file_revisions;
 mod flow_control;
 mod forget;
 mod group_count;

@@ -77,6 +77,7 @@ pub use lifecycle::check::{CheckError, DataReport, QueueReport, check_data};
 pub use lifecycle::data_loss::{AcceptLossError, AcceptedLoss, accept_loss};
 pub use lifecycle::restore::{RestoreAs, RestoreError, RestoredBackup, restore, restore_with};
 pub use lifecycle::startup::Startup;
+pub use metadata::FILE_REVISIONS_PREFIX;
 pub use options::BrokerOptions;
 pub use platform::memory_limit_bytes;
 pub use queue::observer::{QueueEvent, QueueObserver};

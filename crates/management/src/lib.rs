@@ -40,7 +40,9 @@ mod state;
 mod statistics;
 
 pub use audit_file::{AuditFile, AuditFileOptions};
-pub use options::reload::{ReloadHandle, ReloadRequests, reload_channel};
+pub use options::reload::{
+    FileAgreement, ReloadHandle, ReloadRequests, SupersededFiles, reload_channel,
+};
 pub use options::{
     ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, SingleSignOn,
 };

@@ -18,6 +18,7 @@ use settings::{Problem, Settings, SettingsError, TextPosition};
 use sha2::{Digest, Sha256};
 
 use crate::definitions_dry_run::DryRun;
+use crate::revisions::{FileRevisions, FileSet, Revision, text_of};
 use crate::wiring;
 
 const DEFINES_NOTHING: &str = "the file is empty or defines nothing; check how it is generated";
@@ -40,9 +41,10 @@ pub(crate) enum DefinitionsError {
 
 /// Imports a file, or the files of a directory in name order. With `skip_if_unchanged`, does
 /// nothing if the same content was imported last time. Returns whether an import took place.
-/// If any file would be refused, none is imported.
+/// If any file would be refused, none is imported, and neither if the cluster has later ones.
 pub(crate) async fn import(
     broker: &Broker,
+    revisions: &mut FileRevisions,
     path: &Path,
     skip_if_unchanged: bool,
 ) -> Result<bool, DefinitionsError> {
@@ -54,7 +56,13 @@ pub(crate) async fn import(
         // The stored hash stays, so that a restored file still counts as imported.
         return Ok(false);
     }
-    if skip_if_unchanged && stored_hash(broker).as_deref() == Some(hash.as_str()) {
+    let admission = revisions
+        .admit(FileSet::Definitions, Revision::of(&hash))
+        .await;
+    if !admission.map_err(|refusal| refused(path, refusal.to_string()))? {
+        return Ok(false);
+    }
+    if skip_if_unchanged && text_of(&broker.metadata(), Metadata::DEFINITIONS_HASH) == Some(&hash) {
         tracing::info!(file = %path.display(), "skipped the definitions import: unchanged since the last import");
         return Ok(false);
     }
@@ -74,6 +82,11 @@ pub(crate) async fn import(
     let remembered = broker.apply(&remember).await;
     remembered.map_err(|refusal| refused(path, refusal.to_string()))?;
     Ok(true)
+}
+
+/// Returns the revision that the files have now. Blocks.
+pub(crate) fn revision(path: &Path) -> Result<Revision, SettingsError> {
+    read(path).map(|(_, hash)| Revision::of(&hash))
 }
 
 fn defines_nothing(definitions: &Definitions) -> bool {
@@ -148,7 +161,7 @@ fn read(path: &Path) -> Result<(Vec<(PathBuf, Definitions)>, String), SettingsEr
 }
 
 // rabbitmq: definitions.local.path may be a directory
-fn files_at(path: &Path) -> Result<Vec<PathBuf>, SettingsError> {
+pub(crate) fn files_at(path: &Path) -> Result<Vec<PathBuf>, SettingsError> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
@@ -200,12 +213,4 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
     };
     definitions.hash_passwords(HashedPassword::hash_for_storage);
     Ok(definitions)
-}
-
-fn stored_hash(broker: &Broker) -> Option<String> {
-    let metadata = broker.metadata();
-    metadata
-        .global_parameters()
-        .find(|(name, _)| *name == Metadata::DEFINITIONS_HASH)
-        .and_then(|(_, value)| value.as_text().map(str::to_owned))
 }

@@ -22,6 +22,8 @@ use broker_core::{Refusal, UserName, VhostName};
 use settings::Auth;
 use tokio::time::{Instant, sleep};
 
+use crate::revisions::{FileRevisions, FileSet, Revision};
+
 /// The maximum number of users listed in the log at startup.
 const USERS_LOGGED_MAX: usize = 20;
 
@@ -233,19 +235,21 @@ fn log_users(broker: &Broker, first: &FirstUser, made: bool, imported: Option<&P
 }
 
 /// Replaces the stored defaults with the configured ones, which may have changed since the last
-/// run.
+/// run. Returns false if the cluster has later ones.
 pub(crate) async fn apply_defaults(
     broker: &Broker,
+    revisions: &mut FileRevisions,
     defaults: ClusterDefaults,
-) -> Result<(), Refusal> {
+) -> Result<bool, Refusal> {
+    let revision = Revision::of(&defaults);
+    let is_admitted = revisions.admit(FileSet::Defaults, revision).await?;
     let stored = *broker.metadata().defaults();
-    if stored == defaults {
-        return Ok(());
+    if is_admitted && stored != defaults {
+        broker
+            .apply(&MetadataChange::SetDefaults { defaults })
+            .await?;
     }
-    broker
-        .apply(&MetadataChange::SetDefaults { defaults })
-        .await
-        .map(|_| ())
+    Ok(is_admitted)
 }
 
 fn changes(first: &FirstUser, rights: &Auth) -> [MetadataChange; 3] {

@@ -19,8 +19,10 @@ pub(crate) fn files(settings: &Settings) -> impl Iterator<Item = (LinkFile, &Pat
 }
 
 /// The validated contents of the configured files.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct LinkFiles {
+    /// Whether any file is configured and not blank.
+    pub(crate) has_contents: bool,
     pub(crate) parameters: Vec<FileParameter>,
     /// The components whose parameters are unknown, each with the blank file that is the cause.
     pub(crate) blank: Vec<(&'static str, BlankFile)>,
@@ -64,6 +66,7 @@ pub(crate) fn read_link_files(
             Some((_, path)) => match read_file(kind, path)? {
                 Some(parameters) => {
                     read.parameters.extend(parameters);
+                    read.has_contents = true;
                     None
                 }
                 None => Some(BlankFile::new(path, FileKind::Links(kind))),
@@ -100,14 +103,21 @@ fn remote_access(settings: &Settings) -> RemoteAccess {
 }
 
 /// Starts the links. They are clients, so the policies must be in effect by now. The stored links
-/// of a blank file are kept.
+/// of a blank file are kept, and all of them unless the cluster has admitted the files.
 pub(crate) async fn start(
     settings: &Settings,
     broker: &Broker,
     read: LinkFiles,
+    is_admitted: bool,
 ) -> Result<Bridges, Failure> {
-    let mut parameters = read.parameters;
-    for (component, _) in read.blank {
+    let (mut parameters, kept) = if is_admitted {
+        let blank = read.blank.into_iter().map(|(component, _)| component);
+        (read.parameters, Vec::from_iter(blank))
+    } else {
+        let all = [LinkFile::Shovels, LinkFile::Upstreams].map(component_of);
+        (Vec::new(), all.to_vec())
+    };
+    for component in kept {
         parameters.extend(FileParameter::stored(broker, component));
     }
     let paused = bridge::pause_after_restore(broker, &parameters).await;

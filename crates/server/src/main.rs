@@ -29,6 +29,7 @@ mod oauth2;
 mod options;
 mod reload;
 mod restore;
+mod revisions;
 mod shell_support;
 mod signals;
 mod systemd;

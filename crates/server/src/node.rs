@@ -38,6 +38,7 @@ use crate::links;
 use crate::listener_tasks::{Addresses, ListenerTasks};
 use crate::logging::LogLevel;
 use crate::reload::{LiveComponents, Reloader};
+use crate::revisions::FileRevisions;
 use crate::signals::{DrainOutcome, SignalAction, Signals, drain};
 use crate::user_directory::MetadataDirectory;
 use crate::{boot_definitions, config_warnings, first_run, link_tls, listen, systemd, wiring};
@@ -79,10 +80,12 @@ pub(crate) async fn run(
         }
     };
     let (handle, requests) = management::reload_channel();
-    let sockets = prepare_and_bind(&loaded, &broker, first_user, handle, level).await;
+    let mut revisions = FileRevisions::new(broker.clone());
+    let sockets =
+        prepare_and_bind(&loaded, &broker, &mut revisions, first_user, handle, level).await;
     let started = match sockets {
         Ok((sockets, parts)) => {
-            let mut reload = Reloader::new(sources, &loaded, parts, requests);
+            let mut reload = Reloader::new(sources, &loaded, parts, requests, revisions);
             reload.apply_initial().await.map(|()| (sockets, reload))
         }
         Err(failure) => Err(failure),
@@ -94,14 +97,15 @@ pub(crate) async fn run(
             return Err(failure);
         }
     };
-    let links = match links::start(settings, &broker, link_parameters).await {
+    let is_admitted = reload.admit_links(&link_parameters).await;
+    let links = match links::start(settings, &broker, link_parameters, is_admitted).await {
         Ok(links) => links,
         Err(failure) => {
             stop(serving, &broker, audit_file).await?;
             return Err(failure);
         }
     };
-    reload.set_links(links.clone());
+    reload.set_links(links.clone()).await;
     sockets.management.register_links(links.clone());
     let addresses = sockets.serve(settings, &mut serving);
     addresses.log_amqp_listeners();
@@ -248,12 +252,13 @@ fn cluster(settings: &Settings) -> Result<Option<broker::ClusterOptions>, Failur
 async fn prepare_and_bind(
     loaded: &LoadedSettings,
     broker: &Broker,
+    revisions: &mut FileRevisions,
     first_user: &FirstUser,
     handle: ReloadHandle,
     level: LogLevel,
 ) -> Result<(BoundListeners, LiveComponents), Failure> {
     let settings = &loaded.settings;
-    prepare(settings, broker, first_user).await?;
+    prepare(settings, broker, revisions, first_user).await?;
     let directory = Arc::new(MetadataDirectory(broker.clone()));
     let authenticator = auth_backends::authenticator(settings, directory)?;
     authenticator.start_health_checks();
@@ -286,13 +291,14 @@ async fn prepare_and_bind(
 async fn prepare(
     settings: &Settings,
     broker: &Broker,
+    revisions: &mut FileRevisions,
     first_user: &FirstUser,
 ) -> Result<(), Failure> {
     broker.set_shared_settings(settings::shared_values(settings));
     broker
         .name_cluster(settings.node.cluster_name.clone())
         .await;
-    first_run::apply_defaults(broker, wiring::defaults(settings))
+    first_run::apply_defaults(broker, revisions, wiring::defaults(settings))
         .await
         .map_err(Failure::Prepare)?;
     let definitions = &settings.definitions;
@@ -300,9 +306,11 @@ async fn prepare(
         first_run::begin(broker).await.map_err(Failure::Prepare)?;
     }
     let imported = match &definitions.path {
-        Some(path) => boot_definitions::import(broker, path, definitions.skip_if_unchanged)
-            .await?
-            .then_some(path.as_path()),
+        Some(path) => {
+            boot_definitions::import(broker, revisions, path, definitions.skip_if_unchanged)
+                .await?
+                .then_some(path.as_path())
+        }
         None => None,
     };
     first_run::populate(broker, first_user, &settings.auth, imported)

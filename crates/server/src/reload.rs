@@ -2,7 +2,8 @@
 //!
 //! SIGHUP and the HTTP API call [`Reloader::reload_all`]. [`Reloader::poll`] runs periodically and
 //! reloads the files that have changed. Each of the three kinds is validated as a whole, and is
-//! applied either completely or not at all.
+//! applied either completely or not at all, except that policies wait for their virtual host. In a
+//! cluster, `revisions` decides whether files may be applied.
 //!
 //! A *live* setting is one that can change at run time (see [`live_keys`]). Those that concern
 //! connections apply to clients that connect afterwards. Changes to all other settings are reported
@@ -12,15 +13,17 @@
 //! to the log line or the event finds the same outcome in the HTTP API and the metrics.
 
 mod blank_files;
+mod cluster_state;
 mod debounce;
 mod fingerprints;
 mod live_keys;
+mod missing_vhosts;
 
 use std::path::{Path, PathBuf};
 
 use amqp_server::LiveOptions;
 use auth::Authenticator;
-use bridge::{Bridges, FileParameter};
+use bridge::Bridges;
 use broker::Broker;
 use broker::admin::{AuditScope, ReloadEvent};
 use broker_core::Refusal;
@@ -33,11 +36,13 @@ use tokio::sync::oneshot;
 
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
-use crate::links::{link_files_fingerprint, read_link_files};
+use crate::links::{LinkFiles, link_files_fingerprint, read_link_files};
 use crate::logging::LogLevel;
+use crate::revisions::{FileRevisions, FileSet, Revision};
 use crate::vhost_defaults::VhostDefaults;
-use crate::{config_warnings, first_run, systemd, wiring};
+use crate::{config_warnings, systemd, wiring};
 use blank_files::{BlankFiles, removes_any};
+use cluster_state::PendingFiles;
 use debounce::ChangeDetector;
 use fingerprints::{
     certificates_fingerprint, configuration_fingerprint, new_defaults_fingerprint,
@@ -101,6 +106,8 @@ pub(crate) struct Reloader<'a> {
     /// The policies that this node applied, and the last metadata version in which they were in
     /// effect.
     applied_policies: Option<(PolicyFiles, u64)>,
+    revisions: FileRevisions,
+    pending: PendingFiles,
 }
 
 impl<'a> Reloader<'a> {
@@ -110,6 +117,7 @@ impl<'a> Reloader<'a> {
         loaded: &LoadedSettings,
         components: LiveComponents,
         requests: ReloadRequests,
+        revisions: FileRevisions,
     ) -> Self {
         let settings = loaded.settings.clone();
         requests.update_status(|status| {
@@ -134,6 +142,8 @@ impl<'a> Reloader<'a> {
             is_configuration_waiting_for_tls: false,
             pending_policies: None,
             applied_policies: None,
+            revisions,
+            pending: PendingFiles::new(),
         }
     }
 
@@ -144,12 +154,13 @@ impl<'a> Reloader<'a> {
 
     /// Sets the links that receive the shovels and upstreams of each reload. Reports a blank file
     /// whose links the start has kept.
-    pub(crate) fn set_links(&mut self, links: Bridges) {
+    pub(crate) async fn set_links(&mut self, links: Bridges) {
         self.links = Some(links);
         match self.read_links(&self.settings, self.blank_files.of_configuration()) {
-            Ok(parameters) => self.apply_links(parameters),
+            Ok(files) => self.accept_links(files),
             Err(errors) => self.report_configuration_errors(errors.into_iter()),
         }
+        self.apply_pending().await;
     }
 
     /// Reads the files of shovels and upstreams. A blank one is an error while it has links.
@@ -158,7 +169,7 @@ impl<'a> Reloader<'a> {
         &self,
         settings: &Settings,
         blank_configuration: &[BlankFile],
-    ) -> Result<Vec<FileParameter>, Vec<String>> {
+    ) -> Result<LinkFiles, Vec<String>> {
         let blank_configuration = if self.has_accepted_links {
             &[][..]
         } else {
@@ -177,17 +188,16 @@ impl<'a> Reloader<'a> {
         }
         errors.dedup();
         if errors.is_empty() {
-            Ok(files.parameters)
+            Ok(files)
         } else {
             Err(errors)
         }
     }
 
-    fn apply_links(&mut self, parameters: Vec<FileParameter>) {
-        if let Some(links) = &self.links {
-            links.set_file_parameters(parameters);
-            self.has_accepted_links = true;
-        }
+    fn accept_links(&mut self, files: LinkFiles) {
+        self.pending.links = files;
+        self.pending.due.insert(FileSet::Links);
+        self.has_accepted_links = true;
     }
 
     /// Waits for a reload request from the HTTP API. This method is cancel safe.
@@ -223,6 +233,7 @@ impl<'a> Reloader<'a> {
         self.policies
             .mark_read(policies_fingerprint(&self.settings));
         self.read_policies().await;
+        self.apply_pending().await;
         systemd::ready();
     }
 
@@ -264,10 +275,16 @@ impl<'a> Reloader<'a> {
         } else {
             self.detect_policy_conflict();
         }
+        self.apply_pending().await;
     }
 
-    /// Reports an error if another node of the cluster has applied different policy files.
+    /// Reports an error if the policies have changed without a new revision, as they do by the files
+    /// of a node of release 0.3.0.
     fn detect_policy_conflict(&mut self) {
+        if self.revisions.differs(FileSet::Policies) {
+            self.applied_policies = None;
+            self.pending.superseded.insert(FileSet::Policies);
+        }
         let Some((files, version)) = &mut self.applied_policies else {
             return;
         };
@@ -281,6 +298,10 @@ impl<'a> Reloader<'a> {
         };
         if !same {
             self.applied_policies = None;
+            // The revision is recorded before the policies change, possibly just now.
+            if self.revisions.differs(FileSet::Policies) {
+                return;
+            }
             let fault =
                 "another node has applied different policy files; give all nodes the same files";
             let summary = "this node's policy files are no longer in effect";
@@ -331,8 +352,8 @@ impl<'a> Reloader<'a> {
         {
             self.link_files.mark_read(link_files_fingerprint(&wanted));
         }
-        let link_parameters = match self.read_links(&wanted, &loaded.blank_files) {
-            Ok(parameters) => parameters,
+        let link_files = match self.read_links(&wanted, &loaded.blank_files) {
+            Ok(files) => files,
             Err(errors) => return self.report_configuration_errors(errors.into_iter()),
         };
         if let Err(error) = self.components.reload_tls(&wanted) {
@@ -347,7 +368,7 @@ impl<'a> Reloader<'a> {
             .set_policy(wiring::auth_policy(&wanted));
         let amqp = DescriptorBudget::of_process().limit_amqp(wiring::amqp_options(&wanted));
         self.components.amqp.set(amqp);
-        self.apply_defaults(&wanted);
+        self.pending.due.insert(FileSet::Defaults);
         self.set_alarm_limits(&wanted);
         self.components
             .broker
@@ -355,7 +376,7 @@ impl<'a> Reloader<'a> {
         self.components
             .broker
             .set_shared_settings(settings::shared_values(&wanted));
-        self.apply_links(link_parameters);
+        self.accept_links(link_files);
         self.are_policies_due |= self.blank_files.set_configuration(&loaded);
         self.requests.set_settings(wiring::masked(&wanted));
         self.settings = wanted;
@@ -396,18 +417,6 @@ impl<'a> Reloader<'a> {
         if wanted.storage != self.settings.storage {
             broker.set_disk_limits(limits.store_limit_bytes, limits.temp_limit_bytes);
         }
-    }
-
-    /// Applies the new queue defaults in the background. They take effect once the change is
-    /// logged, and nothing needs to wait for that.
-    fn apply_defaults(&self, wanted: &Settings) {
-        let broker = self.components.broker.clone();
-        let defaults = wiring::defaults(wanted);
-        tokio::spawn(async move {
-            if let Err(refusal) = first_run::apply_defaults(&broker, defaults).await {
-                tracing::error!(%refusal, "failed to update the queue defaults");
-            }
-        });
     }
 
     fn read_certificates(&self) {
@@ -463,11 +472,10 @@ impl<'a> Reloader<'a> {
 
     async fn apply_policies(&mut self, files: PolicyFiles) {
         self.pending_policies = None;
-        let broker = &self.components.broker;
-        if self.settings.policies.path.is_none() && !self.settings.cluster.nodes.is_empty() {
-            // This node has no policy files, so leave those applied by other nodes unchanged.
-            self.applied_policies = None;
-            return self.report_policies_loaded(&files);
+        let (broker, set) = (self.components.broker.clone(), FileSet::Policies);
+        let is_clustered = broker.cluster_node().is_some();
+        if is_clustered && self.settings.policies.path.is_none() {
+            return self.keep_policies_of_other_nodes(&files);
         }
         let accepted = self
             .blank_files
@@ -475,48 +483,72 @@ impl<'a> Reloader<'a> {
         if let Err(errors) = accepted {
             return self.report_policy_errors(POLICIES_REFUSED, errors);
         }
+        let has_contents = files.files.len() > files.blank_files.len();
+        if is_clustered && !has_contents && !self.revisions.has_files(set) {
+            return self.keep_policies_of_other_nodes(&files);
+        }
         self.applied_policies = None;
         let is_empty = files.policies.is_empty() && files.defaults.is_empty();
+        let revision = if is_empty {
+            Revision::empty()
+        } else {
+            Revision::of(&(&files.policies, &files.defaults))
+        };
+        let admission = self.revisions.admit(set, revision).await;
+        let refusal = admission.as_ref().err().map(ToString::to_string);
+        let is_admitted = self.pending.note(set, admission);
+        self.report_superseded();
+        if let Some(refusal) = refusal {
+            return self.report_policy_errors(POLICIES_REFUSED, vec![refusal]);
+        }
+        if !is_admitted {
+            return self
+                .requests
+                .update_status(|status| status.policies.faults.clear());
+        }
         if is_empty && !removes_any(&files, &broker.metadata()) {
             return self.report_policies_loaded(&files);
         }
         let version = broker.metadata().version();
-        let change = MetadataChange::ReplaceFilePolicies {
-            policies: files.policies.clone(),
-            defaults: files.defaults.clone(),
+        let (applicable, missing) = missing_vhosts::split(&files, &broker.metadata());
+        let replaced = match &applicable {
+            Some(applicable) => replace_policies(&broker, applicable).await,
+            None => Ok(()),
         };
-        if let Some(warning) = config_warnings::of_federation_keys(&change) {
-            tracing::warn!("{warning}");
-        }
-        let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
-        match scope.run(broker.apply(&change)).await {
-            Ok(outcome) => {
+        let waits = !missing.is_empty()
+            || matches!(
+                replaced,
+                Err(Refusal::VhostNotFound { .. } | Refusal::UpgradeUnfinished { .. })
+            );
+        match replaced {
+            Ok(()) if missing.is_empty() => {
                 self.report_policies_loaded(&files);
-                tracing::info!(
-                    policies = files.policies.len(),
-                    changes = outcome.events.len(),
-                    "policy files applied"
-                );
                 self.applied_policies = Some((files, broker.metadata().version()));
+                return;
             }
-            Err(refusal) => {
-                let fault = match &refusal {
-                    Refusal::VhostNotFound { vhost } => format!(
-                        "the policy files refer to virtual host {:?}, which does not exist; they \
-                         will be applied when it is created",
-                        vhost.as_str()
-                    ),
-                    other => other.to_string(),
+            Ok(()) => {
+                let held = match applicable {
+                    Some(_) => "its policies will be applied when it is created",
+                    None => "no policy is applied until it is created or its name is corrected",
                 };
-                self.report_policy_errors(POLICIES_REFUSED, vec![fault]);
-                if matches!(
-                    refusal,
-                    Refusal::VhostNotFound { .. } | Refusal::UpgradeUnfinished { .. }
-                ) {
-                    self.pending_policies = Some((files, version));
-                }
+                let faults = missing.iter().map(|vhost| {
+                    let name = vhost.as_str();
+                    format!("the policy files refer to virtual host {name:?}, which does not exist; {held}")
+                });
+                self.report_policy_errors("some policies are not in effect", faults.collect());
             }
+            Err(refusal) => self.report_policy_errors(POLICIES_REFUSED, vec![refusal.to_string()]),
         }
+        if waits {
+            self.pending_policies = Some((files, version));
+        }
+    }
+
+    fn keep_policies_of_other_nodes(&mut self, files: &PolicyFiles) {
+        self.applied_policies = None;
+        self.revisions.set_own(FileSet::Policies, None);
+        self.pending.superseded.remove(&FileSet::Policies);
+        self.report_policies_loaded(files);
     }
 
     fn report_policies_loaded(&self, files: &PolicyFiles) {
@@ -531,6 +563,33 @@ impl<'a> Reloader<'a> {
             .broker
             .emit_reload_event(ReloadEvent::PoliciesReloaded, &files_shown);
     }
+}
+
+/// Makes these the file policies of the broker. Nothing is proposed if they are in effect already,
+/// because a node that is cut off could otherwise undo a change when it is back.
+async fn replace_policies(broker: &Broker, files: &PolicyFiles) -> Result<(), Refusal> {
+    let change = MetadataChange::ReplaceFilePolicies {
+        policies: files.policies.clone(),
+        defaults: files.defaults.clone(),
+    };
+    if let Some(warning) = config_warnings::of_federation_keys(&change) {
+        tracing::warn!("{warning}");
+    }
+    let is_in_effect = broker
+        .metadata()
+        .has_file_policies(&files.policies, &files.defaults);
+    let changes = if is_in_effect {
+        0
+    } else {
+        let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
+        scope.run(broker.apply(&change)).await?.events.len()
+    };
+    tracing::info!(
+        policies = files.policies.len(),
+        changes,
+        "policy files applied"
+    );
+    Ok(())
 }
 
 fn display_paths(files: &[PathBuf]) -> Vec<String> {

@@ -7,7 +7,7 @@ use broker_core::audit::{self, Actor};
 use broker_core::metadata::{Metadata, MetadataChange, MetadataEvent};
 
 use super::Engine;
-use crate::metadata::ChangeOrigin;
+use crate::metadata::{ChangeOrigin, FILE_REVISIONS_PREFIX};
 use crate::stats::audit_scope::AuditScope;
 
 impl Engine {
@@ -69,13 +69,14 @@ impl Engine {
     }
 }
 
-/// Returns whether a change only tracks the broker's own progress, in creating the first user or
-/// in a shovel's stream. The same change by a user is recorded.
+/// Returns whether a change only tracks the broker's own progress, in creating the first user, in
+/// applying files or in a shovel's stream. The same change by a user is recorded.
 fn is_bookkeeping(change: &MetadataChange, actor: &Actor) -> bool {
     match change {
         MetadataChange::SetGlobalParameter { name, .. }
         | MetadataChange::ClearGlobalParameter { name } => {
             let is_progress = name.starts_with(Metadata::UNFINISHED_FIRST_USER)
+                || name.starts_with(FILE_REVISIONS_PREFIX)
                 || name.starts_with(Metadata::SHOVEL_POSITION_PREFIX);
             is_progress && *actor == Actor::BROKER
         }

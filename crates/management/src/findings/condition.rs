@@ -13,6 +13,8 @@ use broker_core::metadata::QueueRecord;
 use broker_core::queue::RemovalCounts;
 use broker_core::{ConsumerTag, QueueName, VhostName};
 
+use crate::options::reload::SupersededFiles;
+
 /// The kind of a problem. Causes come before their likely effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
@@ -29,6 +31,7 @@ pub(crate) enum Kind {
     AuthBackendFailing,
     CertificateExpiring,
     ReloadFailed,
+    FilesSuperseded,
     SettingsDiffer,
     DiskSaturated,
     NodeSlow,
@@ -49,7 +52,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 30] = [
+    pub(crate) const ALL: [Self; 31] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::ReplicaDiffers,
@@ -63,6 +66,7 @@ impl Kind {
         Self::AuthBackendFailing,
         Self::CertificateExpiring,
         Self::ReloadFailed,
+        Self::FilesSuperseded,
         Self::SettingsDiffer,
         Self::DiskSaturated,
         Self::NodeSlow,
@@ -98,6 +102,7 @@ impl Kind {
             Self::AuthBackendFailing => "auth-backend-failing",
             Self::CertificateExpiring => "certificate-expiring",
             Self::ReloadFailed => "reload-failed",
+            Self::FilesSuperseded => "files-superseded",
             Self::SettingsDiffer => "settings-differ",
             Self::DiskSaturated => "disk-saturated",
             Self::NodeSlow => "node-slow",
@@ -178,6 +183,7 @@ pub(crate) enum NodeCondition {
         expires_at_ms: u64,
         has_expired: bool,
     },
+    FilesSuperseded(SupersededFiles),
     ReloadFailed {
         first_error: String,
         errors: usize,
@@ -297,6 +303,7 @@ impl Condition {
                 NodeCondition::AuthBackendFailing(_) => Kind::AuthBackendFailing,
                 NodeCondition::CertificateExpiring { .. } => Kind::CertificateExpiring,
                 NodeCondition::ReloadFailed { .. } => Kind::ReloadFailed,
+                NodeCondition::FilesSuperseded(_) => Kind::FilesSuperseded,
                 NodeCondition::SettingsDiffer(_) => Kind::SettingsDiffer,
                 NodeCondition::DiskSaturated(_) => Kind::DiskSaturated,
                 NodeCondition::Slow(_) => Kind::NodeSlow,
@@ -338,6 +345,7 @@ impl Condition {
                 NodeCondition::ReplicaDiffers(all) => all.iter().any(|own| own.is_disputed),
                 NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,
                 NodeCondition::ReloadFailed { .. }
+                | NodeCondition::FilesSuperseded(_)
                 | NodeCondition::Drained
                 | NodeCondition::SettingsDiffer(_)
                 | NodeCondition::DiskSaturated(_)

@@ -13,12 +13,41 @@ use tokio::sync::{mpsc, oneshot};
 /// The maximum number of queued requests. Further requests get the current status immediately.
 const REQUESTS_MAX: usize = 16;
 
+/// How a node's files relate to those that are in effect in its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FileAgreement {
+    /// They are the same.
+    #[default]
+    InEffect,
+    /// The cluster has later ones.
+    Superseded,
+    /// The cluster has some, and the node has none.
+    Missing,
+}
+
+/// The agreement of each kind of file that changes the whole cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SupersededFiles {
+    /// The policy files.
+    pub policies: FileAgreement,
+    /// The files of shovels and federation upstreams.
+    pub links: FileAgreement,
+    /// The definitions that are imported at a start.
+    pub definitions: FileAgreement,
+}
+
+const POLICIES_SUPERSEDED: &str =
+    "another node has applied different policy files; give all nodes the same files";
+const LINKS_SUPERSEDED: &str =
+    "another node has applied different shovels or upstreams; give all nodes the same files";
+
 /// Requests reloads and reads the result of the last one. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ReloadHandle {
     requests: mpsc::Sender<oneshot::Sender<()>>,
     status: Arc<Mutex<ReloadStatus>>,
     settings: Arc<Mutex<Option<Value>>>,
+    superseded: Arc<Mutex<SupersededFiles>>,
 }
 
 /// The receiving end of a [`ReloadHandle`]: yields reload requests and publishes the status.
@@ -27,6 +56,7 @@ pub struct ReloadRequests {
     requests: mpsc::Receiver<oneshot::Sender<()>>,
     status: Arc<Mutex<ReloadStatus>>,
     settings: Arc<Mutex<Option<Value>>>,
+    superseded: Arc<Mutex<SupersededFiles>>,
 }
 
 /// Creates both ends of the reload channel.
@@ -37,19 +67,40 @@ pub fn reload_channel() -> (ReloadHandle, ReloadRequests) {
         requests: sender,
         status: status.clone(),
         settings: Arc::default(),
+        superseded: Arc::default(),
     };
     let requests = ReloadRequests {
         requests,
         status,
         settings: reload_handle.settings.clone(),
+        superseded: reload_handle.superseded.clone(),
     };
     (reload_handle, requests)
 }
 
 impl ReloadHandle {
-    /// Returns the result of the most recent load.
+    /// Returns the result of the most recent load. Superseded files count as faults.
     pub fn status(&self) -> ReloadStatus {
+        let (mut status, superseded) = (self.load_status(), self.superseded());
+        if superseded.policies == FileAgreement::Superseded {
+            status.policies.faults.push(POLICIES_SUPERSEDED.to_owned());
+        }
+        if superseded.links == FileAgreement::Superseded {
+            status
+                .configuration
+                .faults
+                .push(LINKS_SUPERSEDED.to_owned());
+        }
+        status
+    }
+
+    /// Like [`Self::status`], with only the errors in the files themselves.
+    pub(crate) fn load_status(&self) -> ReloadStatus {
         self.status.lock().clone()
+    }
+
+    pub(crate) fn superseded(&self) -> SupersededFiles {
+        *self.superseded.lock()
     }
 
     /// Returns the settings in effect, or `None` while they are those of the start.
@@ -81,6 +132,11 @@ impl ReloadRequests {
     /// Replaces the settings that the API reports. Secrets must already be masked.
     pub fn set_settings(&self, settings: Value) {
         *self.settings.lock() = Some(settings);
+    }
+
+    /// Replaces the agreement of the files that the API reports.
+    pub fn set_superseded(&self, superseded: SupersededFiles) {
+        *self.superseded.lock() = superseded;
     }
 
     /// Updates the status that the API reports.

@@ -71,6 +71,9 @@ async fn export(query: ListQuery, headers: HeaderMap, State(api): State<Api>) ->
         let exporter = exporter(&api);
         let mut definitions = Definitions::of_cluster(&api.broker().metadata(), &exporter);
         omit_default_dead_letter_queues(&api, &mut definitions);
+        if let Some(parameters) = &mut definitions.global_parameters {
+            parameters.retain(|own| !own.name.starts_with(broker::FILE_REVISIONS_PREFIX));
+        }
         export_response(&definitions, &query, &headers)
     })
     .await

@@ -267,6 +267,7 @@ async fn global_list(caller: Caller, query: ListQuery, State(api): State<Api>) -
     let rows = metadata
         .global_parameters()
         .filter(|(name, _)| caller.is_administrator() || !is_internal(name))
+        .filter(|(name, _)| !name.starts_with(broker::FILE_REVISIONS_PREFIX))
         .map(|(name, value)| global(name, value));
     query.respond_unpaged(rows.collect(), render::json)
 }

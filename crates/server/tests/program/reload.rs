@@ -202,6 +202,25 @@ fn policies_wait_for_their_virtual_host() {
 }
 
 #[test]
+fn a_missing_virtual_host_holds_back_only_its_own_policies_unless_it_may_be_a_misspelling() {
+    let dir = temp_dir();
+    let file = dir.path().join("policies.yaml");
+    let of_vhosts = |names: &[&str]| {
+        let policy = "{policies: [{name: limit, pattern: q, definition: {max-length: 5}}]}";
+        let vhosts = names.iter().map(|name| format!("  {name}: {policy}\n"));
+        format!("vhosts:\n{}", String::from_iter(vhosts))
+    };
+    fs::write(&file, of_vhosts(&["/", "later"])).expect("written");
+    let (_program, management) = start(&dir.path().join("data"), &file);
+    let status = || http(management, "GET", "/api/policies/%2F/limit", "").0;
+    assert_eq!(status(), 200);
+    fs::write(&file, of_vhosts(&["misspelled"])).expect("written");
+    let (code, refusal) = http(management, "POST", "/api/reload", "");
+    assert!(code == 400 && refusal.contains("misspelled"), "{refusal}");
+    assert_eq!(status(), 200);
+}
+
+#[test]
 fn a_mounted_directory_whose_link_is_turned_is_read_again() {
     let dir = temp_dir();
     let mounted = dir.path().join("mounted");

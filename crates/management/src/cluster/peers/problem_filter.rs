@@ -47,6 +47,7 @@ impl ProblemFilter {
                         | Kind::CertificateExpiring
                         | Kind::ClockDiffers
                         | Kind::FilesDamaged
+                        | Kind::FilesSuperseded
                         | Kind::NodeDrained
                         | Kind::ReloadFailed
                         | Kind::ReplicaDiffers

@@ -181,6 +181,13 @@ impl Audience<'_> {
                 "correct the file; until then the previous settings stay in effect",
                 None,
             ),
+            NodeCondition::FilesSuperseded(files) => (
+                "does not have the files that are in effect in the cluster",
+                super::setting_checks::superseded_cause(*files),
+                "give all nodes the same files; to go back to earlier ones, change them on a running \
+                 node that has the current ones, or restart a majority with them",
+                None,
+            ),
             NodeCondition::SettingsDiffer(differences) => (
                 "differs from other nodes in settings that they should share",
                 super::setting_checks::cause(differences),

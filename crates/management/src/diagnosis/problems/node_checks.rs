@@ -146,9 +146,17 @@ fn check_certificates(check: &mut Check<'_>) {
 
 fn check_reload(check: &mut Check<'_>) {
     let api = check.api;
-    let Some(status) = api.reload_handle().map(|handle| handle.status()) else {
+    let Some(handle) = api.reload_handle() else {
         return;
     };
+    let (status, superseded) = (handle.load_status(), handle.superseded());
+    if superseded != Default::default() {
+        add(
+            check,
+            api.node(),
+            NodeCondition::FilesSuperseded(superseded),
+        );
+    }
     let mut errors = status.configuration.faults;
     errors.extend(status.certificate_faults);
     errors.extend(status.policies.faults);

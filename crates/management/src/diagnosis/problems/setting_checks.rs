@@ -5,6 +5,7 @@ use management_api::text::counted;
 
 use super::Check;
 use crate::findings::NodeCondition;
+use crate::options::reload::{FileAgreement, SupersededFiles};
 
 /// The maximum number of settings that a problem describes.
 const DESCRIBED_MAX: usize = 5;
@@ -29,6 +30,29 @@ pub(super) fn cause(differences: &[SettingDifference]) -> String {
         parts.push(format!("and {more}"));
     }
     parts.join("; ")
+}
+
+/// Returns the cause of the problem with files: each kind that is superseded or missing.
+pub(super) fn superseded_cause(files: SupersededFiles) -> String {
+    let kinds = [
+        (files.policies, "policy files", "`vhosts: {}`"),
+        (
+            files.links,
+            "files of shovels and upstreams",
+            "an empty list",
+        ),
+        (files.definitions, "definitions", ""),
+    ];
+    let parts = kinds
+        .into_iter()
+        .filter_map(|(agreement, name, nothing)| match agreement {
+            FileAgreement::InEffect => None,
+            FileAgreement::Superseded => Some(format!("another node has applied later {name}")),
+            FileAgreement::Missing => Some(format!(
+                "it has no {name}, which removes nothing; a file with {nothing} does"
+            )),
+        });
+    Vec::from_iter(parts).join(". ")
 }
 
 fn describe(difference: &SettingDifference) -> String {

@@ -1,0 +1,159 @@
+//! Keeps a node's files from rolling its cluster back.
+//!
+//! For each [`FileSet`], global parameters hold the revisions that the cluster has applied, and the one
+//! that each node has. `rule` decides from them. A revision is recorded before it is applied, so a node
+//! that crashes in between applies it at its next start. A standalone node records nothing.
+
+mod rule;
+
+use std::collections::BTreeMap;
+
+use broker::{Broker, FILE_REVISIONS_PREFIX};
+use broker_core::policy_value::PolicyValue;
+use broker_core::{Metadata, MetadataChange, Refusal};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub(crate) use self::rule::Revision;
+use self::rule::{History, NodeRevision, Occasion};
+
+/// Local files that change the state of the whole cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FileSet {
+    Policies,
+    /// Shovels and federation upstreams.
+    Links,
+    Definitions,
+    /// The settings that have one value for the cluster.
+    Defaults,
+}
+
+impl FileSet {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Policies => "policies",
+            Self::Links => "links",
+            Self::Definitions => "definitions",
+            Self::Defaults => "defaults",
+        }
+    }
+
+    fn history_parameter(self) -> String {
+        format!("{FILE_REVISIONS_PREFIX}{}", self.name())
+    }
+
+    fn node_parameter(self, node: u64) -> String {
+        format!("{}.{node}", self.history_parameter())
+    }
+}
+
+/// The revisions of this node's files.
+pub(crate) struct FileRevisions {
+    broker: Broker,
+    /// What this run has read of each set. `None` stands for no files.
+    own: BTreeMap<FileSet, Option<Revision>>,
+}
+
+impl FileRevisions {
+    pub(crate) fn new(broker: Broker) -> Self {
+        Self {
+            broker,
+            own: BTreeMap::new(),
+        }
+    }
+
+    /// Records that this node has this revision, and returns whether it may apply it.
+    ///
+    /// # Errors
+    /// The cluster could not record it. The call can be repeated.
+    pub(crate) async fn admit(
+        &mut self,
+        set: FileSet,
+        revision: Revision,
+    ) -> Result<bool, Refusal> {
+        let Some(node) = self.broker.cluster_node() else {
+            return Ok(true);
+        };
+        self.broker.caught_up().await;
+        let occasion = match self.own.get(&set) {
+            Some(Some(before)) if *before != revision => Occasion::Edit,
+            // Earlier files that appear may be those of a volume that was mounted late.
+            Some(None) if !self.history(set).has_applied(&revision) => Occasion::Edit,
+            _ => Occasion::Start,
+        };
+        let before: Option<NodeRevision> = self.read(&set.node_parameter(node));
+        let own = self.history(set).record(before.as_ref(), &revision);
+        if before.as_ref() != Some(&own) {
+            self.write(set.node_parameter(node), &own).await?;
+        }
+        // Of two nodes that start at once, the later one to write sees both records.
+        let mut nodes = BTreeMap::from([(node, own.clone())]);
+        for other in self.broker.cluster_nodes() {
+            let record = self.read(&set.node_parameter(other.node));
+            nodes.extend(record.map(|record| (other.node, record)));
+        }
+        let mut history = self.history(set);
+        // A node removes only its own links, so each may have files of its own.
+        let is_admitted = history.admits(&own, &nodes, occasion)
+            || set == FileSet::Links && !history.has_applied(&revision);
+        if !is_admitted {
+            tracing::warn!(
+                files = set.name(),
+                "this node's files are not applied, because the cluster has later ones; give all \
+                 nodes the same files"
+            );
+        } else if history.current() != Some(&revision) {
+            history.push(revision.clone());
+            self.write(set.history_parameter(), &history).await?;
+        }
+        self.set_own(set, Some(revision));
+        Ok(is_admitted)
+    }
+
+    /// Notes what this node has, without offering it to the cluster.
+    pub(crate) fn set_own(&mut self, set: FileSet, revision: Option<Revision>) {
+        self.own.insert(set, revision);
+    }
+
+    /// Returns whether this node had files when it last looked.
+    pub(crate) fn has_files(&self, set: FileSet) -> bool {
+        self.own(set).is_some()
+    }
+
+    pub(crate) fn own(&self, set: FileSet) -> Option<&Revision> {
+        self.own.get(&set)?.as_ref()
+    }
+
+    /// Returns whether other files than this node's are in effect. No files equal empty ones.
+    pub(crate) fn differs(&self, set: FileSet) -> bool {
+        let Some(own) = self.own.get(&set) else {
+            return false;
+        };
+        let own = own.clone().unwrap_or_else(Revision::empty);
+        let history = self.history(set);
+        history.current().is_some_and(|current| *current != own)
+    }
+
+    fn history(&self, set: FileSet) -> History {
+        self.read(&set.history_parameter()).unwrap_or_default()
+    }
+
+    fn read<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        serde_json::from_str(text_of(&self.broker.metadata(), name)?).ok()
+    }
+
+    async fn write(&self, name: String, value: &impl Serialize) -> Result<(), Refusal> {
+        let json = serde_json::to_string(value).expect("numbers and strings can be encoded");
+        let change = MetadataChange::SetGlobalParameter {
+            name: name.into(),
+            value: PolicyValue::text(json),
+        };
+        self.broker.apply(&change).await.map(drop)
+    }
+}
+
+/// Returns the text of a global parameter.
+pub(crate) fn text_of<'a>(metadata: &'a Metadata, name: &str) -> Option<&'a str> {
+    let mut parameters = metadata.global_parameters();
+    parameters.find(|(own, _)| *own == name)?.1.as_text()
+}

@@ -1,0 +1,191 @@
+//! A node that starts with earlier files, or with none, does not roll its cluster back.
+
+use std::fs;
+use std::time::Duration;
+
+use integration_tests::{QueueSpec, expect_after, expect_soon};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::local_cluster::{NODES, TestCluster, name_of};
+
+/// The last check of a node may be a second old.
+const FOUND_AFTER: Duration = Duration::from_secs(1);
+
+/// Three nodes, each with a directory of its own for its files.
+struct Rollout {
+    cluster: TestCluster,
+    dir: TempDir,
+    /// The setting that names the file, and the file's name.
+    file: (&'static str, &'static str),
+}
+
+impl Rollout {
+    fn start(key: &'static str, name: &'static str, text: &str) -> Self {
+        let mut rollout = Self {
+            cluster: TestCluster::start(),
+            dir: tempfile::tempdir().expect("There is a temporary directory."),
+            file: (key, name),
+        };
+        for node in 1..=NODES {
+            fs::create_dir(rollout.dir.path().join(node.to_string())).expect("It is writable.");
+            rollout.restart_with(node, text);
+        }
+        rollout
+    }
+
+    fn path(&self, node: u64) -> std::path::PathBuf {
+        self.dir.path().join(node.to_string()).join(self.file.1)
+    }
+
+    fn write(&self, node: u64, text: &str) {
+        fs::write(self.path(node), text).expect("It is writable.");
+    }
+
+    fn stop(&mut self, node: u64) {
+        self.cluster.terminate_nodes(&[node]);
+    }
+
+    /// Starts a stopped node with the files that it has. Policies are read from the whole directory.
+    fn resume(&mut self, node: u64) {
+        let mut path = self.path(node);
+        if self.file.0 == "policies.path" {
+            path.pop();
+        }
+        let setting = format!("{}={}", self.file.0, path.display());
+        self.cluster.restart_with(node, &["--set", &setting]);
+    }
+
+    fn restart_with(&mut self, node: u64, text: &str) {
+        self.stop(node);
+        self.write(node, text);
+        self.resume(node);
+    }
+
+    #[track_caller]
+    fn expect_superseded(&self, nodes: &[u64]) {
+        let wanted = Vec::from_iter(nodes.iter().map(|node| json!(name_of(*node))));
+        expect_after(FOUND_AFTER, "the nodes with other files", &wanted, || {
+            let problems = self.cluster.http(1).problems("files-superseded");
+            let mut names =
+                Vec::from_iter(problems.iter().map(|own| own["object"]["name"].clone()));
+            names.sort_by_key(Value::to_string);
+            names
+        });
+        assert_eq!(self.cluster.http(1).problems("reload-failed"), [""; 0]);
+    }
+}
+
+fn policy(max_length: u64) -> String {
+    let policy = json!({"name": "p", "pattern": "^q$", "definition": {"max-length": max_length}});
+    json!({"vhosts": {"/": {"policies": [policy]}}}).to_string()
+}
+
+fn max_length(rollout: &Rollout) -> Option<u64> {
+    rollout.cluster.http(1).get("/api/policies/%2F")[0]["definition"]["max-length"].as_u64()
+}
+
+#[test]
+fn earlier_or_missing_policy_files_are_not_applied_by_a_start() {
+    let mut rollout = Rollout::start("policies.path", "p.yml", &policy(2));
+    let channel = rollout.cluster.channel(1);
+    channel.declare(&QueueSpec::quorum("q"));
+    rollout.cluster.expect_voters(["q".to_owned()].into_iter());
+    rollout.stop(3);
+    for node in [1, 2] {
+        rollout.write(node, &policy(100));
+    }
+    expect_soon("the new limit", &Some(100), || max_length(&rollout));
+    channel.put_all("q", ["a", "b", "c", "d"]);
+
+    rollout.resume(3);
+    rollout.expect_superseded(&[3]);
+    let reload = rollout.cluster.http(3).send("POST", "/api/reload", None);
+    reload.expect_status(400);
+    rollout.write(3, &policy(100));
+    rollout.expect_superseded(&[]);
+
+    rollout.restart_with(3, &policy(2));
+    rollout.expect_superseded(&[3]);
+    rollout.stop(3);
+    fs::remove_file(rollout.path(3)).expect("It exists.");
+    rollout.resume(3);
+    rollout.expect_superseded(&[3]);
+    assert_eq!(max_length(&rollout), Some(100));
+    channel.expect_ready("q", 4);
+    let exported = rollout.cluster.http(1).get("/api/definitions").to_string();
+    assert!(!exported.contains("revisions"), "{exported}");
+}
+
+#[test]
+fn a_revert_is_applied_by_a_reload_and_by_a_rolling_restart_of_a_majority() {
+    let mut rollout = Rollout::start("policies.path", "p.yaml", &policy(10));
+    for limit in [20, 10, 30] {
+        (1..=NODES).for_each(|node| rollout.write(node, &policy(limit)));
+        expect_soon("the limit", &Some(limit), || max_length(&rollout));
+        rollout.expect_superseded(&[]);
+    }
+    rollout.restart_with(3, &policy(20));
+    assert_eq!(max_length(&rollout), Some(30));
+    rollout.restart_with(2, &policy(20));
+    assert_eq!(max_length(&rollout), Some(20));
+    rollout.expect_superseded(&[1]);
+    rollout.restart_with(1, &policy(20));
+    rollout.expect_superseded(&[]);
+}
+
+#[test]
+fn earlier_definitions_do_not_bring_a_deleted_user_back() {
+    let users = |name: &str| {
+        json!({"users": [{"name": name, "password": "secret", "tags": ["administrator"]}]})
+            .to_string()
+    };
+    let mut rollout = Rollout::start("definitions.path", "d.json", &users("former"));
+    rollout.write(2, &users("present"));
+    rollout.restart_with(1, &users("present"));
+    rollout.cluster.http(1).remove_user("former");
+    rollout.restart_with(3, &users("former"));
+    rollout.expect_superseded(&[3]);
+    let status = |name| {
+        rollout
+            .cluster
+            .http(1)
+            .status(&format!("/api/users/{name}"))
+    };
+    assert_eq!(["former", "present"].map(status), [404, 200]);
+    rollout.write(3, &users("present"));
+    rollout.expect_superseded(&[]);
+}
+
+#[test]
+fn an_earlier_file_of_shovels_does_not_replace_a_later_shovel() {
+    let shovel = |target: &str| {
+        let value = json!({
+            "name": "s", "src-uri": "amqp://", "src-queue": "source",
+            "dest-uri": "amqp://", "dest-queue": target,
+        });
+        json!({"shovels": [value]}).to_string()
+    };
+    let target = |rollout: &Rollout| rollout.cluster.http(1).shovel_status()["dest_queue"].clone();
+    let mut rollout = Rollout::start("shovels.path", "s.yaml", &shovel("former"));
+    rollout.stop(3);
+    for node in [1, 2] {
+        rollout.write(node, &shovel("present"));
+    }
+    expect_soon("the new target", &json!("present"), || target(&rollout));
+    rollout.resume(3);
+    rollout.expect_superseded(&[3]);
+    expect_soon("the same target", &json!("present"), || target(&rollout));
+    rollout.write(3, &shovel("present"));
+    rollout.expect_superseded(&[]);
+}
+
+#[test]
+fn a_restart_with_earlier_defaults_keeps_the_later_ones() {
+    let mut cluster = TestCluster::start();
+    cluster.terminate_nodes(&[1]);
+    cluster.restart_with(1, &["--set", "node.default_queue_type=quorum"]);
+    cluster.stop_and_start(3);
+    cluster.channel(3).declare(&QueueSpec::durable("q"));
+    assert_eq!(cluster.http(3).get("/api/queues/%2F/q")["type"], "quorum");
+}
