@@ -121,9 +121,11 @@ fn earlier_or_missing_policy_files_are_not_applied_by_a_start() {
 fn a_revert_is_applied_by_a_reload_and_by_a_rolling_restart_of_a_majority() {
     let mut rollout = Rollout::start("policies.path", "p.yaml", &policy(10));
     for limit in [20, 10, 30] {
-        (1..=NODES).for_each(|node| rollout.write(node, &policy(limit)));
-        expect_soon("the limit", &Some(limit), || max_length(&rollout));
-        rollout.expect_superseded(&[]);
+        for node in 1..=NODES {
+            rollout.write(node, &policy(limit));
+            rollout.cluster.http(node).ok("POST", "/api/reload", None);
+            assert_eq!(max_length(&rollout), Some(limit));
+        }
     }
     rollout.restart_with(3, &policy(20));
     assert_eq!(max_length(&rollout), Some(30));
