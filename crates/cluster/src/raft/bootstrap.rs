@@ -502,6 +502,11 @@ impl Bootstrap {
     /// Returns whether this member may vote for a candidate whose log ends at `last`. If it is
     /// behind, it may only if all other members reply and none has a newer log.
     pub(super) async fn may_vote_for(&self, last: Option<LogId>) -> bool {
+        self.crash_start.on_vote_request(Instant::now());
+        self.may_elect(last).await
+    }
+
+    async fn may_elect(&self, last: Option<LogId>) -> bool {
         if self.may_vote() {
             return !self.crash_start.is_active() || self.may_vote_after_crash(last).await;
         }
@@ -534,7 +539,7 @@ impl Bootstrap {
 
     /// Returns whether this member may vote for itself.
     pub(super) async fn may_campaign(&self) -> bool {
-        self.may_vote_for(self.replica.log.last_log_id()).await
+        self.may_elect(self.replica.log.last_log_id()).await
     }
 
     /// Returns whether this member may accept and acknowledge entries from the leader with this

@@ -23,7 +23,7 @@ const NEWEST_LOG_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) struct CrashStart {
     is_active: AtomicBool,
-    /// When a majority first replied. No election can succeed before that.
+    /// When a majority first replied, or another member first asked for a vote.
     since: OnceLock<Instant>,
 }
 
@@ -37,6 +37,12 @@ impl CrashStart {
 
     pub(super) fn is_active(&self) -> bool {
         self.is_active.load(Ordering::Acquire)
+    }
+
+    /// Notes another member's request for a vote. This member's log may name members that are gone, so
+    /// a majority of those may never reply.
+    pub(super) fn on_vote_request(&self, now: Instant) {
+        self.since.get_or_init(|| now);
     }
 
     /// Call when this member has all committed entries.
@@ -87,6 +93,14 @@ mod tests {
         let later = start + 2 * NEWEST_LOG_WAIT;
         assert!(!rule.allows(log(7), &[log(7)], 2, later));
         assert!(rule.allows(log(7), &[log(7)], 2, later + SILENT_MEMBER_WAIT));
+    }
+
+    #[test]
+    fn a_candidate_gets_its_vote_although_the_members_in_the_log_are_gone() {
+        let (rule, start) = (CrashStart::new(true), Instant::now());
+        rule.on_vote_request(start);
+        assert!(!rule.allows(log(9), &[], 2, start));
+        assert!(rule.allows(log(9), &[], 2, start + SILENT_MEMBER_WAIT));
     }
 
     #[test]
