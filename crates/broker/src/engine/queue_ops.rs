@@ -12,7 +12,8 @@ use super::Engine;
 use crate::base::offload;
 use crate::client::connection_state::ConnectionState;
 use crate::format::batch::{self, IdList, RemovalRequest};
-use crate::queue::{Deferred, Queue, QueueRole};
+use crate::log::completion::Completion;
+use crate::queue::{Deferred, Queue, QueueDriver, QueueRole};
 
 impl Engine {
     /// Settles deliveries of a local channel. Returns false if the settlement has to wait for a
@@ -142,11 +143,23 @@ impl Engine {
         queue.detach(&self.context, channel, cause, deferred);
     }
 
-    /// Removes the ready messages of a queue that this node leads. Returns how many.
-    pub(crate) fn purge_local(&self, queue: &Arc<Queue>) -> u64 {
-        offload::in_place(queue.counts().messages(), || {
-            self.with_queue(queue, |deferred| queue.purge(&self.context, deferred))
-        })
+    /// Removes the ready messages of a queue that this node leads. If only this node stores them, it
+    /// waits until that is synced. Returns their number, or `None` if the write has failed.
+    pub(crate) async fn purge_local(&self, queue: &Arc<Queue>) -> Option<u64> {
+        let context = &self.context;
+        let messages = offload::in_place(queue.counts().messages(), || {
+            self.with_queue(queue, |deferred| queue.purge(context, deferred))
+        });
+        if let QueueDriver::Logged(group) = queue.driver {
+            let (waiter, synced) = Completion::waiter();
+            context
+                .groups
+                .stage_barrier(group, &context.write_backlog, waiter);
+            if synced.await.is_err() || context.failure.has_failed() {
+                return None;
+            }
+        }
+        Some(messages)
     }
 
     /// Applies a committed purge or discard of this batch, on any member.

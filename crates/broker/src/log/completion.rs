@@ -8,6 +8,7 @@ use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::RemovalBatchId;
 use super::republish_progress::RepublishProgress;
@@ -53,7 +54,26 @@ pub(crate) trait PeerReceipt: Send + Sync {
     fn record_loss(&self, _position: u32) {}
 }
 
+/// Tells a task that its batch has an outcome.
+struct CommitWaiter(Mutex<Option<oneshot::Sender<()>>>);
+
+impl PeerReceipt for CommitWaiter {
+    fn complete(&self, _position: u32, _outcome: PublishOutcome) {
+        if let Some(sender) = self.0.lock().take() {
+            // The node may be stopping.
+            let _ = sender.send(());
+        }
+    }
+}
+
 impl Completion {
+    /// Returns a completion, and a future that ends when it has an outcome.
+    pub(crate) fn waiter() -> (Self, oneshot::Receiver<()>) {
+        let (sender, outcome) = oneshot::channel();
+        let waiter = CommitWaiter(Mutex::new(Some(sender)));
+        (Self::Peer(Arc::new(waiter), 0), outcome)
+    }
+
     /// Returns the completion of a client's publish. `receipt` is set if the publish is part of a
     /// transaction commit.
     pub(crate) fn publish(

@@ -240,7 +240,11 @@ impl Node {
         }
         let purged = match &self.replication {
             Some(replication) => replication.purge(queue).await?,
-            None => self.engine.purge_local(queue),
+            None => self
+                .engine
+                .purge_local(queue)
+                .await
+                .ok_or(Refusal::Shutdown)?,
         };
         let action = Action::named("queue.purged", Some(&queue.vhost), &queue.name);
         let action = action.number("messages", purged);

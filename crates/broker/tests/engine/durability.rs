@@ -4,7 +4,7 @@ use broker::{Broker, BrokerOptions, OpenError, StorageError, StorageOptions};
 use broker_core::QueueName;
 use test_kit::wait::until;
 
-use crate::client::{Client, Sent, open, open_with, quorum, start_with_client, stop};
+use crate::client::{Client, Sent, id_of, open, open_with, quorum, start_with_client, stop};
 use crate::flow::policy;
 use crate::quorum::counts;
 use crate::streams::copy_files;
@@ -118,6 +118,26 @@ async fn an_ack_survives_a_crash_once_its_channel_has_closed() {
         client.channel.get(queue, false).await.unwrap();
         client.channel.ack(1, false).unwrap();
         client.channel.close().await;
+
+        let crashed = tempfile::tempdir().unwrap();
+        copy_files(dir.path(), crashed.path());
+        copy_files(&dir.path().join("journal"), &crashed.path().join("journal"));
+        let restarted = open(crashed.path()).await;
+        assert_eq!(Client::connect(&restarted).get("q").await, None);
+        broker.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operators_purge_survives_a_crash_once_it_is_answered() {
+    for arguments in [&quorum()[..], &[]] {
+        let (dir, broker, mut client) = start_with_client().await;
+        client.declare("q", true, arguments).await;
+        client.channel.confirm_select().unwrap();
+        client.publish("", "q", "purged");
+        client.channel.end_turn();
+        client.confirmed(1).await;
+        assert_eq!(broker.purge(id_of(&broker, "q")).await, Some(Ok(1)));
 
         let crashed = tempfile::tempdir().unwrap();
         copy_files(dir.path(), crashed.path());

@@ -11,16 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::Refusal;
-use broker_core::channel::PublishOutcome;
 use broker_core::queue::EntryId;
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::queue_ops::commit_removals;
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::format::batch::RemovalRequest;
-use crate::log::completion::{Completion, PeerReceipt};
+use crate::log::completion::Completion;
 use crate::queue::logged_removal::Selection;
 use crate::queue::{Queue, QueueDriver};
 use crate::replication::Replication;
@@ -29,28 +26,6 @@ use crate::replication::rpc::{Attempts, CallError, unknown_outcome};
 
 /// The most messages that one entry of a purge removes, so that it has 256 KiB.
 const PURGE_STEP_MESSAGES: usize = 32 << 10;
-
-/// Tells a task that its batch has an outcome.
-struct CommitWaiter(Mutex<Option<oneshot::Sender<()>>>);
-
-impl CommitWaiter {
-    fn completion() -> (Completion, oneshot::Receiver<()>) {
-        let (sender, outcome) = oneshot::channel();
-        (
-            Completion::Peer(Arc::new(Self(Mutex::new(Some(sender)))), 0),
-            outcome,
-        )
-    }
-}
-
-impl PeerReceipt for CommitWaiter {
-    fn complete(&self, _position: u32, _outcome: PublishOutcome) {
-        if let Some(sender) = self.0.lock().take() {
-            // The node may be stopping.
-            let _ = sender.send(());
-        }
-    }
-}
 
 impl Replication {
     /// Purges a queue, and returns how many messages it has lost.
@@ -132,16 +107,9 @@ impl Replication {
                 Err(error) => CallResponse::Error(error),
             };
         }
-        let messages = self.engine.purge_local(&queue);
-        if let QueueDriver::Logged(group) = queue.driver {
-            let (waiter, synced) = CommitWaiter::completion();
-            context
-                .groups
-                .stage_barrier(group, &context.write_backlog, waiter);
-            if synced.await.is_err() || context.failure.has_failed() {
-                return CallResponse::Error(WireError::OutcomeUnknown);
-            }
-        }
+        let Some(messages) = self.engine.purge_local(&queue).await else {
+            return CallResponse::Error(WireError::OutcomeUnknown);
+        };
         if !context.is_remote(&queue) && commit_removals(context, &queue).await.is_ok() {
             CallResponse::Purged { messages }
         } else {
@@ -219,7 +187,7 @@ impl Replication {
             self.engine.with_queue(queue, |deferred| {
                 queue.begin_removal(context, id, selection, deferred)
             })?;
-        let (waiter, outcome) = CommitWaiter::completion();
+        let (waiter, outcome) = Completion::waiter();
         context.groups.stage_removal(
             group,
             &context.write_backlog,

@@ -577,7 +577,11 @@ impl Channel {
         let queue = self.live_queue(&*self.accessible_queue(&queue)?)?;
         let scope = self.state.connection.audit_scope();
         let purged = scope.run(self.node.purge(&queue)).await?;
-        if let Some(group) = queue.driver.group() {
+        if let Some(group) = queue
+            .driver
+            .group()
+            .filter(|_| queue.driver.is_replicated())
+        {
             self.node.context().groups.channel_barrier(
                 group,
                 &self.node.context().write_backlog,
