@@ -1,27 +1,25 @@
 //! Validates the arguments of queues and consumers, and compares a redeclaration with the existing
 //! object.
 //!
-//! The table `ARGUMENTS` has one row per queue argument: the queue types that support it and the
-//! values it accepts. The `policy` module interprets the values and merges them into a queue's
-//! settings. [`ConsumerArguments::parse`] handles the arguments of `basic.consume`.
+//! `setting_table` has the queue types that support an argument and the values that it accepts. The
+//! `policy` module resolves the values into a queue's settings.
+//! [`ConsumerArguments::parse`] handles the arguments of `basic.consume`.
 
 mod equivalence;
+
+use std::sync::LazyLock;
 
 use amqp::{Table, Value};
 
 pub(crate) use equivalence::{compare_flag, compare_text, compare_value, is_same_argument};
 
 use crate::names::{QueueName, VhostName};
-use crate::policy::{
-    QPID_GROUP_HEADER, first_work_argument, ineffective_work_arguments, invalid_own_argument,
-    policy_key_shapes, retry_multiplier,
-};
+use crate::policy::{first_work_argument, ineffective_work_arguments, invalid_own_argument};
 use crate::policy_value::{ErlangBinary, PolicyValue};
 use crate::refusal::{ArgumentError, Refusal, Resource, Result, StreamError};
-use crate::setting_shapes::{SettingShape, ValueShape};
+use crate::setting_table::{Check, SETTINGS, Setting, Values};
 use crate::settings::{
-    ConsumerTimeoutAction, DeadLetterStrategy, DeliveryLimitCounts, FILTER_BYTES_RANGE,
-    LeaderLocator, Overflow, QueueKind, RETRY_MULTIPLIER_MAX, SEGMENT_BYTES_MAX, TIME_MS_MAX,
+    FILTER_BYTES_RANGE, LeaderLocator, QueueKind, RETRY_MULTIPLIER_MAX, SEGMENT_BYTES_MAX,
 };
 use crate::time::Millis;
 
@@ -54,191 +52,67 @@ pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 /// than quorum queues ignore it, and so does RabbitMQ.
 pub const QUORUM_CONSUMER_TIMEOUT: &str = "x-quorum-consumer-timeout";
 
-/// The values that an argument accepts.
-enum ArgumentCheck {
-    /// Any value.
-    Anything,
-    /// A work queue setting. See `check_work_queue_arguments`.
-    Work,
-    /// A boolean.
-    Bool,
-    /// For `x-dead-letter-routing-key`: a long string of any bytes. It requires
-    /// `x-dead-letter-exchange`.
-    DeadLetterRoutingKey,
-    /// An integer of at least 0.
-    NonNegative,
-    /// The name of a leader locator.
-    Locator,
-    /// An integer from 0 to 255.
-    Priority,
-    /// An integer of at least 1.
-    Positive,
-    /// Milliseconds, from 0 to ten years.
-    Time,
-    /// Milliseconds, from 1 to ten years.
-    TimeNotZero,
-    /// The only supported storage version, 2.
-    Version,
-    /// A number from 1 to `RETRY_MULTIPLIER_MAX`.
-    Multiplier,
-    /// An integer from 0 to 100.
-    Percent,
-    /// A string that the function accepts. For arguments that RabbitMQ does not have.
-    ExtensionKeyword(fn(&str) -> bool),
-    /// A string that the function accepts. Any other string causes the given error.
-    Keyword(fn(&str) -> bool, ArgumentError),
-}
+/// RabbitMQ's queue arguments, in the order in which it checks and compares them. SluiceMQ's own follow.
+// rabbitmq docs: queues, optional arguments
+const RABBITMQ_ORDER: [&str; 28] = [
+    "x-expires",
+    MESSAGE_TTL,
+    DEAD_LETTER_EXCHANGE,
+    DEAD_LETTER_ROUTING_KEY,
+    "x-dead-letter-strategy",
+    "x-max-length",
+    "x-max-length-bytes",
+    "x-max-in-memory-length",
+    "x-max-in-memory-bytes",
+    "x-max-priority",
+    "x-overflow",
+    "x-queue-mode",
+    "x-queue-version",
+    "x-single-active-consumer",
+    QUEUE_TYPE,
+    "x-delivery-limit",
+    CONSUMER_TIMEOUT,
+    "x-consumer-disconnected-timeout",
+    "x-delayed-retry-type",
+    "x-delayed-retry-min",
+    "x-delayed-retry-max",
+    "x-quorum-initial-group-size",
+    QUEUE_LEADER_LOCATOR,
+    QUEUE_MASTER_LOCATOR,
+    "x-initial-cluster-size",
+    MAX_AGE,
+    SEGMENT_BYTES,
+    FILTER_BYTES,
+];
 
-/// A queue argument, the queue types that support it, and its check.
+/// One name of a queue argument.
 struct ArgumentSpec {
     key: &'static str,
     kinds: &'static [QueueKind],
-    check: ArgumentCheck,
+    check: Check,
+    setting: &'static Setting,
 }
 
-const ALL: &[QueueKind] = &QueueKind::ALL;
-/// Classic and quorum queues.
-const BOTH: &[QueueKind] = &[QueueKind::Classic, QueueKind::Quorum];
-const CLASSIC: &[QueueKind] = &[QueueKind::Classic];
-const QUORUM: &[QueueKind] = &[QueueKind::Quorum];
-const STREAM: &[QueueKind] = &[QueueKind::Stream];
-
-const fn argument(
-    key: &'static str,
-    kinds: &'static [QueueKind],
-    check: ArgumentCheck,
-) -> ArgumentSpec {
-    ArgumentSpec { key, kinds, check }
-}
-
-fn is_overflow(word: &str) -> bool {
-    Overflow::parse(word).is_some()
-}
-
-fn is_max_age(word: &str) -> bool {
-    Millis::parse_age(word).is_some()
-}
-
-fn is_strategy(word: &str) -> bool {
-    DeadLetterStrategy::parse(word).is_some()
-}
-
-fn is_delivery_limit_counts(word: &str) -> bool {
-    DeliveryLimitCounts::parse(word).is_some()
-}
-
-fn is_timeout_action(word: &str) -> bool {
-    ConsumerTimeoutAction::parse(word).is_some()
-}
-
-/// The known queue arguments, in the order in which RabbitMQ checks and compares them.
-// rabbitmq docs: queues, optional arguments
-const ARGUMENTS: &[ArgumentSpec] = &[
-    argument("x-expires", BOTH, ArgumentCheck::TimeNotZero),
-    argument(MESSAGE_TTL, BOTH, ArgumentCheck::Time),
-    // See `check_dead_letter_exchange`.
-    argument(DEAD_LETTER_EXCHANGE, BOTH, ArgumentCheck::Anything),
-    argument(
-        DEAD_LETTER_ROUTING_KEY,
-        BOTH,
-        ArgumentCheck::DeadLetterRoutingKey,
-    ),
-    argument(
-        "x-dead-letter-strategy",
-        QUORUM,
-        ArgumentCheck::Keyword(is_strategy, ArgumentError::DeadLetterStrategy),
-    ),
-    argument("x-max-length", BOTH, ArgumentCheck::NonNegative),
-    argument("x-max-length-bytes", ALL, ArgumentCheck::NonNegative),
-    argument("x-max-in-memory-length", QUORUM, ArgumentCheck::NonNegative),
-    argument("x-max-in-memory-bytes", QUORUM, ArgumentCheck::NonNegative),
-    argument("x-max-priority", CLASSIC, ArgumentCheck::Priority),
-    argument(
-        "x-overflow",
-        BOTH,
-        ArgumentCheck::Keyword(is_overflow, ArgumentError::Overflow),
-    ),
-    argument("x-queue-mode", CLASSIC, ArgumentCheck::Anything),
-    argument("x-queue-version", CLASSIC, ArgumentCheck::Version),
-    argument("x-single-active-consumer", BOTH, ArgumentCheck::Bool),
-    // See `queue_kind`.
-    argument(QUEUE_TYPE, ALL, ArgumentCheck::Anything),
-    argument("x-delivery-limit", QUORUM, ArgumentCheck::Anything),
-    argument(CONSUMER_TIMEOUT, QUORUM, ArgumentCheck::NonNegative),
-    argument(
-        "x-consumer-disconnected-timeout",
-        QUORUM,
-        ArgumentCheck::NonNegative,
-    ),
-    // RabbitMQ supports the delayed retry arguments on quorum queues only.
-    argument("x-delayed-retry-type", BOTH, ArgumentCheck::Anything),
-    argument("x-delayed-retry-min", BOTH, ArgumentCheck::Anything),
-    argument("x-delayed-retry-max", BOTH, ArgumentCheck::Anything),
-    argument(
-        "x-quorum-initial-group-size",
-        QUORUM,
-        ArgumentCheck::Positive,
-    ),
-    argument(QUEUE_LEADER_LOCATOR, ALL, ArgumentCheck::Locator),
-    argument(QUEUE_MASTER_LOCATOR, CLASSIC, ArgumentCheck::Locator),
-    argument("x-initial-cluster-size", STREAM, ArgumentCheck::Positive),
-    argument(
-        MAX_AGE,
-        STREAM,
-        ArgumentCheck::Keyword(is_max_age, ArgumentError::MaxAge),
-    ),
-    // See `check_stream_sizes`.
-    argument(SEGMENT_BYTES, STREAM, ArgumentCheck::NonNegative),
-    argument(FILTER_BYTES, STREAM, ArgumentCheck::NonNegative),
-    // SluiceMQ extensions.
-    argument("x-capacity", BOTH, ArgumentCheck::NonNegative),
-    argument("x-flow-resume-capacity", BOTH, ArgumentCheck::NonNegative),
-    argument("x-qpid-capacity", BOTH, ArgumentCheck::NonNegative),
-    argument(
-        "x-qpid-flow-resume-capacity",
-        BOTH,
-        ArgumentCheck::NonNegative,
-    ),
-    argument("x-capacity-messages", BOTH, ArgumentCheck::NonNegative),
-    argument("x-flow-resume-messages", BOTH, ArgumentCheck::NonNegative),
-    argument("x-hold-timeout", BOTH, ArgumentCheck::Time),
-    argument("x-memory-limit", BOTH, ArgumentCheck::NonNegative),
-    argument("x-memory-high-water", BOTH, ArgumentCheck::Percent),
-    argument(
-        "x-delayed-retry-multiplier",
-        BOTH,
-        ArgumentCheck::Multiplier,
-    ),
-    argument("x-delayed-retry-jitter", BOTH, ArgumentCheck::Percent),
-    // See `check_max_consumers`.
-    argument(MAX_CONSUMERS, BOTH, ArgumentCheck::Anything),
-    argument("x-expire-anywhere", BOTH, ArgumentCheck::Bool),
-    argument("x-poison-loop-returns", BOTH, ArgumentCheck::NonNegative),
-    argument(
-        "x-delivery-limit-counts",
-        QUORUM,
-        ArgumentCheck::ExtensionKeyword(is_delivery_limit_counts),
-    ),
-    argument(
-        "x-consumer-timeout-action",
-        QUORUM,
-        ArgumentCheck::ExtensionKeyword(is_timeout_action),
-    ),
-    argument("x-message-deduplication", BOTH, ArgumentCheck::Work),
-    argument("x-deduplication-header", BOTH, ArgumentCheck::Work),
-    argument("x-deduplication-property", BOTH, ArgumentCheck::Work),
-    argument("x-deduplication-window", BOTH, ArgumentCheck::Work),
-    argument("x-deduplication-max-keys", BOTH, ArgumentCheck::Work),
-    argument("x-deduplication-keep", BOTH, ArgumentCheck::Work),
-    argument("x-group-header", BOTH, ArgumentCheck::Work),
-    argument("x-group-property", BOTH, ArgumentCheck::Work),
-    argument("x-group-max-unacked", BOTH, ArgumentCheck::Work),
-    argument("x-delivery-rate", BOTH, ArgumentCheck::Work),
-    argument("x-delivery-rate-period", BOTH, ArgumentCheck::Work),
-    argument("x-delivery-burst", BOTH, ArgumentCheck::Work),
-    argument("x-max-unacked", BOTH, ArgumentCheck::Work),
-    argument(QPID_GROUP_HEADER, BOTH, ArgumentCheck::Work),
-];
+/// The queue arguments, in the order in which they are checked and compared.
+static ARGUMENTS: LazyLock<Vec<ArgumentSpec>> = LazyLock::new(|| {
+    let mut all = Vec::new();
+    for setting in SETTINGS.iter().copied() {
+        if let Some(check) = setting.argument.as_ref().map(|own| own.check) {
+            let names = setting.argument_names();
+            all.extend(names.map(|(key, kinds)| ArgumentSpec {
+                key,
+                kinds,
+                check,
+                setting,
+            }));
+        }
+    }
+    all.sort_by_key(|spec| {
+        let position = RABBITMQ_ORDER.iter().position(|key| *key == spec.key);
+        position.unwrap_or(RABBITMQ_ORDER.len())
+    });
+    all
+});
 
 /// Returns the names of the arguments that a queue of this type accepts.
 pub(crate) fn queue_argument_names(kind: QueueKind) -> impl Iterator<Item = &'static str> + Clone {
@@ -246,48 +120,6 @@ pub(crate) fn queue_argument_names(kind: QueueKind) -> impl Iterator<Item = &'st
         .iter()
         .filter(move |spec| spec.kinds.contains(&kind));
     own.map(|spec| spec.key)
-}
-
-/// Returns every queue argument with the values that it accepts.
-pub fn queue_argument_shapes() -> impl Iterator<Item = SettingShape> {
-    ARGUMENTS.iter().map(|spec| SettingShape {
-        name: spec.key,
-        values: value_shape(spec),
-        queue_kinds: spec.kinds.to_vec(),
-    })
-}
-
-fn value_shape(spec: &ArgumentSpec) -> ValueShape {
-    let time_max = i64::try_from(TIME_MS_MAX).ok();
-    match &spec.check {
-        ArgumentCheck::Anything if spec.key == QUEUE_TYPE => {
-            ValueShape::Choice(ALL.iter().map(|kind| kind.name()).collect())
-        }
-        ArgumentCheck::NonNegative if spec.key == SEGMENT_BYTES => {
-            ValueShape::Integer(Some(0), Some(SEGMENT_BYTES_MAX))
-        }
-        ArgumentCheck::NonNegative if spec.key == FILTER_BYTES => {
-            ValueShape::Integer(Some(FILTER_BYTES_RANGE.0), Some(FILTER_BYTES_RANGE.1))
-        }
-        // Only the values that the policy key accepts have an effect.
-        ArgumentCheck::Anything | ArgumentCheck::Work => policy_key_shapes()
-            .find(|key| spec.key.strip_prefix("x-") == Some(key.name))
-            .map_or(ValueShape::Text, |key| key.values),
-        ArgumentCheck::Bool => ValueShape::Bool,
-        ArgumentCheck::DeadLetterRoutingKey => ValueShape::Text,
-        ArgumentCheck::NonNegative => ValueShape::Integer(Some(0), None),
-        ArgumentCheck::Positive => ValueShape::Integer(Some(1), None),
-        ArgumentCheck::Priority => ValueShape::Integer(Some(0), Some(u8::MAX.into())),
-        ArgumentCheck::Percent => ValueShape::Integer(Some(0), Some(100)),
-        ArgumentCheck::Time => ValueShape::Integer(Some(0), time_max),
-        ArgumentCheck::TimeNotZero => ValueShape::Integer(Some(1), time_max),
-        ArgumentCheck::Version => ValueShape::Integer(Some(2), Some(2)),
-        ArgumentCheck::Multiplier => ValueShape::multiplier(),
-        ArgumentCheck::Locator => ValueShape::keyword(|word| LeaderLocator::parse(word).is_some()),
-        ArgumentCheck::ExtensionKeyword(accepts) | ArgumentCheck::Keyword(accepts, _) => {
-            ValueShape::keyword(*accepts)
-        }
-    }
 }
 
 /// Returns the queue type that a declaration asks for, or `default` if it names none.
@@ -373,13 +205,13 @@ pub(crate) fn check_queue_arguments(
         .filter(|argument| argument.kinds.contains(&kind))
     {
         if let Some(value) = arguments.get(argument.key) {
-            check_value(&argument.check, value, arguments)
+            check_value(argument, value, arguments)
                 .map_err(|why| invalid_argument(argument.key, why, queue, vhost))?;
         }
     }
     let of_others = ARGUMENTS
         .iter()
-        .filter(|argument| !matches!(argument.check, ArgumentCheck::Work))
+        .filter(|argument| !matches!(argument.check, Check::Work))
         .find(|argument| !argument.kinds.contains(&kind) && arguments.contains_key(argument.key));
     match of_others {
         Some(argument) => Err(unsupported_argument(argument.key, kind, queue, vhost)),
@@ -436,17 +268,11 @@ pub(crate) fn compared_arguments(kind: QueueKind) -> impl Iterator<Item = &'stat
         ARGUMENTS
             .iter()
             .filter(move |argument| argument.kinds.contains(&kind))
-            .filter(|argument| !matches!(argument.check, ArgumentCheck::Work))
+            .filter(|argument| !matches!(argument.check, Check::Work))
             .map(|argument| argument.key)
             .filter(move |key| (kind == QueueKind::Quorum && *key == MESSAGE_TTL) == is_late)
     };
     keys(false).chain(keys(true))
-}
-
-/// Returns the names of the work queue arguments.
-pub(crate) fn work_argument_names() -> impl Iterator<Item = &'static str> + Clone {
-    let is_work = |spec: &&ArgumentSpec| matches!(spec.check, ArgumentCheck::Work);
-    ARGUMENTS.iter().filter(is_work).map(|spec| spec.key)
 }
 
 /// Returns the argument, if any, because of which release 0.1.0 refused a new queue that is valid
@@ -468,59 +294,70 @@ pub(crate) fn leader_locator(arguments: &Table) -> Option<&Value> {
         .or_else(|| arguments.get(QUEUE_MASTER_LOCATOR))
 }
 
-fn check_value(
-    check: &ArgumentCheck,
-    value: &Value,
-    arguments: &Table,
-) -> Result<(), ArgumentError> {
-    match check {
-        ArgumentCheck::Anything | ArgumentCheck::Work => Ok(()),
-        ArgumentCheck::Bool => value
-            .as_bool()
-            .map(|_| ())
-            .ok_or_else(|| unacceptable_type(value)),
-        ArgumentCheck::NonNegative => at_least_zero(value).map(|_| ()),
-        ArgumentCheck::Positive => at_least_one(value).map(|_| ()),
-        ArgumentCheck::Time => at_least_zero(value).and_then(check_time_max),
-        ArgumentCheck::TimeNotZero => at_least_one(value).and_then(check_time_max),
-        ArgumentCheck::Priority => match at_least_zero(value)? {
+fn check_value(spec: &ArgumentSpec, value: &Value, arguments: &Table) -> Result<(), ArgumentError> {
+    let values = spec.setting.argument_values();
+    match spec.check {
+        Check::Lenient | Check::Work | Check::Elsewhere => Ok(()),
+        Check::Values | Check::Time | Check::Positive => check_among(values, value),
+        Check::StreamSize => at_least_zero(value).map(drop),
+        Check::Priority => match at_least_zero(value)? {
             number if number > i64::from(u8::MAX) => Err(ArgumentError::PriorityTooHigh(number)),
             _ => Ok(()),
         },
-        ArgumentCheck::Version => match at_least_zero(value)? {
+        Check::Version => match at_least_zero(value)? {
             2 => Ok(()),
             other => Err(ArgumentError::UnsupportedQueueVersion(other)),
         },
-        ArgumentCheck::Locator => match LeaderLocator::parse(text(value)?) {
+        Check::Locator => match LeaderLocator::parse(text(value)?) {
             Some(_) => Ok(()),
             None => Err(ArgumentError::LeaderLocator),
         },
-        ArgumentCheck::Multiplier => match retry_multiplier(&PolicyValue::from(value)) {
-            Some(_) => Ok(()),
-            None => Err(ArgumentError::Multiplier(RETRY_MULTIPLIER_MAX)),
-        },
-        ArgumentCheck::Percent => match at_least_zero(value)? {
-            number if number > 100 => Err(ArgumentError::TooLarge(number)),
-            _ => Ok(()),
-        },
-        ArgumentCheck::ExtensionKeyword(accepts) => match text(value)? {
-            word if accepts(word) => Ok(()),
-            word => Err(ArgumentError::UnknownWord(word.into())),
-        },
-        ArgumentCheck::Keyword(accepts, error) => {
-            if accepts(text(value)?) {
-                Ok(())
-            } else {
-                Err(error.clone())
-            }
+        Check::Keyword(error) => {
+            let word = text(value)?;
+            let is_valid = match values {
+                Values::Age => Millis::parse_age(word).is_some(),
+                _ => values.accepts(&word.into()),
+            };
+            if is_valid { Ok(()) } else { Err(error()) }
         }
-        ArgumentCheck::DeadLetterRoutingKey => {
+        Check::DeadLetterRoutingKey => {
             if !matches!(value, Value::LongString(_)) {
                 return Err(unacceptable_type(value));
             }
             match arguments.get(DEAD_LETTER_EXCHANGE) {
                 Some(_) => Ok(()),
                 None => Err(ArgumentError::DeadLetterKeyAlone),
+            }
+        }
+    }
+}
+
+/// Checks a value with RabbitMQ's errors. No argument that is checked has a minimum other than 0 or 1.
+fn check_among(values: Values, value: &Value) -> Result<(), ArgumentError> {
+    let is_valid = values.accepts(&PolicyValue::from(value));
+    match values {
+        Values::Integer { min, .. } => {
+            let number = if min == Some(1) {
+                at_least_one(value)?
+            } else {
+                at_least_zero(value)?
+            };
+            if is_valid {
+                Ok(())
+            } else {
+                Err(ArgumentError::TooLarge(number))
+            }
+        }
+        Values::Multiplier if !is_valid => Err(ArgumentError::Multiplier(RETRY_MULTIPLIER_MAX)),
+        Values::Multiplier => Ok(()),
+        Values::Bool => value
+            .as_bool()
+            .map(drop)
+            .ok_or_else(|| unacceptable_type(value)),
+        Values::Text | Values::HeaderName | Values::Age | Values::Choice { .. } => {
+            match text(value)? {
+                _ if is_valid => Ok(()),
+                word => Err(ArgumentError::UnknownWord(word.into())),
             }
         }
     }
@@ -544,13 +381,6 @@ fn at_least_one(value: &Value) -> Result<i64, ArgumentError> {
         0 => Err(ArgumentError::Zero),
         number => Ok(number),
     }
-}
-
-fn check_time_max(ms: i64) -> Result<(), ArgumentError> {
-    if u64::try_from(ms).is_ok_and(|ms| ms > TIME_MS_MAX) {
-        return Err(ArgumentError::TooLarge(ms));
-    }
-    Ok(())
 }
 
 fn text(value: &Value) -> Result<&str, ArgumentError> {

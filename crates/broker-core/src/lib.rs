@@ -36,7 +36,7 @@ pub mod rate_limit;
 pub mod refusal;
 pub mod router;
 pub mod secrets;
-pub mod setting_shapes;
+pub mod setting_table;
 pub mod settings;
 mod settlement;
 pub mod shortening;

@@ -8,15 +8,9 @@
 
 mod explain;
 mod keys;
-mod merge;
 mod reselection;
-mod stream_settings;
-mod vhost_defaults;
+mod resolver;
 mod work_keys;
-mod work_settings;
-
-pub(crate) use work_keys::{QPID_GROUP_HEADER, ineffective_work_arguments, invalid_own_argument};
-pub use work_keys::{WORK_KEYS, first_work_argument};
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,19 +19,23 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
-pub use keys::{
-    PolicyKeyUnit, is_supported_by, policy_key_names, policy_key_shapes, policy_key_unit,
-};
-pub(crate) use merge::retry_multiplier;
-pub use merge::{EffectiveDefinition, EffectiveSettings, SettingSource};
-pub(crate) use merge::{SettingsInputs, effective_settings, merge_definitions};
+pub use explain::{IgnoredValue, IgnoredValueReason, PassedOver, PassedOverReason};
 pub(crate) use reselection::{PolicyNames, Reselection};
-pub(crate) use vhost_defaults::DefaultsPrecedence;
+pub(crate) use resolver::{
+    DefaultsPrecedence, SettingsInputs, effective_settings, merge_definitions,
+};
+pub use resolver::{EffectiveDefinition, EffectiveSettings, SettingSource};
+pub use work_keys::first_work_argument;
+pub(crate) use work_keys::{
+    QPID_GROUP_HEADER, ineffective_work_arguments, invalid_own_argument, work_argument_names,
+};
 
 use crate::names::VhostName;
 use crate::pattern::Pattern;
 use crate::policy_value::PolicyValue;
 use crate::refusal::{PolicyError, Refusal, Result};
+use crate::setting_table::is_supported_by;
+pub use crate::settings::PolicyScope;
 use crate::settings::QueueKind;
 
 /// The keys and values of a policy, sorted by key.
@@ -45,19 +43,6 @@ pub type Definition = BTreeMap<Box<str>, PolicyValue>;
 
 /// The maximum number of policies of one scope in one vhost.
 pub const POLICIES_PER_VHOST_MAX: usize = 10_000;
-
-/// Distinguishes ordinary policies from operator policies.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
-)]
-#[serde(rename_all = "snake_case")]
-pub enum PolicyScope {
-    /// An ordinary policy.
-    #[default]
-    User,
-    /// An operator policy, which limits the values that ordinary policies can set.
-    Operator,
-}
 
 /// Where a policy was defined. A policy from a file can be changed only through that file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -278,11 +263,14 @@ impl Policy {
     // rabbitmq docs: policies, "a policy with unsupported keys is skipped"
     pub fn applies_to_queue(&self, name: &str, kind: QueueKind) -> bool {
         self.apply_to.covers_queue(kind)
-            && self
-                .definition
-                .keys()
-                .all(|key| keys::is_supported_by(key, kind))
             && self.pattern.matches(name)
+            && self.unsupported_key(kind).is_none()
+    }
+
+    /// Returns the first key because of which the policy is skipped for a queue of this type.
+    fn unsupported_key(&self, kind: QueueKind) -> Option<&str> {
+        let mut keys = self.definition.keys().map(|key| &**key);
+        keys.find(|key| !is_supported_by(key, kind))
     }
 
     /// Returns whether the policy applies to an exchange.

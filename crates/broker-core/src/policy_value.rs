@@ -35,6 +35,11 @@ impl PolicyValue {
         Self::Text(text.as_ref().into())
     }
 
+    /// Creates an integer value, which saturates.
+    pub fn unsigned(number: u64) -> Self {
+        Self::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+    }
+
     /// Returns the integer, if this is one. A float does not count, even if it is a whole number.
     pub fn as_integer(&self) -> Option<i64> {
         match self {

@@ -1,7 +1,7 @@
 //! The effective settings of a queue, which result from its arguments, its policies and the
 //! defaults.
 //!
-//! This module only defines the values, chiefly [`QueueSettings`]. The `policy` module merges them,
+//! This module only defines the values, chiefly [`QueueSettings`]. The `policy` module resolves them,
 //! and the `queue` module acts on them. A *return* is a delivered message going back to its queue,
 //! for example after a reject or the loss of its consumer.
 
@@ -489,6 +489,19 @@ impl QueueSettings {
             QueueKind::Stream => Self::default(),
         }
     }
+}
+
+/// Distinguishes ordinary policies from operator policies.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum PolicyScope {
+    /// An ordinary policy.
+    #[default]
+    User,
+    /// An operator policy, which limits the values that ordinary policies can set.
+    Operator,
 }
 
 /// Where an effective value comes from.

@@ -3,11 +3,14 @@
 
 use amqp::Table;
 
-use crate::arguments::{is_same_argument, queue_argument_names, work_argument_names};
+use crate::arguments::{is_same_argument, queue_argument_names};
 use crate::exchange::ExchangeKind;
 use crate::federation::INTERNAL_PURPOSE;
 use crate::metadata::{ExchangeRecord, QueueRecord};
-use crate::policy::{QPID_GROUP_HEADER, first_work_argument, ineffective_work_arguments};
+use crate::policy::{
+    QPID_GROUP_HEADER, first_work_argument, ineffective_work_arguments, work_argument_names,
+};
+use crate::setting_table::{self, Section};
 use crate::settings::QueueKind;
 use crate::spelling::nearest_word;
 
@@ -51,6 +54,15 @@ pub fn of_queue(record: &QueueRecord) -> Vec<UnknownArgument> {
         arguments,
         queue_argument_names(record.kind).chain(work_argument_names()),
     );
+    for (name, _) in arguments.iter() {
+        let setting = str::from_utf8(name.as_bytes())
+            .ok()
+            .and_then(setting_table::find_argument);
+        let invalid = setting
+            .filter(|own| !matches!(own.section, Section::Work | Section::WithoutEffect))
+            .and_then(|own| own.invalid_argument(arguments));
+        found.extend(invalid.map(|(name, reason)| UnknownArgument::because(name, reason)));
+    }
     if first_work_argument(arguments).is_none() {
         return found;
     }

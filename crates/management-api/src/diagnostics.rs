@@ -87,6 +87,76 @@ pub struct QueueSetting {
     pub origin: String,
 }
 
+/// [`QueueSettings`], with what was set for the queue but is not in effect.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ExplainedSettings {
+    /// What is in effect.
+    #[serde(flatten)]
+    pub effective: QueueSettings,
+    /// The values that have lost, or have no effect.
+    #[serde(default)]
+    pub ignored: Vec<IgnoredSetting>,
+    /// The policies whose pattern matches the queue, but which do not apply to it.
+    #[serde(default)]
+    pub other_policies: Vec<OtherPolicy>,
+}
+
+impl ExplainedSettings {
+    /// Creates an explanation.
+    pub fn new(
+        effective: QueueSettings,
+        ignored: Vec<IgnoredSetting>,
+        other_policies: Vec<OtherPolicy>,
+    ) -> Self {
+        Self {
+            effective,
+            ignored,
+            other_policies,
+        }
+    }
+}
+
+/// A value that is set for a queue, but is not in effect.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct IgnoredSetting {
+    /// The value, and where it is set.
+    #[serde(flatten)]
+    pub setting: QueueSetting,
+    /// Why it is not in effect.
+    pub reason: String,
+}
+
+impl IgnoredSetting {
+    /// Creates an entry.
+    pub fn new(setting: QueueSetting, reason: String) -> Self {
+        Self { setting, reason }
+    }
+}
+
+/// A policy whose pattern matches a queue, but which does not apply to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct OtherPolicy {
+    /// `policy` or `operator policy`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// Why it does not apply.
+    pub reason: String,
+}
+
+impl OtherPolicy {
+    /// Creates an entry.
+    pub fn new(kind: String, name: String, reason: String) -> Self {
+        Self { kind, name, reason }
+    }
+}
+
 /// Request body of a routing test.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -62,8 +62,8 @@ pub use dead_letter::{
     DEFAULT_DEAD_LETTER_QUEUE, DeathGroup, DeathSummary, DeliveryAttempt, MessageDeath,
 };
 pub use diagnostics::{
-    ConsumerLoad, EventShape, HoldReason, PublisherWhy, QueueSetting, QueueSettings, QueueWhy,
-    RouteAnswer, RouteQuestion, RoutedTo,
+    ConsumerLoad, EventShape, ExplainedSettings, HoldReason, IgnoredSetting, OtherPolicy,
+    PublisherWhy, QueueSetting, QueueSettings, QueueWhy, RouteAnswer, RouteQuestion, RoutedTo,
 };
 pub use disk::{Disk, DiskForecast, DiskPin, NodeDisk, QueueDisk, QueueDiskForecast};
 pub use error::ErrorBody;

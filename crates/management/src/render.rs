@@ -8,6 +8,7 @@ mod flow;
 mod incidents;
 mod phash2;
 pub(crate) mod runtime_version;
+mod settings;
 pub(crate) mod stats;
 mod stream;
 mod topology;
@@ -22,6 +23,7 @@ pub(crate) use client::{
 pub(crate) use disk::{disk, queue_disk};
 pub(crate) use flow::{channel_hold, merge_queue_flows, queue_flow};
 pub(crate) use incidents::{REASONS, incident};
+pub(crate) use settings::explained_settings;
 pub(crate) use stream::named_offset;
 pub(crate) use topology::{
     QueueDetail, binding, exchange, implicit_binding, legacy_properties_key, properties_key, queue,

@@ -8,11 +8,10 @@ use std::path::{Path, PathBuf};
 
 use broker_core::VhostName;
 use broker_core::metadata::{FileDefaults, FilePolicy};
-use broker_core::policy::{
-    Policy, PolicyForm, PolicyKeyUnit, PolicyOrigin, PolicyScope, policy_key_names, policy_key_unit,
-};
+use broker_core::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
 use broker_core::policy_value::PolicyValue;
 use broker_core::refusal::{PolicyError, Refusal};
+use broker_core::setting_table::{self, Unit};
 use broker_core::value_checks;
 use serde_yaml::Value;
 
@@ -476,14 +475,18 @@ impl PolicyFileReader<'_> {
     }
 }
 
+fn policy_key_names(scope: PolicyScope) -> impl Iterator<Item = &'static str> {
+    setting_table::policy_keys(scope).map(|setting| setting.key)
+}
+
 /// Converts a value of a definition. Sizes and durations become integers in the key's unit.
 fn with_unit(key: &str, value: &Value) -> Result<PolicyValue, ScalarError> {
     let Value::String(text) = value else {
         return Ok(to_policy_value(value));
     };
-    let number = match policy_key_unit(key) {
-        Some(PolicyKeyUnit::Bytes) => text.parse::<ByteSize>()?.as_bytes(),
-        Some(PolicyKeyUnit::Milliseconds) => text.parse::<TimeSpan>()?.as_ms(),
+    let number = match setting_table::find(key).and_then(|setting| setting.unit) {
+        Some(Unit::Bytes) => text.parse::<ByteSize>()?.as_bytes(),
+        Some(Unit::Milliseconds) => text.parse::<TimeSpan>()?.as_ms(),
         None => return Ok(PolicyValue::text(text)),
     };
     Ok(i64::try_from(number).map_or(PolicyValue::text(text), PolicyValue::Integer))

@@ -11,12 +11,13 @@ use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use crate::ids::QueueId;
 use crate::names::VhostName;
 use crate::policy::{
-    Definition, EffectiveDefinition, EffectiveSettings, POLICIES_PER_VHOST_MAX, Policy, PolicyForm,
-    PolicyOrigin, PolicyScope, SettingsInputs, VHOST_DEFAULTS, effective_settings,
-    merge_definitions, parse_vhost_defaults,
+    Definition, EffectiveDefinition, EffectiveSettings, IgnoredValue, POLICIES_PER_VHOST_MAX,
+    PassedOver, Policy, PolicyForm, PolicyOrigin, PolicyScope, SettingsInputs, VHOST_DEFAULTS,
+    effective_settings, merge_definitions, parse_vhost_defaults,
 };
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
+use crate::setting_table::rows::GROUP_MAX_UNACKED;
 use crate::settings::{QueueKind, QueueSettings};
 
 impl Metadata {
@@ -35,10 +36,47 @@ impl Metadata {
             name.as_deref()
                 .and_then(|name| vhost.policies(scope).find(name))
         };
-        merge_definitions(
+        let mut merged = merge_definitions(
             find(PolicyScope::User, &record.policy),
             find(PolicyScope::Operator, &record.operator_policy),
-        )
+        );
+        // An operator's value is only a cap, which a queue with the default of 1 does not reach.
+        if merged.contains_key(GROUP_MAX_UNACKED.key)
+            && self
+                .effective_settings_of(vhost, record)
+                .source(GROUP_MAX_UNACKED)
+                .is_none()
+        {
+            merged.remove(GROUP_MAX_UNACKED.key);
+        }
+        merged
+    }
+
+    /// Returns the values that are set for a queue, but are not in effect.
+    pub fn ignored_values(&self, record: &QueueRecord) -> Vec<IgnoredValue> {
+        let vhost = self.vhosts.get(&record.vhost);
+        let Some(vhost) = vhost.filter(|_| !record.is_default_dead_letter_queue) else {
+            return Vec::new();
+        };
+        let inputs = self.settings_inputs(vhost, record);
+        effective_settings(inputs).ignored(&inputs)
+    }
+
+    /// Returns the policies and operator policies whose pattern matches a queue, but which do not apply.
+    pub fn passed_over_policies(&self, record: &QueueRecord) -> Vec<PassedOver> {
+        let vhost = self.vhosts.get(&record.vhost);
+        let Some(vhost) = vhost.filter(|_| !record.is_default_dead_letter_queue) else {
+            return Vec::new();
+        };
+        let of_scope = |scope| {
+            vhost
+                .policies(scope)
+                .passed_over(scope, record.name.as_str(), record.kind)
+        };
+        [PolicyScope::User, PolicyScope::Operator]
+            .into_iter()
+            .flat_map(of_scope)
+            .collect()
     }
 
     /// Returns the record with its policies selected and its settings computed.

@@ -7,9 +7,10 @@ use super::change::{QueueDeclaration, QueueDeletion};
 use super::record::QueueRecord;
 use crate::arguments::{
     MAX_AGE, QUEUE_LEADER_LOCATOR, QUEUE_MASTER_LOCATOR, QUEUE_TYPE, compare_flag, compare_text,
-    compare_value, compared_arguments, is_same_argument, leader_locator, work_argument_names,
+    compare_value, compared_arguments, is_same_argument, leader_locator,
 };
 use crate::ids::QueueId;
+use crate::policy::work_argument_names;
 use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
 use crate::settings::QueueKind;
 use crate::time::Millis;

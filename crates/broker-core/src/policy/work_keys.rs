@@ -1,50 +1,17 @@
-//! The policy keys and queue arguments of work queues, and the checks that involve several of them.
-//! `keys` has their valid values.
+//! The checks of work queue settings that involve several keys or arguments.
 
 use amqp::Table;
 
-use super::keys::check_value;
 use crate::policy_value::PolicyValue;
-use crate::refusal::PolicyError;
+use crate::setting_table::{self, Section, Setting};
 use crate::work_queue::WorkSettings;
-
-/// The policy keys of work queues. Each is also a queue argument, with the prefix `x-`.
-pub const WORK_KEYS: [&str; 13] = [
-    "message-deduplication",
-    "deduplication-header",
-    "deduplication-property",
-    "deduplication-window",
-    "deduplication-max-keys",
-    "deduplication-keep",
-    "group-header",
-    "group-property",
-    "group-max-unacked",
-    "delivery-rate",
-    "delivery-rate-period",
-    "delivery-burst",
-    "max-unacked",
-];
 
 /// Qpid's name for the argument `x-group-header`.
 pub(crate) const QPID_GROUP_HEADER: &str = "qpid.group_header_key";
 
-/// Keys that refine another, each with the keys of which it needs one.
-const REFINEMENTS: [(&str, &[&str]); 8] = [
-    ("deduplication-header", &["message-deduplication"]),
-    ("deduplication-property", &["message-deduplication"]),
-    ("deduplication-window", &["message-deduplication"]),
-    ("deduplication-max-keys", &["message-deduplication"]),
-    ("deduplication-keep", &["message-deduplication"]),
-    ("group-max-unacked", &["group-header", "group-property"]),
-    ("delivery-rate-period", &["delivery-rate"]),
-    ("delivery-burst", &["delivery-rate"]),
-];
-
-/// Pairs of keys of which only one may be set.
-const ALTERNATIVES: [(&str, &str); 2] = [
-    ("deduplication-header", "deduplication-property"),
-    ("group-header", "group-property"),
-];
+fn work_settings() -> impl Iterator<Item = &'static Setting> + Clone {
+    setting_table::in_section(Section::Work)
+}
 
 /// A key that does not fit the others.
 pub(super) enum KeyConflict {
@@ -88,14 +55,15 @@ pub(super) fn check_combination(
 fn conflicts(get: impl Fn(&str) -> Option<PolicyValue>) -> Vec<KeyConflict> {
     let has = |key: &str| get(key).is_some();
     let mut found = Vec::new();
-    for (key, needed) in REFINEMENTS {
-        if has(key) && !needed.iter().any(|other| has(other)) {
-            found.push(KeyConflict::Needs(key, needed));
+    let set = work_settings().filter(|setting| has(setting.key));
+    for setting in set.clone() {
+        if !setting.refines.is_empty() && !setting.refines.iter().any(|other| has(other)) {
+            found.push(KeyConflict::Needs(setting.key, setting.refines));
         }
     }
-    for (key, other) in ALTERNATIVES {
-        if has(key) && has(other) {
-            found.push(KeyConflict::Excludes(key, other));
+    for setting in set {
+        if let Some(other) = setting.excludes.filter(|other| has(other)) {
+            found.push(KeyConflict::Excludes(setting.key, other));
         }
     }
     let window = get("deduplication-window").and_then(|value| value.as_integer());
@@ -105,41 +73,22 @@ fn conflicts(get: impl Fn(&str) -> Option<PolicyValue>) -> Vec<KeyConflict> {
     found
 }
 
-/// Returns the value of the argument for a policy key, unless it is invalid.
-pub(super) fn valid_argument(arguments: &Table, key: &str) -> Option<PolicyValue> {
-    let (_, value) = argument_of(arguments, key)?;
-    check_value(key, &value).is_ok().then_some(value)
-}
-
-/// Returns the name and the value of the argument for a policy key.
-fn argument_of(arguments: &Table, key: &str) -> Option<(String, PolicyValue)> {
-    let alias = (key == "group-header").then(|| QPID_GROUP_HEADER.to_owned());
-    let mut names = std::iter::once(format!("x-{key}")).chain(alias);
-    names.find_map(|name| {
-        let value = PolicyValue::from(arguments.get(&name)?);
-        Some((name, value))
-    })
+/// Returns the names of the work queue arguments.
+pub(crate) fn work_argument_names() -> impl Iterator<Item = &'static str> + Clone {
+    let names = work_settings().flat_map(Setting::argument_names);
+    names.map(|(name, _)| name)
 }
 
 /// Returns the name of the first argument that is a work queue setting.
 pub fn first_work_argument(arguments: &Table) -> Option<String> {
-    let is_work_key = |name: &[u8]| WORK_KEYS.iter().any(|key| key.as_bytes() == name);
     let mut names = arguments.iter().map(|(name, _)| name.as_bytes());
-    let name = names.find(|name| {
-        name.strip_prefix(b"x-").is_some_and(is_work_key) || *name == QPID_GROUP_HEADER.as_bytes()
-    })?;
-    Some(String::from_utf8_lossy(name).into_owned())
+    let name = names.find_map(|name| work_argument_names().find(|own| own.as_bytes() == name))?;
+    Some(name.to_owned())
 }
 
 /// Returns the work queue arguments with an invalid value, each with the reason.
 fn invalid_values(arguments: &Table) -> impl Iterator<Item = (String, String)> {
-    WORK_KEYS.into_iter().filter_map(|key| {
-        let (name, value) = argument_of(arguments, key)?;
-        match check_value(key, &value) {
-            Err(PolicyError::Value { noun, .. }) => Some((name, format!("invalid {noun}"))),
-            _ => None,
-        }
-    })
+    work_settings().filter_map(|setting| setting.invalid_argument(arguments))
 }
 
 /// Returns the first of SluiceMQ's own arguments that has an invalid value, with the reason.
@@ -165,7 +114,7 @@ pub(crate) fn ineffective_work_arguments(
             _ => settings.deduplication.is_some(),
         })
     };
-    for conflict in conflicts(|key| valid_argument(arguments, key)) {
+    for conflict in conflicts(|key| setting_table::find(key)?.valid_argument(arguments)) {
         let key = match conflict {
             KeyConflict::Needs(key, _) if refines_policy(key) => continue,
             KeyConflict::Needs(key, _) | KeyConflict::Excludes(_, key) => key,

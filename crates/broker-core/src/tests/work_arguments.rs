@@ -3,8 +3,8 @@
 use amqp::{Table, Value};
 
 use super::queue_arguments::{declaration, with_vhost};
-use crate::arguments::work_argument_names;
 use crate::metadata::{Feature, Metadata, MetadataChange, QueueRecord};
+use crate::policy::work_argument_names;
 use crate::unknown_arguments::{UnknownArgument, of_queue, of_redeclaration};
 
 const DEDUPLICATION: &str = "x-message-deduplication";

@@ -16,8 +16,9 @@ use broker_core::arguments::{QUEUE_TYPE, refused_by_first_release};
 use broker_core::exchange::ExchangeKind;
 use broker_core::flow::DiskLimit;
 use broker_core::metadata::{Feature, Metadata, MetadataChange};
-use broker_core::policy::{PolicyForm, WORK_KEYS, first_work_argument};
+use broker_core::policy::{PolicyForm, first_work_argument};
 use broker_core::policy_value::PolicyValue;
+use broker_core::setting_table::{self, Section};
 use broker_core::settings::QueueKind;
 use serde::Deserialize;
 
@@ -136,7 +137,8 @@ pub(super) fn check(
     {
         return Err(Refusal::UpgradeUnfinished { what: key.into() });
     }
-    let mut newest_keys = WORK_KEYS.into_iter().chain(["default-dead-letter-queue"]);
+    let work_keys = setting_table::in_section(Section::Work).map(|setting| setting.key);
+    let mut newest_keys = work_keys.chain(["default-dead-letter-queue"]);
     if !metadata.has_feature(Feature::MessageAccounting)
         && let Some(key) = newest_keys.find(|key| sets_policy_key(change, key))
     {

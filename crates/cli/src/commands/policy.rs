@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use management_api::{QueueSettings, SettingHints, api_path};
+use management_api::{ExplainedSettings, SettingHints, api_path};
 use serde_json::{Value, json};
 
 pub(super) use self::change::Change;
@@ -438,7 +438,8 @@ fn definitions(set: &[&PolicyDrift]) -> Value {
 
 fn why(context: &CommandContext, queue: &QueueArgument) -> Result<()> {
     let settings = queue.fetch(context, "settings")?;
-    context.print_response(&settings, |settings: &QueueSettings| {
+    context.print_response(&settings, |explained: &ExplainedSettings| {
+        let settings = &explained.effective;
         let name = |policy: &Option<String>| escape::line(policy.as_deref().unwrap_or("none"));
         let (policy, operator) = (name(&settings.policy), name(&settings.operator_policy));
         // A broker of 0.1.0 has no hints.
@@ -447,7 +448,8 @@ fn why(context: &CommandContext, queue: &QueueArgument) -> Result<()> {
             client.and_then(|client| client.get_as::<SettingHints>("/api/setting-hints").ok());
         let hints = hints.map(|hints| hints.policy_keys).unwrap_or_default();
         let table = setting_table::format(&settings.settings, &hints);
-        format!("policy: {policy}\noperator policy: {operator}\n{table}")
+        let ignored = setting_table::not_in_effect(explained, &hints);
+        format!("policy: {policy}\noperator policy: {operator}\n{table}{ignored}")
     })
 }
 

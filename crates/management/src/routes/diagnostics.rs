@@ -6,11 +6,10 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use broker_core::metadata::QueueRecord;
-use broker_core::settings::SettingOrigin;
 use broker_core::{VhostName, value_checks};
 use management_api::{
-    Diagnosis, PublisherWhy, QueueSetting, QueueSettings, QueueWhyWithBalance, RouteAnswer,
-    RouteQuestion, RoutedTo,
+    Diagnosis, ExplainedSettings, PublisherWhy, QueueWhyWithBalance, RouteAnswer, RouteQuestion,
+    RoutedTo,
 };
 
 use super::queues::find;
@@ -38,7 +37,7 @@ pub(super) fn paths() -> RouteTable {
         )
         .route(
             "/queues/{vhost}/{queue}/settings",
-            get(settings).returns::<QueueSettings>(),
+            get(settings).returns::<ExplainedSettings>(),
         )
         .route(
             "/exchanges/{vhost}/{exchange}/route",
@@ -116,25 +115,9 @@ async fn settings(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
-) -> Result<Json<QueueSettings>> {
+) -> Result<Json<ExplainedSettings>> {
     let record = find(&api, &caller, &VhostName::new(vhost), &queue)?;
-    let explained = api.broker().explain_queue(&record);
-    let settings = explained.iter().map(|source| QueueSetting {
-        key: source.key.to_owned(),
-        value: render::policy_value(&source.value),
-        origin: match &source.origin {
-            SettingOrigin::Argument => "argument".to_owned(),
-            SettingOrigin::Default => "default".to_owned(),
-            SettingOrigin::VhostDefault => "vhost default".to_owned(),
-            SettingOrigin::Policy(name) => format!("policy {name}"),
-            SettingOrigin::OperatorPolicy(name) => format!("operator policy {name}"),
-        },
-    });
-    Ok(Json(QueueSettings {
-        settings: settings.collect(),
-        policy: record.policy.as_deref().map(str::to_owned),
-        operator_policy: record.operator_policy.as_deref().map(str::to_owned),
-    }))
+    Ok(Json(render::explained_settings(&api, &record)))
 }
 
 async fn route(

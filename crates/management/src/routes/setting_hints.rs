@@ -1,14 +1,10 @@
-//! The route that describes the policy keys and queue arguments. Their names, values and queue
-//! types come from the tables with which the broker validates them.
-
-mod descriptions;
+//! The route that describes the policy keys and queue arguments, from the table with which the broker
+//! validates them.
 
 use axum::Json;
-use broker_core::arguments::queue_argument_shapes;
-use broker_core::policy::{
-    PolicyKeyUnit, PolicyScope, policy_key_names, policy_key_shapes, policy_key_unit,
-};
-use broker_core::setting_shapes::{SettingShape, ValueShape};
+use broker_core::policy::PolicyScope;
+use broker_core::setting_table::{self, SETTINGS, Section, Setting, Unit, Values};
+use broker_core::settings::{QueueKind, RETRY_MULTIPLIER_MAX};
 use management_api::{SettingHint, SettingHints};
 
 use super::RouteTable;
@@ -19,59 +15,67 @@ pub(super) fn paths() -> RouteTable {
 }
 
 async fn list() -> Json<SettingHints> {
-    Json(hints())
+    let keys = setting_table::policy_keys(PolicyScope::User);
+    Json(SettingHints {
+        policy_keys: keys.map(of_policy_key).collect(),
+        queue_arguments: SETTINGS.iter().flat_map(|own| of_argument(own)).collect(),
+    })
 }
 
-fn hints() -> SettingHints {
-    SettingHints {
-        policy_keys: policy_key_shapes().map(hint).collect(),
-        queue_arguments: queue_argument_shapes().map(hint).collect(),
-    }
-}
-
-fn hint(shape: SettingShape) -> SettingHint {
-    let key = shape.name.strip_prefix("x-").unwrap_or(shape.name);
-    let (kind, minimum, maximum) = match shape.values {
-        ValueShape::Integer(minimum, maximum) => ("integer", minimum, maximum),
-        ValueShape::Number(minimum, maximum) => ("number", Some(minimum), Some(maximum)),
-        ValueShape::Bool => ("boolean", None, None),
-        ValueShape::Text | ValueShape::Choice(_) => ("string", None, None),
+fn of_policy_key(setting: &Setting) -> SettingHint {
+    let kinds = QueueKind::ALL
+        .into_iter()
+        .filter(|kind| setting.is_policy_key_of(*kind));
+    let applies_to = match setting.section {
+        Section::Exchanges => vec!["exchange".to_owned()],
+        _ => kinds.map(|kind| kind.name().to_owned()).collect(),
     };
-    let choices = match shape.values {
-        ValueShape::Choice(words) => Some(words.into_iter().map(str::to_owned).collect()),
+    hint(setting, setting.values, applies_to)
+}
+
+fn of_argument(setting: &Setting) -> impl Iterator<Item = SettingHint> {
+    setting
+        .argument_names()
+        .enumerate()
+        .map(|(nth, (name, kinds))| {
+            let kinds = kinds.iter().map(|kind| kind.name().to_owned());
+            let mut hint = hint(setting, setting.argument_values(), kinds.collect());
+            hint.name = name.to_owned();
+            if nth > 0 {
+                hint.description = format!("Another name of x-{}", setting.key);
+                hint.operator_policy = false;
+            }
+            hint
+        })
+}
+
+fn hint(setting: &Setting, values: Values, applies_to: Vec<String>) -> SettingHint {
+    let (kind, minimum, maximum) = match values {
+        Values::Integer { min, max } => ("integer", min, max),
+        Values::Multiplier => ("number", Some(1), Some(RETRY_MULTIPLIER_MAX.into())),
+        Values::Bool => ("boolean", None, None),
+        Values::Text | Values::HeaderName | Values::Age | Values::Choice { .. } => {
+            ("string", None, None)
+        }
+    };
+    let choices = match values {
+        Values::Choice { words, .. } => Some(words.iter().map(ToString::to_string).collect()),
         _ => None,
     };
-    let unit = policy_key_unit(key.strip_prefix("qpid-").unwrap_or(key)).map(|unit| match unit {
-        PolicyKeyUnit::Bytes => "bytes",
-        PolicyKeyUnit::Milliseconds => "milliseconds",
+    let unit = setting.unit.map(|unit| match unit {
+        Unit::Bytes => "bytes",
+        Unit::Milliseconds => "milliseconds",
     });
-    let kinds = shape.queue_kinds.iter().map(|kind| kind.name().to_owned());
     SettingHint {
-        name: shape.name.to_owned(),
-        description: descriptions::description(key).to_owned(),
+        name: setting.key.to_owned(),
+        description: setting.description.to_owned(),
         kind: kind.to_owned(),
         minimum,
         maximum,
         choices,
         unit: unit.map(str::to_owned),
-        applies_to: match key {
-            "alternate-exchange" => vec!["exchange".to_owned()],
-            _ => kinds.collect(),
-        },
-        operator_policy: policy_key_names(PolicyScope::Operator).any(|name| name == key),
-        has_effect: descriptions::has_effect(key),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_setting_has_a_description() {
-        let hints = hints();
-        for hint in hints.policy_keys.iter().chain(&hints.queue_arguments) {
-            assert!(!hint.description.is_empty(), "{}", hint.name);
-        }
+        applies_to,
+        operator_policy: setting.is_settable(PolicyScope::Operator),
+        has_effect: setting.section != Section::WithoutEffect,
     }
 }

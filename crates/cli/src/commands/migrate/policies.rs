@@ -1,7 +1,7 @@
 //! Finds the source's policy or operator policy that applies to a queue.
 
 use broker_core::pattern::translate_pcre;
-use broker_core::policy::is_supported_by;
+use broker_core::setting_table::is_supported_by;
 use broker_core::settings::QueueKind;
 use fancy_regex::Regex;
 use serde_json::Value;

@@ -1,8 +1,9 @@
 //! The table of `sluicectl policy why`: the settings that have a value, with their units.
 
-use management_api::{QueueSetting, SettingHint};
+use management_api::{ExplainedSettings, QueueSetting, SettingHint};
 use serde_json::Value;
 
+use crate::escape;
 use crate::output::{Table, bytes, cell, duration_ms};
 
 /// Formats the rows of a queue's settings. A key without a hint is shown without a unit.
@@ -19,11 +20,40 @@ pub(super) fn format(settings: &[QueueSetting], hints: &[SettingHint]) -> String
         if origin == "default" && (value.is_null() || !remark.is_empty()) {
             continue;
         }
-        let unit = hint.and_then(|hint| hint.unit.as_deref());
-        let value = value_text(key, value, unit);
+        let value = value_with_unit(key, value, hints);
         table.push([key.clone(), value, format!("{origin}{remark}")]);
     }
     table.to_string()
+}
+
+/// Lists the matching policies and the values that do not apply, each with the reason.
+pub(super) fn not_in_effect(explained: &ExplainedSettings, hints: &[SettingHint]) -> String {
+    let policies = explained.other_policies.iter();
+    let policies = policies.map(|policy| {
+        escape::line(&format!(
+            "{} {}: {}",
+            policy.kind, policy.name, policy.reason
+        ))
+    });
+    let values = explained.ignored.iter().map(|ignored| {
+        let QueueSetting { key, value, origin } = &ignored.setting;
+        let value = value_with_unit(key, value, hints);
+        format!(
+            "{key} {value} of the {}",
+            escape::line(&format!("{origin}: {}", ignored.reason))
+        )
+    });
+    let lines = String::from_iter(policies.chain(values).map(|line| format!("  {line}\n")));
+    if lines.is_empty() {
+        lines
+    } else {
+        format!("\nnot in effect:\n{lines}")
+    }
+}
+
+fn value_with_unit(key: &str, value: &Value, hints: &[SettingHint]) -> String {
+    let hint = hints.iter().find(|hint| hint.name == key);
+    value_text(key, value, hint.and_then(|hint| hint.unit.as_deref()))
 }
 
 fn value_text(key: &str, value: &Value, unit: Option<&str>) -> String {

@@ -5,11 +5,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use amqp::Value;
 use proptest::prelude::*;
 
 use super::*;
-use crate::names::VhostName;
+use crate::names::{ExchangeName, VhostName};
 use crate::policy::{ApplyTo, PolicyForm, PolicyList, PolicyOrigin, PolicyScope};
+use crate::setting_table::{Section, Values};
+use crate::settings::Overflow;
 
 /// How a conflict between a policy and an operator policy, or an argument, is resolved.
 #[derive(Clone, Copy, Debug)]
@@ -193,7 +196,10 @@ fn a_queue_with_an_argument_has_the_same_settings_with_and_without_a_default_for
         "group-property" => Some(["routing_key", "app_id"]),
         _ => None,
     };
-    for key in crate::policy::policy_key_names(PolicyScope::User) {
+    for setting in
+        setting_table::policy_keys(PolicyScope::User).filter(|own| own.argument.is_some())
+    {
+        let key = setting.key;
         let values = match words(key) {
             Some(words) => words.map(Value::from),
             None if matches!(key, "expire-anywhere" | "message-deduplication") => {
@@ -235,6 +241,166 @@ fn a_queue_with_an_argument_has_the_same_settings_with_and_without_a_default_for
                 assert_eq!(with_default, without, "{key}, {kind:?}");
             }
         }
+    }
+}
+
+/// Returns valid values of a setting, among them those with a special meaning.
+fn samples(setting: &Setting) -> Vec<PolicyValue> {
+    let all: Vec<PolicyValue> = match setting.values {
+        Values::Integer { .. } | Values::Multiplier => {
+            [-1, 0, 1, 2, 16, 90].map(PolicyValue::Integer).into()
+        }
+        Values::Bool => vec![false.into(), true.into()],
+        Values::Text | Values::HeaderName | Values::Age => vec!["1h".into(), "2h".into()],
+        Values::Choice { words, .. } => words.iter().map(|word| PolicyValue::text(word)).collect(),
+    };
+    Vec::from_iter(
+        all.into_iter()
+            .filter(|value| setting.values.accepts(value)),
+    )
+}
+
+/// Returns an operator policy, without the validation that would ask for further keys.
+fn operator_with(entries: &[(&str, PolicyValue)]) -> Policy {
+    Policy {
+        definition: entries
+            .iter()
+            .map(|(key, value)| (Box::from(*key), value.clone()))
+            .collect(),
+        ..policy("max-length", 1.into(), PolicyScope::Operator)
+    }
+}
+
+/// Returns arguments with which every setting that refines another has an effect.
+fn enabling_arguments() -> Table {
+    let mut arguments = Table::new();
+    arguments.insert("x-delayed-retry-type", "all");
+    arguments.insert("x-delayed-retry-min", Value::I64(50));
+    arguments.insert("x-message-deduplication", true);
+    arguments.insert("x-group-header", "a");
+    arguments.insert("x-delivery-rate", Value::I64(50));
+    arguments
+}
+
+fn value_of(found: &EffectiveSettings, setting: &Setting) -> PolicyValue {
+    setting.current.expect("a setting with an effect")(&found.settings)
+}
+
+#[test]
+fn no_argument_loosens_an_operators_limit_except_as_in_rabbitmq() {
+    let mut loosened = Vec::new();
+    let limits = setting_table::policy_keys(PolicyScope::Operator);
+    for setting in
+        limits.filter(|own| own.argument.is_some() && own.section != Section::WithoutEffect)
+    {
+        for (limit, wish) in samples(setting)
+            .iter()
+            .flat_map(|one| samples(setting).into_iter().map(move |other| (one, other)))
+        {
+            let mut entries = vec![("delivery-rate", 50.into()), (setting.key, limit.clone())];
+            entries.retain(|(key, _)| *key == setting.key || setting.refines.contains(key));
+            let operator = operator_with(&entries);
+            let mut arguments = enabling_arguments();
+            arguments.insert(format!("x-{}", setting.key).as_str(), wish.to_value());
+            for kind in [QueueKind::Classic, QueueKind::Quorum] {
+                let found = effective(kind, &arguments, None, Some(&operator));
+                let Some(source) = found.source(setting) else {
+                    assert!(
+                        value_of(&found, setting) == PolicyValue::Null || setting.key == "overflow"
+                    );
+                    continue;
+                };
+                let is_looser = match setting.order {
+                    Order::None => source.value != *limit,
+                    order => order.is_stricter(limit, &source.value),
+                };
+                if is_looser && !loosened.contains(&(setting.key, kind)) {
+                    loosened.push((setting.key, kind));
+                }
+            }
+        }
+    }
+    let as_in_rabbitmq = [
+        ("overflow", QueueKind::Classic),
+        ("delayed-retry-min", QueueKind::Classic),
+        ("delayed-retry-min", QueueKind::Quorum),
+    ];
+    assert_eq!(loosened, as_in_rabbitmq);
+}
+
+#[test]
+fn every_valid_argument_reaches_the_settings() {
+    for setting in setting_table::SETTINGS
+        .iter()
+        .filter(|own| own.current.is_some())
+    {
+        let Some(argument) = &setting.argument else {
+            continue;
+        };
+        for value in samples(setting)
+            .into_iter()
+            .filter(|value| value.as_integer().is_none_or(|own| own > 0))
+        {
+            let mut arguments = enabling_arguments();
+            if setting.key == "group-property" {
+                arguments.remove("x-group-header");
+            }
+            arguments.insert(argument.name, value.to_value());
+            let found = effective(argument.kinds[0], &arguments, None, None);
+            let source = found.source(setting).map(|own| &own.value);
+            assert_eq!(source, Some(&value), "{}", setting.key);
+            if !matches!(setting.values, Values::Age | Values::Multiplier) {
+                assert_eq!(value_of(&found, setting), value, "{}", setting.key);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_burst_does_not_undo_an_operators_rate() {
+    let operator = operator_with(&[("delivery-rate", 5.into())]);
+    for rate in [1, 1_000] {
+        let arguments = [
+            ("x-delivery-rate", rate),
+            ("x-delivery-burst", 1_000_000_i64),
+        ];
+        let found = effective(
+            QueueKind::Quorum,
+            &arguments.into_iter().collect(),
+            None,
+            Some(&operator),
+        );
+        let limit = found
+            .settings
+            .work
+            .as_ref()
+            .and_then(|work| work.rate)
+            .expect("a rate");
+        assert_eq!((limit.deliveries, limit.burst), (rate.min(5) as u64, 5));
+    }
+}
+
+#[test]
+fn flow_to_disk_keeps_an_operators_length_limit_as_a_capacity() {
+    let mut arguments = Table::new();
+    arguments.insert("x-overflow", "flow-to-disk");
+    arguments.insert("x-capacity", Value::I64(7));
+    let operator = operator_with(&[("max-length", 10.into())]);
+    for kind in [QueueKind::Classic, QueueKind::Quorum] {
+        let found = effective(kind, &arguments, None, Some(&operator)).settings;
+        assert_eq!(
+            (
+                found.overflow,
+                found.max_length,
+                found.capacity_messages,
+                found.capacity_bytes
+            ),
+            (Overflow::FlowControl, None, Some(10), None)
+        );
+        assert_eq!(
+            effective(kind, &arguments, None, None).settings.overflow,
+            Overflow::FlowToDisk
+        );
     }
 }
 
