@@ -104,6 +104,9 @@ impl DamagedDirectory {
                 this.journal.push(JournalPart::Gap);
             }
         }
+        // The commit drops the damaged items of these, so an intact footer must not vouch for them.
+        let suspects = &mut Arc::make_mut(&mut this.segments).suspects;
+        suspects.extend(this.findings.values().map(|(file, _)| *file));
         this.replaced = unreadable.into_iter().chain(corrected).collect();
         Ok(this)
     }

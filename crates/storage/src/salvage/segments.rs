@@ -34,7 +34,7 @@ pub struct SegmentIndex {
 }
 
 /// The segments that a data directory has or should have.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct SegmentFiles {
     disk: Arc<dyn Disk>,
     dir: PathBuf,

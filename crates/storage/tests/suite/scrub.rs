@@ -1,9 +1,11 @@
 //! Damage under a running storage: the scrub finds it, and the storage neither stops nor loses data.
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use storage::{Disk, Options, StoreId};
+use storage::{DamagedDirectory, Disk, Options, StoreId};
 
 use crate::support::disk::SimulatedDisk;
 use crate::support::harness::{DIR, Running};
@@ -181,4 +183,29 @@ fn a_read_error_or_a_deleted_free_file_does_not_stop_a_flush() {
         assert_eq!(running.storage.damaged_files(), [Path::new(SEGMENT)]);
         assert_eq!(running.shelf.contents().len(), 12);
     }
+}
+
+#[test]
+fn a_salvaged_index_lists_no_item_of_an_unreadable_block_although_the_footer_does() {
+    let options = Options {
+        journal_file_bytes: 32 << 10,
+        journal_bytes_max: 128 << 10,
+        segment_bytes: 12 << 10,
+        ..options()
+    };
+    let disk = SimulatedDisk::default();
+    disk.refuse_links();
+    let mut running = Running::start_with(options, disk.clone());
+    put(&mut running, 1, 30);
+    running.flush();
+    let disk = SimulatedDisk::with_files(disk.files());
+    disk.make_unreadable(&Path::new(DIR).join(SEGMENT), 5_000);
+
+    let dir = DamagedDirectory::read(Arc::new(disk), Path::new(DIR), |_| false, &[]).unwrap();
+    assert_eq!(dir.replaced.len(), 1);
+    let index = dir.segments.index(StoreId(1), 1).unwrap();
+    let listed = BTreeSet::from_iter(index.items.iter().flatten().copied());
+    let readable = dir.segments.items(StoreId(1), 1, &listed).unwrap();
+    assert!(!readable.is_empty());
+    assert_eq!(readable.len(), listed.len());
 }

@@ -84,6 +84,8 @@ struct World {
     syncs_until_failure: Option<u64>,
     /// Reads that succeed before one fails.
     reads_until_failure: Option<u64>,
+    /// An inode, and an offset at which it cannot be read.
+    unreadable: Option<(usize, u64)>,
     reads: u64,
     /// The most that all files have taken; one with two names counts once.
     most_bytes: u64,
@@ -209,6 +211,12 @@ impl SimulatedDisk {
     /// One read fails, after so many that do not. `None` heals the disk.
     pub fn fail_read_after(&self, reads: Option<u64>) {
         self.0.lock().reads_until_failure = reads;
+    }
+
+    /// Fails every read of this byte of a file with a media error.
+    pub fn make_unreadable(&self, path: &Path, offset: u64) {
+        let mut world = self.0.lock();
+        world.unreadable = Some((world.names[path], offset));
     }
 
     /// Turns one bit over, behind everybody's back; answers the file. `None` when there is no byte.
@@ -716,6 +724,12 @@ impl DiskFile for SimulatedFile {
         let mut world = self.disk.0.lock();
         if World::is_due(&mut world.reads_until_failure) {
             return Err(io::Error::other("the disk cannot read this"));
+        }
+        if let Some((inode, at)) = world.unreadable
+            && inode == self.inode
+            && (offset..offset + into.len() as u64).contains(&at)
+        {
+            return Err(rustix::io::Errno::IO.into());
         }
         // Short reads, as the system call may give them.
         world.reads += 1;
