@@ -355,7 +355,7 @@ definitions:
   skip_if_unchanged: true
 
 policies:
-  # A policy file (plus NAME.d/*.yaml beside it) or a directory of *.yaml files, relative to the
+  # A policy file (plus NAME.d beside it) or a directory of *.yaml and *.yml files, relative to the
   # configuration file's directory. Default: policies.yaml or policies.d there, if present.
   # Changes are detected automatically and applied completely or not at all. All cluster nodes
   # need the same files; a node without any leaves the others' policies in place. Scope: local.

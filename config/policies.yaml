@@ -11,6 +11,23 @@
 # the highest priority. A policy with a key that the queue's type does not support is skipped.
 # Sizes and durations can have units; a plain number means bytes or milliseconds.
 #
+# With `version: 2`, a file can also hold the rest of the broker. A duration then needs its unit,
+# and a change that would destroy stored messages waits for consent:
+#
+#   version: 2
+#   prune: true                          # remove what the files have created and no longer name
+#   users:
+#     - {name: shop, password_file: secrets/shop, tags: [management]}
+#   vhosts:
+#     shop:
+#       limits: {max-queues: 500}
+#       permissions: [{user: shop, configure: '', write: '.*', read: '.*'}]
+#       exchanges: [{name: orders, type: topic}]
+#       queues: [{name: orders.new, type: quorum, arguments: {x-message-ttl: 1h}}]
+#       bindings: [{source: orders, queue: orders.new, routing_key: 'new.#'}]
+#
+# docs/reference/policy-files.md has all of its keys. Policies are the same in both versions:
+#
 # vhosts:
 #   /:
 #     policies:

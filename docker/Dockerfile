@@ -53,6 +53,7 @@ LABEL org.opencontainers.image.title="SluiceMQ" \
 COPY --from=binaries /out/lib/ /usr/lib/
 COPY --from=binaries /out/sluicemq /out/sluicectl /usr/bin/
 COPY docker/broker.yaml /etc/sluicemq/broker.yaml
+COPY config/schemas /usr/share/sluicemq/schemas
 COPY docker/rabbitmq-server /usr/bin/rabbitmq-server
 COPY docker/entrypoint /usr/bin/docker-entrypoint.sh
 # Running both programs fails the build if a shared library is missing or a stub was copied.

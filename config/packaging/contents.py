@@ -78,6 +78,8 @@ def stage(binaries: dict[str, Path], prefix: Path, timestamp: int) -> Contents:
     for example in ("broker.yaml", "policies.yaml"):
         data = (ROOT / "config" / example).read_bytes()
         write(prefix / "share/doc/sluicemq/examples" / example, data)
+    for schema in sorted((ROOT / "config/schemas").glob("*.json")):
+        write(prefix / "share/sluicemq/schemas" / schema.name, schema.read_bytes())
     licence = (ROOT / "crates/management/ui/vendor/uplot/LICENSE").read_bytes()
     write(prefix / "share/doc/sluicemq/LICENSE.uplot", licence)
     target = [architecture.rust_target] if architecture.is_foreign else []

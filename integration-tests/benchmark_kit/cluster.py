@@ -46,14 +46,18 @@ class Node:
             await asyncio.sleep(RETRY_SECONDS)
 
     async def get(self, listener: str, path: str) -> bytes:
+        return await self.request("GET", listener, path)
+
+    async def request(self, method: str, listener: str, path: str) -> bytes:
         """Return the body of an HTTP response."""
         reader, writer = await asyncio.open_connection("127.0.0.1", self.listeners[listener])
         with contextlib.closing(writer):
             login = base64.b64encode(b"guest:guest").decode()
-            writer.write(f"GET {path} HTTP/1.0\r\nAuthorization: Basic {login}\r\n\r\n".encode())
+            headers = f"Authorization: Basic {login}\r\nContent-Length: 0\r\n"
+            writer.write(f"{method} {path} HTTP/1.0\r\n{headers}\r\n".encode())
             head, _, body = (await reader.read()).partition(b"\r\n\r\n")
         if head.split()[1:2] != [b"200"]:
-            raise BenchmarkError(f"GET {path} failed: {body[:200].decode(errors='replace')}")
+            raise BenchmarkError(f"{method} {path} failed: {body[:200].decode(errors='replace')}")
         return body
 
     def cpu_seconds(self) -> float:
@@ -128,6 +132,23 @@ async def running(
                 node.process.kill()
         for node in nodes:
             await node.process.wait()
+
+
+@contextlib.asynccontextmanager
+async def standalone(
+    program: Path, directory: Path, settings: Sequence[str] = ()
+) -> AsyncIterator[list[Node]]:
+    """Like `running`, for one node without a cluster."""
+    listeners = (f"listeners.{name}=127.0.0.1:0" for name in ("amqp", "management", "metrics"))
+    options = (f"--set={each}" for each in (*listeners, *settings))
+    node = Node([str(program), f"--data-dir={directory}/node-1", *options], directory / "node-1.log")
+    await node.start()
+    try:
+        yield [node]
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            node.process.kill()
+        await node.process.wait()
 
 
 async def amqp_ports(nodes: Sequence[Node]) -> list[int]:

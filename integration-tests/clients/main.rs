@@ -24,6 +24,7 @@ mod load_generator;
 mod logins;
 mod more_clients;
 mod oauth2;
+mod policy_files;
 mod proxy_protocol;
 mod quorum_consumers;
 mod quorum_policies;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use integration_tests::{QueueSpec, expect_after, expect_soon};
+use integration_tests::{Publication, QueueSpec, expect_after, expect_soon};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -190,4 +190,98 @@ fn a_restart_with_earlier_defaults_keeps_the_later_ones() {
     cluster.stop_and_start(3);
     cluster.channel(3).declare(&QueueSpec::durable("q"));
     assert_eq!(cluster.http(3).get("/api/queues/%2F/q")["type"], "quorum");
+}
+
+/// A file of version 2 in which each release has a user and a queue of its own, and a higher limit.
+fn release(number: u64) -> String {
+    let name = format!("release-{number}");
+    let policy = json!({"name": "p", "pattern": "^q$", "definition": {"max-length": number}});
+    let queues = json!([{"name": "q", "type": "quorum"}, {"name": name, "type": "quorum"}]);
+    json!({"version": 2, "prune": true, "users": [{"name": name}],
+           "vhosts": {"/": {"queues": queues, "policies": [policy]}}})
+    .to_string()
+}
+
+#[track_caller]
+fn expect_release(rollout: &Rollout, asked: u64, number: u64) {
+    let http = rollout.cluster.http(asked);
+    let names = |list: &str| {
+        let all = http.get(list);
+        let names = all
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|own| own["name"].as_str());
+        Vec::from_iter(
+            names
+                .filter(|name| name.starts_with("release"))
+                .map(str::to_owned),
+        )
+    };
+    let wanted = vec![format!("release-{number}")];
+    expect_after(
+        Duration::from_secs(5),
+        "the objects of the release",
+        &(wanted.clone(), wanted),
+        || (names("/api/users"), names("/api/queues")),
+    );
+}
+
+#[test]
+fn a_rollout_in_any_order_with_one_node_down_is_never_undone() {
+    let mut rollout = Rollout::start("policies.path", "p.yaml", &release(1));
+    let orders = [
+        [1, 2, 3],
+        [1, 3, 2],
+        [2, 1, 3],
+        [2, 3, 1],
+        [3, 1, 2],
+        [3, 2, 1],
+    ];
+    for (number, [edited, restarted, down]) in (2..).zip(orders) {
+        rollout.cluster.expect_voters(["q".to_owned()].into_iter());
+        rollout.stop(down);
+        rollout.write(edited, &release(number));
+        expect_release(&rollout, restarted, number);
+        let channel = rollout.cluster.channel(edited);
+        channel.confirm_select();
+        while channel.ready("q") < number {
+            assert!(channel.publish_confirmed(&Publication::to_queue("q", "m")));
+        }
+        rollout.resume(down);
+        rollout.restart_with(restarted, &release(number));
+        rollout.expect_superseded(&[down]);
+        expect_release(&rollout, down, number);
+        channel.expect_ready("q", number);
+        rollout.write(down, &release(number));
+        rollout.expect_superseded(&[]);
+    }
+    expect_after(FOUND_AFTER, "drift", &Vec::new(), || {
+        rollout.cluster.http(1).problems("files-drift")
+    });
+}
+
+#[test]
+fn any_node_takes_the_consent_for_which_another_waits() {
+    let rollout = Rollout::start("policies.path", "p.yaml", &release(9));
+    let channel = rollout.cluster.channel(2);
+    channel.put_all("q", ["a", "b", "c"]);
+    rollout.cluster.expect_messages("q", 3, 1);
+    rollout.write(1, &release(1));
+    let http = rollout.cluster.http(3);
+    expect_after(FOUND_AFTER, "the waiting nodes", &1, || {
+        http.problems("files-await-consent").len()
+    });
+    expect_release(&rollout, 3, 9);
+    assert_eq!(channel.ready("q"), 3);
+    let next = http.problems("files-await-consent")[0]["next"].clone();
+    let id = next
+        .as_str()
+        .and_then(|next| next.trim_end_matches('`').rsplit(' ').next());
+    http.put(
+        &format!("/api/policy-files/consent/{}", id.expect("an id")),
+        &json!({}),
+    );
+    expect_release(&rollout, 3, 1);
+    channel.expect_ready("q", 1);
 }

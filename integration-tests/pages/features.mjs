@@ -230,8 +230,8 @@ export async function thePolicyEditorHasHintsAndShowsRefusals({ ui, broker, revi
   await ui.press('Add key');
   await ui.sees(hints.find(({ name }) => name === 'max-length').description);
   await ui.fill({ 'max-length': -5 });
-  ui.expectedRefusals.add(/policies\/%2F\/archive$/);
-  const refusal = ui.page.waitForResponse((response) => response.request().method() === 'PUT');
+  ui.expectedRefusals.add(/policies\/%2F\/archive\/plan$/);
+  const refusal = ui.page.waitForResponse((response) => response.request().method() === 'POST');
   await ui.press('Save');
   await ui.sees((await (await refusal).json()).reason.trim());
   await review('policy-refused');
@@ -300,7 +300,7 @@ export async function aVirtualHostIsSetUpAndDeleted({ ui, broker }) {
 }
 
 /** @type {Test} */
-export async function messagesAreMovedAndAPolicyIsDeleted({ ui, broker }) {
+export async function messagesAreMovedAndAPolicyIsDeleted({ ui, broker, review }) {
   await ui.goTo('Queues');
   await ui.follow('orders', 'orders');
   await ui.openTab('Messages');
@@ -314,6 +314,12 @@ export async function messagesAreMovedAndAPolicyIsDeleted({ ui, broker }) {
   await ui.follow('archive', 'archive');
   await ui.figure('Ready', 3).waitFor();
   await ui.follow('Edit policy', 'archive');
+  await ui.fill({ 'max-length': 1 });
+  await ui.press('Save');
+  await ui.sees('drops 2 of 3 messages (max-length 1)', ui.dialog);
+  await review('policy-consequences');
+  await ui.press('Cancel', ui.dialog);
+  assert.deepEqual((await broker.api('GET', 'policies/%2F/archive')).definition, { 'max-length': 5 });
   await ui.press('Delete policy archive');
   await ui.sees('1 queue would change', ui.dialog);
   ui.expectedRefusals.add(/policies\/%2F\/archive$/);

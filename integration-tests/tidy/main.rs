@@ -50,8 +50,8 @@ const MODULE_ORDERS: &[(&str, &str)] = &[
     ),
     (
         "management",
-        "server routes prometheus diagnosis audit_file render cluster memory access http state \
-         findings statistics options base error",
+        "server routes prometheus diagnosis audit_file file_changes render cluster memory access http \
+         state findings statistics options base error",
     ),
     (
         "cli",

@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use broker_core::metadata::UserRecord;
 use md5::Md5;
 use sha2::digest::Digest;
 use sha2::{Sha256, Sha512};
@@ -96,11 +97,16 @@ pub struct InvalidHash;
 
 impl HashedPassword {
     /// Hashes a password with the default algorithm. Returns the hash and the algorithm's name, as
-    /// definitions store them.
-    pub fn hash_for_storage(password: &str) -> (Box<str>, Box<str>) {
+    /// definitions store them. Those of the `stored` user are kept if they fit, so that applying the
+    /// same password again changes nothing.
+    pub fn hash_for_storage(stored: Option<&UserRecord>, password: &str) -> (Box<str>, Box<str>) {
         let algorithm = HashingAlgorithm::default();
-        let hash = Self::new(algorithm, password.as_bytes()).to_string();
-        (hash.into(), algorithm.name().into())
+        let kept = stored
+            .filter(|user| *user.hashing_algorithm == *algorithm.name())
+            .and_then(|user| Self::parse(algorithm, &user.password_hash).ok())
+            .filter(|hash| hash.matches(password.as_bytes()));
+        let hash = kept.unwrap_or_else(|| Self::new(algorithm, password.as_bytes()));
+        (hash.to_string().into(), algorithm.name().into())
     }
 
     /// Hashes a password with a fresh salt.

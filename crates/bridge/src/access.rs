@@ -118,7 +118,10 @@ pub(crate) fn is_administrator(metadata: &Metadata, author: &ParameterAuthor) ->
             .user(user)
             .is_some_and(|record| has_tag(record, "administrator")),
         ParameterAuthor::External(_) => false,
-        ParameterAuthor::Unknown | ParameterAuthor::Operator | ParameterAuthor::File(_) => true,
+        ParameterAuthor::Unknown
+        | ParameterAuthor::Operator
+        | ParameterAuthor::File(_)
+        | ParameterAuthor::PolicyFiles => true,
     }
 }
 

@@ -200,6 +200,14 @@ impl<'a> ParameterReader<'a> {
         (uris.len() == texts.len()).then_some(uris)
     }
 
+    /// Returns whether it has been asked for exactly these keys.
+    pub(crate) fn knows_exactly(&self, keys: &[&str]) -> bool {
+        self.known.iter().all(|key| keys.contains(&key.as_str()))
+            && keys
+                .iter()
+                .all(|key| self.known.iter().any(|own| own == key))
+    }
+
     /// Ends the reading.
     ///
     /// # Errors

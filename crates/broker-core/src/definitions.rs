@@ -11,6 +11,7 @@ mod export;
 mod import;
 mod progress;
 mod report;
+mod unknown_fields;
 mod unsupported;
 
 use serde::{Deserialize, Serialize};
@@ -18,8 +19,9 @@ use serde::{Deserialize, Serialize};
 pub use import::{ImportPlan, parse_default_queue_type, parse_tags};
 pub use progress::{ImportProgress, PendingChange};
 pub use report::{ImportError, ImportNote, ImportReport, ImportedObject};
+pub use unknown_fields::unknown_fields;
 
-use crate::metadata::ParameterAuthor;
+use crate::metadata::{Destination, ParameterAuthor};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::PolicyForm;
 use crate::policy_value::PolicyValue;
@@ -232,6 +234,39 @@ pub struct ParameterDefinition {
     pub keeps_unroutable: bool,
 }
 
+impl ParameterDefinition {
+    /// Returns a parameter without an author.
+    pub fn new(vhost: Option<VhostName>, component: &str, name: &str, value: PolicyValue) -> Self {
+        Self {
+            value,
+            vhost,
+            component: component.into(),
+            name: name.into(),
+            author: None,
+            keeps_unroutable: false,
+        }
+    }
+
+    // rabbitmq: definitions hold operator policies as runtime parameters
+    pub(crate) fn of_operator_policy(vhost: Option<VhostName>, form: PolicyForm) -> Self {
+        let fields = [
+            ("pattern", form.pattern),
+            ("definition", form.definition),
+            ("priority", form.priority),
+            ("apply-to", form.apply_to),
+        ];
+        let fields = fields
+            .into_iter()
+            .filter_map(|(key, value)| Some((key.into(), value?)));
+        Self::new(
+            vhost,
+            "operator_policy",
+            &form.name,
+            PolicyValue::Map(fields.collect()),
+        )
+    }
+}
+
 /// A cluster-wide parameter.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct GlobalParameterDefinition {
@@ -317,6 +352,16 @@ pub struct BindingDefinition {
     /// The arguments, as a map.
     #[serde(default = "empty_map")]
     pub arguments: PolicyValue,
+}
+
+impl BindingDefinition {
+    /// Returns the destination with its type.
+    pub fn typed_destination(&self) -> Destination {
+        match self.destination_type {
+            ResourceKind::Queue => Destination::Queue(QueueName::new(&self.destination)),
+            ResourceKind::Exchange => Destination::Exchange(ExchangeName::new(&self.destination)),
+        }
+    }
 }
 
 /// The default of `durable`: definitions describe objects that survive a restart.

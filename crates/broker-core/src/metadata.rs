@@ -25,6 +25,7 @@ mod event_exchange;
 mod exchange;
 mod exchange_bindings;
 mod features;
+mod file_objects;
 mod file_policies;
 mod group_demand;
 mod group_recovery;
@@ -64,12 +65,14 @@ pub use event_exchange::EVENT_EXCHANGE;
 pub use exchange::CONTROL_EXCHANGE_NAMES;
 pub use exchange_bindings::Exchange;
 pub use features::Feature;
+pub(crate) use file_objects::keep_last_reconfigurations;
+pub use file_objects::{BindingId, FileChanges, FileObject, FileOwner};
 pub use file_policies::{ObjectPlan, PolicyDifference, PolicyPlan, ValuePlan};
 pub use group_demand::GroupDemand;
 pub use group_recovery::{GroupRecovery, RecoveryStep};
 pub use groups::{GROUPS_MAX, GroupChange, ReplicaGroups};
 pub use initial::initial_changes;
-pub use limits::TenantCounts;
+pub use limits::{BYTE_LIMITS, TenantCounts, USER_LIMITS, VHOST_LIMITS};
 pub use nodes::ClusterMembership;
 pub use pattern_cost::{NewPatterns, SLOW_NAMES_MAX};
 pub use record::{
@@ -155,6 +158,7 @@ pub struct Metadata {
     upgraded_rules: Option<UpgradedRules>,
     features: BTreeSet<Feature>,
     epochs: epochs::Epochs,
+    files: file_objects::FileRecords,
     default_dead_letter_queues: BTreeSet<QueueId>,
 }
 

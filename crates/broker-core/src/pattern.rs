@@ -23,6 +23,9 @@ pub const PATTERN_BYTES_MAX: usize = 4096;
 pub struct Pattern {
     text: Arc<str>,
     matcher: Matcher,
+    /// What every matching name begins with. A vhost's policies are tried on each of its queues, and
+    /// this rules out most of them without their regex.
+    prefix: Option<Arc<str>>,
 }
 
 /// How a pattern is matched. The two most common cases need no regex engine.
@@ -53,6 +56,7 @@ impl Pattern {
         Ok(Self {
             text: text.into(),
             matcher,
+            prefix: literal_prefix(text),
         })
     }
 
@@ -73,6 +77,7 @@ impl Pattern {
             "" | "^$" => Ok(Self {
                 text: text.into(),
                 matcher: Matcher::Nothing,
+                prefix: None,
             }),
             _ => Self::compile(text),
         }
@@ -88,7 +93,7 @@ impl Pattern {
         let program = Self::compile_permission(expanded)?;
         Ok(Self {
             text: self.text.clone(),
-            matcher: program.matcher,
+            ..program
         })
     }
 
@@ -108,9 +113,39 @@ impl Pattern {
         match &self.matcher {
             Matcher::Everything => Some(true),
             Matcher::Nothing => Some(false),
+            _ if self
+                .prefix
+                .as_ref()
+                .is_some_and(|own| !name.starts_with(&**own)) =>
+            {
+                Some(false)
+            }
             Matcher::Regex(program) => program.search(name),
         }
     }
+}
+
+/// Returns the plain characters after the `^` of a pattern without alternatives.
+fn literal_prefix(text: &str) -> Option<Arc<str>> {
+    let mut rest = text.strip_prefix('^').filter(|_| !text.contains('|'))?;
+    let mut prefix = String::new();
+    loop {
+        let is_plain = |letter: &char| letter.is_ascii_alphanumeric() || "_-/:".contains(*letter);
+        if let Some(after) = rest.strip_prefix(r"\.") {
+            prefix.push('.');
+            rest = after;
+        } else if let Some(letter) = rest.chars().next().filter(is_plain) {
+            prefix.push(letter);
+            rest = &rest[1..];
+        } else {
+            break;
+        }
+    }
+    // Anything else may be, or lead to, a quantifier that makes the last character optional.
+    if !(rest.is_empty() || rest.starts_with(['$', '.', '['])) {
+        prefix.pop();
+    }
+    (!prefix.is_empty()).then(|| prefix.into())
 }
 
 /// Returns the engine's equivalent of a PCRE class escape such as `\w`, if the engine would
@@ -227,6 +262,36 @@ impl fmt::Display for Pattern {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_prefix_rules_out_no_name_that_the_regex_matches() {
+        let parts = [
+            "", "a", "b", r"\.", ".", "?", "*", "{0}", "|", "$", "(?i)", "(?#c)", r"\E", "[ab]",
+            r"\d",
+        ];
+        let names = ["", "a", "b", "A", "aa", "ab", "aB", "a.", "a.b", "ba", "a1"];
+        for first in parts {
+            for text in parts
+                .iter()
+                .flat_map(|second| parts.map(|third| format!("^a{first}{second}{third}")))
+            {
+                let Ok(pattern) = Pattern::compile(&text) else {
+                    continue;
+                };
+                let plain = Pattern {
+                    prefix: None,
+                    ..pattern.clone()
+                };
+                for name in names {
+                    assert_eq!(pattern.matches(name), plain.matches(name), "{text} {name}");
+                }
+            }
+        }
+        assert_eq!(
+            literal_prefix(r"^orders\.eu$").as_deref(),
+            Some("orders.eu")
+        );
+    }
 
     #[test]
     fn classes_of_characters_have_letters() {

@@ -14,12 +14,27 @@ use crate::exchange::{ALTERNATE_EXCHANGE, ExchangeKind};
 use crate::metadata::{Destination, EVENT_EXCHANGE, Metadata};
 use crate::names::{UserName, VhostName};
 use crate::refusal::{Permission, Refusal, Resource, ResourceKind, Result};
+use crate::spelling::nearest_word;
 
 /// The name of the default exchange in permission patterns and in their refusals.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 
 /// The user tag that allows any value in the `user_id` property.
 pub const IMPERSONATOR: &str = "impersonator";
+
+/// The tags that mean something to the broker. A user may have others too.
+pub const USER_TAGS: [&str; 5] = [
+    "administrator",
+    "monitoring",
+    "policymaker",
+    "management",
+    IMPERSONATOR,
+];
+
+/// Returns the known tag that an unknown one was probably meant to be.
+pub fn intended_tag(tag: &str) -> Option<String> {
+    nearest_word(tag, USER_TAGS.into_iter()).filter(|nearest| nearest != tag)
+}
 
 /// Returns whether a user with these tags may see what happens in all vhosts.
 pub fn has_monitoring_tag(tags: &[Box<str>]) -> bool {

@@ -59,6 +59,7 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
         }
         C::SetVhostDefaults { definition, .. } => check_policy_value(definition, VHOST_DEFAULTS),
         C::SetPolicy { policy, .. } => check_policy(policy),
+        C::ApplyFiles(files) => files.changes.iter().try_for_each(check_change),
         C::ReplaceFilePolicies { policies, defaults } => {
             for file in policies {
                 check_policy(&file.policy)?;

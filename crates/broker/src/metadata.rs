@@ -40,8 +40,8 @@ type ResultSender = oneshot::Sender<ProposalResult>;
 #[derive(Clone)]
 pub(crate) struct ChangeOrigin {
     pub(crate) actor: Actor,
-    /// Whether the change replaces a user with the password hash that the user already has.
-    pub(crate) keeps_password: bool,
+    /// The users that the change replaces with the password hash that they already have.
+    pub(crate) kept_passwords: Vec<UserName>,
 }
 
 /// Identifies who waits for a proposed change.

@@ -12,7 +12,7 @@ pub(crate) fn run(input: &[u8]) -> bool {
     let Ok(mut definitions) = parsed else {
         return false;
     };
-    definitions.hash_passwords(|_| ("aGFzaA==".into(), "rabbit_password_hashing_sha256".into()));
+    definitions.hash_passwords(|_, _| ("aGFzaA==".into(), "rabbit_password_hashing_sha256".into()));
     let mut metadata = Metadata::new(ClusterDefaults::default());
     let changes = definitions.changes(&metadata);
     let is_imported = changes.is_ok_and(|changes| apply(&mut metadata, &changes));

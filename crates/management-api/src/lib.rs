@@ -9,6 +9,7 @@ mod audit;
 mod balance;
 mod client;
 mod cluster;
+mod consequence;
 mod dead_letter;
 pub mod definitions;
 mod diagnostics;
@@ -58,6 +59,7 @@ pub use cluster::{
     MemoryBreakdown, MemoryTotals, Node, ObjectTotals, Overview, QueueTotals,
     SampleRetentionPolicies,
 };
+pub use consequence::{Consequence, PolicyPlanWithConsequences};
 pub use dead_letter::{
     DEFAULT_DEAD_LETTER_QUEUE, DeathGroup, DeathSummary, DeliveryAttempt, MessageDeath,
 };

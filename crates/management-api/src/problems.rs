@@ -33,7 +33,8 @@ pub struct Problem {
     /// For a node: `node-unreachable`, `memory-alarm`, `disk-alarm`, `store-limit`, `temp-limit`,
     /// `auth-backend-failing`, `certificate-expiring`, `reload-failed`, `settings-differ`,
     /// `node-slow`, `node-drained`, `in-flight-memory`, `cluster-too-small`, `files-damaged`,
-    /// `disk-saturated`, `replica-differs`, `clock-differs`, `files-superseded`.
+    /// `disk-saturated`, `replica-differs`, `clock-differs`, `files-superseded`,
+    /// `files-await-consent`, `files-drift`.
     /// For all unavailable replica groups together: `no-majority`.
     /// For a virtual host: `vhost-disk-limit`. For a queue: `publishers-refused`,
     /// `publishers-blocked`, `consumer-stuck`, `unacked-without-consumer`, `dead-letters-held`,

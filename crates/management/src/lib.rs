@@ -13,6 +13,7 @@
 //! | `prometheus` | The metrics and the probes |
 //! | `diagnosis` | The checks that find what is wrong now |
 //! | `audit_file` | The audit file and its rotation |
+//! | `file_changes` | The plan for policy files, with its consequences |
 //! | `render` | The conversion of the broker's state to JSON |
 //! | `cluster` | Queries for what only other nodes know |
 //! | `memory` | Reports of the node's memory |
@@ -28,6 +29,7 @@ mod base;
 mod cluster;
 mod diagnosis;
 mod error;
+mod file_changes;
 mod findings;
 mod http;
 mod memory;
@@ -40,8 +42,10 @@ mod state;
 mod statistics;
 
 pub use audit_file::{AuditFile, AuditFileOptions};
+pub use file_changes::{FilesError, PlannedFiles, consent_parameter};
 pub use options::reload::{
-    FileAgreement, ReloadHandle, ReloadRequests, SupersededFiles, reload_channel,
+    FileAgreement, FileDifferences, POLICIES_SUPERSEDED, ReloadHandle, ReloadRequests,
+    SupersededFiles, reload_channel,
 };
 pub use options::{
     ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, SingleSignOn,

@@ -3,6 +3,7 @@
 mod audit;
 mod balance;
 mod client;
+mod consequences;
 mod disk;
 mod flow;
 mod incidents;
@@ -20,6 +21,7 @@ pub(crate) use balance::{eviction_text, message_balance, removal_reasons, remova
 pub(crate) use client::{
     activity, channel, channel_details, connection, consumer, user_connection,
 };
+pub(crate) use consequences::consequence;
 pub(crate) use disk::{disk, queue_disk};
 pub(crate) use flow::{channel_hold, merge_queue_flows, queue_flow};
 pub(crate) use incidents::{REASONS, incident};

@@ -35,6 +35,7 @@ pub(crate) mod overview;
 mod parameters;
 mod permissions;
 mod policies;
+mod policy_files;
 mod policy_plan;
 mod problems;
 pub(crate) mod queue_reports;
@@ -75,6 +76,7 @@ fn all() -> RouteTable {
         .merge(permissions::paths())
         .merge(limits::paths())
         .merge(policies::paths())
+        .merge(policy_files::paths())
         .merge(policy_plan::paths())
         .merge(setting_hints::paths())
         .merge(parameters::paths().with_secrets())

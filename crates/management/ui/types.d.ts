@@ -445,7 +445,13 @@ export interface PolicyChange {
   operator_policy: Omit<Difference, 'field'>;
   values: Difference[];
 }
+export interface Consequence {
+  text: string;
+  is_loss: boolean;
+}
 export interface PolicyPlan {
+  consequence_count: number;
+  consequences: Consequence[];
   queue_count: number;
   queues: PolicyChange[];
   exchange_count: number;

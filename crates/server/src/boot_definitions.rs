@@ -11,7 +11,7 @@ use broker::Broker;
 use broker::admin::AuditScope;
 use broker_core::Metadata;
 use broker_core::audit::{Actor, Interface};
-use broker_core::definitions::Definitions;
+use broker_core::definitions::{Definitions, unknown_fields};
 use broker_core::metadata::MetadataChange;
 use broker_core::policy_value::PolicyValue;
 use settings::{Problem, Settings, SettingsError, TextPosition};
@@ -69,6 +69,9 @@ pub(crate) async fn import(
     let files = checked(broker, path, files).await?;
     for (file, definitions) in &files {
         tracing::info!(file = %file.display(), "importing definitions");
+        for warning in unknown_fields_in(file) {
+            tracing::warn!("definitions import: {warning}");
+        }
         let plan = definitions.plan(&broker.metadata());
         let plan = plan.map_err(|refusal| refused(file, refusal.to_string()))?;
         let scope = AuditScope::new(Actor::local(Interface::DefinitionsFile));
@@ -138,7 +141,10 @@ pub(crate) fn check(path: &Path, settings: &Settings) -> Result<Vec<String>, Def
     // The stored metadata is not read: a running broker may be writing it.
     let has_data = settings.node.data_dir.join("journal").exists();
     let metadata = Metadata::new(wiring::defaults(settings));
-    simulate(DryRun::new(metadata, has_data), &read(path)?.0)
+    let (files, _) = read(path)?;
+    let mut warnings = simulate(DryRun::new(metadata, has_data), &files)?;
+    warnings.extend(files.iter().flat_map(|(file, _)| unknown_fields_in(file)));
+    Ok(warnings)
 }
 
 /// Returns the definitions of each file with its path, and one hash over all files.
@@ -211,6 +217,18 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
     } else {
         settings::read_structured(path)?
     };
-    definitions.hash_passwords(HashedPassword::hash_for_storage);
+    definitions.hash_passwords(|_, password| HashedPassword::hash_for_storage(None, password));
     Ok(definitions)
+}
+
+/// Returns a warning for each unknown field in a file that [`read_one`] has accepted.
+fn unknown_fields_in(path: &Path) -> Vec<String> {
+    let json = std::fs::read(path)
+        .ok()
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    let document: Option<PolicyValue> = json.or_else(|| settings::read_structured(path).ok());
+    let notes = document.iter().flat_map(unknown_fields);
+    notes
+        .map(|note| format!("{}: {note}", path.display()))
+        .collect()
 }

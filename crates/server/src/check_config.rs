@@ -17,10 +17,11 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
     let mut output = String::new();
     describe_sources(&loaded, &mut output);
     if let Some(path) = &settings.policies.path {
-        let files = settings::load_policies(path).map_err(Failure::Policies)?;
+        let mut files = crate::links::load_policies(path).map_err(Failure::Policies)?;
+        files.read_passwords().map_err(Failure::Policies)?;
         line(
             &mut output,
-            format_args!("policies: {} in these files:", files.policies.len()),
+            format_args!("policies: {} in these files:", files.state.policies.len()),
         );
         for file in &files.files {
             line(&mut output, format_args!("  {}", file.display()));
@@ -28,11 +29,7 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
         for blank in &files.blank_files {
             line(&mut output, format_args!("  warning: {blank}"));
         }
-        let change = broker_core::MetadataChange::ReplaceFilePolicies {
-            policies: files.policies,
-            defaults: files.defaults,
-        };
-        for warning in config_warnings::of_change(&change) {
+        for warning in config_warnings::of_policy_files(&files) {
             line(&mut output, format_args!("  warning: {warning}"));
         }
     }

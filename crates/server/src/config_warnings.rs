@@ -3,7 +3,7 @@
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::value_checks::{check_federation_keys, max_age_warning};
 use broker_core::{Metadata, MetadataChange, Refusal, VhostName};
-use settings::{ConfLine, ConfOutcome, LoadedSettings};
+use settings::{ConfLine, ConfOutcome, LoadedSettings, PolicyFiles};
 
 /// Logs one line for each unused section and unsupported setting, file or plugin, and a summary.
 pub(crate) fn log(loaded: &LoadedSettings) {
@@ -79,6 +79,29 @@ pub(crate) fn log_policies(metadata: &Metadata) {
     }
 }
 
+fn replacement(files: &PolicyFiles) -> MetadataChange {
+    MetadataChange::ReplaceFilePolicies {
+        policies: files.state.policies.clone(),
+        defaults: files.state.defaults.clone(),
+    }
+}
+
+/// Returns what is valid in policy files, but probably a mistake.
+pub(crate) fn of_policy_files(files: &PolicyFiles) -> Vec<String> {
+    let warnings = files.warnings.iter().map(ToString::to_string);
+    warnings.chain(of_change(&replacement(files))).collect()
+}
+
+/// Logs those of [`of_policy_files`] that [`log_policies`] does not.
+pub(crate) fn log_policy_files(files: &PolicyFiles) {
+    for warning in &files.warnings {
+        tracing::warn!(detail = %warning, "a policy file probably has a mistake");
+    }
+    if let Some(warning) = of_federation_keys(&replacement(files)) {
+        tracing::warn!("{warning}");
+    }
+}
+
 /// Returns the warnings about the policies and vhost defaults in a change from a file.
 pub(crate) fn of_change(change: &MetadataChange) -> Vec<String> {
     let federation = of_federation_keys(change);
@@ -100,7 +123,7 @@ pub(crate) fn of_change(change: &MetadataChange) -> Vec<String> {
 }
 
 /// Returns a warning if a change from a file sets federation keys that the HTTP API would refuse.
-pub(crate) fn of_federation_keys(change: &MetadataChange) -> Option<String> {
+fn of_federation_keys(change: &MetadataChange) -> Option<String> {
     let Err(Refusal::InvalidPolicy { policy, vhost, why }) = check_federation_keys(change) else {
         return None;
     };
@@ -129,10 +152,7 @@ mod tests {
                     - {name: week, pattern: t, definition: {max-age: 7D}}\n";
         std::fs::write(&path, text).expect("written");
         let files = settings::load_policies(&path).expect("valid");
-        let warnings = of_change(&MetadataChange::ReplaceFilePolicies {
-            policies: files.policies,
-            defaults: files.defaults,
-        });
+        let warnings = of_policy_files(&files);
         assert_eq!(warnings.len(), 2, "{warnings:?}");
         assert!(warnings[0].contains("policy 'zero' of vhost '/' has no effect"));
         assert!(warnings[1].contains("the defaults of vhost '/' has no effect"));

@@ -72,6 +72,18 @@ fn is_default_guest(first: &FirstUser) -> bool {
     !first.is_explicit && first.user == GUEST && first.password == GUEST
 }
 
+/// Returns whether the policy files have a user who replaces the default `guest`, as one of imported
+/// definitions does. Their errors are reported when they are applied.
+pub(crate) fn is_left_to_policy_files(
+    broker: &Broker,
+    first: &FirstUser,
+    path: Option<&Path>,
+) -> bool {
+    let path = path.filter(|_| is_default_guest(first) && awaits_first_user(&broker.metadata()));
+    path.and_then(|path| settings::load_policies(path).ok())
+        .is_some_and(|mut files| files.read_passwords().is_err() || files.state.has_login())
+}
+
 fn consent_prefix() -> String {
     format!("{}.", Metadata::UNFINISHED_FIRST_USER)
 }

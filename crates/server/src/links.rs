@@ -4,7 +4,9 @@ use std::path::Path;
 
 use bridge::{Bridges, BridgesOptions, FileParameter, RemoteAccess};
 use broker::Broker;
-use settings::{BlankFile, DeclaredLink, FileKind, Fingerprint, LinkFile, Settings, SettingsError};
+use settings::{
+    BlankFile, DeclaredLink, FileKind, Fingerprint, LinkFile, PolicyFiles, Settings, SettingsError,
+};
 
 use crate::failure::Failure;
 use crate::wiring;
@@ -28,11 +30,21 @@ pub(crate) struct LinkFiles {
     pub(crate) blank: Vec<(&'static str, BlankFile)>,
 }
 
-fn component_of(kind: LinkFile) -> &'static str {
-    match kind {
-        LinkFile::Shovels => "shovel",
-        LinkFile::Upstreams => "federation-upstream",
+fn to_parameter(
+    kind: LinkFile,
+    DeclaredLink { vhost, name, value }: DeclaredLink,
+) -> FileParameter {
+    FileParameter {
+        component: kind.component(),
+        vhost,
+        name,
+        value,
     }
+}
+
+fn errors_in(kind: LinkFile, link: &DeclaredLink) -> Vec<String> {
+    let invalid = to_parameter(kind, link.clone()).check().err();
+    invalid.map(|invalid| invalid.errors).unwrap_or_default()
 }
 
 /// Returns the validated entries of one file, or `None` if it is blank.
@@ -40,18 +52,18 @@ pub(crate) fn read_file(
     kind: LinkFile,
     path: &Path,
 ) -> Result<Option<Vec<FileParameter>>, SettingsError> {
-    let component = component_of(kind);
-    let convert = |DeclaredLink { vhost, name, value }| FileParameter {
-        component,
-        vhost,
-        name,
-        value,
-    };
-    let declared = settings::load_links(kind, path, |link| {
-        let invalid = convert(link.clone()).check().err();
-        invalid.map(|invalid| invalid.errors).unwrap_or_default()
-    })?;
-    Ok(declared.map(|links| links.into_iter().map(convert).collect()))
+    let declared = settings::load_links(kind, path, |link| errors_in(kind, link))?;
+    Ok(declared.map(|links| {
+        links
+            .into_iter()
+            .map(|link| to_parameter(kind, link))
+            .collect()
+    }))
+}
+
+/// Reads policy files, and validates their shovels and upstreams too.
+pub(crate) fn load_policies(path: &Path) -> Result<PolicyFiles, SettingsError> {
+    settings::load_policies_with(path, &errors_in)
 }
 
 /// Reads all configured files. Where none is configured, a file in `blank_configuration` may have
@@ -77,7 +89,7 @@ pub(crate) fn read_link_files(
                 .cloned(),
         };
         read.blank
-            .extend(blank.map(|file| (component_of(kind), file)));
+            .extend(blank.map(|file| (kind.component(), file)));
     }
     Ok(read)
 }
@@ -114,7 +126,7 @@ pub(crate) async fn start(
         let blank = read.blank.into_iter().map(|(component, _)| component);
         (read.parameters, Vec::from_iter(blank))
     } else {
-        let all = [LinkFile::Shovels, LinkFile::Upstreams].map(component_of);
+        let all = [LinkFile::Shovels, LinkFile::Upstreams].map(LinkFile::component);
         (Vec::new(), all.to_vec())
     };
     for component in kept {

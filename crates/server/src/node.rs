@@ -302,7 +302,9 @@ async fn prepare(
         .await
         .map_err(Failure::Prepare)?;
     let definitions = &settings.definitions;
-    if definitions.path.is_some() {
+    let has_other_user =
+        first_run::is_left_to_policy_files(broker, first_user, settings.policies.path.as_deref());
+    if definitions.path.is_some() && !has_other_user {
         first_run::begin(broker).await.map_err(Failure::Prepare)?;
     }
     let imported = match &definitions.path {
@@ -313,6 +315,9 @@ async fn prepare(
         }
         None => None,
     };
+    if has_other_user {
+        return Ok(());
+    }
     first_run::populate(broker, first_user, &settings.auth, imported)
         .await
         .map_err(Failure::Prepare)

@@ -14,23 +14,22 @@
 
 mod blank_files;
 mod cluster_state;
+mod consent;
 mod debounce;
 mod fingerprints;
 mod live_keys;
 mod missing_vhosts;
+mod policies;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use amqp_server::LiveOptions;
 use auth::Authenticator;
 use bridge::Bridges;
 use broker::Broker;
-use broker::admin::{AuditScope, ReloadEvent};
-use broker_core::Refusal;
-use broker_core::audit::{Actor, Interface};
-use broker_core::metadata::MetadataChange;
+use broker::admin::ReloadEvent;
 use management::ReloadRequests;
-use settings::{BlankFile, LoadedSettings, PolicyFiles, Settings, SettingsError, Sources};
+use settings::{BlankFile, Fingerprint, LoadedSettings, Settings, Sources};
 use tls::{TlsAcceptor, TlsError};
 use tokio::sync::oneshot;
 
@@ -38,10 +37,10 @@ use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
 use crate::links::{LinkFiles, link_files_fingerprint, read_link_files};
 use crate::logging::LogLevel;
-use crate::revisions::{FileRevisions, FileSet, Revision};
+use crate::revisions::{FileRevisions, FileSet};
 use crate::vhost_defaults::VhostDefaults;
 use crate::{config_warnings, systemd, wiring};
-use blank_files::{BlankFiles, removes_any};
+use blank_files::BlankFiles;
 use cluster_state::PendingFiles;
 use debounce::ChangeDetector;
 use fingerprints::{
@@ -49,8 +48,7 @@ use fingerprints::{
     policies_fingerprint,
 };
 use live_keys::{is_live, merge_live};
-
-const POLICIES_REFUSED: &str = "failed to apply the policy files; policies are unchanged";
+use policies::PolicyPhase;
 
 /// The components of a running broker that accept new settings.
 pub(crate) struct LiveComponents {
@@ -100,12 +98,10 @@ pub(crate) struct Reloader<'a> {
     vhost_defaults: VhostDefaults,
     /// Whether the configuration was last refused only because the TLS files were invalid.
     is_configuration_waiting_for_tls: bool,
-    /// Policies that wait for a virtual host to be created or for the cluster to be upgraded, and
-    /// the metadata version in which they were refused.
-    pending_policies: Option<(PolicyFiles, u64)>,
-    /// The policies that this node applied, and the last metadata version in which they were in
-    /// effect.
-    applied_policies: Option<(PolicyFiles, u64)>,
+    policy_phase: PolicyPhase,
+    /// The files with the passwords of the users in the policy files.
+    password_files: Vec<PathBuf>,
+    passwords: ChangeDetector,
     revisions: FileRevisions,
     pending: PendingFiles,
 }
@@ -140,8 +136,9 @@ impl<'a> Reloader<'a> {
             components,
             requests,
             is_configuration_waiting_for_tls: false,
-            pending_policies: None,
-            applied_policies: None,
+            policy_phase: PolicyPhase::Idle,
+            password_files: Vec::new(),
+            passwords: ChangeDetector::new(Fingerprint::default()),
             revisions,
             pending: PendingFiles::new(),
         }
@@ -212,13 +209,9 @@ impl<'a> Reloader<'a> {
     /// could drop messages that they would keep.
     pub(crate) async fn apply_initial(&mut self) -> Result<(), Failure> {
         self.vhost_defaults.apply(&self.components.broker).await;
-        match read_policies(self.settings.policies.path.clone()).await {
-            Ok(files) => {
-                self.apply_policies(files).await;
-                Ok(())
-            }
-            Err(error) => Err(Failure::Policies(error)),
-        }
+        let files = self.load_policies().await.map_err(Failure::Policies)?;
+        self.apply_policies(files).await;
+        Ok(())
     }
 
     /// Reloads all files, whether or not they have changed.
@@ -263,50 +256,8 @@ impl<'a> Reloader<'a> {
                 self.read_configuration();
             }
         }
-        if self.policies.changed(policies_fingerprint(&self.settings)) || self.are_policies_due {
-            self.read_policies().await;
-        } else if let Some((files, version)) = self.pending_policies.take() {
-            let now = self.components.broker.metadata().version();
-            if now == version {
-                self.pending_policies = Some((files, version))
-            } else {
-                self.apply_policies(files).await
-            }
-        } else {
-            self.detect_policy_conflict();
-        }
+        self.poll_policies().await;
         self.apply_pending().await;
-    }
-
-    /// Reports an error if the policies have changed without a new revision, as they do by the files
-    /// of a node of release 0.3.0.
-    fn detect_policy_conflict(&mut self) {
-        if self.revisions.differs(FileSet::Policies) {
-            self.applied_policies = None;
-            self.pending.superseded.insert(FileSet::Policies);
-        }
-        let Some((files, version)) = &mut self.applied_policies else {
-            return;
-        };
-        let same = {
-            let metadata = self.components.broker.metadata();
-            if metadata.version() == *version {
-                return;
-            }
-            *version = metadata.version();
-            metadata.has_file_policies(&files.policies, &files.defaults)
-        };
-        if !same {
-            self.applied_policies = None;
-            // The revision is recorded before the policies change, possibly just now.
-            if self.revisions.differs(FileSet::Policies) {
-                return;
-            }
-            let fault =
-                "another node has applied different policy files; give all nodes the same files";
-            let summary = "this node's policy files are no longer in effect";
-            self.report_policy_errors(summary, vec![fault.to_owned()]);
-        }
     }
 
     fn read_configuration(&mut self) {
@@ -444,152 +395,6 @@ impl<'a> Reloader<'a> {
             }
         }
     }
-
-    async fn read_policies(&mut self) {
-        self.are_policies_due = false;
-        match read_policies(self.settings.policies.path.clone()).await {
-            Ok(files) => self.apply_policies(files).await,
-            Err(error) => {
-                self.pending_policies = None;
-                let errors = error.errors.iter().map(ToString::to_string).collect();
-                self.report_policy_errors(POLICIES_REFUSED, errors);
-            }
-        }
-    }
-
-    fn report_policy_errors(&self, summary: &str, errors: Vec<String>) {
-        self.requests.update_status(|status| {
-            status.policies.failures += 1;
-            status.policies.faults.clone_from(&errors);
-        });
-        for fault in &errors {
-            tracing::error!(fault, "{summary}");
-        }
-        self.components
-            .broker
-            .emit_reload_event(ReloadEvent::PoliciesRefused, &errors.join("; "));
-    }
-
-    async fn apply_policies(&mut self, files: PolicyFiles) {
-        self.pending_policies = None;
-        let (broker, set) = (self.components.broker.clone(), FileSet::Policies);
-        let is_clustered = broker.cluster_node().is_some();
-        if is_clustered && self.settings.policies.path.is_none() {
-            return self.keep_policies_of_other_nodes(&files);
-        }
-        let accepted = self
-            .blank_files
-            .accept_policies(&files, &self.settings, &broker.metadata());
-        if let Err(errors) = accepted {
-            return self.report_policy_errors(POLICIES_REFUSED, errors);
-        }
-        let has_contents = files.files.len() > files.blank_files.len();
-        if is_clustered && !has_contents && !self.revisions.has_files(set) {
-            return self.keep_policies_of_other_nodes(&files);
-        }
-        self.applied_policies = None;
-        let is_empty = files.policies.is_empty() && files.defaults.is_empty();
-        let revision = if is_empty {
-            Revision::empty()
-        } else {
-            Revision::of(&(&files.policies, &files.defaults))
-        };
-        let admission = self.revisions.admit(set, revision).await;
-        let refusal = admission.as_ref().err().map(ToString::to_string);
-        let is_admitted = self.pending.note(set, admission);
-        self.report_superseded();
-        if let Some(refusal) = refusal {
-            return self.report_policy_errors(POLICIES_REFUSED, vec![refusal]);
-        }
-        if !is_admitted {
-            return self
-                .requests
-                .update_status(|status| status.policies.faults.clear());
-        }
-        if is_empty && !removes_any(&files, &broker.metadata()) {
-            return self.report_policies_loaded(&files);
-        }
-        let version = broker.metadata().version();
-        let (applicable, missing) = missing_vhosts::split(&files, &broker.metadata());
-        let replaced = match &applicable {
-            Some(applicable) => replace_policies(&broker, applicable).await,
-            None => Ok(()),
-        };
-        let waits = !missing.is_empty()
-            || matches!(
-                replaced,
-                Err(Refusal::VhostNotFound { .. } | Refusal::UpgradeUnfinished { .. })
-            );
-        match replaced {
-            Ok(()) if missing.is_empty() => {
-                self.report_policies_loaded(&files);
-                self.applied_policies = Some((files, broker.metadata().version()));
-                return;
-            }
-            Ok(()) => {
-                let held = match applicable {
-                    Some(_) => "its policies will be applied when it is created",
-                    None => "no policy is applied until it is created or its name is corrected",
-                };
-                let faults = missing.iter().map(|vhost| {
-                    let name = vhost.as_str();
-                    format!("the policy files refer to virtual host {name:?}, which does not exist; {held}")
-                });
-                self.report_policy_errors("some policies are not in effect", faults.collect());
-            }
-            Err(refusal) => self.report_policy_errors(POLICIES_REFUSED, vec![refusal.to_string()]),
-        }
-        if waits {
-            self.pending_policies = Some((files, version));
-        }
-    }
-
-    fn keep_policies_of_other_nodes(&mut self, files: &PolicyFiles) {
-        self.applied_policies = None;
-        self.revisions.set_own(FileSet::Policies, None);
-        self.pending.superseded.remove(&FileSet::Policies);
-        self.report_policies_loaded(files);
-    }
-
-    fn report_policies_loaded(&self, files: &PolicyFiles) {
-        self.requests.update_status(|status| {
-            status.policies.files = display_paths(&files.files);
-            status.policies.loads += 1;
-            status.policies.faults.clear();
-        });
-        config_warnings::log_policies(&self.components.broker.metadata());
-        let files_shown = display_paths(&files.files).join(", ");
-        self.components
-            .broker
-            .emit_reload_event(ReloadEvent::PoliciesReloaded, &files_shown);
-    }
-}
-
-/// Makes these the file policies of the broker. Nothing is proposed if they are in effect already,
-/// because a node that is cut off could otherwise undo a change when it is back.
-async fn replace_policies(broker: &Broker, files: &PolicyFiles) -> Result<(), Refusal> {
-    let change = MetadataChange::ReplaceFilePolicies {
-        policies: files.policies.clone(),
-        defaults: files.defaults.clone(),
-    };
-    if let Some(warning) = config_warnings::of_federation_keys(&change) {
-        tracing::warn!("{warning}");
-    }
-    let is_in_effect = broker
-        .metadata()
-        .has_file_policies(&files.policies, &files.defaults);
-    let changes = if is_in_effect {
-        0
-    } else {
-        let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
-        scope.run(broker.apply(&change)).await?.events.len()
-    };
-    tracing::info!(
-        policies = files.policies.len(),
-        changes,
-        "policy files applied"
-    );
-    Ok(())
 }
 
 fn display_paths(files: &[PathBuf]) -> Vec<String> {
@@ -597,20 +402,6 @@ fn display_paths(files: &[PathBuf]) -> Vec<String> {
         .iter()
         .map(|file| file.display().to_string())
         .collect()
-}
-
-/// Reads the policy files on the blocking pool, because a network file system can stall.
-async fn read_policies(path: Option<PathBuf>) -> Result<PolicyFiles, SettingsError> {
-    let Some(path) = path else {
-        return Ok(PolicyFiles::default());
-    };
-    let reading = tokio::task::spawn_blocking(move || settings::load_policies(&path));
-    reading.await.unwrap_or_else(|join_error| {
-        Err(SettingsError::unreadable(
-            Path::new("policies.path"),
-            join_error.to_string(),
-        ))
-    })
 }
 
 #[cfg(test)]

@@ -47,7 +47,9 @@ pub use load::{
 pub use login_notes::login_notes;
 pub use overlay::{ChangedKey, differing_keys};
 pub use parse_error::parse_error_text;
-pub use policy_files::{PolicyFiles, load_policies};
+pub use policy_files::{
+    Export, LinkCheck, PolicyFiles, export_policy_file, load_policies, load_policies_with,
+};
 pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding, key_set_by_rabbitmq_conf};
 pub use scalar::{
     AddressRange, ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,

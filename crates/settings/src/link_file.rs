@@ -5,10 +5,10 @@
 
 use std::path::Path;
 
-use broker_core::VhostName;
 use broker_core::names::NAME_BYTES_MAX;
 use broker_core::policy_value::PolicyValue;
 use broker_core::value_checks::check_depth;
+use broker_core::{VhostName, link_keys};
 use serde_yaml::Value;
 
 use crate::error::{Diagnostic, Problem, SettingsError};
@@ -37,6 +37,21 @@ impl LinkFile {
         match self {
             Self::Shovels => "shovels",
             Self::Upstreams => "upstreams",
+        }
+    }
+
+    /// Returns the component of the runtime parameters that store its entries.
+    pub fn component(self) -> &'static str {
+        match self {
+            Self::Shovels => link_keys::SHOVEL,
+            Self::Upstreams => link_keys::UPSTREAM,
+        }
+    }
+
+    pub(crate) fn link_keys(self) -> &'static [&'static str] {
+        match self {
+            Self::Shovels => link_keys::SHOVEL_KEYS,
+            Self::Upstreams => link_keys::UPSTREAM_KEYS,
         }
     }
 }
@@ -144,7 +159,7 @@ fn list_of<'a>(tree: &'a Value, key: &str) -> Option<&'a [Value]> {
     }
 }
 
-fn read_link(item: &Value, file: &Path) -> Result<DeclaredLink, String> {
+pub(crate) fn read_link(item: &Value, file: &Path) -> Result<DeclaredLink, String> {
     let PolicyValue::Map(mut entries) = to_policy_value(item) else {
         return Err("an entry must be a map; begin it with `- name: …`".to_owned());
     };

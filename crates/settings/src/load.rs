@@ -230,7 +230,11 @@ pub(crate) fn read_text(path: &Path, errors: &mut Vec<Diagnostic>) -> Option<Str
 
 /// Returns the file's text. Records an error if the file cannot be read, is larger than `bytes_max`
 /// or cannot be decoded.
-fn read_bounded_text(path: &Path, bytes_max: u64, errors: &mut Vec<Diagnostic>) -> Option<String> {
+pub(crate) fn read_bounded_text(
+    path: &Path,
+    bytes_max: u64,
+    errors: &mut Vec<Diagnostic>,
+) -> Option<String> {
     let text = match read_bounded_bytes(path, bytes_max) {
         Ok(Some(bytes)) => decode_text(bytes).map_err(|why| Diagnostic {
             origin: file_origin(path),

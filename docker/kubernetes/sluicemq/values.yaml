@@ -54,8 +54,8 @@ auth:
 # The broker's configuration file; config/broker.yaml lists every key. A change restarts the pods
 # one at a time.
 configuration: {}
-# Policy files by name, which must end in .yaml; config/policies.yaml lists every key. A change
-# takes effect without a restart, within a second after Kubernetes has updated the mounted files.
+# Policy files by name, which must end in .yaml or .yml; config/policies.yaml lists every key. A
+# change takes effect without a restart, within a second after Kubernetes has updated the mounted files.
 policies: {}
 #   orders.yaml: |
 #     vhosts:

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::federation::UpstreamSelector;
+use broker_core::link_keys;
 use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PermissionRecord, Vhost};
 use broker_core::pattern::Pattern;
 use broker_core::policy_value::PolicyValue;
@@ -130,6 +131,7 @@ impl Upstream {
         upstream.uris = reader.uris("uri").unwrap_or_default();
         upstream.keeps_route = reader.boolean("keep-route") == Some(true);
         upstream.read_keys(&mut reader);
+        debug_assert!(!author.is_file() || reader.knows_exactly(link_keys::UPSTREAM_KEYS));
         reader.finish().map(|()| upstream)
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use amqp::Table;
 use broker::DeclareQueue;
+use broker_core::link_keys;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{QueueName, VhostName};
 
@@ -148,6 +149,7 @@ impl Definition {
         if definition.delivery_limit != DeliveryLimit::Unknown && !is_protected {
             keys.add_error("'src-delivery-limit' needs 'src-queue' and the ack-mode 'on-confirm'");
         }
+        debug_assert!(!is_from_file || reader.knows_exactly(link_keys::SHOVEL_KEYS));
         reader.finish().map(|()| definition)
     }
 

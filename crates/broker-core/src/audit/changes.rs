@@ -14,23 +14,29 @@ use crate::names::{UserName, VhostName};
 use crate::policy::{Policy, PolicyScope};
 use crate::policy_value::PolicyValue;
 
-/// Returns the actions of a change that produced `events` and left `metadata`. `keeps_password`
-/// tells whether a `PutUser` carried the hash that its user already had.
+/// Returns the actions of a change that produced `events` and left `metadata`. `kept_passwords`
+/// has the users for which a `PutUser` carried the hash that they already had.
 ///
 /// The actions are built one by one, because deleting a vhost has one for each of its objects.
 pub fn actions_of(
     change: &MetadataChange,
     events: &[MetadataEvent],
     metadata: &Metadata,
-    keeps_password: bool,
+    kept_passwords: &[UserName],
 ) -> impl Iterator<Item = Action> {
     events.iter().flat_map(move |event| {
+        let change = cause_of(event, change);
         if let Some(action) = of_topology(change, event) {
             return vec![action];
         }
         let mut actions: Vec<Action> = Vec::new();
         if let MetadataEvent::UserPut { user, created } = event {
-            actions.extend(of_user(change, user, *created, keeps_password));
+            actions.extend(of_user(
+                change,
+                user,
+                *created,
+                kept_passwords.contains(user),
+            ));
         }
         actions.extend(of_vhost(event, metadata));
         actions.extend(of_access(event, metadata));
@@ -43,6 +49,28 @@ pub fn actions_of(
     })
 }
 
+/// Returns the part of a change that has caused an event, if the event's record depends on it.
+fn cause_of<'a>(event: &MetadataEvent, change: &'a MetadataChange) -> &'a MetadataChange {
+    let is_cause = |part: &&MetadataChange| match (event, part) {
+        (MetadataEvent::UserPut { user, .. }, MetadataChange::PutUser { user: own, .. }) => {
+            user == own
+        }
+        (
+            MetadataEvent::ExchangeDeleted { record, .. },
+            MetadataChange::DeleteExchange {
+                vhost, exchange, ..
+            },
+        ) => (&record.vhost, &record.name) == (vhost, exchange),
+        _ => false,
+    };
+    match event {
+        MetadataEvent::UserPut { .. } | MetadataEvent::ExchangeDeleted { .. } => {
+            change.parts().iter().find(is_cause).unwrap_or(change)
+        }
+        _ => change,
+    }
+}
+
 /// Returns an action for each queue that a change of policies has reconfigured. These are
 /// consequences of the change, which only the event exchange reports.
 pub fn queue_policy_actions(
@@ -53,7 +81,10 @@ pub fn queue_policy_actions(
     use MetadataChange as C;
     if !matches!(
         change,
-        C::SetPolicy { .. } | C::DeletePolicy { .. } | C::ReplaceFilePolicies { .. }
+        C::SetPolicy { .. }
+            | C::DeletePolicy { .. }
+            | C::ReplaceFilePolicies { .. }
+            | C::ApplyFiles(_)
     ) {
         return Vec::new();
     }

@@ -88,7 +88,9 @@ impl<'a> LinkAuthors<'a> {
                 !record.is_some_and(|record| has_tag(&record.tags, "administrator"))
             }
             ParameterAuthor::External(_) | ParameterAuthor::Unknown => true,
-            ParameterAuthor::Operator | ParameterAuthor::File(_) => false,
+            ParameterAuthor::Operator | ParameterAuthor::File(_) | ParameterAuthor::PolicyFiles => {
+                false
+            }
         }
     }
 }

@@ -169,13 +169,8 @@ fn parameters(
     vhost: &Vhost,
     shown: &Option<VhostName>,
 ) -> Vec<ParameterDefinition> {
-    let parameter = |component: &str, name: &str, value| ParameterDefinition {
-        value,
-        vhost: shown.clone(),
-        component: component.into(),
-        name: name.into(),
-        author: None,
-        keeps_unroutable: false,
+    let parameter = |component: &str, name: &str, value| {
+        ParameterDefinition::new(shown.clone(), component, name, value)
     };
     let own = vhost
         .parameters()
@@ -187,15 +182,9 @@ fn parameters(
         });
     let bounds = (!vhost.limits().is_empty())
         .then(|| parameter("vhost-limits", "limits", limits(vhost.limits())));
-    let operator_policies = vhost.policies(PolicyScope::Operator).iter().map(|policy| {
-        let value = PolicyValue::Map(vec![
-            ("pattern".into(), PolicyValue::text(policy.pattern.as_str())),
-            ("definition".into(), policy.definition_value()),
-            ("priority".into(), policy.priority.to_policy_value()),
-            ("apply-to".into(), PolicyValue::text(policy.apply_to.name())),
-        ]);
-        parameter("operator_policy", &policy.name, value)
-    });
+    let operator_policies = vhost.policies(PolicyScope::Operator).iter();
+    let operator_policies = operator_policies
+        .map(|policy| ParameterDefinition::of_operator_policy(shown.clone(), policy.form()));
     own.chain(bounds).chain(operator_policies).collect()
 }
 

@@ -4,6 +4,8 @@
 //! are. The changes must be applied in order. The plan's report names every element that yields no
 //! change.
 
+use std::collections::BTreeSet;
+
 use amqp::Table;
 
 use super::authors::LinkAuthors;
@@ -16,10 +18,10 @@ use super::{
 use crate::arguments::QUEUE_TYPE;
 use crate::ids::NodeId;
 use crate::metadata::{
-    Destination, EVENT_EXCHANGE, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
+    EVENT_EXCHANGE, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
     has_changed_default, is_standard_exchange,
 };
-use crate::names::{ExchangeName, QueueName, UserName, VhostName};
+use crate::names::{UserName, VhostName};
 use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, ResourceKind, Result};
@@ -56,14 +58,14 @@ pub struct ImportPlan {
 }
 
 impl Definitions {
-    /// Replaces each plaintext password with the hash and algorithm that `hash` returns. A user
-    /// that already has a hash keeps it. Call this before `changes`, which reads only hashes.
+    /// Replaces each plaintext password with the hash and algorithm that `hash` returns for the user's name
+    /// and password. A user that already has a hash keeps it. Call this before `changes`, which reads only hashes.
     // rabbitmq: definitions written by hand may hold passwords
-    pub fn hash_passwords(&mut self, hash: impl Fn(&str) -> (Box<str>, Box<str>)) {
+    pub fn hash_passwords(&mut self, hash: impl Fn(&str, &str) -> (Box<str>, Box<str>)) {
         for user in self.users.iter_mut().flatten() {
             let password = user.password.take().filter(|password| !password.is_empty());
             if let Some(password) = password.filter(|_| user.password_hash.is_empty()) {
-                let (hash, algorithm) = hash(&password);
+                let (hash, algorithm) = hash(&user.name, &password);
                 user.password_hash = hash;
                 user.hashing_algorithm = Some(algorithm);
             }
@@ -172,7 +174,9 @@ struct ImportPlanner<'a> {
     /// The vhost that receives every element, in a single-vhost import.
     target_vhost: Option<VhostName>,
     /// The vhosts that the definitions create or update.
-    defined_vhosts: Vec<VhostName>,
+    defined_vhosts: BTreeSet<VhostName>,
+    /// The policies that earlier changes set.
+    set_policies: BTreeSet<(VhostName, PolicyScope, Box<str>)>,
     changes: Vec<MetadataChange>,
     report: ImportReport,
 }
@@ -182,7 +186,8 @@ impl<'a> ImportPlanner<'a> {
         Self {
             metadata,
             target_vhost: into,
-            defined_vhosts: Vec::new(),
+            defined_vhosts: BTreeSet::new(),
+            set_policies: BTreeSet::new(),
             changes: Vec::new(),
             report: ImportReport::default(),
         }
@@ -305,7 +310,7 @@ impl<'a> ImportPlanner<'a> {
                 self.changes
                     .push(MetadataChange::SetVhostLimits { vhost, limits });
             }
-            self.defined_vhosts.push(vhost);
+            self.defined_vhosts.insert(vhost);
         }
     }
 
@@ -421,13 +426,15 @@ impl<'a> ImportPlanner<'a> {
             self.report.skip_unsupported(object, reason);
             return;
         }
-        let of_file = self
+        let current = self
             .existing_vhost(&vhost)
-            .and_then(|found| found.policies(scope).find(&policy.name))
-            .filter(|current| current.origin == PolicyOrigin::File);
-        if let Some(current) = of_file {
-            let wanted = Policy::parse(&policy, scope, PolicyOrigin::File, &vhost);
-            if wanted.is_ok_and(|wanted| wanted == *current) {
+            .and_then(|found| found.policies(scope).find(&policy.name));
+        let is_unchanged = current.is_some_and(|current| {
+            let wanted = Policy::parse(&policy, scope, current.origin, &vhost);
+            wanted.is_ok_and(|wanted| wanted == *current)
+        });
+        if current.is_some_and(|current| current.origin == PolicyOrigin::File) {
+            if is_unchanged {
                 self.report.unchanged += 1;
             } else {
                 let reason = "a policy file defines it differently; change it in that file";
@@ -439,6 +446,13 @@ impl<'a> ImportPlanner<'a> {
             let reason = format!("dropped keys that RabbitMQ 4 has retired: {retired}");
             self.report.warn(object, reason);
         }
+        // Setting a policy again would match it against every queue.
+        let id = (vhost.clone(), scope, policy.name.clone());
+        if is_unchanged && !self.set_policies.contains(&id) {
+            self.report.unchanged += 1;
+            return;
+        }
+        self.set_policies.insert(id);
         self.changes.push(MetadataChange::SetPolicy {
             vhost,
             scope,
@@ -552,12 +566,7 @@ impl<'a> ImportPlanner<'a> {
         if source.is_empty() {
             return Ok(());
         }
-        let destination = match binding.destination_type {
-            ResourceKind::Queue => Destination::Queue(QueueName::new(&binding.destination)),
-            ResourceKind::Exchange => {
-                Destination::Exchange(ExchangeName::new(&binding.destination))
-            }
-        };
+        let destination = binding.typed_destination();
         let has_source = self.will_exist(&vhost, ResourceKind::Exchange, source);
         if !(has_source || source == EVENT_EXCHANGE)
             || !self.will_exist(&vhost, binding.destination_type, &binding.destination)

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::report::{ImportError, ImportReport, ImportedObject};
 use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use crate::metadata::{
-    Destination, Limits, Metadata, MetadataChange, MetadataOutcome, ParameterAuthor,
+    Destination, Limits, Metadata, MetadataChange, MetadataEvent, MetadataOutcome, ParameterAuthor,
     PermissionRecord, TopicPermissionRecord, UserRecord, VhostRecord,
 };
 use crate::names::{QueueName, VhostName};
@@ -42,6 +42,7 @@ impl ImportProgress {
 
     /// Applies a change to a copy of the metadata, with the checks that a broker makes before it
     /// proposes one. This can be slow, because new patterns are tried on the existing names.
+    /// Returns the events, unless the change has left everything as it was.
     ///
     /// # Errors
     /// Those of [`ImportProgress::finish`].
@@ -49,16 +50,25 @@ impl ImportProgress {
         &mut self,
         change: &MetadataChange,
         metadata: &mut Metadata,
-    ) -> Result<(), Box<ImportError>> {
+    ) -> Result<Option<Vec<MetadataEvent>>, Box<ImportError>> {
         let Some(pending) = self.begin(change, metadata) else {
-            return Ok(());
+            return Ok(None);
         };
         let checked = metadata.new_patterns(change).check();
         let applied = checked
             .and_then(|()| value_checks::check_change(change))
             .and_then(|()| create_default_queue_first(change, metadata))
             .and_then(|()| metadata.apply(change));
-        self.finish(pending, applied, metadata)
+        let events = applied.as_ref().map(|outcome| outcome.events.clone());
+        let events = events.unwrap_or_default();
+        let effects = |report: &ImportReport| report.created.len() + report.changed.len();
+        let before = effects(&self.report);
+        self.finish(pending, applied, metadata)?;
+        let has_effect = match ImportedObject::of(change) {
+            Some(_) => effects(&self.report) > before,
+            None => !events.is_empty(),
+        };
+        Ok(has_effect.then_some(events))
     }
 
     /// Returns `None` if the change must not be applied, because it binds a skipped queue.

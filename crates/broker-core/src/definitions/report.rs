@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-use crate::metadata::{Destination, MetadataChange};
+use crate::metadata::{Destination, FileObject, MetadataChange};
 use crate::names::{QueueName, VhostName};
 use crate::policy::PolicyScope;
 use crate::refusal::Refusal;
 
 /// Identifies an element of definitions. It holds no value, since values may contain passwords.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ImportedObject {
     /// `queue`, `operator_policy`, `topic_permissions` and so on.
     pub kind: &'static str,
@@ -19,11 +19,8 @@ pub struct ImportedObject {
 }
 
 impl ImportedObject {
-    pub(super) fn new(
-        kind: &'static str,
-        vhost: Option<&VhostName>,
-        name: impl fmt::Display,
-    ) -> Self {
+    /// Names an object. `kind` is as in the field of that name.
+    pub fn new(kind: &'static str, vhost: Option<&VhostName>, name: impl fmt::Display) -> Self {
         Self {
             kind,
             vhost: vhost.cloned(),
@@ -31,7 +28,8 @@ impl ImportedObject {
         }
     }
 
-    pub(super) fn policy(vhost: &VhostName, scope: PolicyScope, name: &str) -> Self {
+    /// Names a policy or an operator policy.
+    pub fn policy(vhost: &VhostName, scope: PolicyScope, name: &str) -> Self {
         let kind = match scope {
             PolicyScope::User => "policy",
             PolicyScope::Operator => "operator_policy",
@@ -55,6 +53,31 @@ impl ImportedObject {
         };
         let name = format!("{source} -> {end} {}, key '{key}'", destination.name());
         Self::new("binding", Some(vhost), name)
+    }
+
+    /// Names an object of a policy file.
+    pub fn of_file_object(object: &FileObject) -> Self {
+        use FileObject as O;
+        match object {
+            O::Vhost(vhost) => Self::new("vhost", None, vhost),
+            O::User(user) => Self::new("user", None, user),
+            O::VhostLimit(vhost, name) => Self::new("limit", Some(vhost), name),
+            O::UserLimit(user, name) => Self::new("user_limit", None, format!("{user}/{name}")),
+            O::Permission(vhost, user) => Self::new("permissions", Some(vhost), user),
+            O::TopicPermission(vhost, user, exchange) => Self::new(
+                "topic_permissions",
+                Some(vhost),
+                format!("{user}/{exchange}"),
+            ),
+            O::Defaults(vhost) => Self::new("vhost_defaults", None, vhost),
+            O::Policy(vhost, scope, name) => Self::policy(vhost, *scope, name),
+            O::Exchange(vhost, name) => Self::new("exchange", Some(vhost), name),
+            O::Queue(vhost, name) => Self::new("queue", Some(vhost), name),
+            O::Binding(vhost, id) => {
+                Self::binding(vhost, id.source.as_str(), &id.destination, &id.key)
+            }
+            O::Link(vhost, component, name) => Self::parameter(vhost, component, name),
+        }
     }
 
     /// Returns the object that a change is about, or `None` if definitions yield no such change.

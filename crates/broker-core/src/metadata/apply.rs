@@ -30,6 +30,7 @@ impl Metadata {
     ) -> Result<MetadataOutcome> {
         let mut events = Vec::new();
         self.dispatch_change(change, author, &mut events)?;
+        self.forget_file_objects(&events);
         if !events.is_empty() {
             self.version += 1;
         }
@@ -103,6 +104,7 @@ impl Metadata {
             C::ReplaceFilePolicies { policies, defaults } => {
                 self.check_file_policies(policies, defaults)
             }
+            C::ApplyFiles(_) => self.clone().apply(change).map(drop),
             C::SetParameter {
                 component,
                 vhost,
@@ -187,7 +189,7 @@ impl Metadata {
     }
 
     /// Passes a change to the function for its subject.
-    fn dispatch_change(
+    pub(super) fn dispatch_change(
         &mut self,
         change: &MetadataChange,
         author: Option<&UserName>,
@@ -222,6 +224,7 @@ impl Metadata {
             | C::ClearParameter { .. }
             | C::SetGlobalParameter { .. }
             | C::ClearGlobalParameter { .. } => self.apply_policy_change(change, events),
+            C::ApplyFiles(files) => self.apply_files(files, events),
             C::DeclareExchange { .. }
             | C::CreateEventExchange { .. }
             | C::DeleteExchange { .. }

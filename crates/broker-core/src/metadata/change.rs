@@ -8,7 +8,7 @@ use amqp::Table;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Destination, ParameterAuthor, PauseCause, VhostRecord};
-use super::{ClusterDefaults, EpochChange, Feature, GroupChange, RecoveryStep};
+use super::{ClusterDefaults, EpochChange, Feature, FileChanges, GroupChange, RecoveryStep};
 use crate::ids::{ConnectionId, GroupId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::{PolicyForm, PolicyScope};
@@ -122,6 +122,9 @@ pub enum MetadataChange {
         #[serde(default)]
         defaults: Vec<FileDefaults>,
     },
+    /// Applies several changes, or none of them. Must not be proposed before
+    /// [`Metadata::check_knows_file_changes`](super::Metadata::check_knows_file_changes) succeeds.
+    ApplyFiles(FileChanges),
 
     /// Sets a runtime parameter. A paused one stays paused.
     SetParameter {
@@ -271,6 +274,16 @@ pub enum MetadataChange {
     /// Enables a feature, unless that has been done. Must not be proposed while any node runs a
     /// release without it.
     EnableFeature { feature: Feature },
+}
+
+impl MetadataChange {
+    /// Returns the changes that this one consists of: those of `ApplyFiles`, or else itself.
+    pub fn parts(&self) -> &[MetadataChange] {
+        match self {
+            Self::ApplyFiles(files) => &files.changes,
+            other => std::slice::from_ref(other),
+        }
+    }
 }
 
 /// The fields of `queue.declare`.

@@ -207,31 +207,22 @@ impl Metadata {
                 })
     }
 
-    /// Returns what replacing the file policies with these would change, without applying it.
-    ///
-    /// # Errors
-    /// Those of [`MetadataChange::ReplaceFilePolicies`].
-    pub fn plan_file_policies(
-        &self,
-        policies: &[FilePolicy],
-        defaults: &[FileDefaults],
-    ) -> Result<PolicyPlan> {
-        self.plan_policy_change(&MetadataChange::ReplaceFilePolicies {
-            policies: policies.to_vec(),
-            defaults: defaults.to_vec(),
-        })
-    }
-
-    /// Returns the policies, queues and exchanges that a change of policies would affect, without
-    /// applying it.
+    /// Returns the metadata as it would be after a change of policies, and the policies, queues and
+    /// exchanges that would be affected.
     ///
     /// # Errors
     /// Those of the change.
-    pub fn plan_policy_change(&self, change: &MetadataChange) -> Result<PolicyPlan> {
+    pub fn preview(&self, change: &MetadataChange) -> Result<(Metadata, PolicyPlan)> {
         let mut after = self.clone();
         let outcome = after.apply(change)?;
+        let plan = self.policy_plan(&after, &outcome.events);
+        Ok((after, plan))
+    }
+
+    /// Describes the events that lead from this metadata to `after`.
+    pub(crate) fn policy_plan(&self, after: &Metadata, events: &[MetadataEvent]) -> PolicyPlan {
         let mut plan = PolicyPlan::default();
-        for event in &outcome.events {
+        for event in events {
             match event {
                 MetadataEvent::PolicySet {
                     vhost,
@@ -251,7 +242,7 @@ impl Metadata {
                     to: after.policy_value(vhost, *scope, policy),
                 }),
                 MetadataEvent::QueueReconfigured { record } => {
-                    plan.queues.extend(self.queue_plan(&after, record));
+                    plan.queues.extend(self.queue_plan(after, record));
                 }
                 MetadataEvent::ExchangeReconfigured { record } => {
                     let before = self.vhost(&record.vhost).ok();
@@ -268,10 +259,10 @@ impl Metadata {
                 _ => {}
             }
         }
-        Ok(plan)
+        plan
     }
 
-    fn policy_value(
+    pub(super) fn policy_value(
         &self,
         vhost: &VhostName,
         scope: PolicyScope,

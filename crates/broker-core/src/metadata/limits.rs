@@ -26,7 +26,7 @@ const MAX_MEMORY: &str = "max-memory";
 const MAX_DISK: &str = DiskLimit::Vhost.name();
 
 /// The limits that a vhost can have. All but the first two are SluiceMQ extensions.
-const VHOST_LIMITS: [&str; 11] = [
+pub const VHOST_LIMITS: [&str; 11] = [
     MAX_CONNECTIONS,
     MAX_QUEUES,
     MAX_CHANNELS,
@@ -41,7 +41,7 @@ const VHOST_LIMITS: [&str; 11] = [
 ];
 
 /// The limits that a user can have. All but the first two are SluiceMQ extensions.
-const USER_LIMITS: [&str; 9] = [
+pub const USER_LIMITS: [&str; 9] = [
     MAX_CONNECTIONS,
     MAX_CHANNELS,
     MAX_QUEUES,
@@ -51,6 +51,14 @@ const USER_LIMITS: [&str; 9] = [
     MAX_CONNECTION_RATE,
     MAX_PUBLISH_RATE,
     MAX_PUBLISH_BYTES_RATE,
+];
+
+/// The limits whose value is in bytes, or in bytes per second.
+pub const BYTE_LIMITS: [&str; 4] = [
+    MAX_MESSAGE_SIZE,
+    MAX_PUBLISH_BYTES_RATE,
+    MAX_MEMORY,
+    MAX_DISK,
 ];
 
 /// The current number of connections, channels or consumers, for a check against limits.

@@ -44,6 +44,13 @@ impl Metadata {
     /// Returns the patterns of a change that must be checked before it is proposed.
     pub fn new_patterns(&self, change: &MetadataChange) -> NewPatterns {
         let mut new = NewPatterns::default();
+        for part in change.parts() {
+            self.add_new_patterns(part, &mut new);
+        }
+        new
+    }
+
+    fn add_new_patterns(&self, change: &MetadataChange, new: &mut NewPatterns) {
         match change {
             MetadataChange::SetPermission {
                 user,
@@ -82,7 +89,6 @@ impl Metadata {
             }
             _ => {}
         }
-        new
     }
 }
 

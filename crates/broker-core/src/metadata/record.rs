@@ -268,6 +268,8 @@ pub enum ParameterAuthor {
     Operator,
     /// The configuration of this node. No permissions apply.
     File(NodeId),
+    /// The cluster's policy files. No permissions apply.
+    PolicyFiles,
 }
 
 impl ParameterAuthor {
@@ -276,8 +278,8 @@ impl ParameterAuthor {
         *self == Self::Unknown
     }
 
-    /// Returns whether the parameter comes from the configuration of a node.
+    /// Returns whether the parameter comes from the files of a node.
     pub fn is_file(&self) -> bool {
-        matches!(self, Self::File(_))
+        matches!(self, Self::File(_) | Self::PolicyFiles)
     }
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::Feature;
 use super::epochs::Epochs;
+use super::file_objects::FileRecords;
 use super::record::{
     Binding, ExchangeRecord, Limits, Parameter, QueueRecord, UserRecord, VhostRecord,
 };
@@ -48,6 +49,8 @@ pub struct MetadataSnapshot {
     features: BTreeSet<Feature>,
     #[serde(skip_serializing_if = "Epochs::is_unused")]
     epochs: Epochs,
+    #[serde(skip_serializing_if = "FileRecords::is_unused")]
+    files: FileRecords,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -180,6 +183,7 @@ impl Metadata {
             upgraded_rules: self.upgraded_rules.clone(),
             features: self.features.clone(),
             epochs: self.epochs.clone(),
+            files: self.files.clone(),
         })
     }
 
@@ -193,6 +197,7 @@ impl Metadata {
             default_settings: DefaultQueueSettings::of(&snapshot.defaults, &snapshot.features),
             features: snapshot.features,
             epochs: snapshot.epochs,
+            files: snapshot.files,
             membership: snapshot.roster,
             replica_groups: snapshot.replica_groups,
             next_queue_id: snapshot.next_queue,

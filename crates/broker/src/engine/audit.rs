@@ -13,21 +13,21 @@ use crate::stats::audit_scope::AuditScope;
 impl Engine {
     /// Returns the origin of a change that is about to be proposed.
     pub(super) fn origin_of(&self, change: &MetadataChange, actor: Actor) -> ChangeOrigin {
-        let keeps_password = match change {
-            MetadataChange::PutUser {
+        let kept = change.parts().iter().filter_map(|part| {
+            let MetadataChange::PutUser {
                 user,
                 password_hash,
                 ..
-            } => {
-                let metadata = self.metadata.read();
-                let stored = metadata.user(user);
-                stored.is_some_and(|stored| stored.password_hash == *password_hash)
-            }
-            _ => false,
-        };
+            } = part
+            else {
+                return None;
+            };
+            let is_kept = self.metadata.read().user(user)?.password_hash == *password_hash;
+            is_kept.then(|| user.clone())
+        });
         ChangeOrigin {
             actor,
-            keeps_password,
+            kept_passwords: kept.collect(),
         }
     }
 
@@ -58,7 +58,7 @@ impl Engine {
             return;
         }
         let (trail, metadata) = (&self.context.stats.audit, self.metadata.read());
-        for action in audit::actions_of(change, events, &metadata, origin.keeps_password) {
+        for action in audit::actions_of(change, events, &metadata, &origin.kept_passwords) {
             trail.record(origin.actor.clone(), action);
         }
         if trail.is_exchange_bound() {

@@ -2,12 +2,15 @@
 
 use std::sync::atomic::Ordering;
 
+use broker_core::consequences;
 use broker_core::metadata::{MetadataChange, MetadataEvent, QueueRecord};
 use broker_core::refusal::Tenant;
+use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::unknown_arguments::{self, UnknownArgument};
 use broker_core::{Refusal, VhostName};
 
 use super::{Engine, delayed};
+use crate::queue::Queue;
 
 impl Engine {
     /// Handles the events that a committed metadata change has produced.
@@ -35,6 +38,7 @@ impl Engine {
                 MetadataEvent::QueueDeleted { record, .. } => self.remove_queue(record.id),
                 MetadataEvent::QueueReconfigured { record } => {
                     if let Some(queue) = self.context.queue(record.id) {
+                        self.log_excess(&queue, record);
                         self.reconfigure(&queue, &record.settings);
                         self.with_queue(&queue, |deferred| {
                             queue.retry_dead_letters(&self.context, deferred)
@@ -161,6 +165,32 @@ impl Engine {
         self.connection_rates.remove(tenant);
         self.publish_rates.remove(tenant);
         self.on_unacked_limit_changed(tenant);
+    }
+
+    /// Warns if the new settings of a queue remove some of its messages.
+    fn log_excess(&self, queue: &Queue, record: &QueueRecord) {
+        let settings = &*record.settings;
+        let has_limit = settings.max_length.or(settings.max_length_bytes).is_some();
+        if !has_limit || record.kind == QueueKind::Stream || self.context.is_starting() {
+            return;
+        }
+        let (counts, _) = queue.local_stats();
+        if let Some((limit, removed)) =
+            consequences::excess(&QueueSettings::default(), settings, Some(&counts))
+        {
+            tracing::warn!(
+                vhost = record.vhost.as_str(),
+                queue = record.name.as_str(),
+                limit = format_args!("{} {}", limit.key, limit.value),
+                removed,
+                messages = counts.messages(),
+                dead_letter_exchange = settings
+                    .dead_letter_exchange
+                    .as_ref()
+                    .map(|name| name.as_str()),
+                "a changed policy removes the oldest messages of a queue"
+            );
+        }
     }
 }
 

@@ -4,7 +4,10 @@
 //! The node that receives a declaration fills both in before it proposes the change. The home is
 //! the node that the declaration names, or else the one that the queue's locator chooses.
 
+use std::ops::Deref;
 use std::sync::Arc;
+
+use broker_core::metadata::FileChanges;
 
 use broker_core::metadata::{Metadata, MetadataChange, NodeId, QueueDeclaration, QueueRecord};
 use broker_core::policy::PolicyScope;
@@ -17,41 +20,82 @@ use super::Engine;
 const COUNTED_QUEUES_MAX: usize = 1_000;
 
 impl Engine {
-    /// Returns a queue declaration with its placement filled in, or `None` for any other change.
+    /// Returns a change with the placement of its new queues filled in, or `None` if it has none.
     ///
     /// `groups_for` returns the number of groups to spread queues over, and the group if one is
     /// chosen.
     pub(crate) fn with_placement(
         &self,
         change: &MetadataChange,
-        groups_for: impl FnOnce(&QueueDeclaration) -> (u32, Option<u32>),
+        groups_for: impl Fn(&QueueDeclaration) -> (u32, Option<u32>),
     ) -> Option<MetadataChange> {
-        let (wanted, variant): (_, fn(_) -> _) = match change {
-            MetadataChange::DeclareQueue(wanted) => (wanted, MetadataChange::DeclareQueue),
-            MetadataChange::CreateDefaultDeadLetterQueue(wanted) => {
-                (wanted, MetadataChange::CreateDefaultDeadLetterQueue)
+        let placed = |wanted: &QueueDeclaration, home: Option<NodeId>| {
+            let (groups, group) = groups_for(wanted);
+            let named = Some(wanted.node).filter(|node| *node != NodeId::default());
+            let node = named.or(home).unwrap_or(self.node_id());
+            QueueDeclaration {
+                node,
+                groups,
+                group,
+                ..wanted.clone()
             }
-            _ => return None,
         };
-        let (groups, group) = groups_for(wanted);
-        let node = match change {
-            _ if wanted.node != NodeId::default() => wanted.node,
-            MetadataChange::DeclareQueue(_) => self.balanced_home(wanted).unwrap_or(self.node_id()),
-            _ => self.node_id(),
-        };
-        Some(variant(QueueDeclaration {
-            node,
-            groups,
-            group,
-            ..wanted.clone()
-        }))
+        match change {
+            MetadataChange::DeclareQueue(wanted) => {
+                let home = self.balanced_home(wanted, || self.metadata.read());
+                Some(MetadataChange::DeclareQueue(placed(wanted, home)))
+            }
+            MetadataChange::CreateDefaultDeadLetterQueue(wanted) => Some(
+                MetadataChange::CreateDefaultDeadLetterQueue(placed(wanted, None)),
+            ),
+            MetadataChange::ApplyFiles(files) => {
+                Some(MetadataChange::ApplyFiles(self.place_all(files, placed)))
+            }
+            _ => None,
+        }
+    }
+
+    /// Places each queue as if the changes before it had been applied, since those may set its locator.
+    fn place_all(
+        &self,
+        files: &FileChanges,
+        placed: impl Fn(&QueueDeclaration, Option<NodeId>) -> QueueDeclaration,
+    ) -> FileChanges {
+        let mut files = files.clone();
+        // A binding to the event exchange of any other vhost is refused.
+        let event_vhost = self.context.stats.audit.event_vhost();
+        files.changes.retain(|change| match change {
+            MetadataChange::CreateEventExchange { vhost } => event_vhost == Some(vhost),
+            _ => true,
+        });
+        let has_queues = files
+            .changes
+            .iter()
+            .any(|own| matches!(own, MetadataChange::DeclareQueue(_)));
+        let mut copy =
+            (has_queues && self.cluster().is_some()).then(|| self.metadata.read().clone());
+        for change in &mut files.changes {
+            if let MetadataChange::DeclareQueue(wanted) = change {
+                let home = copy
+                    .as_ref()
+                    .and_then(|copy| self.balanced_home(wanted, || copy));
+                *wanted = placed(wanted, home);
+            }
+            // The refusal is reported when the whole change is applied.
+            copy = copy.and_then(|mut copy| copy.apply(change).is_ok().then_some(copy));
+        }
+        files
     }
 
     /// Returns the home of a new classic queue with the locator `balanced`, or `None` for any other
     /// declaration. An exclusive queue ends with its connection, and so stays on that one's node.
-    fn balanced_home(&self, wanted: &QueueDeclaration) -> Option<NodeId> {
+    fn balanced_home<M: Deref<Target = Metadata>>(
+        &self,
+        wanted: &QueueDeclaration,
+        metadata: impl Fn() -> M,
+    ) -> Option<NodeId> {
         let hooks = self.cluster().filter(|_| !wanted.exclusive)?;
-        let locator = locator_of_new_classic_queue(&self.metadata.read(), wanted)?;
+        let locator = locator_of_new_classic_queue(&metadata(), wanted)?;
         if locator != LeaderLocator::Balanced {
             return None;
         }
@@ -61,7 +105,7 @@ impl Engine {
             nodes.push(self.node_id());
         }
         nodes.sort_unstable();
-        least_used(&self.metadata.read(), nodes)
+        least_used(&metadata(), nodes)
     }
 }
 

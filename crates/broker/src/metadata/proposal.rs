@@ -45,8 +45,8 @@ const PROBE: MetadataChange = MetadataChange::RemoveQueue {
 };
 
 /// Returns whether a change can neither remove nor overwrite what a later one has set. That holds for
-/// declarations, for changes that name an id, and for the steps by which the nodes reach a state of the
-/// cluster that they check again.
+/// declarations, for changes that name an id or a sequence number, and for the steps by which the nodes
+/// reach a state of the cluster that they check again.
 fn may_repeat(change: &MetadataChange) -> bool {
     use MetadataChange as C;
     matches!(
@@ -56,6 +56,7 @@ fn may_repeat(change: &MetadataChange) -> bool {
             | C::DeclareQueue(_)
             | C::CreateDefaultDeadLetterQueue(_)
             | C::Bind { .. }
+            | C::ApplyFiles(_)
             | C::RemoveQueue { .. }
             | C::RemoveUnusedQueue { .. }
             | C::EndConnection { .. }

@@ -89,13 +89,16 @@ fn sets_disk_limit(change: &MetadataChange) -> bool {
 }
 
 /// Refuses a new queue with a work queue argument until all nodes obey it. Earlier releases accepted
-/// those arguments, so this is checked before the declaration is logged.
+/// those arguments, so this is checked before the declaration is logged. So is `ApplyFiles`, which they
+/// cannot read.
 pub(super) fn check_proposal<M: Deref<Target = Metadata>>(
     change: &MetadataChange,
     metadata: impl FnOnce() -> M,
 ) -> Result<(), Refusal> {
-    let MetadataChange::DeclareQueue(wanted) = change else {
-        return Ok(());
+    let wanted = match change {
+        MetadataChange::DeclareQueue(wanted) => wanted,
+        MetadataChange::ApplyFiles(_) => return metadata().check_knows_file_changes(),
+        _ => return Ok(()),
     };
     let Some(argument) = first_work_argument(&wanted.arguments) else {
         return Ok(());

@@ -1,5 +1,7 @@
 //! `sluicectl definitions`: exports and imports definitions, and compares them with a file.
 
+mod comparison;
+
 use std::fs;
 use std::io::Read;
 
@@ -60,7 +62,7 @@ impl Definitions {
     }
 }
 
-fn path(context: &CommandContext) -> String {
+pub(super) fn path(context: &CommandContext) -> String {
     path_below(context, "definitions")
 }
 
@@ -178,7 +180,7 @@ pub(super) fn describe(item: &ImportItem) -> String {
     text
 }
 
-fn read(file: &str) -> Result<Value> {
+pub(super) fn read(file: &str) -> Result<Value> {
     let cannot = |error: std::io::Error| {
         Failure::new(EX_DATAERR, format!("cannot read {file}")).why(error.to_string())
     };
@@ -229,7 +231,18 @@ pub(super) fn summarize_counts(definitions: &Value) -> String {
 /// Prints the differences between the broker and the file, and returns their number.
 fn diff(context: &CommandContext, in_file: &Value) -> Result<usize> {
     let on_broker = context.client()?.get(&path(context))?;
-    let mut differences = differences(&on_broker, in_file, cell);
+    let mut differences = differences(&on_broker, &comparison::with_defaults(in_file), cell);
+    // RabbitMQ and earlier releases cannot plan an import.
+    let plan = (!differences.is_empty()).then(|| {
+        context
+            .client()
+            .ok()?
+            .post(&path_below(context, "import-plan"), in_file)
+            .ok()
+    });
+    if let Some(Ok(plan)) = plan.flatten().map(serde_json::from_value::<ImportPlan>) {
+        differences.retain_mut(|found| comparison::confirm(found, &plan));
+    }
     for (field, ours, theirs) in differences.iter_mut().flat_map(|found| &mut found.fields) {
         crate::redact::field(field, ours);
         crate::redact::field(field, theirs);

@@ -102,6 +102,12 @@ pub(crate) fn check_change(api: &Api, change: &MetadataChange) -> Result<()> {
 
 /// Returns why [`check_change`] refuses a change.
 pub(crate) fn validation_error(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
+    file_link_error(metadata, change)
+        .or_else(|| Some(bridge::check_parameter(metadata, change).err()?.to_string()))
+}
+
+/// Returns an error if a change concerns a link of the broker's own files.
+pub(crate) fn file_link_error(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
     if let MetadataChange::SetParameter {
         component,
         vhost,
@@ -121,6 +127,5 @@ pub(crate) fn validation_error(metadata: &Metadata, change: &MetadataChange) -> 
              remove it there"
         ));
     }
-    let invalid = bridge::check_parameter(metadata, change).err()?;
-    Some(invalid.to_string())
+    None
 }

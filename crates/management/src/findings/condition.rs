@@ -32,6 +32,8 @@ pub(crate) enum Kind {
     CertificateExpiring,
     ReloadFailed,
     FilesSuperseded,
+    FilesAwaitConsent,
+    FilesDrift,
     SettingsDiffer,
     DiskSaturated,
     NodeSlow,
@@ -52,7 +54,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 31] = [
+    pub(crate) const ALL: [Self; 33] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::ReplicaDiffers,
@@ -67,6 +69,8 @@ impl Kind {
         Self::CertificateExpiring,
         Self::ReloadFailed,
         Self::FilesSuperseded,
+        Self::FilesAwaitConsent,
+        Self::FilesDrift,
         Self::SettingsDiffer,
         Self::DiskSaturated,
         Self::NodeSlow,
@@ -103,6 +107,8 @@ impl Kind {
             Self::CertificateExpiring => "certificate-expiring",
             Self::ReloadFailed => "reload-failed",
             Self::FilesSuperseded => "files-superseded",
+            Self::FilesAwaitConsent => "files-await-consent",
+            Self::FilesDrift => "files-drift",
             Self::SettingsDiffer => "settings-differ",
             Self::DiskSaturated => "disk-saturated",
             Self::NodeSlow => "node-slow",
@@ -184,6 +190,10 @@ pub(crate) enum NodeCondition {
         has_expired: bool,
     },
     FilesSuperseded(SupersededFiles),
+    /// Has the id of the change, and its losses.
+    FilesAwaitConsent(String, String),
+    /// Has the differences.
+    FilesDrift(String),
     ReloadFailed {
         first_error: String,
         errors: usize,
@@ -304,6 +314,8 @@ impl Condition {
                 NodeCondition::CertificateExpiring { .. } => Kind::CertificateExpiring,
                 NodeCondition::ReloadFailed { .. } => Kind::ReloadFailed,
                 NodeCondition::FilesSuperseded(_) => Kind::FilesSuperseded,
+                NodeCondition::FilesAwaitConsent(..) => Kind::FilesAwaitConsent,
+                NodeCondition::FilesDrift(_) => Kind::FilesDrift,
                 NodeCondition::SettingsDiffer(_) => Kind::SettingsDiffer,
                 NodeCondition::DiskSaturated(_) => Kind::DiskSaturated,
                 NodeCondition::Slow(_) => Kind::NodeSlow,
@@ -346,6 +358,8 @@ impl Condition {
                 NodeCondition::CertificateExpiring { has_expired, .. } => *has_expired,
                 NodeCondition::ReloadFailed { .. }
                 | NodeCondition::FilesSuperseded(_)
+                | NodeCondition::FilesAwaitConsent(..)
+                | NodeCondition::FilesDrift(_)
                 | NodeCondition::Drained
                 | NodeCondition::SettingsDiffer(_)
                 | NodeCondition::DiskSaturated(_)

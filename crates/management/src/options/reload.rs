@@ -12,6 +12,8 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of queued requests. Further requests get the current status immediately.
 const REQUESTS_MAX: usize = 16;
+/// The number of losses or differences that a fault or a problem lists.
+const LISTED_MAX: usize = 3;
 
 /// How a node's files relate to those that are in effect in its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,10 +38,37 @@ pub struct SupersededFiles {
     pub definitions: FileAgreement,
 }
 
-const POLICIES_SUPERSEDED: &str =
+/// How the broker differs from policy files that are valid.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum FileDifferences {
+    /// It is as they say.
+    #[default]
+    None,
+    /// They are not applied, because that would destroy stored messages.
+    AwaitingConsent {
+        /// Identifies the files and these losses.
+        id: String,
+        /// A sentence for each loss.
+        losses: Vec<String>,
+    },
+    /// They have been applied. Has a sentence for each object that differs.
+    Drift(Vec<String>),
+}
+
+/// The fault of a node whose policy files have been replaced by those of another.
+pub const POLICIES_SUPERSEDED: &str =
     "another node has applied different policy files; give all nodes the same files";
 const LINKS_SUPERSEDED: &str =
     "another node has applied different shovels or upstreams; give all nodes the same files";
+
+/// Joins the first few sentences, and counts the others.
+pub(crate) fn first_of(sentences: &[String]) -> String {
+    let (first, others) = sentences.split_at(sentences.len().min(LISTED_MAX));
+    match others.len() {
+        0 => first.join("; "),
+        count => format!("{} (and {count} more)", first.join("; ")),
+    }
+}
 
 /// Requests reloads and reads the result of the last one. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -48,6 +77,7 @@ pub struct ReloadHandle {
     status: Arc<Mutex<ReloadStatus>>,
     settings: Arc<Mutex<Option<Value>>>,
     superseded: Arc<Mutex<SupersededFiles>>,
+    differences: Arc<Mutex<FileDifferences>>,
 }
 
 /// The receiving end of a [`ReloadHandle`]: yields reload requests and publishes the status.
@@ -57,6 +87,7 @@ pub struct ReloadRequests {
     status: Arc<Mutex<ReloadStatus>>,
     settings: Arc<Mutex<Option<Value>>>,
     superseded: Arc<Mutex<SupersededFiles>>,
+    differences: Arc<Mutex<FileDifferences>>,
 }
 
 /// Creates both ends of the reload channel.
@@ -68,22 +99,31 @@ pub fn reload_channel() -> (ReloadHandle, ReloadRequests) {
         status: status.clone(),
         settings: Arc::default(),
         superseded: Arc::default(),
+        differences: Arc::default(),
     };
     let requests = ReloadRequests {
         requests,
         status,
         settings: reload_handle.settings.clone(),
         superseded: reload_handle.superseded.clone(),
+        differences: reload_handle.differences.clone(),
     };
     (reload_handle, requests)
 }
 
 impl ReloadHandle {
-    /// Returns the result of the most recent load. Superseded files count as faults.
+    /// Returns the result of the most recent load. Files that are superseded or wait for consent
+    /// count as faults.
     pub fn status(&self) -> ReloadStatus {
         let (mut status, superseded) = (self.load_status(), self.superseded());
         if superseded.policies == FileAgreement::Superseded {
             status.policies.faults.push(POLICIES_SUPERSEDED.to_owned());
+        }
+        if let FileDifferences::AwaitingConsent { id, losses } = self.differences() {
+            status.policies.faults.push(format!(
+                "the policy files wait for consent, because {}; correct them, or run `sluicectl policy accept {id}`",
+                first_of(&losses)
+            ));
         }
         if superseded.links == FileAgreement::Superseded {
             status
@@ -101,6 +141,10 @@ impl ReloadHandle {
 
     pub(crate) fn superseded(&self) -> SupersededFiles {
         *self.superseded.lock()
+    }
+
+    pub(crate) fn differences(&self) -> FileDifferences {
+        self.differences.lock().clone()
     }
 
     /// Returns the settings in effect, or `None` while they are those of the start.
@@ -137,6 +181,11 @@ impl ReloadRequests {
     /// Replaces the agreement of the files that the API reports.
     pub fn set_superseded(&self, superseded: SupersededFiles) {
         *self.superseded.lock() = superseded;
+    }
+
+    /// Replaces the differences from the policy files that the API reports. Returns the earlier ones.
+    pub fn set_differences(&self, differences: FileDifferences) -> FileDifferences {
+        std::mem::replace(&mut self.differences.lock(), differences)
     }
 
     /// Updates the status that the API reports.

@@ -191,6 +191,8 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/policies/{vhost}", "GET", Management, Own),
     ("/policies/{vhost}/{policy}", "GET PUT DELETE", Policymaker, Own),
     ("/policies/{vhost}/{policy}/plan", "POST", Policymaker, Own),
+    ("/policy-files/apply", "POST", Administrator, NoVhost),
+    ("/policy-files/consent/{id}", "PUT", Administrator, NoVhost),
     ("/policy-files/plan", "POST", Administrator, NoVhost),
     ("/problems", "GET", Management, NoVhost),
     ("/publishers/{publisher}/why", "GET", Management, NoVhost),

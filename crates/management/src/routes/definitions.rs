@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use broker_core::definitions::{
     Definitions, ExporterInfo, ImportError, ImportNote, ImportPlan, ImportReport, ImportedObject,
+    unknown_fields,
 };
 use broker_core::metadata::{Destination, Metadata, MetadataChange};
 use broker_core::{Refusal, UserName, VhostName};
@@ -160,9 +161,10 @@ async fn import(
     let body = body.read(LARGE_BYTES_MAX).await?;
     let (broker, user) = (api.broker().clone(), caller.stored_user().cloned());
     let plan = run_blocking(move || {
-        let definitions = parse(&body)?;
         let metadata = broker.metadata().clone();
-        let plan = cluster_plan(&definitions, &metadata, user.as_ref())?;
+        let (definitions, unknown) = parse(&body, &metadata)?;
+        let mut plan = cluster_plan(&definitions, &metadata, user.as_ref())?;
+        plan.report.warnings.extend(unknown);
         simulation::check(&plan, metadata).map(|()| plan)
     })
     .await?;
@@ -220,17 +222,19 @@ async fn import_vhost(
     let body = body.read(LARGE_BYTES_MAX).await?;
     let broker = api.broker().clone();
     let plan = run_blocking(move || {
-        let definitions = parse(&body)?;
         let metadata = broker.metadata().clone();
-        let plan = definitions.plan_in(&metadata, &vhost)?;
+        let (definitions, unknown) = parse(&body, &metadata)?;
+        let mut plan = definitions.plan_in(&metadata, &vhost)?;
+        plan.report.warnings.extend(unknown);
         simulation::check(&plan, metadata).map(|()| plan)
     })
     .await?;
     apply(&api, plan, caller.broker_user(), query.is_true("report")).await
 }
 
-/// Parses definitions from a JSON body, or from the first part of a multipart form.
-fn parse(body: &[u8]) -> Result<Definitions> {
+/// Parses definitions from a JSON body, or from the first part of a multipart form. Also returns
+/// warnings about unknown fields.
+fn parse(body: &[u8], metadata: &Metadata) -> Result<(Definitions, Vec<ImportNote>)> {
     let json = first_part(body).unwrap_or(body);
     // RabbitMQ imports nothing and succeeds, which hides the failure that left the file empty.
     if json.is_empty() {
@@ -245,16 +249,21 @@ fn parse(body: &[u8]) -> Result<Definitions> {
     }
     // Parse to a value first, so that the last of two duplicate sections wins.
     let parse_value = || crate::http::json::parse(json, "failed_to_parse_json");
+    let unknown = serde_json::from_slice(json)
+        .map(|value| unknown_fields(&value))
+        .unwrap_or_default();
     let mut definitions: Definitions = serde_json::from_value(parse_value()?).map_err(|error| {
         // Parse again, because keeping the value would double the memory of every import.
         let entry = parse_value().ok().and_then(|value| malformed_entry(&value));
         ApiError::bad_request(entry.unwrap_or_else(|| error.to_string()))
     })?;
-    definitions.hash_passwords(HashedPassword::hash_for_storage);
+    definitions.hash_passwords(|name, password| {
+        HashedPassword::hash_for_storage(metadata.user(&UserName::new(name)), password)
+    });
     for user in definitions.users.iter().flatten() {
         decode_base64(&user.password_hash)?;
     }
-    Ok(definitions)
+    Ok((definitions, unknown))
 }
 
 /// Describes the first entry that cannot be read, with its position. Serde's error has none.
@@ -373,6 +382,10 @@ mod tests {
     use auth::HashingAlgorithm;
 
     use super::*;
+
+    fn parse(body: &[u8]) -> Result<Definitions> {
+        super::parse(body, &Metadata::new(Default::default())).map(|(definitions, _)| definitions)
+    }
 
     #[test]
     fn a_password_becomes_a_hash_and_a_hash_stays() {

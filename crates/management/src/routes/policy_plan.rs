@@ -4,10 +4,13 @@ use std::collections::HashMap;
 
 use axum::Json;
 use axum::extract::State;
-use broker_core::VhostName;
 use broker_core::metadata::{self, MetadataChange, ObjectPlan, Vhost};
 use broker_core::policy::{Policy, PolicyOrigin, PolicyScope};
-use management_api::{ChangedValue, OverriddenMatch, PlannedChange, PolicyNames, PolicyPlan};
+use broker_core::{VhostName, consequences};
+use management_api::{
+    ChangedValue, OverriddenMatch, PlannedChange, PolicyNames, PolicyPlan,
+    PolicyPlanWithConsequences,
+};
 
 use super::RouteTable;
 use super::policies::{accessible_vhost, form_of};
@@ -45,14 +48,14 @@ pub(super) fn paths() -> RouteTable {
             post(user_plan)
                 .without_general_record()
                 .with_query(PLAN_QUERY)
-                .returns::<PolicyPlan>(),
+                .returns::<PolicyPlanWithConsequences>(),
         )
         .route(
             "/operator-policies/{vhost}/{policy}/plan",
             post(operator_plan)
                 .without_general_record()
                 .with_query(PLAN_QUERY)
-                .returns::<PolicyPlan>(),
+                .returns::<PolicyPlanWithConsequences>(),
         )
 }
 
@@ -62,7 +65,7 @@ async fn user_plan(
     query: ListQuery,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
-) -> Result<Json<PolicyPlan>> {
+) -> Result<Json<PolicyPlanWithConsequences>> {
     let vhost = accessible_vhost(&api, &caller, vhost)?;
     run_blocking(move || plan(&api, &vhost, PolicyScope::User, &policy, &query, &body)).await
 }
@@ -73,7 +76,7 @@ async fn operator_plan(
     query: ListQuery,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
-) -> Result<Json<PolicyPlan>> {
+) -> Result<Json<PolicyPlanWithConsequences>> {
     let vhost = accessible_vhost(&api, &caller, vhost)?;
     run_blocking(move || plan(&api, &vhost, PolicyScope::Operator, &policy, &query, &body)).await
 }
@@ -85,7 +88,7 @@ fn plan(
     name: &str,
     query: &ListQuery,
     body: &Body,
-) -> Result<Json<PolicyPlan>> {
+) -> Result<Json<PolicyPlanWithConsequences>> {
     let limit: usize = query.number("limit")?.unwrap_or(LISTED_DEFAULT);
     // Plan on a copy of the metadata, so that the lock is not held meanwhile.
     let metadata = api.broker().metadata().clone();
@@ -106,7 +109,14 @@ fn plan(
         return Err(ApiError::ObjectNotFound);
     };
     check_change(&metadata, &change)?;
-    let plan = metadata.plan_policy_change(&change)?;
+    let (after, plan) = metadata.preview(&change)?;
+    let found = consequences::between(&metadata, &after, |queue| {
+        api.broker().known_queue_counts(queue)
+    });
+    let listed = found
+        .iter()
+        .take(limit)
+        .map(|own| render::consequence(own, &[]));
     let mut overridden = Vec::new();
     if let MetadataChange::SetPolicy { policy, .. } = &change {
         let policy = Policy::parse(policy, scope, PolicyOrigin::Api, vhost)?;
@@ -114,14 +124,19 @@ fn plan(
     }
     let overridden_count = overridden.len();
     overridden.truncate(limit);
-    Ok(Json(PolicyPlan {
+    let plan = PolicyPlan {
         queue_count: plan.queues.len(),
         queues: first_by_name(plan.queues, limit),
         exchange_count: plan.exchanges.len(),
         exchanges: first_by_name(plan.exchanges, limit),
         overridden_count,
         overridden,
-    }))
+    };
+    Ok(Json(PolicyPlanWithConsequences::new(
+        plan,
+        found.len(),
+        listed.collect(),
+    )))
 }
 
 fn first_by_name(mut objects: Vec<ObjectPlan>, limit: usize) -> Vec<PlannedChange> {

@@ -1,6 +1,6 @@
 // Policies and operator policies: their lists, and an editor with a preview of what would change.
 
-/** @import { Column, Content, Field, Hint, Named, Page, Part, Policy, PolicyChange, PolicyPlan } from '../types.js' */
+/** @import { Column, Consequence, Content, Field, Hint, Named, Page, Part, Policy, PolicyChange, PolicyPlan } from '../types.js' */
 import { get, path, post, put, remove } from '../api.js';
 import { confirmed } from '../components/dialog.js';
 import { differenceList } from '../components/differences.js';
@@ -68,6 +68,18 @@ export function policiesPage() {
 
 /**
  * @param {PolicyPlan} plan
+ * @returns {Content}
+ */
+function consequenceTable({ consequences, consequence_count: total }) {
+  const caption = total > consequences.length ? `Consequences (the first ${count(consequences.length)} of ${count(total)})` : 'Consequences';
+  /** @type {Column<Consequence>[]} */
+  const columns = [{ title: 'What happens', field: 'text', show: (text, { is_loss: isLoss }) =>
+    element('span', { class: 'badges' }, isLoss && badge('destroys messages'), sentence(text)) }];
+  return total > 0 && table(caption, columns, consequences);
+}
+
+/**
+ * @param {PolicyPlan} plan
  * @returns {Content[]}
  */
 function planReport(plan) {
@@ -83,6 +95,7 @@ function planReport(plan) {
   const section = (caption, total, shown, rows) =>
     total > 0 && table(total > rows.length ? `${caption} (the first ${count(rows.length)} are listed)` : caption, shown, rows);
   return [
+    consequenceTable(plan),
     plan.queue_count + plan.exchange_count === 0 && element('p', {}, 'No queue or exchange would change.'),
     section(`${counted(plan.queue_count, 'queue')} would change`, plan.queue_count, columns('Queue'), plan.queues),
     section(`${counted(plan.exchange_count, 'exchange')} would change`, plan.exchange_count, columns('Exchange'), plan.exchanges),
@@ -134,15 +147,15 @@ function editor(kind, hints, initial, isNew) {
     if (isNew) {
       await requireNewName(`${kind}/${path`${vhost}`}`, NOUNS[kind], name);
     }
-    if (pressed === 'Save') {
+    const plan = await post(`${own}/plan`, policy);
+    if (edits === submittedAt) {
+      show(preview, planReport(plan));
+    }
+    const isLoss = plan.consequences.some((/** @type {Consequence} */ { is_loss: destroys }) => destroys);
+    if (pressed === 'Save' && (!isLoss || await confirmed('Destroy stored messages?', 'Save', consequenceTable(plan)))) {
       await put(own, policy);
       tell(`${sentence(NOUNS[kind])} ${name} saved`);
       moveOn('#/policies');
-    } else {
-      const plan = await post(`${own}/plan`, policy);
-      if (edits === submittedAt) {
-        show(preview, planReport(plan));
-      }
     }
     return '';
   });

@@ -4,11 +4,9 @@
 //! may have lost its contents, and must not remove what is in effect. At a start the earlier
 //! contents are unknown, so no file counts as a placeholder.
 
-use std::collections::HashSet;
 use std::path::PathBuf;
 
 use broker_core::Metadata;
-use broker_core::policy::{PolicyOrigin, PolicyScope};
 use settings::{BlankFile, FileKind, LoadedSettings, PolicyFiles, Settings};
 
 /// What is known about the blank files of a running broker.
@@ -82,36 +80,10 @@ impl BlankFiles {
             .filter(|file| !self.policy_placeholders.contains(file))
             .map(ToString::to_string)
             .collect();
-        if !errors.is_empty() && removes_any(files, metadata) {
+        if !errors.is_empty() && files.state.removes_any(metadata) {
             return Err(errors);
         }
         self.policy_placeholders = blank;
         Ok(())
     }
-}
-
-/// Returns whether applying the files would remove a policy or the defaults of a vhost.
-pub(super) fn removes_any(files: &PolicyFiles, metadata: &Metadata) -> bool {
-    let policies = files.policies.iter();
-    let defined: HashSet<_> = policies
-        .map(|file| (&file.vhost, file.scope, &*file.policy.name))
-        .collect();
-    for vhost in metadata.vhosts() {
-        let name = vhost.name();
-        if vhost.defaults_origin() == PolicyOrigin::File
-            && !files.defaults.iter().any(|file| file.vhost == *name)
-        {
-            return true;
-        }
-        for scope in [PolicyScope::User, PolicyScope::Operator] {
-            for policy in vhost.policies(scope).iter() {
-                if policy.origin == PolicyOrigin::File
-                    && !defined.contains(&(name, scope, &*policy.name))
-                {
-                    return true;
-                }
-            }
-        }
-    }
-    false
 }

@@ -23,6 +23,11 @@ impl Revision {
         Self("empty".to_owned())
     }
 
+    /// Returns its first characters, for a person to type.
+    pub(crate) fn short(&self) -> &str {
+        self.0.get(..12).unwrap_or(&self.0)
+    }
+
     pub(crate) fn of(contents: &impl Serialize) -> Self {
         let json = serde_json::to_vec(contents).expect("settings can be written as JSON");
         let hash = Sha256::digest(json).into_iter().take(REVISION_BYTES);

@@ -1,7 +1,10 @@
 //! Tests of reading policy files, and of their error messages.
 
+use broker_core::metadata::FileDefaults;
 use std::fs;
 
+use broker_core::VhostName;
+use broker_core::policy::PolicyScope;
 use tempfile::TempDir;
 
 use super::*;
@@ -53,7 +56,7 @@ vhosts:
 fn policy_values_are_read_with_their_units() {
     let dir = PolicyDir::new();
     let read = load_policies(&dir.write("policies.yaml", ORDERS)).expect("no errors");
-    let [policy] = read.policies.as_slice() else {
+    let [policy] = read.state.policies.as_slice() else {
         panic!("{read:?}")
     };
     assert_eq!(
@@ -86,6 +89,7 @@ fn a_directory_is_read_in_name_order_without_hidden_entries() {
     dir.write("d/notes.txt", "not: [valid");
     let read = load_policies(&dir.0.path().join("d")).expect("no errors");
     let names: Vec<_> = read
+        .state
         .policies
         .iter()
         .map(|policy| &*policy.policy.name)
@@ -98,7 +102,14 @@ fn the_directory_beside_a_policy_file_is_read_with_it() {
     let dir = PolicyDir::new();
     let file = dir.write("policies.yaml", ORDERS);
     dir.write("policies.d/more.yaml", &ORDERS.replace("orders", "more"));
-    assert_eq!(load_policies(&file).expect("no errors").policies.len(), 2);
+    assert_eq!(
+        load_policies(&file)
+            .expect("no errors")
+            .state
+            .policies
+            .len(),
+        2
+    );
 }
 
 #[test]
@@ -111,7 +122,7 @@ fn an_empty_file_and_empty_sections_hold_nothing() {
         "# nothing\n",
     ] {
         let read = load_policies(&dir.write("policies.yaml", text)).expect("no errors");
-        assert_eq!(read.policies, [], "{text:?}");
+        assert_eq!(read.state.policies, [], "{text:?}");
     }
 }
 
@@ -122,7 +133,7 @@ fn vhost_defaults_are_a_definition_without_a_pattern() {
     let read = load_policies(&dir.write("policies.yaml", text)).expect("no errors");
     let definition = PolicyValue::Map(vec![("message-ttl".into(), PolicyValue::Integer(60_000))]);
     assert_eq!(
-        read.defaults,
+        read.state.defaults,
         [FileDefaults {
             vhost: VhostName::new("/"),
             definition
@@ -216,7 +227,7 @@ fn a_missing_policy_file_is_reported() {
 fn the_example_file_holds_every_key_and_is_valid_with_and_without_its_comments() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../config/policies.yaml");
     let read = load_policies(&path).expect("the example is valid");
-    assert_eq!(read.policies, [], "nothing is set by an example");
+    assert_eq!(read.state.policies, [], "nothing is set by an example");
 
     let text = fs::read_to_string(&path).expect("the example is in the repository");
     let uncommented: String = text
@@ -226,8 +237,8 @@ fn the_example_file_holds_every_key_and_is_valid_with_and_without_its_comments()
         .fold(String::new(), |text, line| text + line + "\n");
     let dir = PolicyDir::new();
     let read = load_policies(&dir.write("p.yaml", &uncommented)).expect("no errors");
-    let definition = read.policies[0].policy.definition.as_ref();
-    for key in policy_key_names(PolicyScope::User) {
+    let definition = read.state.policies[0].policy.definition.as_ref();
+    for key in broker_core::setting_table::policy_keys(PolicyScope::User).map(|own| own.key) {
         let value = definition.and_then(|definition| definition.get(key));
         // Of the keys that exclude each other, all but one are comments.
         let is_alternative = uncommented.contains(&format!("# {key}:"));
@@ -249,7 +260,7 @@ fn federation_keys_that_the_first_release_accepted_still_load() {
             let dir = PolicyDir::new();
             let path = dir.write("p.yaml", &format!("vhosts:\n  /:\n    {section}\n"));
             let read = load_policies(&path).expect("no errors");
-            assert_eq!(read.policies.len() + read.defaults.len(), 1);
+            assert_eq!(read.state.policies.len() + read.state.defaults.len(), 1);
         }
     }
 }
@@ -282,7 +293,7 @@ vhosts:
 ";
     let dir = PolicyDir::new();
     let read = load_policies(&dir.write("policies.yaml", text)).expect("no errors");
-    let second = &read.policies[1].policy;
+    let second = &read.state.policies[1].policy;
     assert_eq!(
         (&*second.name, &second.pattern),
         ("b", &Some(PolicyValue::text("^a")))
@@ -313,4 +324,269 @@ fn a_quoted_number_gets_a_hint() {
     let policy = "{name: p, pattern: q, definition: {delivery-limit: '5'}}";
     let errors = PolicyDir::new().errors(&format!("vhosts:\n  /:\n    policies: [{policy}]\n"));
     assert!(errors[0].ends_with("; remove the quotes"), "{errors:?}");
+}
+
+const EVERYTHING: &str = r#"
+version: 2
+prune: true
+users:
+  - {name: app, password_file: app.secret, tags: [management], limits: {max-message-size: 1MiB}}
+  - {name: old, password_hash: AAAA, hashing_algorithm: rabbit_password_hashing_sha512}
+vhosts:
+  shop:
+    description: The shop
+    default_queue_type: quorum
+    limits: {max-queues: 9, max-disk: 1GiB}
+    permissions: [{user: app, write: '.*', read: '^orders'}]
+    topic_permissions: [{user: app, exchange: events, write: '^a', read: ''}]
+    exchanges: [{name: events, type: topic, arguments: {alternate-exchange: amq.fanout}}]
+    queues:
+      - {name: orders, arguments: {x-message-ttl: 1h, x-dead-letter-exchange: events}}
+      - {name: log, type: stream, arguments: {x-max-age: 7D, x-max-length-bytes: 1GB}}
+    bindings: [{source: events, queue: orders, routing_key: 'order.#'}]
+    policies: [{name: p, pattern: '^o', priority: 2, definition: {expires: 7d, capacity: 1234}}]
+    operator_policies: [{name: o, pattern: '', apply_to: queues, definition: {max-length: 5}}]
+    shovels:
+      - {name: s, src-uri: 'amqp://', src-queue: log, dest-uri: 'amqp://u:p@h/v', reconnect-delay: 500ms}
+    upstreams: [{name: u, uri: 'amqp://u@h', password-file: app.secret, expires: 1h}]
+accept_loss:
+  - {vhost: shop, queue: orders, expires: 7d}
+  - {queue: gone, delete: true}
+"#;
+
+#[test]
+fn version_2_takes_units_and_reads_secrets_only_on_request() {
+    let dir = PolicyDir::new();
+    let mut read = load_policies(&dir.write("policies.yaml", EVERYTHING)).expect("no errors");
+    let error = read
+        .read_passwords()
+        .expect_err("the secret is missing")
+        .to_string();
+    assert!(
+        error.contains("`users[0].password_file`") && error.contains("app.secret is not a file"),
+        "{error}"
+    );
+    dir.write("app.secret", "p@ss\r\n");
+    read.read_passwords().expect("no errors");
+    read.insert_link_secrets().expect("no errors");
+    let objects = serde_json::to_value(read.state.objects).expect("JSON");
+    for (pointer, value) in [
+        ("/passwords/app", serde_json::json!("p@ss")),
+        (
+            "/definitions/users/0/limits/max-message-size",
+            (1 << 20).into(),
+        ),
+        ("/definitions/users/1/tags", serde_json::json!([])),
+        (
+            "/definitions/queues/0/arguments/x-message-ttl",
+            3_600_000.into(),
+        ),
+        (
+            "/definitions/queues/1/arguments/x-queue-type",
+            "stream".into(),
+        ),
+        ("/definitions/permissions/0/configure", "".into()),
+        (
+            "/definitions/parameters/0/value/reconnect-delay",
+            0.5.into(),
+        ),
+        (
+            "/definitions/parameters/1/value/uri",
+            "amqp://u:%70%40%73%73@h".into(),
+        ),
+        ("/accepted_losses/0/cause/value", 604_800_000.into()),
+        ("/accepted_losses/1/vhost", "/".into()),
+    ] {
+        assert_eq!(objects.pointer(pointer), Some(&value), "{pointer}");
+    }
+}
+
+#[test]
+fn a_mistake_in_version_2_is_named_with_its_line_and_the_next_step() {
+    let dir = PolicyDir::new();
+    for (right, wrong, line, expected) in [
+        ("version: 2", "version: 3", 2, "expected 1 or 2"),
+        ("version: 2", "", 3, "needs `version: 2`"),
+        (
+            "    bindings:",
+            "    bindigs:",
+            18,
+            "did you mean `bindings`?",
+        ),
+        (
+            "routing_key:",
+            "routing-key:",
+            18,
+            "did you mean `routing_key`?",
+        ),
+        (
+            "queue: orders, routing",
+            "queue: ordres, routing",
+            18,
+            r#"did you mean "orders"?"#,
+        ),
+        (
+            "source: events",
+            "source: nothing",
+            18,
+            "add it to `exchanges`",
+        ),
+        (
+            "password_file: app.secret, tags",
+            "password: hunter2, tags",
+            5,
+            "use `password_file` or",
+        ),
+        (
+            "[management]",
+            "[adminstrator]",
+            5,
+            "did you mean `administrator`?",
+        ),
+        (
+            "[{user: app, write",
+            "[{user: ap, write",
+            12,
+            r#"did you mean "app"?"#,
+        ),
+        (
+            "x-message-ttl: 1h",
+            "x-message-ttl: 60",
+            16,
+            "a duration with a unit",
+        ),
+        (
+            "x-message-ttl: 1h",
+            "x-mesage-ttl: 1h",
+            16,
+            "did you mean `x-message-ttl`?",
+        ),
+        (
+            "x-message-ttl: 1h",
+            "x-delivery-limit: '3'",
+            16,
+            "remove the quotes",
+        ),
+        (
+            "x-message-ttl: 1h",
+            "x-max-priority: 3",
+            16,
+            "x-max-priority",
+        ),
+        (
+            "exchange: events}}",
+            "exchange: event}}",
+            16,
+            r#"did you mean "events"?"#,
+        ),
+        (
+            "{expires: 7d, cap",
+            "{expires: 7, cap",
+            19,
+            "write 7ms, 7s, 7m, 7h or 7d",
+        ),
+        (
+            "{expires: 7d, cap",
+            "{dead-letter-exchange: dlx, cap",
+            19,
+            r#"the exchange "dlx""#,
+        ),
+        (
+            "name: log, type",
+            "name: orders, type",
+            17,
+            "is defined twice",
+        ),
+        (
+            "name: log, type",
+            "name: amq.log, type",
+            17,
+            "reserved prefix",
+        ),
+        ("type: topic", "type: topics", 14, "did you mean `topic`?"),
+        ("max-queues: 9", "max-queues: 1", 17, "limit"),
+        ("src-queue:", "src-queu:", 22, "did you mean `src-queue`?"),
+        ("gone, delete: true", "gone", 26, "needs one cause"),
+    ] {
+        assert_eq!(EVERYTHING.matches(right).count(), 1, "{right}");
+        let error = &dir.errors(&EVERYTHING.replace(right, wrong))[0];
+        assert!(
+            error.starts_with(&format!("policies.yaml:{line}:")) && error.contains(expected),
+            "{error}"
+        );
+        assert!(!error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
+fn references_are_checked_across_files_of_version_2() {
+    let dir = PolicyDir::new();
+    let policy =
+        "vhosts: {/: {policies: [{name: p, pattern: '', definition: {dead-letter-exchange: x}}]}}";
+    dir.write("d/a.yaml", &format!("version: 2\n{policy}"));
+    dir.write(
+        "d/old.yaml",
+        &policy.replace("name: p", "name: old").replace(": x", ": y"),
+    );
+    let errors = load_policies(&dir.0.path().join("d"))
+        .expect_err("errors")
+        .errors;
+    assert_eq!(errors.len(), 1, "{errors:?}");
+    dir.write(
+        "d/b.yaml",
+        "version: 2\nvhosts: {/: {exchanges: [{name: x, type: fanout}]}}",
+    );
+    load_policies(&dir.0.path().join("d")).expect("no errors");
+}
+
+#[test]
+fn a_short_duration_without_a_unit_is_a_warning_in_version_1() {
+    let dir = PolicyDir::new();
+    for (value, warnings) in [("7", 1), ("7ms", 0), ("60000", 0)] {
+        let text = ORDERS.replace("delivery-limit: 5", &format!("expires: {value}"));
+        let read = load_policies(&dir.write("policies.yaml", &text)).expect("no errors");
+        assert_eq!(read.warnings.len(), warnings, "{value}");
+    }
+}
+
+#[test]
+fn an_export_is_a_valid_file_with_the_same_objects_and_no_plain_password() {
+    let dir = PolicyDir::new();
+    let state = load_policies(&dir.write("policies.yaml", EVERYTHING))
+        .expect("no errors")
+        .state;
+    let mut empty = broker_core::Metadata::default();
+    for change in empty.due_upgrades() {
+        empty.apply(&change).expect("an upgrade");
+    }
+    let owner = broker_core::metadata::FileOwner::Client;
+    let plan = |state: &DesiredState, metadata| {
+        state
+            .plan(metadata, owner, |_, _| unreachable!())
+            .expect("a plan")
+    };
+    let applied = plan(&state, &empty).after;
+    let definitions =
+        broker_core::definitions::Definitions::of_cluster(&applied, &Default::default());
+    let export = export_policy_file(definitions, &VhostName::new("/")).expect("an export");
+    assert_eq!(export.warnings.len(), 1, "{:?}", export.warnings);
+    assert!(
+        export.text.contains("expires: 7d") && !export.text.contains("u:p@"),
+        "{}",
+        export.text
+    );
+
+    let again = load_policies(&dir.write("export.yaml", &export.text))
+        .expect("no errors")
+        .state;
+    let changed = plan(&again, &applied);
+    assert!(changed.policies.is_empty() && changed.kept.is_empty());
+    assert_eq!(
+        Vec::from_iter(changed.objects.iter().map(|own| &own.object.name)),
+        ["shovel/s"]
+    );
+    assert_eq!(
+        plan(&again, &empty).objects.len(),
+        plan(&state, &empty).objects.len()
+    );
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use broker_core::grants::{AccessRequest, Grants};
+use broker_core::permission::USER_TAGS;
 use broker_core::refusal::Permission;
 
 use super::claims::{Claims, ResourceServer};
@@ -14,14 +15,6 @@ const SCOPES_MAX: usize = 2048;
 
 /// The most ignored scopes that an explanation names, for each of the two reasons.
 const IGNORED_SHOWN_MAX: usize = 10;
-
-const TAGS: [&str; 5] = [
-    "administrator",
-    "monitoring",
-    "policymaker",
-    "management",
-    "impersonator",
-];
 
 const PERMISSIONS: [(&str, Permission); 3] = [
     ("configure", Permission::Configure),
@@ -86,7 +79,7 @@ impl Scopes {
         const GRAMMAR: &str = "expected configure|read|write:VHOST/NAME[/ROUTING_KEY] or tag:TAG";
         let (kind, rest) = scope.split_once(':').ok_or(GRAMMAR)?;
         if kind == "tag" {
-            if !TAGS.contains(&rest) {
+            if !USER_TAGS.contains(&rest) {
                 return Err("there is no such tag");
             }
             self.tags.push(rest.into());

@@ -1,9 +1,12 @@
 //! Describes what declaring one policy replaces.
 
-use management_api::{Client, ClientError, PlannedChange, PolicyNames, PolicyPlan};
+use management_api::{
+    Client, ClientError, PlannedChange, PolicyNames, PolicyPlan, PolicyPlanWithConsequences,
+};
 use serde_json::{Value, json};
 
-use super::{fields_that_differ, format_value, normalize};
+use super::plan::{consequence_line, fields_that_differ, format_setting};
+use super::version_1::normalize;
 use crate::failure::is_not_found;
 
 /// The number of queues, and of exchanges, among which the listed ones are chosen.
@@ -15,7 +18,7 @@ const LISTED_MAX: usize = 10;
 pub(crate) struct Change {
     /// Whether the broker already has the same policy.
     pub(crate) is_unchanged: bool,
-    /// A line for each field that is replaced, and for each object that changes.
+    /// A line for each field that is replaced, each object that changes, and each consequence.
     pub(crate) details: Vec<String>,
 }
 
@@ -37,8 +40,17 @@ impl Change {
             .collect();
         // RabbitMQ has no plans, and the `PUT` reports an invalid policy.
         let plan = client.post(&format!("{path}/plan?limit={FETCHED_MAX}"), policy);
-        if let Ok(Ok(plan)) = plan.map(serde_json::from_value::<PolicyPlan>) {
-            details.extend(object_lines(&plan));
+        if let Ok(Ok(plan)) = plan.map(serde_json::from_value::<PolicyPlanWithConsequences>) {
+            details.extend(object_lines(&plan.plan));
+            details.extend(
+                plan.consequences
+                    .iter()
+                    .take(LISTED_MAX)
+                    .map(consequence_line),
+            );
+            if plan.consequence_count > LISTED_MAX {
+                details.push(format!("and {} more", plan.consequence_count - LISTED_MAX));
+            }
         }
         Ok(Self {
             is_unchanged: present == *policy,
@@ -71,8 +83,8 @@ fn object_line(kind: &str, object: &PlannedChange) -> String {
         if from != to {
             parts.push(format!(
                 "{field} {} -> {}",
-                format_value(from),
-                format_value(to)
+                format_setting(field, from),
+                format_setting(field, to)
             ));
         }
     };

@@ -48,6 +48,8 @@ impl ProblemFilter {
                         | Kind::ClockDiffers
                         | Kind::FilesDamaged
                         | Kind::FilesSuperseded
+                        | Kind::FilesAwaitConsent
+                        | Kind::FilesDrift
                         | Kind::NodeDrained
                         | Kind::ReloadFailed
                         | Kind::ReplicaDiffers

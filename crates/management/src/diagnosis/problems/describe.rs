@@ -59,6 +59,7 @@ impl Audience<'_> {
     }
 
     fn node_problem(&self, name: &str, condition: &NodeCondition) -> Problem {
+        let accept;
         let (state, cause, next, command) = match condition {
             NodeCondition::Unreachable => (
                 "is unreachable",
@@ -186,6 +187,24 @@ impl Audience<'_> {
                 super::setting_checks::superseded_cause(*files),
                 "give all nodes the same files; to go back to earlier ones, change them on a running \
                  node that has the current ones, or restart a majority with them",
+                None,
+            ),
+            NodeCondition::FilesAwaitConsent(id, losses) => {
+                accept = format!(
+                    "correct the files, or consent with `accept_loss` in them or with `sluicectl policy accept {id}`"
+                );
+                (
+                    "has not applied its policy files, because that would destroy stored messages",
+                    losses.clone(),
+                    &*accept,
+                    None,
+                )
+            }
+            NodeCondition::FilesDrift(differences) => (
+                "has policy files from which the broker differs",
+                differences.clone(),
+                "change the files, or apply them again with SIGHUP; `sluicectl policy drift FILE` \
+                 lists all differences",
                 None,
             ),
             NodeCondition::SettingsDiffer(differences) => (

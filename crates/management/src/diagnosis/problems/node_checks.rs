@@ -2,6 +2,7 @@
 
 use super::Check;
 use crate::findings::{Condition, Kind, NodeCondition, Tracked};
+use crate::options::reload::{FileDifferences, first_of};
 
 /// A certificate is reported this long before it expires. Automatic renewal usually begins earlier.
 const CERTIFICATE_WARNING_MS: u64 = 14 * 24 * 60 * 60 * 1_000;
@@ -156,6 +157,21 @@ fn check_reload(check: &mut Check<'_>) {
             api.node(),
             NodeCondition::FilesSuperseded(superseded),
         );
+    }
+    match handle.differences() {
+        FileDifferences::None => {}
+        FileDifferences::AwaitingConsent { id, losses } => {
+            add(
+                check,
+                api.node(),
+                NodeCondition::FilesAwaitConsent(id, first_of(&losses)),
+            );
+        }
+        FileDifferences::Drift(found) => add(
+            check,
+            api.node(),
+            NodeCondition::FilesDrift(first_of(&found)),
+        ),
     }
     let mut errors = status.configuration.faults;
     errors.extend(status.certificate_faults);

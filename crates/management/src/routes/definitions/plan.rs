@@ -46,9 +46,10 @@ async fn of_cluster(
 ) -> Result<Json<management_api::ImportPlan>> {
     let body = body.read(LARGE_BYTES_MAX).await?;
     run_blocking(move || {
-        let definitions = parse(&body)?;
         let metadata = api.broker().metadata().clone();
-        let plan = cluster_plan(&definitions, &metadata, caller.stored_user())?;
+        let (definitions, unknown) = parse(&body, &metadata)?;
+        let mut plan = cluster_plan(&definitions, &metadata, caller.stored_user())?;
+        plan.report.warnings.extend(unknown);
         Ok(Json(simulate(&api, metadata, plan)))
     })
     .await
@@ -63,9 +64,10 @@ async fn of_vhost(
     api.broker().metadata().vhost(&vhost)?;
     let body = body.read(LARGE_BYTES_MAX).await?;
     run_blocking(move || {
-        let definitions = parse(&body)?;
         let metadata = api.broker().metadata().clone();
-        let plan = definitions.plan_in(&metadata, &vhost)?;
+        let (definitions, unknown) = parse(&body, &metadata)?;
+        let mut plan = definitions.plan_in(&metadata, &vhost)?;
+        plan.report.warnings.extend(unknown);
         Ok(Json(simulate(&api, metadata, plan)))
     })
     .await

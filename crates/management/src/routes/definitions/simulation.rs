@@ -34,6 +34,7 @@ pub(super) fn apply_change(
     }
     progress
         .simulate(change, metadata)
+        .map(drop)
         .map_err(ChangeError::Refused)
 }
 

@@ -1,0 +1,204 @@
+//! What a set of policy files asks for, and the one change that makes the metadata so.
+//!
+//! A file of version 1 has policies and vhost defaults. Version 2 adds the objects of
+//! [`Definitions`], so [`DesiredState::plan`] is an import whose changes are simulated, filtered and
+//! put into one unit. Unlike an import it can remove objects (`prune`). [`DesiredState::check`] needs no
+//! broker.
+
+mod check;
+mod plan;
+mod prune;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::check::Violation;
+pub use self::plan::{FilePlan, HashPassword, ObjectChange};
+use crate::consequences::Loss;
+use crate::definitions::Definitions;
+use crate::metadata::{BindingId, FileDefaults, FileObject, FileOwner, FilePolicy, Metadata};
+use crate::names::{UserName, VhostName};
+use crate::policy_value::PolicyValue;
+
+/// The contents of a set of policy files.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DesiredState {
+    /// Policies and operator policies.
+    pub policies: Vec<FilePolicy>,
+    /// Defaults of virtual hosts.
+    pub defaults: Vec<FileDefaults>,
+    /// `None` unless a file has `version: 2`.
+    pub objects: Option<DesiredObjects>,
+}
+
+/// What the files of version 2 add.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DesiredObjects {
+    /// The objects, each with its vhost. A field that is `None` keeps its value, and so does the password
+    /// of a user without a hash. Limits are added to those that exist.
+    pub definitions: Definitions,
+    /// The passwords that have been read from files and variables.
+    pub passwords: BTreeMap<UserName, Password>,
+    /// Whether objects that the files have created and no longer name are removed.
+    pub prune: bool,
+    /// The losses that need no further consent.
+    pub accepted_losses: Vec<Loss>,
+}
+
+/// A password in plain text.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Password(pub String);
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(crate::secrets::HIDDEN)
+    }
+}
+
+impl DesiredState {
+    /// Returns whether the files define nothing.
+    pub fn is_empty(&self) -> bool {
+        self.policies.is_empty() && self.defaults.is_empty() && self.objects.is_none()
+    }
+
+    /// Returns whether the files create this vhost if it is missing.
+    pub fn creates_vhost(&self, vhost: &VhostName) -> bool {
+        let vhosts = self.objects.iter().flat_map(|own| &own.definitions.vhosts);
+        vhosts.flatten().any(|own| *own.name == *vhost.as_str())
+    }
+
+    /// Returns whether the files have a user who can log in with a password.
+    pub fn has_login(&self) -> bool {
+        self.objects.as_ref().is_some_and(|own| {
+            let mut users = own.definitions.users.iter().flatten();
+            !own.passwords.is_empty() || users.any(|user| !user.password_hash.is_empty())
+        })
+    }
+
+    /// Returns a value that changes with the objects that the files name or have created. Unlike a plan,
+    /// it takes no copy of the metadata.
+    pub fn fingerprint(&self, metadata: &Metadata) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        for object in self
+            .named_objects()
+            .iter()
+            .chain(metadata.file_objects(FileOwner::Broker))
+        {
+            let vhost = object.vhost().and_then(|name| metadata.vhost(name).ok());
+            // Another object may have replaced one of these.
+            match (object, vhost) {
+                (FileObject::Queue(_, name), Some(vhost)) => vhost
+                    .queue(name.as_str())
+                    .map(|own| own.id)
+                    .hash(&mut hasher),
+                (FileObject::Exchange(_, name), Some(vhost)) => {
+                    let record = vhost.exchange(name.as_str()).map(|own| own.record());
+                    record
+                        .map(|own| {
+                            (
+                                own.kind.name(),
+                                PolicyValue::from(&own.arguments).to_string(),
+                            )
+                        })
+                        .hash(&mut hasher);
+                }
+                _ => metadata
+                    .fields_of(object)
+                    .map(|fields| fields.to_string())
+                    .hash(&mut hasher),
+            }
+        }
+        hasher.finish()
+    }
+
+    /// Returns every object that the files name.
+    fn named_objects(&self) -> BTreeSet<FileObject> {
+        let mut named = BTreeSet::new();
+        for own in &self.policies {
+            named.insert(FileObject::Vhost(own.vhost.clone()));
+            named.insert(FileObject::Policy(
+                own.vhost.clone(),
+                own.scope,
+                own.policy.name.clone(),
+            ));
+        }
+        for own in &self.defaults {
+            named.insert(FileObject::Vhost(own.vhost.clone()));
+            named.insert(FileObject::Defaults(own.vhost.clone()));
+        }
+        if let Some(objects) = &self.objects {
+            add_named(&objects.definitions, &mut named);
+        }
+        named
+    }
+}
+
+fn add_named(definitions: &Definitions, named: &mut BTreeSet<FileObject>) {
+    let vhost = |name: &Option<VhostName>| name.clone().unwrap_or_else(|| VhostName::new(""));
+    for own in definitions.vhosts.iter().flatten() {
+        let name = VhostName::new(&own.name);
+        named.extend(
+            entries(&own.limits)
+                .map(|(limit, _)| FileObject::VhostLimit(name.clone(), limit.clone())),
+        );
+        named.insert(FileObject::Vhost(name));
+    }
+    for own in definitions.users.iter().flatten() {
+        let name = UserName::new(&own.name);
+        named.extend(
+            entries(&own.limits)
+                .map(|(limit, _)| FileObject::UserLimit(name.clone(), limit.clone())),
+        );
+        named.insert(FileObject::User(name));
+    }
+    for own in definitions.permissions.iter().flatten() {
+        named.insert(FileObject::Permission(own.vhost.clone(), own.user.clone()));
+    }
+    for own in definitions.topic_permissions.iter().flatten() {
+        named.insert(FileObject::TopicPermission(
+            own.vhost.clone(),
+            own.user.clone(),
+            own.exchange.clone(),
+        ));
+    }
+    for own in definitions.exchanges.iter().flatten() {
+        named.insert(FileObject::Exchange(vhost(&own.vhost), own.name.clone()));
+    }
+    for own in definitions.queues.iter().flatten() {
+        named.insert(FileObject::Queue(vhost(&own.vhost), own.name.clone()));
+    }
+    for own in definitions.bindings.iter().flatten() {
+        let arguments = own.arguments.to_table();
+        let id = BindingId::new(
+            own.source.clone(),
+            own.typed_destination(),
+            &own.routing_key,
+            &arguments,
+        );
+        named.insert(FileObject::Binding(vhost(&own.vhost), id));
+    }
+    for own in definitions.parameters.iter().flatten() {
+        named.insert(FileObject::Link(
+            vhost(&own.vhost),
+            own.component.clone(),
+            own.name.clone(),
+        ));
+    }
+}
+
+/// Returns the entries of a map, and none for any other value.
+fn entries(map: &Option<PolicyValue>) -> impl Iterator<Item = &(Box<str>, PolicyValue)> {
+    match map {
+        Some(PolicyValue::Map(entries)) => entries.iter(),
+        _ => [].iter(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

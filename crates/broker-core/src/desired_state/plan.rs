@@ -1,0 +1,323 @@
+//! Plans the change that brings the metadata to a desired state.
+
+use std::collections::BTreeSet;
+
+use super::{DesiredState, entries, prune};
+use crate::definitions::{
+    Definitions, ImportError, ImportNote, ImportProgress, ImportedObject, ParameterDefinition,
+    PolicyDefinition, UserDefinition, VhostDefinition,
+};
+use crate::metadata::{
+    FileChanges, FileObject, FileOwner, Limits, Metadata, MetadataChange, MetadataEvent,
+    ParameterAuthor, PolicyPlan, UserRecord, keep_last_reconfigurations,
+};
+use crate::names::{UserName, VhostName};
+use crate::policy::PolicyScope;
+use crate::policy_value::PolicyValue;
+use crate::refusal::Refusal;
+use crate::secrets;
+
+/// Returns the hash of a password and the name of its algorithm. These must be those of the user's
+/// stored record if the password is the same.
+pub type HashPassword = fn(Option<&UserRecord>, &str) -> (Box<str>, Box<str>);
+
+/// What applying a desired state would do.
+pub struct FilePlan {
+    /// The change, or `None` if there is nothing to do.
+    pub change: Option<MetadataChange>,
+    /// The objects other than policies that would be created, changed or removed.
+    pub objects: Vec<ObjectChange>,
+    /// The policies that would change, and the queues and exchanges that this affects.
+    pub policies: PolicyPlan,
+    /// The objects that differ from the files, but stay as they are.
+    pub kept: Vec<ImportNote>,
+    /// The metadata after the change.
+    pub after: Metadata,
+}
+
+/// One object that would change.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ObjectChange {
+    /// The object.
+    pub object: ImportedObject,
+    /// Whether it exists before, and after the change.
+    pub exists: (bool, bool),
+    /// The fields that change in an object that stays, with both values. Secrets are masked.
+    pub fields: Vec<(Box<str>, PolicyValue, PolicyValue)>,
+}
+
+/// A plan in progress.
+pub(super) struct Planner {
+    pub(super) after: Metadata,
+    pub(super) kept: Vec<ImportNote>,
+    /// The objects that have been removed.
+    pub(super) removed: Vec<FileObject>,
+    progress: ImportProgress,
+    changes: Vec<MetadataChange>,
+    events: Vec<MetadataEvent>,
+}
+
+impl Planner {
+    /// Applies a change to the copy, and keeps it if it has an effect.
+    pub(super) fn add(&mut self, change: MetadataChange) -> Result<(), Box<ImportError>> {
+        if let Some(events) = self.progress.simulate(&change, &mut self.after)? {
+            self.events.extend(events);
+            self.changes.push(change);
+        }
+        Ok(())
+    }
+}
+
+impl DesiredState {
+    /// Plans the change that applies these files for `owner`. The broker's own policies and links are
+    /// read-only over HTTP, and are removed when its files no longer name them. Those of a client are
+    /// ordinary ones.
+    ///
+    /// # Errors
+    /// The first object that would be refused.
+    pub fn plan(
+        &self,
+        metadata: &Metadata,
+        owner: FileOwner,
+        hash: HashPassword,
+    ) -> Result<FilePlan, Box<ImportError>> {
+        let named = self.named_objects();
+        let mut planner = Planner {
+            after: metadata.clone(),
+            kept: Vec::new(),
+            removed: Vec::new(),
+            progress: ImportProgress::new(Default::default()),
+            changes: Vec::new(),
+            events: Vec::new(),
+        };
+        // Removals come first, so that a renamed queue fits under a limit on queues.
+        prune::remove_unnamed(self, &named, owner, &mut planner)?;
+        let import = self
+            .definitions_for(&planner.after, owner, hash)
+            .plan(&planner.after);
+        let import = import.map_err(unnamed_error)?;
+        planner.kept.extend(import.report.skipped);
+        // New queues are created with their policies.
+        let is_late = |change: &MetadataChange| {
+            use MetadataChange as C;
+            matches!(
+                change,
+                C::DeclareQueue(_) | C::Bind { .. } | C::SetParameter { .. }
+            )
+        };
+        let (late, early): (Vec<_>, Vec<_>) = import.changes.into_iter().partition(is_late);
+        for change in early {
+            planner.add(change)?;
+        }
+        self.add_policies(owner, &mut planner)?;
+        for mut change in late {
+            if let (MetadataChange::SetParameter { author, .. }, FileOwner::Broker) =
+                (&mut change, owner)
+            {
+                *author = ParameterAuthor::PolicyFiles;
+            }
+            planner.add(change)?;
+        }
+        Ok(planner.finish(metadata, owner, named))
+    }
+
+    fn add_policies(
+        &self,
+        owner: FileOwner,
+        planner: &mut Planner,
+    ) -> Result<(), Box<ImportError>> {
+        if owner == FileOwner::Broker {
+            if planner
+                .after
+                .has_file_policies(&self.policies, &self.defaults)
+            {
+                return Ok(());
+            }
+            return planner.add(MetadataChange::ReplaceFilePolicies {
+                policies: self.policies.clone(),
+                defaults: self.defaults.clone(),
+            });
+        }
+        for own in &self.defaults {
+            let current = planner
+                .after
+                .vhost(&own.vhost)
+                .map_err(unnamed_error)?
+                .defaults();
+            let wanted = Some(own.definition.clone());
+            if *current != entries(&wanted).cloned().collect() {
+                let (vhost, definition) = (own.vhost.clone(), own.definition.clone());
+                planner.add(MetadataChange::SetVhostDefaults { vhost, definition })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the definitions to import, completed with the values that the files leave as they are.
+    fn definitions_for(
+        &self,
+        metadata: &Metadata,
+        owner: FileOwner,
+        hash: HashPassword,
+    ) -> Definitions {
+        let mut definitions = Definitions::default();
+        if let Some(objects) = &self.objects {
+            definitions = objects.definitions.clone();
+            for user in definitions.users.iter_mut().flatten() {
+                let password = objects.passwords.get(&*user.name).map(|own| own.0.as_str());
+                complete_user(user, password, metadata, hash);
+            }
+            for vhost in definitions.vhosts.iter_mut().flatten() {
+                complete_vhost(vhost, metadata);
+            }
+        }
+        for own in self.policies.iter().filter(|_| owner == FileOwner::Client) {
+            let (vhost, form) = (Some(own.vhost.clone()), own.policy.clone());
+            match own.scope {
+                PolicyScope::User => definitions
+                    .policies
+                    .get_or_insert_default()
+                    .push(PolicyDefinition { vhost, form }),
+                PolicyScope::Operator => {
+                    let parameter = ParameterDefinition::of_operator_policy(vhost, form);
+                    definitions
+                        .parameters
+                        .get_or_insert_default()
+                        .push(parameter);
+                }
+            }
+        }
+        definitions
+    }
+}
+
+fn unnamed_error(refusal: Refusal) -> Box<ImportError> {
+    Box::new(ImportError {
+        object: None,
+        refusal,
+    })
+}
+
+fn complete_user(
+    user: &mut UserDefinition,
+    password: Option<&str>,
+    metadata: &Metadata,
+    hash: HashPassword,
+) {
+    let name = UserName::new(&user.name);
+    let stored = metadata.user(&name);
+    let kept = stored.filter(|_| user.password_hash.is_empty());
+    let kept = kept.map(|own| (own.password_hash.clone(), own.hashing_algorithm.clone()));
+    if let Some((hash, algorithm)) = password.map(|own| hash(stored, own)).or(kept) {
+        (user.password_hash, user.hashing_algorithm) = (hash, Some(algorithm));
+    }
+    user.tags = user
+        .tags
+        .take()
+        .or_else(|| stored.map(|own| words(&own.tags)));
+    add_stored_limits(&mut user.limits, metadata.user_limits(&name));
+}
+
+/// A field that is left out goes back to its default only in a vhost that files have created.
+fn complete_vhost(vhost: &mut VhostDefinition, metadata: &Metadata) {
+    let name = VhostName::new(&vhost.name);
+    let Ok(stored) = metadata.vhost(&name) else {
+        return;
+    };
+    add_stored_limits(&mut vhost.limits, Some(stored.limits()));
+    if metadata.owner_of(&FileObject::Vhost(name)).is_some() {
+        return;
+    }
+    let (fields, record) = (&mut vhost.metadata, stored.record());
+    fields
+        .description
+        .get_or_insert_with(|| record.description.clone());
+    fields.tags.get_or_insert_with(|| words(&record.tags));
+    fields
+        .protected_from_deletion
+        .get_or_insert(record.protected_from_deletion);
+    let kind = record.default_queue_type.map(|kind| kind.name().into());
+    fields.default_queue_type = fields.default_queue_type.take().or(kind);
+}
+
+fn words(words: &[Box<str>]) -> PolicyValue {
+    PolicyValue::List(words.iter().map(PolicyValue::text).collect())
+}
+
+fn add_stored_limits(wanted: &mut Option<PolicyValue>, stored: Option<&Limits>) {
+    if let Some(PolicyValue::Map(limits)) = wanted {
+        for (name, value) in stored.into_iter().flatten() {
+            if limits.iter().all(|(own, _)| own != name) {
+                limits.push((name.clone(), PolicyValue::Integer(*value)));
+            }
+        }
+    }
+}
+
+impl Planner {
+    fn finish(
+        mut self,
+        before: &Metadata,
+        owner: FileOwner,
+        named: BTreeSet<FileObject>,
+    ) -> FilePlan {
+        self.kept.extend(self.progress.into_report().skipped);
+        keep_last_reconfigurations(&mut self.events);
+        let candidates = named.iter().filter(|_| !self.changes.is_empty());
+        let objects = self.removed.iter().chain(candidates.clone());
+        let objects = objects
+            .filter(|object| !matches!(object, FileObject::Policy(..)))
+            .filter_map(|object| object_change(object, before, &self.after));
+        let objects = objects.collect();
+        let needs_record = |object: &&FileObject| {
+            let is_marked = matches!(
+                object,
+                FileObject::Policy(..) | FileObject::Defaults(_) | FileObject::Link(..)
+            );
+            !(is_marked && owner == FileOwner::Broker || before.has_object(object))
+        };
+        let created = candidates.filter(needs_record).cloned().collect();
+        let change = match &self.changes[..] {
+            [] => None,
+            // Nodes of release 0.3.0 can apply this.
+            [MetadataChange::ReplaceFilePolicies { .. }] => self.changes.pop(),
+            _ => Some(MetadataChange::ApplyFiles(FileChanges {
+                sequence: before.file_sequence(),
+                owner,
+                changes: self.changes,
+                created,
+            })),
+        };
+        FilePlan {
+            change,
+            objects,
+            policies: before.policy_plan(&self.after, &self.events),
+            kept: self.kept,
+            after: self.after,
+        }
+    }
+}
+
+fn object_change(object: &FileObject, before: &Metadata, after: &Metadata) -> Option<ObjectChange> {
+    let (from, to) = (before.fields_of(object), after.fields_of(object));
+    if from == to {
+        return None;
+    }
+    let mut fields = Vec::new();
+    if let (Some(old), Some(new)) = (&from, &to) {
+        for key in BTreeSet::from_iter(entries(&from).chain(entries(&to)).map(|(key, _)| key)) {
+            let shown = |map: &PolicyValue| {
+                map.get(key)
+                    .map_or(PolicyValue::Null, |own| secrets::masked(key, own))
+            };
+            if old.get(key) != new.get(key) {
+                fields.push((key.clone(), shown(old), shown(new)));
+            }
+        }
+    }
+    Some(ObjectChange {
+        object: ImportedObject::of_file_object(object),
+        exists: (from.is_some(), to.is_some()),
+        fields,
+    })
+}

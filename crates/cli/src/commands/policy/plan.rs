@@ -1,0 +1,389 @@
+//! Asks the broker what policy files would do, and applies files of version 2 as one change.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use broker_core::setting_table::{self, Unit};
+use clap::ValueEnum;
+use management_api::{ClientError, Consequence, api_path};
+use serde_json::{Value, json};
+use settings::PolicyFiles;
+
+use crate::command_context::CommandContext;
+use crate::escape;
+use crate::failure::{EX_DATAERR, Failure, Result};
+use crate::output::{bytes, cell, count_of, duration_ms};
+use crate::terminal::print_error;
+use crate::untyped::items;
+
+/// How files reach the broker.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum Owner {
+    /// The broker reads them itself.
+    Broker,
+    /// `policy apply` sends them.
+    Client,
+}
+
+fn post_plan(context: &CommandContext, files: &PolicyFiles, owner: Option<Owner>) -> Result<Value> {
+    let query = match owner {
+        Some(Owner::Broker) => "?owner=broker",
+        Some(Owner::Client) => "?owner=client",
+        None => "",
+    };
+    let path = format!("{}{query}", api_path(["policy-files", "plan"]));
+    Ok(context.client()?.post(&path, &json!(files.state))?)
+}
+
+fn too_old(file: &Path) -> Failure {
+    Failure::new(
+        EX_DATAERR,
+        format!(
+            "the broker cannot plan or apply {} in this way",
+            file.display()
+        ),
+    )
+    .why("policy files of version 2 and the options of `plan` need SluiceMQ 0.4.0")
+    .next_step("upgrade the broker")
+}
+
+/// Requests a plan. A password that is not available here counts as unchanged.
+fn request(
+    context: &CommandContext,
+    file: &Path,
+    mut files: PolicyFiles,
+    owner: Option<Owner>,
+) -> Result<Value> {
+    let failed = |failure: Failure| failure.while_doing(&format!("plan {}", file.display()));
+    if let Err(missing) = files.read_passwords() {
+        print_error(&format!(
+            "warning: not comparing {} that cannot be read here",
+            count_of(missing.errors.len(), "passwords")
+        ));
+    }
+    let mut owner = owner;
+    let mut with_secrets = files.clone();
+    let inserted = with_secrets.insert_link_secrets();
+    // A broker reads the secrets of its own links itself, but gets those of a client's with the files.
+    if owner.is_none() && with_secrets != files {
+        let plan = post_plan(context, &files, None);
+        if plan.as_ref().is_ok_and(|plan| plan["owner"] != "client") {
+            return plan;
+        }
+        owner = Some(Owner::Client);
+    }
+    if matches!(owner, Some(Owner::Client)) {
+        inserted.map_err(|why| missing_secrets(file, vec![why]))?;
+        files = with_secrets;
+    }
+    let plan = post_plan(context, &files, owner).map_err(failed)?;
+    if plan["owner"].is_null() && (files.state.objects.is_some() || owner.is_some()) {
+        return Err(too_old(file));
+    }
+    Ok(plan)
+}
+
+fn missing_secrets(file: &Path, errors: Vec<String>) -> Failure {
+    Failure::new(
+        EX_DATAERR,
+        format!("cannot read the secrets of {}", file.display()),
+    )
+    .why_each(errors)
+}
+
+pub(super) fn plan(
+    context: &CommandContext,
+    file: &Path,
+    files: PolicyFiles,
+    owner: Option<Owner>,
+    fails_on_loss: bool,
+) -> Result<()> {
+    let is_version_2 = files.state.objects.is_some();
+    let plan = request(context, file, files, owner)?;
+    context.print_result(&plan, || plan_text(&plan))?;
+    if is_version_2 && owner.is_none() {
+        context.print_status(match plan["owner"].as_str() {
+            Some("client") => {
+                "planned for `policy apply`; for the broker's own files, add --owner broker"
+            }
+            _ => "planned as the broker's own files; for `policy apply`, add --owner client",
+        });
+    }
+    let losses = Vec::from_iter(
+        consequences(&plan)
+            .into_iter()
+            .filter(|own| own.is_loss && !own.is_accepted),
+    );
+    if is_version_2 && !losses.is_empty() {
+        context.print_status("this waits for consent; to give it in the files, add:");
+        context.print_status("accept_loss:");
+        for entry in losses.iter().filter_map(|own| own.accept_loss.as_ref()) {
+            context.print_status(format!("  - {entry}"));
+        }
+    }
+    if fails_on_loss && plan["owner"].is_null() {
+        return Err(too_old(file));
+    }
+    if fails_on_loss && !losses.is_empty() {
+        let what = format!("{} would destroy stored messages", file.display());
+        return Err(Failure::new(EX_DATAERR, what).next_step(
+            "correct the files, or consent in them with `accept_loss`, which needs `version: 2`",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn drift(
+    context: &CommandContext,
+    file: &Path,
+    files: PolicyFiles,
+    owner: Option<Owner>,
+) -> Result<()> {
+    let plan = request(context, file, files, owner)?;
+    context.print_result(&plan, || changes_text(&plan))?;
+    let differences: usize = ["objects", "policies", "kept"]
+        .map(|key| items(&plan, key).len())
+        .iter()
+        .sum();
+    if differences == 0 {
+        context.print_status("no differences");
+        return Ok(());
+    }
+    let next = match plan["owner"].as_str() {
+        Some("client") => format!("sluicectl policy apply {}", file.display()),
+        _ => "give the broker these files; if it has them, send it SIGHUP to apply them again"
+            .to_owned(),
+    };
+    Err(Failure::new(
+        EX_DATAERR,
+        format!("{} found", count_of(differences, "differences")),
+    )
+    .next_step(next))
+}
+
+pub(super) fn apply(
+    context: &CommandContext,
+    file: &Path,
+    mut files: PolicyFiles,
+    accepts_loss: bool,
+) -> Result<()> {
+    let unread = |error: settings::SettingsError| {
+        missing_secrets(file, error.errors.iter().map(ToString::to_string).collect())
+    };
+    files.read_passwords().map_err(unread)?;
+    files
+        .insert_link_secrets()
+        .map_err(|why| missing_secrets(file, vec![why]))?;
+    let path = format!(
+        "{}?accept_loss={accepts_loss}",
+        api_path(["policy-files", "apply"])
+    );
+    let plan = context
+        .client()?
+        .post(&path, &json!(files.state))
+        .map_err(|error| match error {
+            ClientError::Refused {
+                status: 404 | 405, ..
+            } if post_plan(context, &PolicyFiles::default(), None)
+                .is_ok_and(|own| own["owner"].is_null()) =>
+            {
+                too_old(file)
+            }
+            ClientError::Refused {
+                status: 412,
+                reason,
+                ..
+            } => Failure::new(EX_DATAERR, format!("cannot apply {}", file.display()))
+                .why(reason)
+                .next_step("correct the files, or repeat the command with --accept-loss"),
+            other => Failure::from(other).while_doing(&format!("apply {}", file.display())),
+        })?;
+    let text = changes_text(&plan) + &consequences_text(&plan);
+    if text.is_empty() {
+        context.print_status("nothing to change");
+    }
+    context.print_result(&plan, || text)
+}
+
+/// Lists what applying files of version 1 would do to messages, if the broker can tell.
+pub(super) fn consequences_of_applying(context: &CommandContext, files: &PolicyFiles) -> String {
+    let plan = post_plan(context, files, Some(Owner::Client));
+    plan.map(|plan| consequences_text(&plan))
+        .unwrap_or_default()
+}
+
+fn plan_text(plan: &Value) -> String {
+    match changes_text(plan) + &consequences_text(plan) {
+        text if text.is_empty() => "nothing would change\n".to_owned(),
+        text => text,
+    }
+}
+
+fn consequences(plan: &Value) -> Vec<Consequence> {
+    serde_json::from_value(plan["consequences"].clone()).unwrap_or_default()
+}
+
+fn consequences_text(plan: &Value) -> String {
+    let lines = String::from_iter(
+        consequences(plan)
+            .iter()
+            .map(|own| format!("  {}\n", consequence_line(own))),
+    );
+    if lines.is_empty() {
+        lines
+    } else {
+        format!("\nconsequences:\n{lines}")
+    }
+}
+
+pub(super) fn consequence_line(consequence: &Consequence) -> String {
+    let label = match (consequence.is_loss, consequence.is_accepted) {
+        (false, _) => "",
+        (true, false) => "LOSS: ",
+        (true, true) => "accepted loss: ",
+    };
+    format!("{label}{}", escape::line(&consequence.text))
+}
+
+fn object_name(object: &Value) -> String {
+    let name = format!(
+        "{} {}",
+        cell(object.get("kind")).replace('_', " "),
+        cell(object.get("name"))
+    );
+    match &object["vhost"] {
+        Value::Null => name,
+        vhost => format!("{name} in vhost {}", cell(Some(vhost))),
+    }
+}
+
+/// Lists the objects that would change, and those that differ but stay.
+fn changes_text(plan: &Value) -> String {
+    let mut text = String::new();
+    for object in items(plan, "objects") {
+        let sign = match object["change"].as_str() {
+            Some("add") => '+',
+            Some("remove") => '-',
+            _ => '~',
+        };
+        text.push_str(&format!("{sign} {}\n", object_name(object)));
+        for field in items(object, "fields") {
+            let (before, after) = (format_value(&field["from"]), format_value(&field["to"]));
+            text.push_str(&format!(
+                "    {}: {before} -> {after}\n",
+                cell(field.get("field"))
+            ));
+        }
+    }
+    for policy in items(plan, "policies") {
+        let (from, to) = (&policy["from"], &policy["to"]);
+        let sign = match (from.is_null(), to.is_null()) {
+            (true, _) => '+',
+            (_, true) => '-',
+            _ => '~',
+        };
+        let kind = match policy["scope"].as_str() {
+            Some("operator") => "operator policy",
+            _ => "policy",
+        };
+        let (name, vhost) = (cell(policy.get("name")), cell(policy.get("vhost")));
+        text.push_str(&format!("{sign} {kind} {name} in vhost {vhost}\n"));
+        if sign == '~' && from == to {
+            text.push_str("    will be managed by a policy file\n");
+        }
+        for (field, before, after) in fields_that_differ(from, to) {
+            text.push_str(&format!("    {field}: {before} -> {after}\n"));
+        }
+    }
+    for (kind, key) in [("queue", "queues"), ("exchange", "exchanges")] {
+        for object in items(plan, key) {
+            let (name, vhost) = (cell(object.get("name")), cell(object.get("vhost")));
+            text.push_str(&format!("~ {kind} {name} in vhost {vhost}\n"));
+            for (label, key) in [("policy", "policy"), ("operator policy", "operator_policy")] {
+                let (before, after) = (&object[key][0], &object[key][1]);
+                if before != after {
+                    let (before, after) = (format_value(before), format_value(after));
+                    text.push_str(&format!("    {label}: {before} -> {after}\n"));
+                }
+            }
+            for value in items(object, "values") {
+                let key = cell(value.get("key"));
+                let (before, after) = (
+                    format_setting(&key, &value["from"]),
+                    format_setting(&key, &value["to"]),
+                );
+                text.push_str(&format!("    {key}: {before} -> {after}\n"));
+            }
+        }
+    }
+    for object in items(plan, "kept") {
+        text.push_str(&format!(
+            "! {}: {}\n",
+            object_name(object),
+            cell(object.get("reason"))
+        ));
+    }
+    text
+}
+
+/// Returns the fields that differ between two policies. Empty unless both exist.
+pub(super) fn fields_that_differ(from: &Value, to: &Value) -> Vec<(String, String, String)> {
+    let (Some(before), Some(after)) = (from.as_object(), to.as_object()) else {
+        return Vec::new();
+    };
+    let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+    keys.into_iter()
+        .map(|key| (key, &from[key.as_str()], &to[key.as_str()]))
+        .filter(|(_, before, after)| before != after)
+        .map(|(key, before, after)| (key.clone(), format_value(before), format_value(after)))
+        .collect()
+}
+
+pub(super) fn format_value(value: &Value) -> String {
+    match value {
+        Value::Null => "none".into(),
+        Value::String(text) => escape::line(text),
+        other => other.to_string(),
+    }
+}
+
+/// Formats the value of a queue setting with its unit.
+pub(super) fn format_setting(key: &str, value: &Value) -> String {
+    match (
+        value.as_u64(),
+        setting_table::find(key).and_then(|setting| setting.unit),
+    ) {
+        (Some(count), Some(Unit::Bytes)) => format!("{count} ({})", bytes(count)),
+        (Some(ms), Some(Unit::Milliseconds)) => format!("{ms} ({})", duration_ms(ms)),
+        _ => format_value(value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plan_shows_old_and_new_values() {
+        let plan = json!({
+            "policies": [
+                {"vhost": "/", "scope": "user", "name": "limit",
+                 "from": {"pattern": "^q", "priority": 0}, "to": {"pattern": "^q", "priority": 3}},
+                {"vhost": "/", "scope": "operator", "name": "cap", "from": null, "to": {}},
+            ],
+            "queues": [{"vhost": "/", "name": "q", "policy": ["limit", "limit"],
+                        "operator_policy": [null, "cap"],
+                        "values": [{"key": "max-length", "from": null, "to": 7}]}],
+            "exchanges": [],
+        });
+        insta::assert_snapshot!(plan_text(&plan), @r"
+        ~ policy limit in vhost /
+            priority: 0 -> 3
+        + operator policy cap in vhost /
+        ~ queue q in vhost /
+            operator policy: none -> cap
+            max-length: none -> 7
+        ");
+        assert_eq!(plan_text(&json!({})), "nothing would change\n");
+    }
+}

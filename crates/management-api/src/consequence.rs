@@ -1,0 +1,55 @@
+//! What a change of policies or of policy files does to messages.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::plan::PolicyPlan;
+
+/// What a change does to one queue, or to the messages in a delayed exchange.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Consequence {
+    /// `queue` or `exchange`.
+    pub kind: String,
+    /// Its virtual host.
+    pub vhost: String,
+    /// Its name.
+    pub name: String,
+    /// A sentence that names the object and says what happens, with units.
+    pub text: String,
+    /// Whether stored messages may be destroyed.
+    pub is_loss: bool,
+    /// Whether the files consent to that.
+    pub is_accepted: bool,
+    /// For a loss, the entry of `accept_loss` with which a policy file consents to it.
+    pub accept_loss: Option<Value>,
+}
+
+/// A [`PolicyPlan`] with its consequences.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct PolicyPlanWithConsequences {
+    /// The objects that would change.
+    #[serde(flatten)]
+    pub plan: PolicyPlan,
+    /// The number of consequences.
+    #[serde(default)]
+    pub consequence_count: usize,
+    /// Those consequences, with the losses first. The list may be shortened.
+    #[serde(default)]
+    pub consequences: Vec<Consequence>,
+}
+
+impl PolicyPlanWithConsequences {
+    /// Creates a plan.
+    pub fn new(plan: PolicyPlan, consequence_count: usize, consequences: Vec<Consequence>) -> Self {
+        Self {
+            plan,
+            consequence_count,
+            consequences,
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Plans what policy files do to a running broker. The reloader uses it for the broker's own files, and
+//! the HTTP API for those that a client sends.
+
+use std::collections::BTreeSet;
+
+use auth::{HashedPassword, HashingAlgorithm};
+use broker::{Broker, FILE_REVISIONS_PREFIX};
+use broker_core::Refusal;
+use broker_core::consequences::{self, Loss};
+use broker_core::definitions::{ImportError, ImportedObject};
+use broker_core::desired_state::{DesiredState, FilePlan, ObjectChange};
+use broker_core::metadata::{FileOwner, Metadata, MetadataChange};
+use broker_core::value_checks;
+use management_api::Consequence;
+
+use crate::cluster::links;
+use crate::render;
+
+/// Returns the name of the global parameter that exists while the change with this id waits for consent.
+/// Its value becomes true with the consent.
+pub fn consent_parameter(id: &str) -> String {
+    format!("{FILE_REVISIONS_PREFIX}consent.{id}")
+}
+
+/// A plan for policy files.
+pub struct PlannedFiles {
+    /// The change, and the objects that it affects.
+    pub plan: FilePlan,
+    /// What it does to messages, with the losses first.
+    pub consequences: Vec<Consequence>,
+    /// The losses that need consent. Files of version 1 need none.
+    pub unaccepted: BTreeSet<Loss>,
+}
+
+/// Why policy files cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum FilesError {
+    /// The broker's rules refuse an object.
+    #[error("{0}")]
+    Refused(Box<ImportError>),
+    /// A link or a password hash is invalid.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl PlannedFiles {
+    /// Plans on a copy of the broker's metadata, so it blocks.
+    ///
+    /// # Errors
+    /// The first object that would be refused.
+    pub fn new(
+        broker: &Broker,
+        state: &DesiredState,
+        owner: FileOwner,
+    ) -> Result<Self, FilesError> {
+        let before = broker.metadata().clone();
+        let plan = state
+            .plan(&before, owner, HashedPassword::hash_for_storage)
+            .map_err(FilesError::Refused)?;
+        let mut found = Vec::new();
+        if let Some(change) = &plan.change {
+            for part in change.parts() {
+                check_part(part, &before, &plan.after, owner)?;
+            }
+            found = consequences::between(&before, &plan.after, |queue| {
+                broker.known_queue_counts(queue)
+            });
+        }
+        let accepted = state.objects.as_ref().map(|own| &*own.accepted_losses);
+        let losses = found.iter().filter_map(|own| own.loss());
+        Ok(Self {
+            unaccepted: losses
+                .filter(|loss| accepted.is_some_and(|all| !all.contains(loss)))
+                .collect(),
+            consequences: Vec::from_iter(
+                found
+                    .iter()
+                    .map(|own| render::consequence(own, accepted.unwrap_or_default())),
+            ),
+            plan,
+        })
+    }
+
+    /// Describes the losses that the files do not consent to.
+    pub fn unaccepted_texts(&self) -> Vec<String> {
+        let losses = self
+            .consequences
+            .iter()
+            .filter(|own| own.is_loss && !own.is_accepted);
+        losses.map(|own| own.text.clone()).collect()
+    }
+
+    /// Describes each object in which the broker differs from the files.
+    pub fn differences(&self) -> Vec<String> {
+        let describe = |object: &ImportedObject, exists| match exists {
+            (false, _) => format!("{object} is missing"),
+            (_, false) => format!("{object} is not in the files"),
+            _ => format!("{object} has other values"),
+        };
+        let objects = self.plan.objects.iter();
+        let objects = objects.map(|ObjectChange { object, exists, .. }| describe(object, *exists));
+        let policies = self.plan.policies.policies.iter().map(|own| {
+            describe(
+                &ImportedObject::policy(&own.vhost, own.scope, &own.name),
+                (own.from.is_some(), own.to.is_some()),
+            )
+        });
+        objects
+            .chain(policies)
+            .chain(self.plan.kept.iter().map(ToString::to_string))
+            .collect()
+    }
+}
+
+/// Makes the checks that applying a change to the metadata does not.
+fn check_part(
+    part: &MetadataChange,
+    before: &Metadata,
+    after: &Metadata,
+    owner: FileOwner,
+) -> Result<(), FilesError> {
+    let object = || ImportedObject::of(part);
+    let refused = |refusal: Refusal| {
+        FilesError::Refused(Box::new(ImportError {
+            object: object(),
+            refusal,
+        }))
+    };
+    value_checks::check_change(part).map_err(refused)?;
+    if owner == FileOwner::Client {
+        value_checks::check_request(before, part).map_err(refused)?;
+    }
+    let invalid = match part {
+        MetadataChange::PutUser {
+            password_hash,
+            hashing_algorithm,
+            ..
+        } if !password_hash.is_empty() => {
+            let algorithm: HashingAlgorithm = hashing_algorithm.parse().unwrap_or_default();
+            HashedPassword::parse(algorithm, password_hash)
+                .err()
+                .map(|error| error.to_string())
+        }
+        _ => links::file_link_error(before, part)
+            .filter(|_| owner == FileOwner::Client)
+            .or_else(|| {
+                bridge::check_parameter(after, part)
+                    .err()
+                    .map(|error| error.summary())
+            }),
+    };
+    match (invalid, object()) {
+        (Some(why), Some(object)) => Err(FilesError::Invalid(format!("{object}: {why}"))),
+        (invalid, _) => invalid.map_or(Ok(()), |why| Err(FilesError::Invalid(why))),
+    }
+}

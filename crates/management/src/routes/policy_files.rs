@@ -1,0 +1,161 @@
+//! Routes that plan and apply the policy files of a client, and that consent to a change of the
+//! broker's own. The body is what `settings` has read from the files.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use broker_core::desired_state::DesiredState;
+use broker_core::metadata::{FileOwner, MetadataChange};
+use serde_json::{Value, json};
+
+use super::RouteTable;
+use crate::access::Caller;
+use crate::base::blocking::run_blocking;
+use crate::error::{ApiError, Result};
+use crate::file_changes::{FilesError, PlannedFiles, consent_parameter};
+use crate::http::list::ListQuery;
+use crate::http::methods::{post, put};
+use crate::http::operation_spec::QueryParameter;
+use crate::http::path_params::Path;
+use crate::http::raw_body::{LARGE_BYTES_MAX, RequestBody};
+use crate::render;
+use crate::state::Api;
+
+/// How often a request plans again because other files were applied meanwhile.
+const ATTEMPTS_MAX: usize = 5;
+/// The number of losses that a refusal lists.
+const LOSSES_LISTED_MAX: usize = 10;
+
+const PLAN_QUERY: &[QueryParameter] = &[QueryParameter {
+    name: "owner",
+    json_type: "string",
+    description: "`broker` to plan as the broker's own files, `client` as for `/policy-files/apply`. By \
+                  default `broker` for version 1, or if its files define something in the same vhosts.",
+}];
+
+const APPLY_QUERY: &[QueryParameter] = &[QueryParameter {
+    name: "accept_loss",
+    json_type: "boolean",
+    description: "Apply the files even if that destroys stored messages.",
+}];
+
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new()
+        .route(
+            "/policy-files/plan",
+            post(plan).without_general_record().with_query(PLAN_QUERY),
+        )
+        .route("/policy-files/apply", post(apply).with_query(APPLY_QUERY))
+        .route("/policy-files/consent/{id}", put(consent))
+}
+
+async fn read_state(body: RequestBody) -> Result<DesiredState> {
+    let body = body.read(LARGE_BYTES_MAX).await?;
+    run_blocking(move || {
+        serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(error.to_string()))
+    })
+    .await
+}
+
+fn planned(api: &Api, state: &DesiredState, owner: FileOwner) -> Result<PlannedFiles> {
+    PlannedFiles::new(api.broker(), state, owner).map_err(|error| match error {
+        FilesError::Refused(error) if error.object.is_none() => error.refusal.into(),
+        other => ApiError::bad_request(other.to_string()),
+    })
+}
+
+async fn plan(query: ListQuery, State(api): State<Api>, body: RequestBody) -> Result<Json<Value>> {
+    let state = read_state(body).await?;
+    run_blocking(move || {
+        let owner = match query.get("owner") {
+            Some("broker") => FileOwner::Broker,
+            Some("client") => FileOwner::Client,
+            Some(_) => return Err(ApiError::bad_request("owner must be 'broker' or 'client'")),
+            None => state.likely_owner(&api.broker().metadata()),
+        };
+        Ok(Json(render_plan(&planned(&api, &state, owner)?, owner)))
+    })
+    .await
+}
+
+/// Applies the files as one change, and returns its plan.
+async fn apply(
+    caller: Caller,
+    query: ListQuery,
+    State(api): State<Api>,
+    body: RequestBody,
+) -> Result<Json<Value>> {
+    let state = read_state(body).await?;
+    for _ in 0..ATTEMPTS_MAX {
+        api.broker().caught_up().await;
+        let (shared, state) = (api.clone(), state.clone());
+        let files = run_blocking(move || planned(&shared, &state, FileOwner::Client)).await?;
+        if !files.unaccepted.is_empty() && !query.is_true("accept_loss") {
+            let mut losses = files.unaccepted_texts();
+            losses.truncate(LOSSES_LISTED_MAX);
+            return Err(ApiError::Precondition(format!(
+                "nothing was applied, because stored messages would be destroyed: {}; consent with \
+                 `accept_loss`",
+                losses.join("; ")
+            )));
+        }
+        if let Some(change) = &files.plan.change {
+            let outcome = api.broker().apply_as(change, caller.broker_user()).await?;
+            if outcome.events.is_empty() {
+                continue;
+            }
+        }
+        return Ok(Json(render_plan(&files, FileOwner::Client)));
+    }
+    Err(ApiError::Unavailable(
+        "other policy files are being applied; try again".to_owned(),
+    ))
+}
+
+/// Consents to a change of the broker's files. The nodes that wait with it apply it at their next poll.
+async fn consent(
+    caller: Caller,
+    Path(id): Path<String>,
+    State(api): State<Api>,
+) -> Result<StatusCode> {
+    let name = consent_parameter(&id);
+    if api
+        .broker()
+        .metadata()
+        .global_parameters()
+        .all(|(own, _)| own != name)
+    {
+        return Err(ApiError::NotFound(format!(
+            "no change of the policy files waits with the id '{id}'; `sluicectl status` shows the current one"
+        )));
+    }
+    let change = MetadataChange::SetGlobalParameter {
+        name: name.into(),
+        value: true.into(),
+    };
+    api.broker().apply(&change).await?;
+    tracing::warn!(user = %caller.user, id, "consent given to a change that destroys stored messages");
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn render_plan(files: &PlannedFiles, owner: FileOwner) -> Value {
+    let objects = files.plan.objects.iter().map(|own| {
+        let change = match own.exists {
+            (false, _) => "add",
+            (_, false) => "remove",
+            _ => "change",
+        };
+        let fields = own.fields.iter().map(|(field, from, to)| json!({"field": field, "from": from, "to": to}));
+        json!({"change": change, "kind": own.object.kind, "vhost": own.object.vhost, "name": own.object.name,
+               "fields": Vec::from_iter(fields)})
+    });
+    let kept = files.plan.kept.iter().map(|own| {
+        json!({"kind": own.object.kind, "vhost": own.object.vhost, "name": own.object.name, "reason": own.reason})
+    });
+    let mut plan = render::json(&files.plan.policies);
+    plan["owner"] = json!(owner);
+    plan["objects"] = objects.collect();
+    plan["kept"] = kept.collect();
+    plan["consequences"] = json!(files.consequences);
+    plan
+}

@@ -1,0 +1,91 @@
+//! Asks for consent to a change of the policy files that would destroy stored messages.
+//!
+//! A request is a global parameter, so that any node can accept the answer.
+
+use std::collections::BTreeSet;
+
+use broker::Broker;
+use broker_core::consequences::Loss;
+use broker_core::policy_value::PolicyValue;
+use broker_core::{MetadataChange, Refusal};
+use management::consent_parameter;
+
+use crate::revisions::Revision;
+
+/// The losses of one revision for which this node asks consent.
+#[derive(Clone)]
+pub(super) struct ConsentRequest {
+    revision: Revision,
+    losses: BTreeSet<Loss>,
+}
+
+impl ConsentRequest {
+    /// Creates a request that includes an `earlier` one for the same files. Busy queues fill and drain,
+    /// and the id would otherwise change before anybody could answer.
+    pub(super) fn new(
+        revision: &Revision,
+        mut losses: BTreeSet<Loss>,
+        earlier: Option<&Self>,
+    ) -> Self {
+        let earlier = earlier.filter(|own| own.revision == *revision);
+        losses.extend(
+            earlier
+                .into_iter()
+                .flat_map(|own| own.losses.iter().cloned()),
+        );
+        Self {
+            revision: revision.clone(),
+            losses,
+        }
+    }
+
+    pub(super) fn id(&self) -> String {
+        Revision::of(&(&self.revision, &self.losses))
+            .short()
+            .to_owned()
+    }
+
+    /// Returns whether consent has been given, or `None` if the request is not recorded.
+    pub(super) fn answer(&self, broker: &Broker) -> Option<bool> {
+        let (name, metadata) = (consent_parameter(&self.id()), broker.metadata());
+        let (_, value) = metadata.global_parameters().find(|(own, _)| *own == name)?;
+        Some(*value == PolicyValue::Bool(true))
+    }
+
+    /// Records the request if necessary, and returns whether consent has been given.
+    pub(super) async fn ask(&self, broker: &Broker) -> Result<bool, Refusal> {
+        if let Some(answer) = self.answer(broker) {
+            return Ok(answer);
+        }
+        let name = consent_parameter(&self.id()).into();
+        broker
+            .apply(&MetadataChange::SetGlobalParameter {
+                name,
+                value: false.into(),
+            })
+            .await?;
+        Ok(false)
+    }
+}
+
+/// Removes the request with this id, or all requests if it is empty, so that no consent covers a later
+/// change.
+pub(super) async fn withdraw(broker: &Broker, id: &str) {
+    let prefix = consent_parameter(id);
+    let names: Vec<Box<str>> = {
+        let metadata = broker.metadata();
+        let names = metadata.global_parameters().map(|(name, _)| name);
+        names
+            .filter(|name| name.starts_with(&prefix))
+            .map(Box::from)
+            .collect()
+    };
+    for name in names {
+        if let Err(refusal) = broker
+            .apply(&MetadataChange::ClearGlobalParameter { name })
+            .await
+        {
+            tracing::debug!(%refusal, "failed to remove a request for consent; the next reload removes it");
+        }
+    }
+}

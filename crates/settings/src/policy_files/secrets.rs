@@ -1,0 +1,187 @@
+//! Reads the secrets that policy files refer to. Loading the files does not, so that they can be checked
+//! where the secrets are not available.
+
+use std::fmt::Write as _;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use broker_core::UserName;
+use broker_core::desired_state::Password;
+use broker_core::policy_value::PolicyValue;
+
+use super::PolicyFiles;
+use crate::error::{Diagnostic, Problem, SettingsError};
+use crate::load::{file_origin, read_bounded_text};
+
+const SECRET_BYTES_MAX: u64 = 16 << 10;
+
+/// The prefixes of a link's keys for each of its ends.
+pub(super) const LINK_ENDS: [&str; 3] = ["", "src-", "dest-"];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum SecretSource {
+    File(PathBuf),
+    Variable(String),
+}
+
+/// Where a user's password is, and the policy file and key that say so.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct PasswordSource {
+    pub(super) user: UserName,
+    pub(super) secret: SecretSource,
+    pub(super) file: PathBuf,
+    pub(super) key: String,
+}
+
+impl SecretSource {
+    pub(super) fn file_beside(policy_file: &Path, secret: &str) -> Self {
+        Self::File(policy_file.with_file_name("").join(secret))
+    }
+
+    /// Returns the secret without a final line break. An empty one is an error, because a failed template
+    /// or mount leaves that.
+    fn read(&self) -> Result<String, String> {
+        let (text, name) = match self {
+            // Opening a named pipe would block.
+            Self::File(path) if !path.is_file() => {
+                return Err(format!("{} is not a file; check the path", path.display()));
+            }
+            Self::File(path) => {
+                let mut errors = Vec::new();
+                let text = read_bounded_text(path, SECRET_BYTES_MAX, &mut errors);
+                (
+                    text.ok_or_else(|| SettingsError { errors }.to_string())?,
+                    path.display().to_string(),
+                )
+            }
+            Self::Variable(name) => {
+                let unset = format!("the environment variable {name} is not set, or is not UTF-8");
+                (
+                    std::env::var(name).map_err(|_| unset)?,
+                    format!("the environment variable {name}"),
+                )
+            }
+        };
+        match text.trim_end_matches(['\r', '\n']) {
+            "" => Err(format!("{name} is empty; put the secret into it")),
+            secret => Ok(secret.to_owned()),
+        }
+    }
+}
+
+impl PolicyFiles {
+    /// Returns the files that have users' passwords.
+    pub fn password_files(&self) -> Vec<PathBuf> {
+        let files = self
+            .password_sources
+            .iter()
+            .filter_map(|own| match &own.secret {
+                SecretSource::File(path) => Some(path.clone()),
+                SecretSource::Variable(_) => None,
+            });
+        files.collect()
+    }
+
+    /// Adds the users' passwords to the state.
+    ///
+    /// # Errors
+    /// Those that cannot be read. The others have been added.
+    pub fn read_passwords(&mut self) -> Result<(), SettingsError> {
+        let mut errors = Vec::new();
+        for own in &self.password_sources {
+            match own.secret.read() {
+                Ok(text) => {
+                    let objects = self.state.objects.get_or_insert_default();
+                    objects.passwords.insert(own.user.clone(), Password(text));
+                }
+                Err(why) => errors.push(Diagnostic {
+                    origin: file_origin(&own.file),
+                    key: Some(own.key.clone()),
+                    problem: Problem::Refused { why },
+                }),
+            }
+        }
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(SettingsError { errors })
+        }
+    }
+
+    /// Replaces the references of shovels and upstreams by their secrets. A broker reads secrets only for
+    /// its own files.
+    ///
+    /// # Errors
+    /// The first secret that cannot be read, with the name of its link.
+    pub fn insert_link_secrets(&mut self) -> Result<(), String> {
+        let links = self
+            .state
+            .objects
+            .iter_mut()
+            .flat_map(|own| &mut own.definitions.parameters);
+        for link in links.flatten() {
+            if let PolicyValue::Map(keys) = &mut link.value {
+                let inserted = LINK_ENDS
+                    .into_iter()
+                    .try_for_each(|end| insert_secrets(keys, end));
+                inserted.map_err(|why| format!("{} {:?}: {why}", link.component, link.name))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn insert_secrets(keys: &mut Vec<(Box<str>, PolicyValue)>, end: &str) -> Result<(), String> {
+    let mut secret = |name: &str| {
+        let mut take = |suffix: &str| {
+            let position = keys
+                .iter()
+                .position(|(key, _)| **key == format!("{end}{name}-{suffix}"))?;
+            keys.remove(position).1.as_text().map(str::to_owned)
+        };
+        let file = take("file").map(|path| SecretSource::File(path.into()));
+        file.or_else(|| take("env").map(SecretSource::Variable))
+            .map(|own| own.read())
+            .transpose()
+    };
+    let (uri, password) = (secret("uri")?, secret("password")?);
+    let key = format!("{end}uri");
+    keys.extend(uri.map(|uri| (key.as_str().into(), PolicyValue::text(uri))));
+    if let Some(password) = password {
+        let mut encoded = String::from(":");
+        for byte in password.bytes() {
+            // Writing to a string cannot fail.
+            let _ = write!(encoded, "%{byte:02X}");
+        }
+        for (_, uris) in keys.iter_mut().filter(|(own, _)| **own == key) {
+            replace_passwords(uris, &encoded);
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the colon and the password in each URI that names a user. Returns whether any had them.
+pub(super) fn replace_passwords(uris: &mut PolicyValue, replacement: &str) -> bool {
+    match uris {
+        PolicyValue::List(items) => items
+            .iter_mut()
+            .fold(false, |any, own| replace_passwords(own, replacement) | any),
+        PolicyValue::Text(uri) => {
+            let Some(range) = password_range(uri) else {
+                return false;
+            };
+            *uri = [&uri[..range.start], replacement, &uri[range.end..]]
+                .concat()
+                .into();
+            !range.is_empty()
+        }
+        _ => false,
+    }
+}
+
+fn password_range(uri: &str) -> Option<Range<usize>> {
+    let start = uri.find("://")? + "://".len();
+    let authority = uri[start..].split(['/', '?']).next()?;
+    let login = &authority[..authority.rfind('@')?];
+    Some(start + login.find(':').unwrap_or(login.len())..start + login.len())
+}

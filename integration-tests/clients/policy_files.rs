@@ -1,0 +1,369 @@
+//! Policy files of version 2, as the broker reads them and as `sluicectl` applies them.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use integration_tests::programs::built;
+use integration_tests::{BrokerProcess, QueueSpec, expect_after, expect_soon};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+/// The last check for problems may be a second old.
+const FOUND_AFTER: Duration = Duration::from_secs(1);
+
+/// A broker, and a directory with `p.yaml`.
+struct Fixture {
+    broker: BrokerProcess,
+    dir: TempDir,
+}
+
+impl Fixture {
+    fn start(text: &str, is_read_by_broker: bool) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::write(dir.path().join("secret"), "first\n").expect("written");
+        fs::write(dir.path().join("p.yaml"), text).expect("written");
+        let path = format!("policies.path={}", dir.path().join("p.yaml").display());
+        let settings = Vec::from_iter(is_read_by_broker.then_some(path.as_str()));
+        Self {
+            broker: BrokerProcess::start_with(&settings),
+            dir,
+        }
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        let new = self.dir.path().join("new");
+        fs::write(&new, text).expect("written");
+        fs::rename(new, self.dir.path().join(name)).expect("renamed");
+    }
+
+    /// Runs `sluicectl`, checks its exit code, and returns its output and its errors.
+    #[track_caller]
+    fn sluicectl(&self, code: i32, arguments: &str) -> (String, String) {
+        let url = format!(
+            "http://guest:guest@{}",
+            self.broker.management().expect("an address")
+        );
+        let mut command = Command::new(built("sluicectl"));
+        command
+            .current_dir(&self.dir)
+            .args(["--url", &url])
+            .args(arguments.split(' '));
+        let output = command.output().expect("sluicectl runs");
+        let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
+        let (out, err) = (text(output.stdout), text(output.stderr));
+        assert_eq!(output.status.code(), Some(code), "{arguments}: {out}{err}");
+        (out, err)
+    }
+
+    /// Waits until there is a problem of this kind with this text, or none if the text is empty.
+    #[track_caller]
+    fn expect_problem(&self, kind: &str, text: &str) -> Value {
+        let problems = || Value::from(self.broker.http().problems(kind));
+        expect_after(FOUND_AFTER, kind, &Ok(()), || match problems() {
+            found
+                if found.to_string().contains(text) && (found == json!([])) == text.is_empty() =>
+            {
+                Ok(())
+            }
+            found => Err(found),
+        });
+        problems()[0].clone()
+    }
+
+    fn can_log_in(&self, user: &str, password: &str) -> bool {
+        let request = self.broker.http().request("GET", "/api/whoami");
+        request.as_user(user, password).send().status == 200
+    }
+
+    fn has_queue(&self, name: &str) -> bool {
+        self.broker
+            .http()
+            .status(&format!("/api/queues/%2F/{name}"))
+            == 200
+    }
+
+    fn fill(&self, queue: &str, count: u64) {
+        let channel = self.broker.channel();
+        channel.put_all(queue, (0..count).map(|nth| nth.to_string()));
+        channel.expect_ready(queue, count);
+    }
+}
+
+fn file(queues: &[&str], definition: Value) -> Value {
+    let queues = Vec::from_iter(
+        queues
+            .iter()
+            .map(|name| json!({"name": name, "type": "quorum"})),
+    );
+    let policy = json!({"name": "p", "pattern": "^orders$", "definition": definition});
+    json!({"version": 2, "prune": true, "vhosts": {"/": {"queues": queues, "policies": [policy]}}})
+}
+
+fn limited(max_length: u64) -> String {
+    file(&["orders"], json!({"max-length": max_length})).to_string()
+}
+
+const SHOP: &str = "
+version: 2
+prune: true
+users:
+  - {name: admin, password_file: secret, tags: [administrator]}
+vhosts:
+  shop:
+    default_queue_type: quorum
+    limits: {max-queues: 10}
+    permissions: [{user: admin, configure: '.*', write: '.*', read: '.*'}]
+    exchanges: [{name: orders, type: topic}]
+    queues: [{name: new, arguments: {x-message-ttl: 1h}}, {name: copy, type: classic}]
+    bindings: [{source: orders, queue: new, routing_key: 'new.#'}]
+    policies: [{name: p, pattern: new, definition: {capacity: 1MiB}}]
+    defaults: {hold-timeout: 30s}
+    shovels: [{name: s, src-uri: 'amqp:///shop', src-queue: new, dest-uri: 'amqp:///shop', dest-queue: copy}]
+";
+
+#[test]
+fn a_new_broker_is_set_up_from_one_file_and_follows_its_password_file() {
+    let mut fixture = Fixture::start(SHOP, true);
+    assert!(fixture.can_log_in("admin", "first") && !fixture.can_log_in("guest", "guest"));
+    let http = fixture.broker.http();
+    let as_admin = |verb, path| http.request(verb, path).as_user("admin", "first");
+    let message = json!({"properties": {}, "routing_key": "new.a", "payload": "m", "payload_encoding": "string"});
+    as_admin("POST", "/api/exchanges/shop/orders/publish")
+        .json(&message)
+        .send()
+        .expect_status(200);
+    expect_soon("the shovelled message", &json!(1), || {
+        as_admin("GET", "/api/queues/shop/copy").send().json()["messages"].clone()
+    });
+    let queue = as_admin("GET", "/api/queues/shop/new").send().json();
+    assert_eq!(
+        [
+            &queue["type"],
+            &queue["policy"],
+            &queue["arguments"]["x-message-ttl"]
+        ],
+        [&json!("quorum"), &json!("p"), &json!(3_600_000)]
+    );
+    as_admin("DELETE", "/api/parameters/shovel/shop/s")
+        .send()
+        .expect_status(400);
+
+    fixture.write("secret", "second");
+    expect_soon("the new password", &true, || {
+        fixture.can_log_in("admin", "second")
+    });
+    fixture.broker.kill9();
+    fixture.broker.restart();
+    assert!(fixture.can_log_in("admin", "second") && !fixture.can_log_in("guest", "guest"));
+}
+
+#[test]
+fn a_lower_limit_waits_for_consent_and_each_consent_counts_once() {
+    let fixture = Fixture::start(&limited(100), true);
+    let channel = fixture.broker.channel();
+    for round in 0..2 {
+        channel.purge("orders");
+        fixture.fill("orders", 10);
+        fixture.write("p.yaml", &limited(4));
+        let problem = fixture.expect_problem(
+            "files-await-consent",
+            "drops 6 of 10 messages (max-length 4)",
+        );
+        assert_eq!(channel.ready("orders"), 10, "round {round}");
+        assert_eq!(fixture.broker.metric("sluicemq_policy_files_in_force"), 0);
+        let (plan, advice) = fixture.sluicectl(65, "policy plan p.yaml --fail-on-loss");
+        assert!(
+            plan.contains("LOSS: queue 'orders' in vhost '/' drops 6 of 10"),
+            "{plan}"
+        );
+        assert!(advice.contains("accept_loss"), "{advice}");
+        fixture.sluicectl(65, "policy accept 000000000000");
+        let command = problem["next"]
+            .as_str()
+            .and_then(|next| next.split("`sluicectl ").nth(1));
+        fixture.sluicectl(0, command.expect("a command").trim_end_matches('`'));
+        channel.expect_ready("orders", 4);
+        fixture.expect_problem("files-await-consent", "");
+        fixture.write("p.yaml", &limited(100));
+        fixture.broker.http().ok("POST", "/api/reload", None);
+    }
+}
+
+#[test]
+fn consent_that_plan_prints_covers_only_its_own_value_also_after_a_restart() {
+    let mut fixture = Fixture::start(&limited(100), true);
+    fixture.fill("orders", 3);
+    let expiring = |time: &str| file(&["orders"], json!({"expires": time}));
+    fixture.write("next.yaml", &expiring("7").to_string());
+    assert!(
+        fixture
+            .sluicectl(65, "policy check next.yaml")
+            .1
+            .contains("unit")
+    );
+    fixture.write("next.yaml", &expiring("1h").to_string());
+    let (_, advice) = fixture.sluicectl(0, "policy plan next.yaml");
+    let entry = advice
+        .lines()
+        .find_map(|line| line.strip_prefix("  - "))
+        .expect("an entry");
+    let accepting = |time| {
+        let mut file = expiring(time);
+        file["accept_loss"] = json!([serde_json::from_str::<Value>(entry).expect("JSON")]);
+        file.to_string()
+    };
+    fixture.broker.kill9();
+    fixture.write("p.yaml", &accepting("7ms"));
+    fixture.broker.restart();
+    fixture.expect_problem("files-await-consent", "is deleted after 7 ms with");
+    fixture.write("p.yaml", &accepting("1h"));
+    fixture.expect_problem("files-await-consent", "");
+    fixture.sluicectl(0, "policy drift p.yaml");
+    assert!(fixture.has_queue("orders"));
+}
+
+#[test]
+fn pruning_spares_the_queues_of_clients_and_waits_until_its_own_are_empty() {
+    let text = |queues: &[&str]| file(queues, json!({"max-length": 100})).to_string();
+    let fixture = Fixture::start(&text(&["orders", "empty", "full"]), true);
+    let channel = fixture.broker.channel();
+    channel.declare(&QueueSpec::quorum("client"));
+    fixture.write("p.yaml", &text(&["orders", "empty", "full", "client"]));
+    fixture.broker.http().ok("POST", "/api/reload", None);
+    fixture.fill("full", 1);
+    fixture.write("p.yaml", &text(&["orders", "added"]));
+    fixture.expect_problem(
+        "files-await-consent",
+        "queue 'full' in vhost '/' is deleted with 1 message",
+    );
+    let present = || ["added", "empty", "full", "client"].map(|name| fixture.has_queue(name));
+    assert_eq!(present(), [false, true, true, true]);
+    channel.purge("full");
+    expect_after(
+        Duration::from_secs(5),
+        "the pruned queues",
+        &[true, false, false, true],
+        present,
+    );
+}
+
+#[test]
+fn drift_is_reported_and_a_reload_repairs_it_without_replacing_a_queue() {
+    let fixture = Fixture::start(&limited(100), true);
+    let channel = fixture.broker.channel();
+    channel.delete("orders");
+    fixture.expect_problem("files-drift", "is missing");
+    assert!(
+        fixture
+            .sluicectl(65, "policy drift p.yaml")
+            .0
+            .contains("+ queue orders in vhost /")
+    );
+    fixture.broker.http().ok("POST", "/api/reload", None);
+    assert!(fixture.has_queue("orders"));
+    fixture.expect_problem("files-drift", "");
+
+    channel.delete("orders");
+    channel.declare(&QueueSpec::durable("orders"));
+    fixture.fill("orders", 1);
+    fixture.broker.http().ok("POST", "/api/reload", None);
+    fixture.expect_problem("files-drift", "x-queue-type");
+    assert_eq!(channel.ready("orders"), 1);
+}
+
+#[test]
+fn a_refused_object_keeps_the_whole_change_out_until_it_fits() {
+    let fixture = Fixture::start(&limited(100), true);
+    let http = fixture.broker.http();
+    http.put("/api/vhost-limits/%2F/max-queues", &json!({"value": 2}));
+    fixture.write(
+        "p.yaml",
+        &file(&["orders", "a", "b"], json!({"max-length": 7})).to_string(),
+    );
+    fixture.expect_problem("reload-failed", r#"queue \"b\""#);
+    assert!(!fixture.has_queue("a"));
+    assert_eq!(
+        http.get("/api/policies/%2F/p")["definition"]["max-length"],
+        100
+    );
+    http.delete("/api/vhost-limits/%2F/max-queues");
+    fixture.expect_problem("reload-failed", "");
+    assert!(fixture.has_queue("b"));
+}
+
+#[test]
+fn apply_refuses_a_loss_without_consent() {
+    let fixture = Fixture::start(&limited(100), false);
+    assert!(
+        fixture
+            .sluicectl(0, "policy apply p.yaml")
+            .0
+            .contains("+ queue orders")
+    );
+    fixture.fill("orders", 10);
+    fixture.write("p.yaml", &limited(4));
+    assert!(
+        fixture
+            .sluicectl(65, "policy apply p.yaml")
+            .1
+            .contains("drops 6 of 10 messages")
+    );
+    assert_eq!(fixture.broker.channel().ready("orders"), 10);
+    fixture.sluicectl(0, "policy apply p.yaml --accept-loss");
+    fixture.broker.channel().expect_ready("orders", 4);
+    let (_, declared) =
+        fixture.sluicectl(0, "declare policy p --pattern ^orders$ --key max-length=1");
+    assert!(declared.contains("drops 3 of 4 messages"), "{declared}");
+    assert!(
+        fixture
+            .broker
+            .stderr_tail()
+            .contains("a changed policy removes the oldest messages")
+    );
+}
+
+#[test]
+fn an_export_sets_up_an_equal_broker() {
+    let [source, target] = [SHOP, ""].map(|text| Fixture::start(text, false));
+    source.sluicectl(0, "policy apply p.yaml");
+    source.sluicectl(0, "policy drift p.yaml");
+    let (exported, _) = source.sluicectl(0, "policy export");
+    target.write("p.yaml", &exported);
+    target.sluicectl(0, "policy apply p.yaml");
+    assert_eq!(target.sluicectl(0, "policy export").0, exported);
+    assert!(target.can_log_in("admin", "first"));
+    source.sluicectl(0, "definitions export d.json");
+    assert_eq!(
+        source.sluicectl(0, "policy export --from d.json").0,
+        exported
+    );
+}
+
+#[test]
+fn written_definitions_have_no_differences_after_their_import_and_unknown_fields_are_warnings() {
+    let definitions = json!({
+        "users": [{"name": "guest", "password": "guest", "tags": ["administrator"]},
+                  {"name": "app", "password": "secret", "tags": "management,monitoring"}],
+        "vhosts": [{"name": "/"}, {"name": "shop", "default_queue_type": "quorum", "limits": {"max-queues": 9}}],
+        "exchanges": [{"vhost": "shop", "name": "x", "type": "fanout", "durable": true}],
+        "queues": [{"vhost": "shop", "name": "q", "durable": true, "arguments": {}}],
+        "bindings": [{"vhost": "shop", "source": "x", "destination": "q", "destination_type": "queue", "routing-key": "k"}],
+        "parameters": [],
+    });
+    let text = definitions.to_string();
+    let fixture = Fixture::start(&text, false);
+    assert!(
+        fixture
+            .sluicectl(0, "definitions import p.yaml")
+            .1
+            .contains("did you mean `routing_key`")
+    );
+    fixture.sluicectl(0, "definitions diff p.yaml");
+    fixture.write("p.yaml", &text.replace("secret", "other"));
+    let (differences, _) = fixture.sluicectl(65, "definitions diff p.yaml");
+    assert!(
+        differences.starts_with("~ users app") && !differences.contains("other"),
+        "{differences}"
+    );
+}
