@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp::Properties;
 use broker_core::dead_letter::{self, DEFAULT_DEAD_LETTER_QUEUE, Death};
-use broker_core::metadata::{Metadata, MetadataChange, MetadataEvent, QueueDeleteReason, QueueId};
+use broker_core::metadata::{Metadata, MetadataEvent, QueueDeleteReason, QueueId};
 use broker_core::queue::{EntryId, RemovalCounts, RemovalReason};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -76,22 +76,6 @@ impl Unleased {
     }
 }
 
-/// Returns whether the queue's own clients have ended it, or its vhost is gone too.
-fn drops_unleased(change: &MetadataChange, why: QueueDeleteReason) -> bool {
-    match why {
-        QueueDeleteReason::AutoDeleted
-        | QueueDeleteReason::Expired
-        | QueueDeleteReason::VhostDeleted => true,
-        // The majority gives the same reason when it removes the queues of an unreachable node.
-        QueueDeleteReason::OwnerGone => matches!(change, MetadataChange::EndConnection { .. }),
-        QueueDeleteReason::Deleted
-        | QueueDeleteReason::NodeForgotten
-        | QueueDeleteReason::Replaced
-        | QueueDeleteReason::EpochEnded
-        | QueueDeleteReason::Restarted => false,
-    }
-}
-
 impl Engine {
     /// Marks the messages after this entry of the local group's log as unleased, and the future
     /// ones of transient queues. An earlier mark stays. Returns the index that applies.
@@ -114,14 +98,10 @@ impl Engine {
 
     /// Saves the unleased messages of the queues that a change has deleted. Call it before they are
     /// removed.
-    pub(super) fn save_unleased_of_change(
-        &self,
-        change: &MetadataChange,
-        events: &[MetadataEvent],
-    ) {
+    pub(super) fn save_unleased_of_change(&self, events: &[MetadataEvent]) {
         for event in events {
             if let MetadataEvent::QueueDeleted { record, why } = event
-                && !drops_unleased(change, *why)
+                && *why != QueueDeleteReason::VhostDeleted
                 && let Some(queue) = self.context.queue(record.id)
             {
                 self.save_unleased(&queue);
@@ -291,8 +271,6 @@ fn encode_dead_letter(queue: &Queue, blob: &Blob<'_>, out: &mut Vec<u8>) {
 mod tests {
     use std::sync::Arc;
 
-    use broker_core::metadata::ConnectionId;
-
     use super::*;
     use crate::base::data_dir::DataDir;
     use crate::engine::route::Route;
@@ -321,7 +299,7 @@ mod tests {
     fn delete(engine: &Engine, queue: &Queue, why: QueueDeleteReason) {
         let (record, queue) = (Arc::new(testing::transient_queue()), queue.id);
         let events = [MetadataEvent::QueueDeleted { record, why }];
-        engine.save_unleased_of_change(&MetadataChange::RemoveQueue { queue, why }, &events);
+        engine.save_unleased_of_change(&events);
         engine.remove_queue(queue);
     }
 
@@ -395,19 +373,5 @@ mod tests {
             [7, 9, 5].map(|index| engine.mark_unleased(index)),
             [7, 7, 5]
         );
-    }
-
-    #[test]
-    fn an_exclusive_queue_keeps_its_messages_unless_its_own_connection_ends_it() {
-        let (queue, why) = (QueueId(7), QueueDeleteReason::OwnerGone);
-        let connection = ConnectionId(1);
-        assert!(drops_unleased(
-            &MetadataChange::EndConnection { connection },
-            why
-        ));
-        assert!(!drops_unleased(
-            &MetadataChange::RemoveQueue { queue, why },
-            why
-        ));
     }
 }
