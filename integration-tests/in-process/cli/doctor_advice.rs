@@ -69,7 +69,7 @@ const SOURCES: [&str; 5] = [
 ];
 
 /// The commands of the findings that [`SETUP`] does not cause, with arguments and the exit code.
-const OTHERS: [(&str, &str, i32); 19] = [
+const OTHERS: [(&str, &str, i32); 20] = [
     ("sluicectl cluster nodes", "", 0),
     ("sluicectl federation status", "--vhost /", 0),
     ("sluicectl list queues", "", 0),
@@ -86,6 +86,7 @@ const OTHERS: [(&str, &str, i32); 19] = [
     // The advice only names these. Without an argument they do nothing.
     ("sluicectl auth test", "", 64),
     ("sluicectl federation restart", "", 64),
+    ("sluicectl policy accept", "", 64),
     ("sluicectl shovel resume", "", 64),
     ("sluicectl transfer_leadership", "", 64),
     ("sluicemq accept-loss", "", 64),

@@ -86,6 +86,8 @@ async fn a_policy_plan_names_the_queues_that_change_and_those_that_keep_another_
         }],
         "exchange_count": 0,
         "exchanges": [],
+        "consequence_count": 0,
+        "consequences": [],
         "overridden_count": 1,
         "overridden": [{"kind": "queue", "name": "orders.vip", "policy": "vip"}],
     });
