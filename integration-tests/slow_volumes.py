@@ -11,21 +11,19 @@ missed a few messages beside a large backlog.
 import argparse
 import asyncio
 import contextlib
-import itertools
 import json
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
-from typing import Any
 
 from benchmark_kit import command
 from benchmark_kit.client import connected
 from benchmark_kit.cluster import NODES, Node, amqp_ports, free_ports, leader_index, running
-from benchmark_kit.load import QUORUM, generate
+from benchmark_kit.load import QUORUM, generate, longest_wait
 from benchmark_kit.proxy import delaying
-from benchmark_kit.volume import Speed, mounted
+from benchmark_kit.volume import CLOUD, Speed, mounted
 
-SMALL, CLOUD = Speed(8e6, 300), Speed(125e6, 3000)
+SMALL = Speed(8e6, 300)
 QUEUES, BODY_BYTES, MIB = 8, 8192, 1 << 20
 MESSAGES = f"{QUORUM} --queues {QUEUES} --size {BODY_BYTES} --confirm-window 2000 --prefetch 100"
 LOAD = f"{MESSAGES} --queue load-%d"
@@ -78,13 +76,6 @@ async def saturated(options: argparse.Namespace, program: Path, directory: Path)
         f"{report['consumed']} delivered at {report['consume_rate']:.0f}/s; "
         f"problems: {sorted(problem['kind'] for problem in problems)}"
     )
-
-
-def longest_wait(report: dict[str, Any]) -> float:
-    """Return the seconds of the longest confirm, or of the longest time without any."""
-    runs = itertools.groupby(second["confirm_rate"] for second in report["seconds"])
-    gaps = (len(list(run)) for rate, run in runs if rate == 0)
-    return max([float(report["confirm_latency_us"]["max"]) / 1e6, *gaps])
 
 
 async def stalled(options: argparse.Namespace, program: Path, directory: Path) -> str:

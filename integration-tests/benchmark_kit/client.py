@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import struct
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 
 from . import RETRY_SECONDS, BenchmarkError
 
@@ -11,12 +11,14 @@ BODY = bytes(100)
 
 METHOD_FRAME, HEADER_FRAME, BODY_FRAME = 1, 2, 3
 Method = tuple[int, int]
+Fields = Mapping[str, str | int]
 CONNECTION_START, CONNECTION_START_OK = (10, 10), (10, 11)
 CONNECTION_TUNE, CONNECTION_TUNE_OK = (10, 30), (10, 31)
 CONNECTION_OPEN, CONNECTION_OPEN_OK, CONNECTION_CLOSE = (10, 40), (10, 41), (10, 50)
 CHANNEL_OPEN, CHANNEL_OPEN_OK, CHANNEL_CLOSE = (20, 10), (20, 11), (20, 40)
 QUEUE_DECLARE, QUEUE_DECLARE_OK = (50, 10), (50, 11)
 BASIC_PUBLISH, BASIC_RETURN, BASIC_ACK, BASIC_NACK = (60, 40), (60, 50), (60, 80), (60, 120)
+BASIC_QOS, BASIC_QOS_OK = (60, 10), (60, 11)
 CONFIRM_SELECT, CONFIRM_SELECT_OK = (85, 10), (85, 11)
 
 
@@ -37,14 +39,29 @@ def method_frame(method: Method, arguments: bytes) -> bytes:
     return frame(METHOD_FRAME, channel, struct.pack(">HH", *method) + arguments)
 
 
-def publish_frames(queue: str) -> bytes:
+def table(fields: Fields) -> bytes:
+    def value(own: str | int) -> bytes:
+        if isinstance(own, str):
+            return b"S" + long_string(own.encode())
+        return b"l" + struct.pack(">q", own)
+
+    return long_string(b"".join(short_string(key) + value(own) for key, own in fields.items()))
+
+
+def publish_frames(queue: str, headers: Fields | None = None) -> bytes:
     """Return a mandatory, persistent publish to the default exchange."""
-    header = struct.pack(">HHQHB", BASIC_PUBLISH[0], 0, len(BODY), 0x1000, 2)
+    flags, encoded = (0x3000, table(headers)) if headers else (0x1000, b"")
+    header = struct.pack(">HHQH", BASIC_PUBLISH[0], 0, len(BODY), flags) + encoded + b"\x02"
     return (
         method_frame(BASIC_PUBLISH, bytes(3) + short_string(queue) + b"\x01")
         + frame(HEADER_FRAME, 1, header)
         + frame(BODY_FRAME, 1, BODY)
     )
+
+
+def declaration(queue: str, arguments: Fields) -> bytes:
+    durable = b"\x02"
+    return bytes(2) + short_string(queue) + durable + table({"x-queue-type": "quorum", **arguments})
 
 
 class Client:
@@ -83,11 +100,11 @@ class Client:
         await self.call(CHANNEL_OPEN, bytes(1), CHANNEL_OPEN_OK)
         await self.call(CONFIRM_SELECT, bytes(1), CONFIRM_SELECT_OK)
 
-    async def declare(self, queue: str) -> None:
-        durable = b"\x02"
-        table = long_string(short_string("x-queue-type") + b"S" + long_string(b"quorum"))
-        arguments = bytes(2) + short_string(queue) + durable + table
-        await self.call(QUEUE_DECLARE, arguments, QUEUE_DECLARE_OK)
+    async def declare(self, queue: str, arguments: Fields | None = None) -> None:
+        await self.call(QUEUE_DECLARE, declaration(queue, arguments or {}), QUEUE_DECLARE_OK)
+
+    async def set_prefetch(self, count: int) -> None:
+        await self.call(BASIC_QOS, struct.pack(">IHB", 0, count, 0), BASIC_QOS_OK)
 
     async def publish(self, queues: Sequence[str]) -> int:
         """Publish a message to each queue until all are confirmed. Return the number of nacks."""
@@ -97,11 +114,13 @@ class Client:
             await asyncio.sleep(RETRY_SECONDS)
         return nacks
 
-    async def publish_once(self, queues: Sequence[str]) -> list[str]:
+    async def publish_once(
+        self, queues: Sequence[str], headers: Sequence[Fields] = ()
+    ) -> list[str]:
         """Return the queues whose message got a nack."""
         unconfirmed = dict(enumerate(queues, self.last_tag + 1))
         self.last_tag += len(queues)
-        self.writer.write(b"".join(map(publish_frames, queues)))
+        self.writer.write(b"".join(map(publish_frames, queues, headers or [{}] * len(queues))))
         rejected: list[str] = []
         while unconfirmed:
             method, arguments = await self.receive(BASIC_ACK, BASIC_NACK)

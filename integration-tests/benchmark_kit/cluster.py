@@ -141,7 +141,9 @@ async def standalone(
     """Like `running`, for one node without a cluster."""
     listeners = (f"listeners.{name}=127.0.0.1:0" for name in ("amqp", "management", "metrics"))
     options = (f"--set={each}" for each in (*listeners, *settings))
-    node = Node([str(program), f"--data-dir={directory}/node-1", *options], directory / "node-1.log")
+    node = Node(
+        [str(program), f"--data-dir={directory}/node-1", *options], directory / "node-1.log"
+    )
     await node.start()
     try:
         yield [node]

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import json
 from collections.abc import Sequence
 from typing import Any
@@ -28,3 +29,10 @@ async def generate(
     if load.returncode and not (may_stall and report and b"the run stalled" in errors):
         raise BenchmarkError(f"the load generator failed: {errors.decode(errors='replace')}")
     return dict(json.loads(report))
+
+
+def longest_wait(report: dict[str, Any]) -> float:
+    """Return the seconds of the longest confirm, or of the longest time without any."""
+    runs = itertools.groupby(second["confirm_rate"] for second in report["seconds"])
+    gaps = (len(list(run)) for rate, run in runs if rate == 0)
+    return max([float(report["confirm_latency_us"]["max"]) / 1e6, *gaps])

@@ -51,6 +51,9 @@ class Speed(NamedTuple):
     operations_per_second: float
 
 
+CLOUD = Speed(125e6, 3000)
+
+
 class Device:
     """Serves the requests for the FUSE file."""
 
