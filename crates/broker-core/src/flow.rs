@@ -63,6 +63,7 @@ mod log_messages;
 mod meter;
 mod paging;
 mod policy;
+mod write_throttle;
 mod write_window;
 
 #[cfg(test)]
@@ -86,6 +87,7 @@ pub use meter::SumMismatch;
 pub use meter::{Meter, Threshold};
 pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
+pub use write_throttle::{WriteDebt, throttled_rate};
 pub use write_window::WriteWindow;
 
 /// Default for the longest time that a message waits for an overfull queue, in milliseconds.

@@ -309,11 +309,15 @@ impl GroupLogs {
             channel.connection.depend_on_cluster();
         }
         self.with_group(group, |group| {
-            if let Some(position) = backlog.stage(&group.window, message.blob_len())
-                && let Completion::Channel { channel, .. } | Completion::Commit { channel, .. } =
-                    &completion
+            let position = backlog.stage(&group.window, message.blob_len());
+            if let Completion::Channel { channel, .. } | Completion::Commit { channel, .. } =
+                &completion
             {
-                channel.connection.write_holds.add(&group.window, position);
+                let holds = &channel.connection.write_holds;
+                holds.charge(backlog, if *logged { message.blob_len() } else { 0 });
+                if let Some(position) = position {
+                    holds.add(&group.window, position);
+                }
             }
             group.staging.stage(*logged, Some(completion), |batch| {
                 begin_batch(batch);
@@ -337,6 +341,12 @@ impl GroupLogs {
         self.with_group(run.group, |group| {
             if let Some(position) = backlog.stage(&group.window, run.blob_bytes) {
                 channel.connection.write_holds.add(&group.window, position);
+            }
+            if run.logged {
+                channel
+                    .connection
+                    .write_holds
+                    .charge(backlog, run.blob_bytes);
             }
             let mut settles = run.logged.then(|| group.buffer.lock());
             let mut staged = group.staging.begin();

@@ -52,6 +52,7 @@ pub(crate) mod peer_events;
 mod persist;
 mod preload_progress;
 mod purge;
+mod read_ahead;
 pub(crate) mod readers;
 pub(crate) mod redeliveries;
 pub(crate) mod remote_wait_list;
@@ -68,7 +69,6 @@ mod unreadable;
 mod wait_list;
 mod work;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -81,7 +81,7 @@ use broker_core::queue_forecast::RecentArrivals;
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
 use parking_lot::MutexGuard;
-use storage::{Location, SegmentBuffer, StoreId, Tier};
+use storage::{Location, StoreId, Tier};
 
 use self::admission::{AdmissionControl, Load, QueueSize};
 use self::changes::RecordedIn;
@@ -91,6 +91,7 @@ use self::dead_letter::OutgoingDeadLetters;
 use self::delivery_watermark::UncommittedState;
 use self::lazy_load::Unloaded;
 use self::log_throttle::LogThrottles;
+use self::read_ahead::{FetchEnd, ReadAhead};
 use self::removal::QueueRemovals;
 use self::scratch::ScratchLists;
 use crate::base::clock;
@@ -101,7 +102,7 @@ use crate::client::trace::TraceCopy;
 use crate::client::unacked_quota::Quotas;
 use crate::format::batch::MessageLengths;
 use crate::format::checkpoint::CheckpointState;
-use crate::format::message_ref::{LoadedBlob, MessageRef, ResidentBatch};
+use crate::format::message_ref::{MessageRef, ResidentBatch};
 use crate::resources::memory::{MemoryTree, QueueMemory};
 use crate::stats::incidents::IncidentKind;
 use crate::stats::traffic::QueueTraffic;
@@ -266,24 +267,6 @@ pub(crate) struct QueueState {
     unloaded: Option<Box<Unloaded>>,
 }
 
-/// The read-ahead buffer of each storage tier.
-#[derive(Debug, Default)]
-pub(crate) struct ReadAhead {
-    stored: Option<SegmentBuffer>,
-    paged: Option<SegmentBuffer>,
-    /// The messages that a replicated queue has read for the current dispatch slice, in order.
-    offered: VecDeque<(EntryId, LoadedBlob)>,
-}
-
-impl ReadAhead {
-    pub(crate) fn of(&mut self, tier: Tier) -> &mut Option<SegmentBuffer> {
-        match tier {
-            Tier::Durable => &mut self.stored,
-            Tier::Paged => &mut self.paged,
-        }
-    }
-}
-
 /// Work that must run after the queue's lock is released.
 #[derive(Default)]
 pub(crate) struct Deferred {
@@ -304,6 +287,8 @@ pub(crate) struct Deferred {
     pub(crate) delete_reason: Option<QueueDeleteReason>,
     /// Whether `basic.get` returned nothing only because the next message waits for a commit.
     pub(crate) must_repeat_get: bool,
+    /// Set if `basic.get` returned nothing only because the next message is being read from disk.
+    pub(crate) awaited_fetch: Option<FetchEnd>,
     /// Whether the next message waits for a repair.
     pub(crate) awaits_repair: bool,
     /// The message at which a dispatch has stopped, because it cannot be read.
@@ -714,7 +699,7 @@ impl QueueState {
         self.read_ahead.take_if(|ahead| {
             ahead.offered.clear();
             let counts = self.machine.counts();
-            counts.messages() == 0 || counts.consumers == 0
+            counts.messages() == 0 || counts.consumers == 0 && ahead.release()
         });
     }
 
@@ -757,11 +742,10 @@ impl QueueState {
         if self.deleted {
             return false;
         }
-        let content = match tier {
-            Tier::Durable => MessageRef::Stored(location),
-            Tier::Paged => MessageRef::Paged(location),
-        };
-        match self.machine.replace_content(id, content) {
+        match self
+            .machine
+            .replace_content(id, MessageRef::on_disk(tier, location))
+        {
             Some(before) => {
                 self.memory.remove(&before);
                 if tier == Tier::Durable {

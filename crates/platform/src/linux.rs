@@ -2,13 +2,15 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::num::NonZeroU64;
 use std::os::fd::AsFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::OFlags;
+use rustix::fs::{Advice, OFlags};
+use rustix::io::ReadWriteFlags;
 
 /// How far [`lower_thread_priority`] raises the nice value.
 const NICENESS: i32 = 5;
@@ -34,6 +36,27 @@ pub fn open_uncached(path: &Path) -> io::Result<File> {
         // This file system does not support `O_DIRECT`.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => options.open(path),
         opened => opened,
+    }
+}
+
+/// Reads only what is in the page cache, without waiting for the disk.
+///
+/// # Errors
+/// The first byte is not cached, or the file system cannot tell.
+pub fn read_cached_at(file: &File, into: &mut [u8], offset: u64) -> io::Result<usize> {
+    let buffers = &mut [io::IoSliceMut::new(into)];
+    Ok(rustix::io::preadv2(
+        file,
+        buffers,
+        offset,
+        ReadWriteFlags::NOWAIT,
+    )?)
+}
+
+/// Starts to read a part of a file into the page cache. It is only a hint, so errors are ignored.
+pub fn prefetch(file: &File, offset: u64, bytes: u64) {
+    if bytes > 0 {
+        let _ = rustix::fs::fadvise(file, offset, NonZeroU64::new(bytes), Advice::WillNeed);
     }
 }
 

@@ -24,6 +24,17 @@ pub fn open_uncached(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open(path)
 }
 
+/// Would read only what is in the page cache.
+///
+/// # Errors
+/// Always, because there is no portable way to tell what is cached.
+pub fn read_cached_at(_file: &File, _into: &mut [u8], _offset: u64) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Does nothing; the system's own read-ahead applies.
+pub fn prefetch(_file: &File, _offset: u64, _bytes: u64) {}
+
 /// Makes everything below the directory durable, including what another process wrote.
 ///
 /// # Errors

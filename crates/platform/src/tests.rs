@@ -38,6 +38,18 @@ macro_rules! contract {
             }
 
             #[test]
+            fn a_cached_read_returns_the_right_bytes_or_fails() {
+                let mut file = tempfile::tempfile().unwrap();
+                io::Write::write_all(&mut file, b"cached").unwrap();
+                prefetch(&file, 0, 6);
+                let mut bytes = [0; 8];
+                match read_cached_at(&file, &mut bytes, 2) {
+                    Ok(count) => assert_eq!(&bytes[..count], b"ched"),
+                    Err(error) => assert_eq!(error.kind(), io::ErrorKind::Unsupported),
+                }
+            }
+
+            #[test]
             fn an_uncached_file_must_exist_and_is_writable() {
                 let dir = tempfile::tempdir().unwrap();
                 let path = dir.path().join("file");

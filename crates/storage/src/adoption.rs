@@ -31,6 +31,9 @@ pub(crate) fn adopt(
     let Some((store, entries)) = dominant_store(sealed, stores, owner, u64::MAX) else {
         return Ok(0);
     };
+    if !owner.reads_in_order(store) {
+        return Ok(0);
+    }
     let Some(segment) = segments.adopt(store, sealed, path, &entries)? else {
         return Ok(0);
     };

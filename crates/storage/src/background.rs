@@ -51,6 +51,8 @@ use crate::segment::SegmentStore;
 const APPLIED_POLL: Duration = Duration::from_millis(5);
 /// How often to check whether the removals that emptied a dead segment are committed.
 const PENDING_DELETES_POLL: Duration = Duration::from_millis(20);
+/// The number of stores in a journal file from which their syncs cost more than their bytes.
+const MANY_STORES: usize = 256;
 /// Checkpoints are written and synced in sets of about this size.
 const CHECKPOINT_SET_BYTES: usize = 4 << 20;
 
@@ -202,16 +204,32 @@ impl Background {
     }
 
     /// Copies the live items that exist only in the file to segments. Returns their number.
+    ///
+    /// With many stores, the cost is one write and sync for each. A store that needs them therefore
+    /// takes its items from the later sealed files along, as a page-out would. So the further the
+    /// flush falls behind, the cheaper it gets.
     fn move_live_items(&self, file: FileId, stores: &[StoreId]) -> Result<usize> {
+        let mut files = vec![file];
+        if stores.len() >= MANY_STORES {
+            let later = self.pool.sealed_after_oldest().into_iter();
+            let applied = later.take_while(|own| self.owner.applied(own.id, &own.last_indexes));
+            files.extend(applied.map(|own| own.id));
+        }
         let mut moving = ItemMover::to(Tier::Durable, &self.segments, &self.owner);
         let mut live = Vec::new();
         for store in stores {
-            let mut from = Some(0);
-            while let Some(first) = from {
-                live.clear();
-                self.owner.live_items(*store, file, first, &mut live);
-                moving.copy(*store, &live)?;
-                from = live.last().and_then(|newest| newest.id.checked_add(1));
+            let moved_before = moving.items;
+            for file in &files {
+                let mut from = Some(0);
+                while let Some(first) = from {
+                    live.clear();
+                    self.owner.live_items(*store, *file, first, &mut live);
+                    moving.copy(*store, &live)?;
+                    from = live.last().and_then(|newest| newest.id.checked_add(1));
+                }
+                if moving.items == moved_before {
+                    break;
+                }
             }
         }
         moving.finish()?;

@@ -61,6 +61,11 @@ pub trait Disk: Send + Sync + Debug {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;
     /// Bytes that may still be written to the file system of the directory.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
+
+    /// How many files should be synced at the same time, each by a thread of its own.
+    fn parallel_syncs(&self) -> usize {
+        1
+    }
 }
 
 /// A lock that ends when it is dropped.
@@ -72,6 +77,14 @@ pub trait DiskFile: Send + Sync + Debug {
     fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize>;
     /// Reads at most the length of `into`. Returns 0 at the end of the file.
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Like `read_at`, but fails instead of waiting for the disk.
+    fn read_cached_at(&self, _into: &mut [u8], _offset: u64) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Hints that these bytes will be read soon.
+    fn prefetch(&self, _offset: u64, _bytes: u64) {}
+
     /// Makes all written bytes durable, and the length needed to read them back.
     fn sync(&self) -> io::Result<()>;
     /// Truncates the file, or extends it with zeros.
@@ -152,6 +165,12 @@ struct RealLock {
 impl DiskLock for RealLock {}
 
 impl Disk for RealDisk {
+    /// Concurrent syncs share the commits of the file system's journal, and a network volume overlaps
+    /// their latencies. `syncfs` would also wait for other programs, and hides errors before Linux 5.8.
+    fn parallel_syncs(&self) -> usize {
+        32
+    }
+
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         std::fs::create_dir_all(path)
     }
@@ -261,6 +280,14 @@ impl DiskFile for RealFile {
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
         self.0.read_at(into, offset)
+    }
+
+    fn read_cached_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
+        platform::read_cached_at(&self.0, into, offset)
+    }
+
+    fn prefetch(&self, offset: u64, bytes: u64) {
+        platform::prefetch(&self.0, offset, bytes);
     }
 
     fn sync(&self) -> io::Result<()> {

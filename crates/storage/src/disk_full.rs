@@ -211,6 +211,10 @@ impl Disk for RetryOnFull {
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         self.disk.free_bytes(dir)
     }
+
+    fn parallel_syncs(&self) -> usize {
+        self.disk.parallel_syncs()
+    }
 }
 
 impl DiskFile for RetryOnFullFile {
@@ -220,6 +224,14 @@ impl DiskFile for RetryOnFullFile {
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
         self.file.read_at(into, offset)
+    }
+
+    fn read_cached_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.file.read_cached_at(into, offset)
+    }
+
+    fn prefetch(&self, offset: u64, bytes: u64) {
+        self.file.prefetch(offset, bytes);
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -12,6 +12,7 @@
 mod append_queue;
 mod blocks;
 pub(crate) mod check;
+pub(crate) mod headroom;
 pub(crate) mod pool;
 pub(crate) mod record;
 pub(crate) mod scan;

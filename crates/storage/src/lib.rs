@@ -73,6 +73,7 @@ pub use backup::{BackupFile, BackupImage};
 pub use check::{DirectoryReport, ScannedData, check, check_on, check_without_items};
 pub use checkpoint::{AppendixUpdate, Checkpoint, Checkpoints};
 pub use damage::Damage;
+pub use journal::headroom::JournalHeadroom;
 pub use journal::scan::ReplayedRecord;
 pub use journal::sync_times::{SYNC_BUCKETS_US, SyncTimes};
 pub use journal::{Journal, JournalStatus, Payload};

@@ -96,7 +96,7 @@ impl<'a> ItemMover<'a> {
     /// Syncs everything that was copied and gives the owner the new locations.
     pub(crate) fn finish(&mut self) -> Result<()> {
         let stores: Vec<StoreId> = self.stores.iter().map(|(store, _)| *store).collect();
-        self.segments.sync(&stores)?;
+        self.segments.sync_and_close_large(&stores)?;
         for (store, moved) in self.stores.drain(..) {
             let locations: Vec<(u64, Location)> =
                 moved.iter().map(|moved| (moved.id, moved.to)).collect();

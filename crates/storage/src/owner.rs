@@ -94,6 +94,12 @@ pub trait Owner: Send + Sync {
     /// that there are no more.
     fn live_items(&self, store: StoreId, file: FileId, from: u64, out: &mut Vec<LiveItem>);
 
+    /// Returns whether the store's items will mostly be read in order. Only then may a journal file
+    /// become its segment, since one item there costs the read of its whole record.
+    fn reads_in_order(&self, _store: StoreId) -> bool {
+        true
+    }
+
     /// Reports that the items are now at these locations, and synced if the tier is durable. The
     /// owner must switch to the new locations and drop the bytes in memory and the old locations.
     ///

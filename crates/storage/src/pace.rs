@@ -172,6 +172,14 @@ impl DiskFile for PacedFile {
         self.file.read_at(into, offset)
     }
 
+    fn read_cached_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.file.read_cached_at(into, offset)
+    }
+
+    fn prefetch(&self, offset: u64, bytes: u64) {
+        self.file.prefetch(offset, bytes);
+    }
+
     fn sync(&self) -> io::Result<()> {
         let mut written = mem::take(&mut *self.unsynced.lock());
         let began = Instant::now();

@@ -36,9 +36,9 @@ use crate::segment::SegmentStore;
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// Records are passed to the visitor in batches of about this size.
 const REPLAY_BATCH_BYTES: usize = 1 << 20;
-/// The most batches that are read ahead of the visitor: half of the journal's default cap. The
-/// visitor keeps most records anyway, so this mainly bounds the memory of those that it discards.
-const BATCHES_AHEAD_MAX: usize = 128;
+/// The most batches that are read ahead of the visitor. They add to the memory of a start, because the
+/// visitor keeps no message that was paged out.
+const BATCHES_AHEAD_MAX: usize = 8;
 
 /// A data directory that is open but not started. Read its checkpoints first, then replay its
 /// journal.

@@ -11,6 +11,7 @@
 
 mod accounting;
 mod adoption;
+mod cached_read;
 pub(crate) mod check;
 mod compaction;
 mod damaged;
@@ -25,6 +26,7 @@ mod recovered;
 mod removal;
 mod salvage;
 mod scrub;
+mod sync;
 mod used_sequences;
 mod writer;
 
@@ -46,7 +48,7 @@ pub(crate) use self::reader::{has_damaged_checksum, read_ids};
 pub use self::recovered::{RecoveredItem, RecoveredItems, SegmentSpan};
 use self::used_sequences::UsedSequences;
 use self::writer::SegmentWriter;
-use crate::disk::{Disk, read_full_at};
+use crate::disk::{Disk, DiskFile, read_full_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::location::{Location, StoreId, Tier};
 use crate::manifest::Manifest;
@@ -253,23 +255,6 @@ impl SegmentStore {
         Ok(locations)
     }
 
-    /// Makes everything appended to these stores durable.
-    pub fn sync(&self, stores: &[StoreId]) -> Result<()> {
-        let mut created = false;
-        for store in stores {
-            let Some(held) = self.store(*store) else {
-                continue;
-            };
-            let mut writer = held.writer.lock();
-            writer.sync(&self.files)?;
-            created |= writer.take_created();
-        }
-        if created && self.files.is_durable() {
-            self.files.sync_dir().during("sync", self.files.dir())?;
-        }
-        Ok(())
-    }
-
     /// Reads one item and verifies its checksum.
     pub fn read(&self, store: StoreId, location: &Location) -> Result<Bytes> {
         let frame_bytes = format::ITEM_HEADER_BYTES + u64::from(location.len);
@@ -290,12 +275,19 @@ impl SegmentStore {
         bytes_max: usize,
     ) -> Result<SegmentBuffer> {
         let key = (store, first.segment);
-        let path = self.files.path(key);
-        let file = self
-            .files
-            .get(key)
-            .map_err(|error| reader::open_error(key, error, &path))?;
-        let held = self.store(store);
+        let file = self.files.get(key);
+        let file = file.map_err(|error| reader::open_error(key, error, &self.files.path(key)))?;
+        self.read_from(key, file, first, bytes_max)
+    }
+
+    fn read_from(
+        &self,
+        key: SegmentKey,
+        file: Arc<dyn DiskFile>,
+        first: &Location,
+        bytes_max: usize,
+    ) -> Result<SegmentBuffer> {
+        let (path, held) = (self.files.path(key), self.store(key.0));
         if held.is_some_and(|held| held.accounting.lock().is_adopted(first.segment)) {
             return self.read_records(&SegmentFile::adopted(key, path, file), first, bytes_max);
         }

@@ -18,6 +18,7 @@ use crate::data_dir::{JOURNAL, PAGED, SEGMENTS, lock};
 use crate::disk::{Disk, DiskLock, RealDisk};
 use crate::disk_full::{RetryOnFull, ShortageRetry};
 use crate::error::{IoContext, Result, StorageError};
+use crate::journal::headroom::JournalHeadroom;
 use crate::journal::pool::Pool;
 use crate::journal::sync_times::SyncTimes;
 use crate::journal::{self, Journal, JournalHandle};
@@ -69,6 +70,7 @@ pub struct Storage {
     notifier: Arc<Notifier>,
     retry: Arc<ShortageRetry>,
     pace: Arc<DiskPace>,
+    headroom: Arc<JournalHeadroom>,
     stop: Arc<AtomicBool>,
     running: Mutex<Option<Running>>,
     /// Released when all writing has ended.
@@ -119,6 +121,7 @@ impl Storage {
     /// As `open`, on the given disk.
     pub fn open_on(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovery)> {
         let options = options.validated()?;
+        let headroom = Arc::new(JournalHeadroom::new(&options));
         let retry = Arc::new(ShortageRetry::default());
         let (plain_disk, pace) = (disk, Arc::<DiskPace>::default());
         let retrying = |pace| -> Arc<dyn Disk> {
@@ -193,6 +196,7 @@ impl Storage {
             notifier,
             retry,
             pace,
+            headroom,
             stop: Arc::default(),
             running: Mutex::new(None),
             lock: Mutex::new(Some(lock)),
@@ -221,7 +225,7 @@ impl Storage {
         let pool = Pool::new(
             Arc::clone(&self.disk),
             self.dir.join(JOURNAL),
-            &self.options,
+            (&self.options, Arc::clone(&self.headroom)),
             next,
             free,
             sealed,
@@ -409,6 +413,11 @@ impl Storage {
     /// The size at which the journal stops growing and recycles its files.
     pub fn journal_cap_bytes(&self) -> u64 {
         self.options.journal_bytes_max
+    }
+
+    /// Returns the gauge by which the owner can slow its writers before the journal reaches its cap.
+    pub fn journal_headroom(&self) -> Arc<JournalHeadroom> {
+        Arc::clone(&self.headroom)
     }
 
     /// Returns whether a sealed journal file, such as a replayed one, is waiting to be flushed.

@@ -11,8 +11,17 @@ pub(crate) const MANY_MESSAGES: u64 = 10_000;
 /// Runs `work` on this thread. If it is long, another thread takes over this thread's other tasks
 /// meanwhile.
 pub(crate) fn in_place<T>(messages: u64, work: impl FnOnce() -> T) -> T {
+    if messages >= MANY_MESSAGES {
+        blocking(work)
+    } else {
+        work()
+    }
+}
+
+/// Runs `work`, which may wait, on this thread. Another thread takes over its other tasks meanwhile.
+pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
     let has_others = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
-    if messages >= MANY_MESSAGES && Handle::try_current().is_ok_and(has_others) {
+    if Handle::try_current().is_ok_and(has_others) {
         tokio::task::block_in_place(work)
     } else {
         work()

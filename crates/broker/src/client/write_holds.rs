@@ -1,21 +1,51 @@
-//! The write windows that a connection's publishes have exceeded.
+//! The write windows that a connection's publishes have exceeded, and what it owes to the throttle.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use broker_core::flow::WriteWindow;
+use broker_core::flow::{WriteDebt, WriteWindow};
 use parking_lot::Mutex;
 
 use crate::resources::write_backlog::{SharedWindow, WriteBacklog};
+
+/// A shorter pause is put off until it has grown, because timers are not finer.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+/// How often a paused connection looks at the current rate.
+const PAUSE_STEP: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
 pub(crate) struct WriteHolds {
     /// Each window with the position of the connection's last byte, until that is stored.
     holds: Mutex<Vec<(SharedWindow, u64)>>,
     has_any: AtomicBool,
+    debt: Mutex<WriteDebt>,
+    has_debt: AtomicBool,
 }
 
 impl WriteHolds {
+    /// Counts published bytes against the throttle, if there is one.
+    #[inline]
+    pub(crate) fn charge(&self, backlog: &WriteBacklog, bytes: usize) {
+        if backlog.connection_rate().is_some() {
+            let mut debt = self.debt.lock();
+            debt.add(bytes as u64, backlog.now());
+            self.has_debt.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the pause that the throttle asks for, if it is worth making.
+    #[inline]
+    fn pause(&self, backlog: &WriteBacklog) -> Option<Duration> {
+        if !self.has_debt.load(Ordering::Relaxed) {
+            return None;
+        }
+        let mut debt = self.debt.lock();
+        let pause = debt.pause(backlog.connection_rate(), backlog.now());
+        self.has_debt.store(!pause.is_zero(), Ordering::Relaxed);
+        (pause >= PAUSE_MIN).then_some(pause)
+    }
+
     #[cold]
     pub(crate) fn add(&self, window: &SharedWindow, position: u64) {
         let mut holds = self.holds.lock();
@@ -41,14 +71,21 @@ impl WriteHolds {
         self.any(|window, position| !window.admits(position, backlog.free_bytes()))
     }
 
-    /// Returns whether the connection must not publish now, by a window or by the node's bound.
+    /// Returns whether the connection must not publish now, by a window, the node's bound or the throttle.
     #[inline]
     pub(crate) fn must_wait(&self, backlog: &WriteBacklog) -> bool {
-        backlog.is_high() || self.is_held(backlog)
+        backlog.is_high() || self.is_held(backlog) || self.pause(backlog).is_some()
     }
 
     /// Waits until the connection may publish again. Cancel safe.
     pub(crate) async fn wait(&self, backlog: &WriteBacklog) {
+        let mut counted = None;
+        while let Some(pause) = self.pause(backlog) {
+            counted.get_or_insert_with(|| Arc::clone(&backlog.throttled));
+            // Boxed, because every connection's task would otherwise have room for a timer.
+            Box::pin(tokio::time::sleep(pause.min(PAUSE_STEP))).await;
+        }
+        drop(counted);
         backlog.wait_until(|| !self.is_held(backlog)).await;
         if backlog.is_high() {
             backlog.wait_drained().await;
@@ -68,7 +105,10 @@ mod tests {
 
     #[test]
     fn a_full_window_holds_only_its_own_publishers_and_releases_them_in_order() {
-        let (backlog, window) = (WriteBacklog::new(None), SharedWindow::default());
+        let (backlog, window) = (
+            WriteBacklog::new(None, Arc::default()),
+            SharedWindow::default(),
+        );
         let connections = [1 << 20, 16 << 20].map(|bytes| {
             let holds = WriteHolds::default();
             holds.add(&window, backlog.stage(&window, bytes).expect("it is full"));

@@ -38,6 +38,7 @@ use crate::format::outcome::QUEUE_DELETED;
 use crate::format::placements::MessagesByQueue;
 use crate::log::completion::{self, Completion};
 use crate::queue::{Deferred, IncomingRun, Queue, QueueRole};
+use crate::resources::memory::ENTRY_BYTES;
 
 /// Consecutive messages of a batch that have the same target queues and the same `EntryMeta`.
 struct PublishedRun {
@@ -272,6 +273,14 @@ impl Engine {
                     queue.on_records_committed(&self.context, records, deferred)
                 });
             }
+        }
+        if !shared.is_empty() {
+            // Admission control counts a message once, whatever the number of its queues.
+            let entry_bytes = enqueues.saturating_sub(blobs.len()) as u64 * ENTRY_BYTES;
+            self.context.flow.memory.allow_excess(entry_bytes);
+            self.context
+                .write_backlog
+                .count_stored(entry_bytes as usize);
         }
         let batch = Arc::new(ResidentBatch {
             bytes: entry.payload.clone(),

@@ -17,6 +17,8 @@ use crate::base::clock;
 
 /// The time between two ticks.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often memory is checked while publishers are slowed for a page-out.
+const THROTTLE_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Why the monitor has woken.
 enum Wakeup {
@@ -41,6 +43,7 @@ pub(crate) async fn run(engine: Weak<Engine>) {
     }) else {
         return;
     };
+    let mut is_throttling = false;
     loop {
         let wakeup = tokio::select! {
             biased;
@@ -48,6 +51,7 @@ pub(crate) async fn run(engine: Weak<Engine>) {
             () = step_stored.notified() => Wakeup::StepStored,
             () = disk_check_due.notified() => Wakeup::DiskCheckDue,
             () = wait_added.notified() => Wakeup::MemoryWaitAdded,
+            () = tokio::time::sleep(THROTTLE_CHECK_INTERVAL), if is_throttling => Wakeup::StepStored,
         };
         let Some(engine) = engine.upgrade() else {
             return;
@@ -70,6 +74,7 @@ pub(crate) async fn run(engine: Weak<Engine>) {
                 .over_all_queues(|| engine.enforce_disk_limits()),
             Wakeup::MemoryWaitAdded => engine.serve_memory_waits(),
         }
+        is_throttling = engine.context.write_backlog.paging_rate().is_some();
     }
 }
 

@@ -13,12 +13,12 @@
 //! out too, and each consumer is limited to its share of the bytes.
 //!
 //! The meters do not see all the memory of the process, so [`Engine::page_out_near_watermark`] also
-//! pages out when the resident size approaches the watermark.
+//! pages out when the resident size approaches the watermark, and slows the publishers until that is done.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_core::flow::fair_share;
+use broker_core::flow::{fair_share, throttled_rate};
 use broker_core::metadata::QueueId;
 use broker_core::{Millis, Timestamp, VhostName};
 use rustc_hash::FxHashSet;
@@ -37,6 +37,10 @@ const PAGE_OUT_BYTES_MIN: u64 = 256 << 10;
 
 /// The percentage of the watermark from which the process counts as close to a memory alarm.
 const NEAR_WATERMARK_PERCENT: u64 = 75;
+
+/// The percentage of the watermark below which the throttle keeps the process. The rest is for what is in
+/// flight, and for the page-out itself.
+const THROTTLE_END_PERCENT: u64 = 93;
 
 /// The percentage of the watermark that queued messages may keep in memory while the process is
 /// close to an alarm.
@@ -78,7 +82,9 @@ impl Engine {
     /// and there was something to page out.
     pub(super) fn page_out_near_watermark(&self, coming_bytes: u64) -> bool {
         let (alarms, memory) = (&self.context.flow.alarms, &self.context.flow.memory);
+        let backlog = &self.context.write_backlog;
         let Some(watermark) = alarms.memory_limit() else {
+            backlog.set_paging_rate(None);
             return false;
         };
         let kept_bytes = watermark / 100 * KEPT_NEAR_WATERMARK_PERCENT;
@@ -90,6 +96,11 @@ impl Engine {
         if is_due {
             self.page_out_beyond_shares(kept_bytes, None);
         }
+        let left_bytes =
+            (watermark / 100 * THROTTLE_END_PERCENT).saturating_sub(alarms.memory_used());
+        // The throttle begins in the second half of this headroom, which is where paging begins.
+        let headroom_bytes = watermark / 100 * 2 * (THROTTLE_END_PERCENT - NEAR_WATERMARK_PERCENT);
+        backlog.set_paging_rate(throttled_rate(left_bytes, headroom_bytes).filter(|_| is_due));
         is_due
     }
 

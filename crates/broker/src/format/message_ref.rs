@@ -62,6 +62,14 @@ pub(crate) enum MessageRef {
 }
 
 impl MessageRef {
+    /// Refers to a message in a segment.
+    pub(crate) fn on_disk(tier: Tier, place: Location) -> Self {
+        match tier {
+            Tier::Durable => Self::Stored(place),
+            Tier::Paged => Self::Paged(place),
+        }
+    }
+
     /// Returns whether a restart would recover the message. If so, its removal must be logged too.
     pub(crate) fn is_logged(&self) -> bool {
         match self {
@@ -130,12 +138,20 @@ pub(crate) fn pack_stored(place: Location) -> Location {
 }
 
 /// The inverse of [`ContentHandle::disk_address`].
-pub(crate) fn location_at([segment, offset, len]: [u32; 3]) -> Location {
-    Location {
-        segment,
-        offset,
-        len,
-    }
+pub(crate) fn location_at([segment, offset, len]: [u32; 3]) -> (Tier, Location) {
+    let tier = if segment & PAGED_BIT == 0 {
+        Tier::Durable
+    } else {
+        Tier::Paged
+    };
+    (
+        tier,
+        Location {
+            segment: segment & !PAGED_BIT,
+            offset,
+            len,
+        },
+    )
 }
 
 impl ContentHandle for MessageRef {
@@ -154,10 +170,8 @@ impl ContentHandle for MessageRef {
 
     #[inline]
     fn disk_address(&self) -> Option<[u32; 3]> {
-        match self {
-            MessageRef::Stored(place) => Some([place.segment, place.offset, place.len]),
-            MessageRef::Resident { .. } | MessageRef::Paged(_) => None,
-        }
+        self.pack()
+            .map(|place| [place.segment, place.offset, place.len])
     }
 
     fn unpack(rest: Location) -> Self {

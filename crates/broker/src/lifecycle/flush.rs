@@ -337,6 +337,16 @@ impl Owner for StoreOwner {
         });
     }
 
+    fn reads_in_order(&self, store: StoreId) -> bool {
+        let is_in_order = |state: &mut QueueState| {
+            let counts = state.machine.counts();
+            !state.machine.has_groups() && counts.delayed <= counts.ready / 4
+        };
+        self.queue(store)
+            .and_then(|queue| queue.with_state(is_in_order))
+            .unwrap_or(true)
+    }
+
     fn relocated(&self, tier: Tier, store: StoreId, moved: &[(u64, Location)]) -> Vec<Location> {
         if let Some(stream) = self.stream(store) {
             return stream.relocate(moved);

@@ -10,10 +10,11 @@ use std::sync::{Arc, Weak};
 
 use broker_core::Refusal;
 use broker_core::metadata::{ConnectionId, QueueId};
+use bytes::Bytes;
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use rustc_hash::FxHashSet;
-use storage::{Location, SegmentBuffer, Storage, StoreId, Tier};
+use storage::{Location, SegmentBuffer, Storage, StorageError, StoreId, Tier};
 use tokio::runtime::Handle;
 
 use super::changes::QueueChanges;
@@ -23,6 +24,7 @@ use super::map::QueueMap;
 use super::observer::QueueObserver;
 use super::peer_events::PeerEvents;
 use super::preload_progress::PreloadProgress;
+use super::read_ahead::ColdReads;
 use super::redeliveries::Redeliveries;
 use super::repair_schedule::RepairSchedule;
 use super::timers::Timers;
@@ -42,8 +44,8 @@ use crate::resources::write_backlog::WriteBacklog;
 use crate::stats::Stats;
 use crate::stats::incidents::{Incident, IncidentKind};
 
-/// The bytes that are read from a segment at once, so that the following messages need no read.
-const READ_AHEAD_BYTES: usize = 256 << 10;
+/// The most bytes that are read from a segment at once, so that the following messages need no read.
+pub(super) const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// The services that all queues share.
 pub(crate) struct QueueContext {
@@ -70,6 +72,7 @@ pub(crate) struct QueueContext {
     /// Queues that are due for `Queue::check_records`.
     pub(crate) queues_to_check: Mutex<BTreeSet<QueueId>>,
     pub(crate) repairs: RepairSchedule,
+    pub(super) cold_reads: ColdReads,
     pub(crate) preload: PreloadProgress,
     pub(crate) data_dir: DataDir,
     /// Lets threads outside Tokio spawn tasks.
@@ -92,8 +95,10 @@ impl QueueContext {
         peers: Option<Weak<dyn PeerEvents>>,
         observer: Option<Arc<dyn QueueObserver>>,
     ) -> Arc<Self> {
+        let headroom = storage.journal_headroom();
         Arc::new_cyclic(|weak_context| Self {
             storage,
+            cold_reads: ColdReads::default(),
             groups: GroupLogs::default(),
             leaders: GroupLeadership::default(),
             queues: QueueMap::default(),
@@ -102,7 +107,7 @@ impl QueueContext {
             unacked_quotas: UnackedQuotas::default(),
             redeliveries: Redeliveries::default(),
             removal_results: RemovalResults::default(),
-            write_backlog: WriteBacklog::new(flow.options.memory_limit_bytes),
+            write_backlog: WriteBacklog::new(flow.options.memory_limit_bytes, headroom),
             flow,
             timers: Arc::default(),
             firehose,
@@ -272,11 +277,7 @@ impl QueueContext {
         if let Some(bytes) = ahead.as_ref().and_then(|run| run.get(location)) {
             return Some(LoadedBlob::read(bytes));
         }
-        match self
-            .storage
-            .tier(tier)
-            .read_ahead(store, location, READ_AHEAD_BYTES)
-        {
+        match self.read_segment(store, tier, location, READ_AHEAD_BYTES) {
             Ok(run) => {
                 let bytes = run.get(location);
                 // Nothing follows a larger message in its buffer.
@@ -288,12 +289,43 @@ impl QueueContext {
         }
     }
 
+    /// Reads up to `bytes_max` from a message on. If that waits for the disk, another thread takes over
+    /// this thread's other tasks.
+    pub(super) fn read_segment(
+        &self,
+        store: StoreId,
+        tier: Tier,
+        first: &Location,
+        bytes_max: usize,
+    ) -> Result<SegmentBuffer, StorageError> {
+        let segments = self.storage.tier(tier);
+        let cached = segments.read_cached(store, first, bytes_max);
+        cached.map_or_else(
+            || offload::blocking(|| segments.read_ahead(store, first, bytes_max)),
+            Ok,
+        )
+    }
+
+    /// Like `read_segment`, for one message.
+    pub(super) fn read_message(
+        &self,
+        store: StoreId,
+        tier: Tier,
+        place: &Location,
+    ) -> Result<Bytes, StorageError> {
+        let segments = self.storage.tier(tier);
+        let cached = segments
+            .read_cached(store, place, 0)
+            .and_then(|buffer| buffer.get(place));
+        cached.map_or_else(|| offload::blocking(|| segments.read(store, place)), Ok)
+    }
+
     /// Reads an unreadable message again to get the text of the error.
     pub(crate) fn why_unreadable(&self, store: StoreId, content: &MessageRef) -> String {
         let Some((tier, location)) = content.segment_location() else {
             return "the stored bytes are not a valid message".to_owned();
         };
-        match self.storage.tier(tier).read(store, location) {
+        match self.read_message(store, tier, location) {
             Ok(_) => "the read error was temporary; the message is readable again".to_owned(),
             Err(error) => error.to_string(),
         }
@@ -305,7 +337,7 @@ impl QueueContext {
             return Some(LoadedBlob::resident(batch, *at, *len));
         }
         let (tier, location) = content.segment_location()?;
-        match self.storage.tier(tier).read(store, location) {
+        match self.read_message(store, tier, location) {
             Ok(bytes) => Some(LoadedBlob::read(bytes)),
             Err(error) => {
                 tracing::error!(%store, %error, "failed to read a message from its segment file");

@@ -58,7 +58,7 @@ pub(crate) fn deliver(
             let ahead = state.read_ahead.get_or_insert_default();
             let loaded = ahead
                 .take_offered(delivery.entry)
-                .or_else(|| context.read_ahead(queue.store(), tier, location, ahead.of(tier)));
+                .or_else(|| ahead.read_in_place(context, queue.store(), tier, location));
             is_readable = loaded.is_some();
             read.push(loaded);
         }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use broker_core::queue::{EntryId, EntryState, FetchedMessage, QueueError};
 
+use super::QueueState;
 use super::context::QueueContext;
+use super::read_ahead::Read;
 use super::{Deferred, Queue};
 use crate::base::clock;
 use crate::base::limits::DISPATCH_SLICE;
@@ -52,12 +54,28 @@ impl Queue {
             {
                 state.exempt_if_recorded(next);
             }
-            let (machine, effects) = state.machine_and_effects();
-            let mut loaded = None;
+            let QueueState {
+                machine,
+                scratch,
+                read_ahead,
+                ..
+            } = &mut *state;
+            let (effects, mut loaded) = (scratch.effects(), None);
             let read = |id, content: &MessageRef| {
-                loaded = self.load_or_mark(context, content);
-                deferred.damaged = loaded.is_none().then_some(id);
-                deferred.damaged.is_none()
+                let Some((tier, place)) = content.segment_location() else {
+                    loaded = context.load_blob(self.store(), content);
+                    return true;
+                };
+                match self.read_or_fetch(
+                    context,
+                    read_ahead.get_or_insert_default(),
+                    (tier, *place),
+                ) {
+                    Read::Loaded(blob) => loaded = Some(blob),
+                    Read::Pending(end) => deferred.awaited_fetch = Some(end),
+                    Read::Unreadable => deferred.damaged = Some(id),
+                }
+                loaded.is_some()
             };
             let Some(mut got) = machine.get_if(now, channel.id, is_final, effects, read)? else {
                 if self.skip_damaged(context, &mut state, now, deferred) {
@@ -89,7 +107,7 @@ impl Queue {
         {
             self.cover_next(context, &mut state, next);
             deferred.must_repeat_get = true;
-        } else if !deferred.awaits_repair {
+        } else if !deferred.awaits_repair && deferred.awaited_fetch.is_none() {
             state.clients.traffic.get_empty += 1;
         }
         self.run(context, now, &mut state, deferred);

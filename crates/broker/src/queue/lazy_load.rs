@@ -16,6 +16,7 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::{Entry, EntryId, EntryState, RemovalReason, WorkRecord};
@@ -24,11 +25,14 @@ use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
 
 use super::context::QueueContext;
 use super::{Queue, QueueDriver, QueueState};
-use crate::base::clock;
+use crate::base::{clock, offload};
 use crate::format::attributes::Attributes;
 use crate::format::checkpoint::{CheckpointState, QueueCheckpoint};
 use crate::format::ids::first_id_after;
 use crate::format::message_ref::{MessageRef, pack_stored};
+
+/// How long a thread waits for a queue's lock before another takes over its other tasks.
+const LOCK_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// The lock around a queue's state. `lock` always returns a fully loaded queue.
 pub(crate) struct StateLock(Mutex<QueueState>);
@@ -40,9 +44,9 @@ impl StateLock {
 
     /// Takes the lock. The first call after a start blocks until the queue's segments are loaded.
     pub(crate) fn lock(&self) -> MutexGuard<'_, QueueState> {
-        let mut state = self.0.lock();
+        let mut state = self.lock_unloaded();
         if state.unloaded.is_some() {
-            load_all(&mut state);
+            offload::blocking(|| load_all(&mut state));
         }
         state.machine.observe_clock(clock::offset_ms);
         state
@@ -50,7 +54,15 @@ impl StateLock {
 
     /// Takes the lock without loading the segments, for a queue that may not be needed yet.
     pub(crate) fn lock_unloaded(&self) -> MutexGuard<'_, QueueState> {
-        self.0.lock()
+        self.0.try_lock().unwrap_or_else(|| self.lock_contended())
+    }
+
+    /// The holder may be waiting for the disk, which must not stop this thread's other tasks.
+    #[inline(never)]
+    fn lock_contended(&self) -> MutexGuard<'_, QueueState> {
+        self.0
+            .try_lock_for(LOCK_WAIT_MAX)
+            .unwrap_or_else(|| offload::blocking(|| self.0.lock()))
     }
 }
 
@@ -89,15 +101,13 @@ pub(crate) struct Unloaded {
     segments: Arc<SegmentStore>,
     /// The checkpoint's floor: all entries with a lower id are removed.
     floor: u64,
-    /// The items that were read last, sorted by id, and how many of them are already in the
-    /// machine.
+    /// The items that have been read, sorted by id, and how many of them are already in the machine.
     items: Vec<RecoveredItem>,
     loaded: usize,
     /// A reusable buffer for reading segments.
     table: Vec<u8>,
-    /// The unread segments, newest first, in groups whose id ranges do not overlap each other.
-    /// `None` until the segments have been listed.
-    groups: Option<Vec<Vec<SegmentSpan>>>,
+    /// The unread segments, with the lowest first id last. `None` until they have been listed.
+    unread: Option<Vec<SegmentSpan>>,
     /// The work queue records of the messages that are not loaded yet, in id order.
     records: VecDeque<WorkRecord>,
 }
@@ -129,7 +139,7 @@ impl QueueState {
             items: Vec::new(),
             loaded: 0,
             table: Vec::new(),
-            groups: None,
+            unread: None,
             records: records.into(),
         }));
         self.checkpoint = CheckpointState::from_checkpoint(checkpoint);
@@ -140,7 +150,7 @@ impl QueueState {
         let Some(mut unloaded) = self.unloaded.take() else {
             return Ok(());
         };
-        let taken = self.load_groups(&mut unloaded, below, usize::MAX);
+        let taken = self.load_segments(&mut unloaded, below, usize::MAX);
         if taken.is_ok() {
             self.restore_records_below(&mut unloaded, below);
         }
@@ -153,22 +163,24 @@ impl QueueState {
         let Some(mut unloaded) = self.unloaded.take() else {
             return Ok(false);
         };
-        let taken = self.load_groups(&mut unloaded, u64::MAX, 1);
+        let taken = self.load_segments(&mut unloaded, u64::MAX, 1);
         self.unloaded = Some(unloaded);
         taken
     }
 
-    /// Loads the messages with ids less than `below`, reading at most `groups_max` groups of
-    /// segments. Returns whether there may be more.
-    fn load_groups(
+    /// Loads the messages with ids less than `below`, in at most `reads_max` steps. Returns whether
+    /// there may be more.
+    fn load_segments(
         &mut self,
         unloaded: &mut Unloaded,
         below: u64,
-        groups_max: usize,
+        reads_max: usize,
     ) -> Result<bool, StorageError> {
-        let mut groups_taken = 0;
+        let mut reads = 0;
         loop {
-            while let Some(items) = unloaded.next_run(below, &self.checkpoint) {
+            // The id ranges of segments overlap after a page-out, a compaction or a crash.
+            let end = below.min(unloaded.first_unread_id());
+            while let Some(items) = unloaded.next_run(end, &self.checkpoint) {
                 match items {
                     [item] => self.restore_stored(unloaded, item),
                     items => self.restore_run(unloaded, items),
@@ -177,13 +189,13 @@ impl QueueState {
                 unloaded.loaded += items.len();
                 self.restore_records_below(unloaded, last + 1);
             }
-            if unloaded.loaded < unloaded.items.len() || groups_taken >= groups_max {
+            if reads >= reads_max {
                 return Ok(true);
             }
-            if !unloaded.read_next_group(below, &self.checkpoint)? {
+            if !unloaded.read_next(below, &self.checkpoint)? {
                 return Ok(false);
             }
-            groups_taken += 1;
+            reads += 1;
         }
     }
 
@@ -300,41 +312,64 @@ impl Unloaded {
             .saturating_sub(uncounted.map_or(0, u32::from))
     }
 
-    /// Reads the next group of segments, if it may contain an id less than `below`. Returns whether
-    /// it read one.
-    fn read_next_group(
+    /// Returns the id below which all items have been read.
+    fn first_unread_id(&self) -> u64 {
+        self.unread.as_ref().map_or(0, |spans| {
+            spans.last().map_or(u64::MAX, |span| span.first_id)
+        })
+    }
+
+    /// Merges the next segment into `items`, if it may contain an id less than `below`. Returns whether
+    /// it read one. Memory is thus needed only for the segments that overlap at one id.
+    fn read_next(
         &mut self,
         below: u64,
         checkpoint: &CheckpointState,
     ) -> Result<bool, StorageError> {
-        let mut groups = match self.groups.take() {
-            Some(groups) => groups,
-            None => {
-                self.skip_damage_of_only_copy()?;
-                overlapping_groups(self.segments.spans(self.store)?)
-            }
-        };
-        let begins_below = |group: &Vec<SegmentSpan>| {
-            let first = group.first();
-            first.is_some_and(|span| span.first_id < below)
-        };
-        let next = groups.pop_if(|group| begins_below(group));
-        let read = next
-            .as_ref()
-            .map(|group| self.read_live_items(group, checkpoint));
-        // Put an unreadable group back, so that later calls cannot skip it and treat the queue as
-        // complete.
-        if matches!(read, Some(Err(_))) {
-            groups.extend(next.clone());
+        if self.unread.is_none() {
+            self.skip_damage_of_only_copy()?;
+            let mut spans = self.segments.spans(self.store)?;
+            spans.sort_unstable_by_key(|span| Reverse(span.first_id));
+            self.unread = Some(spans);
         }
-        self.groups = Some(groups);
-        let (Some(group), Some(())) = (next, read.transpose()?) else {
+        if self.first_unread_id() >= below {
             return Ok(false);
-        };
-        if let Some(context) = self.context.upgrade() {
-            context.preload.add_loaded(group.len() as u64);
         }
-        Ok(true)
+        self.items.drain(..std::mem::take(&mut self.loaded));
+        // Reading at least as many items as are waiting keeps the cost of sorting linear.
+        let enough = 2 * self.items.len();
+        let mut read = self.read_segment();
+        while read.is_ok() && self.items.len() < enough && self.first_unread_id() < u64::MAX {
+            read = self.read_segment();
+        }
+        self.sort_and_release_dead(checkpoint);
+        read.map(|()| true)
+    }
+
+    /// Appends the items of the next segment. An unreadable one stays unread, so that later calls cannot
+    /// skip it and treat the queue as complete.
+    fn read_segment(&mut self) -> Result<(), StorageError> {
+        let (Some(unread), known) = (&mut self.unread, self.items.len()) else {
+            return Ok(());
+        };
+        let next = &unread[unread.len().saturating_sub(1)..];
+        let mut found =
+            self.segments
+                .items_of_spans(self.store, next, std::mem::take(&mut self.table));
+        let read = found.try_for_each(|item| {
+            self.items.push(item?);
+            Ok(())
+        });
+        self.table = found.into_table();
+        if read.is_err() {
+            self.items.truncate(known);
+            return read;
+        }
+        unread.pop();
+        if let Some(context) = self.context.upgrade() {
+            context.preload.add_loaded(1);
+        }
+        Ok(())
     }
 
     /// Lets a queue without replicas continue with its intact messages. A replica must fail to load
@@ -353,26 +388,8 @@ impl Unloaded {
         Ok(())
     }
 
-    /// Reads the items of a group that are live according to the checkpoint, and releases the
-    /// others.
-    fn read_live_items(
-        &mut self,
-        group: &[SegmentSpan],
-        checkpoint: &CheckpointState,
-    ) -> Result<(), StorageError> {
-        self.items.clear();
-        self.loaded = 0;
-        let table = std::mem::take(&mut self.table);
-        let mut found = self.segments.items_of_spans(self.store, group, table);
-        let read = found.try_for_each(|item| {
-            self.items.push(item?);
-            Ok(())
-        });
-        self.table = found.into_table();
-        if read.is_err() {
-            self.items.clear();
-            return read;
-        }
+    /// Keeps the items that are live according to the checkpoint.
+    fn sort_and_release_dead(&mut self, checkpoint: &CheckpointState) {
         // Of two copies the newer one is kept, because a repair may have written it.
         self.items
             .sort_unstable_by_key(|item| (item.id, Reverse(item.location.segment)));
@@ -389,23 +406,5 @@ impl Unloaded {
             alive
         });
         self.segments.release(self.store, &dead);
-        Ok(())
     }
-}
-
-/// Groups the segments whose id ranges overlap, which happens after compaction and with copies that
-/// a crash left. The newest group comes first. Within a group, the lowest id comes first.
-fn overlapping_groups(mut spans: Vec<SegmentSpan>) -> Vec<Vec<SegmentSpan>> {
-    spans.sort_unstable_by_key(|span| span.first_id);
-    let mut groups: Vec<Vec<SegmentSpan>> = Vec::new();
-    let mut last_id = 0;
-    for span in spans {
-        match groups.last_mut().filter(|_| span.first_id <= last_id) {
-            Some(group) => group.push(span),
-            None => groups.push(vec![span]),
-        }
-        last_id = last_id.max(span.last_id);
-    }
-    groups.reverse();
-    groups
 }

@@ -3,7 +3,7 @@
 
 use broker_core::queue::EntryId;
 use bytes::Bytes;
-use storage::{Item, Location, SegmentBuffer, StorageError, Tier};
+use storage::{Item, Location, StorageError, Tier};
 
 use super::Queue;
 use super::context::QueueContext;
@@ -39,23 +39,14 @@ impl Queue {
         let MessageRef::Stored(place) = content else {
             return context.load_blob(self.store(), content);
         };
-        let segments = context.storage.segments();
-        let read = segments.read(self.store(), place);
+        let read = context.read_message(self.store(), Tier::Durable, place);
         if let Err(error) = &read {
-            segments.mark_damaged(self.store(), place.segment, error);
+            context
+                .storage
+                .segments()
+                .mark_damaged(self.store(), place.segment, error);
         }
         read.ok().map(LoadedBlob::read)
-    }
-
-    /// Like `load_or_mark`, with read-ahead. Its failure may concern only the messages that follow.
-    pub(super) fn read_or_mark(
-        &self,
-        context: &QueueContext,
-        place: &Location,
-        ahead: &mut Option<SegmentBuffer>,
-    ) -> Option<LoadedBlob> {
-        let read = context.read_ahead(self.store(), Tier::Durable, place, ahead);
-        read.or_else(|| self.load_or_mark(context, &MessageRef::Stored(*place)))
     }
 
     /// Returns one batch of this node's intact copies of these messages, for another node. Blocks.

@@ -5,18 +5,19 @@
 //! repair has stalled, the message is *set aside*: it is delayed, so that the others pass it, and
 //! retried because the error may be temporary.
 //!
-//! A paged-out message, and one that a length limit delivers, is read only after it is assigned. Its
-//! delivery is taken back first.
+//! An unreadable message that is paged out, or that a length limit delivers, is assigned all the same.
+//! Its delivery is taken back first.
 
 use std::collections::VecDeque;
 
 use broker_core::queue::{ChannelId, Delivery, EntryId, EntryState, Offer, Pause};
 use broker_core::{Millis, Timestamp};
-use storage::Location;
+use storage::{Location, Tier};
 
 use super::context::QueueContext;
-use super::{Deferred, Queue, QueueState, ReadAhead};
-use crate::format::message_ref::{LoadedBlob, MessageRef, location_at};
+use super::read_ahead::{Read, ReadAhead};
+use super::{Deferred, Queue, QueueState};
+use crate::format::message_ref::{MessageRef, location_at};
 use crate::stats::incidents::IncidentKind;
 
 /// How long an unreadable message is delayed. It is long because reading a failing disk is slow.
@@ -66,16 +67,9 @@ impl UnreadableRetries {
     }
 }
 
-impl ReadAhead {
-    /// Takes a message that `read_offered` has read, and drops the earlier ones, which were declined.
-    pub(super) fn take_offered(&mut self, entry: EntryId) -> Option<LoadedBlob> {
-        let mut offered = std::iter::from_fn(|| self.offered.pop_front());
-        offered.find_map(|(id, loaded)| (id == entry).then_some(loaded))
-    }
-}
-
 impl Queue {
-    /// Reads the message of an offer if it is stored, and declines it if that fails.
+    /// Reads the message of an offer if it is stored, and declines it while it is fetched or if it is
+    /// unreadable.
     #[inline(always)]
     pub(super) fn read_offered(
         &self,
@@ -94,17 +88,21 @@ impl Queue {
     fn read_stored(
         &self,
         context: &QueueContext,
-        (entry, place): (EntryId, Location),
+        (entry, place): (EntryId, (Tier, Location)),
         ahead: &mut Option<Box<ReadAhead>>,
         deferred: &mut Deferred,
     ) -> Pause {
         let ahead = ahead.get_or_insert_default();
         if ahead.offered.back().is_none_or(|(last, _)| *last != entry) {
-            let Some(loaded) = self.read_or_mark(context, &place, &mut ahead.stored) else {
-                deferred.damaged = Some(entry);
-                return Pause::UNREADABLE;
-            };
-            ahead.offered.push_back((entry, loaded));
+            match self.read_or_fetch(context, ahead, place) {
+                Read::Loaded(loaded) => ahead.offered.push_back((entry, loaded)),
+                Read::Pending(_) => return Pause::UNREADABLE,
+                Read::Unreadable if place.0 == Tier::Paged => {}
+                Read::Unreadable => {
+                    deferred.damaged = Some(entry);
+                    return Pause::UNREADABLE;
+                }
+            }
         }
         Pause::NONE
     }

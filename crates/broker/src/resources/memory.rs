@@ -488,10 +488,13 @@ impl QueueMemory {
         self.resident_messages += 1;
         match batch.shared(at, &mut self.next_shared) {
             None => self.own_bytes += bytes,
-            Some(queues) if queues.fetch_add(1, Ordering::AcqRel) == 0 => {
-                self.shared_bytes += bytes as i64;
+            // Only the blob is shared. Each queue has an entry of its own.
+            Some(queues) => {
+                self.own_bytes += ENTRY_BYTES;
+                if queues.fetch_add(1, Ordering::AcqRel) == 0 {
+                    self.shared_bytes += i64::from(len);
+                }
             }
-            Some(_) => {}
         }
     }
 
@@ -506,10 +509,12 @@ impl QueueMemory {
         release(&mut self.resident_messages, 1);
         match batch.shared(*at, &mut self.next_shared) {
             None => release(&mut self.own_bytes, bytes),
-            Some(queues) if queues.fetch_sub(1, Ordering::AcqRel) == 1 => {
-                self.shared_bytes -= bytes as i64;
+            Some(queues) => {
+                release(&mut self.own_bytes, ENTRY_BYTES);
+                if queues.fetch_sub(1, Ordering::AcqRel) == 1 {
+                    self.shared_bytes -= i64::from(*len);
+                }
             }
-            Some(_) => {}
         }
     }
 

@@ -2,14 +2,16 @@
 //!
 //! Each group has a [`WriteWindow`], which bounds its backlog in time. The node's bound is one of
 //! memory. A publisher's connection is not read while it exceeds either. This cannot deadlock,
-//! because the journal and commit threads that reduce the backlog never wait for a connection.
+//! because the journal and commit threads that reduce the backlog never wait for a connection. A flush or
+//! a page-out that is behind also limits the publishers' rate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use broker_core::flow::WriteWindow;
+use broker_core::flow::{WriteWindow, throttled_rate};
 use parking_lot::Mutex;
+use storage::JournalHeadroom;
 use tokio::sync::Notify;
 
 use super::memory::buffer_share;
@@ -33,6 +35,11 @@ pub(crate) struct WriteBacklog {
     /// Whether the journal exceeds its cap. Its space is then reserved for the records that let it
     /// shrink again.
     is_journal_over_cap: AtomicBool,
+    headroom: Arc<JournalHeadroom>,
+    /// 0 stands for no limit.
+    paging_rate: AtomicUsize,
+    /// Has a clone for each connection that pauses for the throttle.
+    pub(crate) throttled: Arc<()>,
     drained: Notify,
     /// Held while a large body waits for its reservation, so that large bodies proceed one at a
     /// time.
@@ -47,13 +54,16 @@ pub(crate) struct WriteBacklog {
 
 impl WriteBacklog {
     /// Creates a backlog whose bound suits this memory watermark.
-    pub(crate) fn new(memory_limit_bytes: Option<u64>) -> Self {
+    pub(crate) fn new(memory_limit_bytes: Option<u64>, headroom: Arc<JournalHeadroom>) -> Self {
         Self {
             bytes_max: STAGED_BYTES_MAX.min(buffer_share(memory_limit_bytes) as usize),
             staged_bytes: AtomicUsize::new(0),
             stalled_bytes: AtomicUsize::new(0),
             epoch: Instant::now(),
             is_journal_over_cap: AtomicBool::new(false),
+            headroom,
+            paging_rate: AtomicUsize::new(0),
+            throttled: Arc::default(),
             drained: Notify::new(),
             large_bodies: tokio::sync::Mutex::default(),
             stored_bytes: AtomicUsize::new(0),
@@ -90,6 +100,42 @@ impl WriteBacklog {
         self.drained.notify_waiters();
     }
 
+    /// Returns the bytes per second that one connection may publish, or `None` for no limit.
+    #[inline]
+    pub(crate) fn connection_rate(&self) -> Option<f64> {
+        let of_journal =
+            self.headroom
+                .while_flush_is_due()
+                .and_then(|(left_bytes, headroom_bytes)| {
+                    throttled_rate(
+                        left_bytes.saturating_sub(self.staged_bytes()),
+                        headroom_bytes,
+                    )
+                });
+        let rate = of_journal
+            .into_iter()
+            .chain(self.paging_rate())
+            .reduce(f64::min)?;
+        Some(rate / (Arc::strong_count(&self.throttled) - 1).max(1) as f64)
+    }
+
+    /// Returns the bytes per second that publishers are held to while paging out is behind.
+    #[inline]
+    pub(crate) fn paging_rate(&self) -> Option<f64> {
+        let rate = self.paging_rate.load(Ordering::Relaxed);
+        (rate > 0).then_some(rate as f64)
+    }
+
+    pub(crate) fn set_paging_rate(&self, rate: Option<f64>) {
+        self.paging_rate
+            .store(rate.unwrap_or(0.0) as usize, Ordering::Relaxed);
+    }
+
+    /// Returns the time in which windows and debts count.
+    pub(crate) fn now(&self) -> Duration {
+        self.epoch.elapsed()
+    }
+
     /// Returns what is left of the node's bound.
     #[inline]
     pub(crate) fn free_bytes(&self) -> u64 {
@@ -113,6 +159,11 @@ impl WriteBacklog {
     pub(crate) fn remove(&self, bytes: usize) {
         self.staged_bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.drained.notify_waiters();
+        self.count_stored(bytes);
+    }
+
+    /// Counts memory that stored messages have taken towards the next memory check.
+    pub(crate) fn count_stored(&self, bytes: usize) {
         let stored = self.stored_bytes.fetch_add(bytes, Ordering::Relaxed);
         if stored % self.step_bytes + bytes >= self.step_bytes {
             self.step_stored.notify_one();

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on must fail")]
 
+mod backlogs;
 mod client;
 mod disk;
 mod durability;

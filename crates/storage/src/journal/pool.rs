@@ -19,6 +19,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::blocks::BlockBuffer;
+use super::headroom::JournalHeadroom;
 use super::record::{self, JournalFileHeader};
 use super::sparse_index::SparseIndex;
 use super::sync_times::SyncHistogram;
@@ -96,6 +97,7 @@ pub(crate) struct Pool {
     space_available: Condvar,
     notifier: Arc<Notifier>,
     pub(crate) sync_histogram: SyncHistogram,
+    pub(crate) headroom: Arc<JournalHeadroom>,
 }
 
 #[derive(Debug)]
@@ -155,7 +157,7 @@ impl Pool {
     pub(crate) fn new(
         disk: Arc<dyn Disk>,
         dir: PathBuf,
-        options: &Options,
+        (options, headroom): (&Options, Arc<JournalHeadroom>),
         next: FileId,
         free: Vec<FreeFile>,
         sealed: Vec<SealedFile>,
@@ -184,7 +186,9 @@ impl Pool {
             space_available: Condvar::new(),
             notifier,
             sync_histogram: SyncHistogram::default(),
+            headroom,
         };
+        pool.headroom.set_sealed_bytes(used_bytes);
         for file in free {
             pool.keep_or_remove(&mut pool.files.lock(), file)?;
         }
@@ -267,7 +271,11 @@ impl Pool {
 
     /// Queues a full, durable file for the background thread to flush.
     pub(crate) fn seal(&self, file: SealedFile) {
-        self.files.lock().sealed.push_back(file);
+        let mut files = self.files.lock();
+        files.sealed.push_back(file);
+        self.headroom.set_active_bytes(0);
+        self.headroom.set_sealed_bytes(files.sealed_bytes());
+        drop(files);
         self.notifier.notify();
     }
 
@@ -296,6 +304,11 @@ impl Pool {
     /// The oldest sealed file, due or not.
     pub(crate) fn oldest(&self) -> Option<SealedFile> {
         self.files.lock().sealed.front().cloned()
+    }
+
+    /// The other sealed files, in order.
+    pub(crate) fn sealed_after_oldest(&self) -> Vec<SealedFile> {
+        self.files.lock().sealed.iter().skip(1).cloned().collect()
     }
 
     /// Reserves half a file of the cap for a compaction, until `end_reservation`. A compaction
@@ -378,6 +391,7 @@ impl Pool {
         // covered by the checkpoints.
         let free = release_file(&*self.disk, &self.dir, sealed.id)?;
         files.used_bytes -= sealed.taken_bytes;
+        self.headroom.set_sealed_bytes(files.sealed_bytes());
         // The wait is over, so the unused rest of an increment lapses. Other nodes' entries could
         // otherwise keep the journal over its cap, and this node's publishers blocked.
         // It saturates, because the allowance is usually zero.
@@ -487,6 +501,10 @@ impl Pool {
 }
 
 impl PoolState {
+    fn sealed_bytes(&self) -> u64 {
+        self.sealed.iter().map(|file| file.taken_bytes).sum()
+    }
+
     fn free_bytes(&self) -> u64 {
         self.free.iter().map(|file| file.bytes).sum()
     }
@@ -559,7 +577,16 @@ mod tests {
         let (disk, free) = (Arc::new(RealDisk), free.collect());
         let notifier = Arc::new(Notifier::default());
         let dir = dir.to_path_buf();
-        Pool::new(disk, dir, &options, FileId(9), free, Vec::new(), notifier).expect("it opens")
+        Pool::new(
+            disk,
+            dir,
+            (&options, Arc::default()),
+            FileId(9),
+            free,
+            Vec::new(),
+            notifier,
+        )
+        .expect("it opens")
     }
 
     #[test]

@@ -150,6 +150,7 @@ impl<T: Send + 'static> JournalWriter<T> {
         let began = Instant::now();
         active.write()?;
         self.pool.sync_histogram.record(began.elapsed());
+        self.pool.headroom.set_active_bytes(active.end);
         self.manifest
             .note_journal(active.fresh.id, active.last_record);
         let records = self.done.iter().filter_map(|flushed| flushed.at);

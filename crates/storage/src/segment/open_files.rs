@@ -166,6 +166,11 @@ impl OpenFiles {
         Ok(file)
     }
 
+    /// Like `get`, without opening a file, which may wait for the disk.
+    pub(super) fn get_if_open(&self, key: SegmentKey) -> Option<Arc<dyn DiskFile>> {
+        self.files.lock().touch(key)
+    }
+
     /// Returns the record index of an adopted file, if it is cached.
     pub(super) fn cached_record_index(&self, key: SegmentKey) -> Option<Arc<RecordIndex>> {
         self.files.lock().open.get(&key)?.record_index.clone()

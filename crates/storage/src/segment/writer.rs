@@ -247,6 +247,11 @@ impl SegmentWriter {
         self.open.take_if(|open| open.key.1 == segment);
     }
 
+    /// Returns the length of the open segment, or 0.
+    pub(super) fn open_bytes(&self) -> u64 {
+        self.open.as_ref().map_or(0, OpenSegment::end)
+    }
+
     /// Returns the written length of `segment` if it is the open one.
     pub(super) fn written(&self, segment: u32) -> Option<u64> {
         self.open

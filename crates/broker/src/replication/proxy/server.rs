@@ -165,7 +165,8 @@ impl Replication {
         let mut deferred = Deferred::default();
         queue.touch();
         let got = queue.get(self.context(), &remote_channel, no_ack, &mut deferred);
-        let must_repeat = deferred.must_repeat_get || deferred.awaits_repair;
+        let must_repeat =
+            deferred.must_repeat_get || deferred.awaits_repair || deferred.awaited_fetch.is_some();
         self.engine.run_deferred(queue, deferred);
         match got {
             Ok(None) if must_repeat => CallResponse::Error(WireError::Unavailable),

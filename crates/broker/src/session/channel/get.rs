@@ -126,7 +126,12 @@ impl Channel {
             let got = queue.get(self.node.context(), &self.state, no_ack, &mut deferred);
             let must_repeat = deferred.must_repeat_get;
             let awaits_repair = deferred.awaits_repair && matches!(got, Ok(None));
+            let fetch = deferred.awaited_fetch.take();
             self.node.engine.run_deferred(&queue, deferred);
+            if let Some(end) = fetch {
+                Box::pin(end.wait()).await;
+                continue;
+            }
             if awaits_repair && polls < REPAIR_POLLS_MAX {
                 polls += 1;
                 Box::pin(tokio::time::sleep(REPAIR_POLL)).await;

@@ -36,7 +36,8 @@ async fn a_shared_body_counts_once_above_the_queues_and_in_full_in_each() {
         let main = broker.memory().main.used;
         match kind {
             "quorum" => assert!((each..=3 * each).contains(&main), "{main} of {each}"),
-            _ => assert_eq!(main, each, "{kind}"),
+            // Each further queue has an entry of 64 bytes.
+            _ => assert_eq!(main, each + 2 * 64, "{kind}"),
         }
         let vhosts = broker.memory().vhosts;
         assert_eq!(vhosts.len(), 1);

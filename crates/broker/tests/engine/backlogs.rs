@@ -1,0 +1,177 @@
+//! Backlogs on a disk whose reads stall, and in many queues at once.
+
+use std::io::{self, IoSlice};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use broker::BrokerOptions;
+use parking_lot::RwLock;
+use storage::{Disk, DiskFile, DiskLock, RealDisk};
+use test_kit::wait::until;
+
+use crate::client::{Client, Sent, open_with, quorum, stop};
+use crate::disk::small_files;
+
+/// A disk without a page cache, whose reads of segments wait while the gate is locked.
+#[derive(Clone, Debug, Default)]
+struct GatedDisk {
+    gate: Arc<RwLock<()>>,
+    waiting_reads: Arc<AtomicUsize>,
+}
+
+#[derive(Debug)]
+struct GatedFile(Arc<dyn DiskFile>, GatedDisk);
+
+impl GatedDisk {
+    fn wrap(&self, path: &Path, file: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+        match path.extension() {
+            Some(extension) if extension == "segment" => Arc::new(GatedFile(file, self.clone())),
+            _ => file,
+        }
+    }
+}
+
+impl Disk for GatedDisk {
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        RealDisk.create_dir(path)
+    }
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        RealDisk.list(dir)
+    }
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.wrap(path, RealDisk.create(path)?))
+    }
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(self.wrap(path, RealDisk.open(path)?))
+    }
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        RealDisk.rename(from, to)
+    }
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        RealDisk.remove(path)
+    }
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        RealDisk.sync_dir(dir)
+    }
+    fn sync_tree(&self, _: &Path) -> io::Result<()> {
+        Ok(())
+    }
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
+        RealDisk.lock(path)
+    }
+    fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
+        RealDisk.free_bytes(dir)
+    }
+}
+
+impl DiskFile for GatedFile {
+    fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<usize> {
+        self.0.write_at(parts, offset)
+    }
+    fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.1.waiting_reads.fetch_add(1, Ordering::SeqCst);
+        let open = self.1.gate.try_read_for(Duration::from_secs(20));
+        self.1.waiting_reads.fetch_sub(1, Ordering::SeqCst);
+        assert!(
+            open.is_some(),
+            "the thread that would open the gate is reading"
+        );
+        self.0.read_at(into, offset)
+    }
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync()
+    }
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.0.set_len(bytes)
+    }
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+}
+
+fn body(number: u64) -> String {
+    format!("{number:0>200}")
+}
+
+/// Publishes to the queues in turn, and waits for the confirms.
+async fn fill(client: &mut Client, queues: &[String], each: u64) {
+    client.channel.confirm_select().unwrap();
+    for number in 0..each {
+        for queue in queues {
+            client.publish("", queue, &body(number));
+        }
+        client.channel.end_turn();
+    }
+    client.confirmed(each * queues.len() as u64).await;
+}
+
+// The runtime has one thread, so a read on it would stop the test.
+#[tokio::test]
+#[allow(clippy::await_holding_lock, reason = "the lock is the stall")]
+async fn a_queue_confirms_publishes_while_its_consumer_waits_for_the_disk() {
+    const BACKLOG: u64 = 2_000;
+    let (dir, disk) = (tempfile::tempdir().unwrap(), GatedDisk::default());
+    let options = || {
+        let mut options = small_files(dir.path());
+        options.disk = Arc::new(disk.clone());
+        options
+    };
+    let broker = open_with(options()).await;
+    let mut publisher = Client::connect(&broker);
+    publisher.declare("q", true, &quorum()).await;
+    fill(&mut publisher, &["q".to_owned()], BACKLOG).await;
+    stop(broker, publisher).await;
+    let broker = open_with(options()).await;
+    let (mut publisher, mut consumer) = (Client::connect(&broker), Client::connect(&broker));
+    assert_eq!(consumer.get("q").await.unwrap().0, body(0));
+
+    let stall = disk.gate.write();
+    consumer.consume("q", "c", true).await;
+    until("a read waits", || {
+        disk.waiting_reads.load(Ordering::SeqCst) > 0
+    })
+    .await;
+    fill(&mut publisher, &["q".to_owned()], 1).await;
+    assert_eq!(consumer.take_sent_now(), []);
+    drop(stall);
+
+    let delivered = consumer.take_sent(BACKLOG as usize).await.into_iter();
+    let bodies = delivered.map(|sent| match sent {
+        Sent::Deliver { body, .. } => body,
+        other => panic!("expected a delivery, got {other:?}"),
+    });
+    assert!(bodies.eq((1..BACKLOG).chain([0]).map(body)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backlogs_in_many_queues_that_are_flushed_from_several_files_at_once_survive_in_order() {
+    const EACH: u64 = 30;
+    let dir = tempfile::tempdir().unwrap();
+    let options = || {
+        let mut options = BrokerOptions::new(dir.path());
+        let storage = &mut options.storage;
+        (storage.journal_file_bytes, storage.journal_bytes_kept) = (256 << 10, 512 << 10);
+        storage.journal_bytes_max = 1 << 20;
+        options
+    };
+    let broker = open_with(options()).await;
+    let mut client = Client::connect(&broker);
+    let queues = Vec::from_iter((0..300).map(|nth| format!("q{nth}")));
+    for queue in &queues {
+        client.declare(queue, true, &quorum()).await;
+    }
+    fill(&mut client, &queues, EACH).await;
+    stop(broker, client).await;
+
+    let broker = open_with(options()).await;
+    let mut client = Client::connect(&broker);
+    for queue in &queues {
+        assert_eq!(
+            client.drain(queue).await,
+            Vec::from_iter((0..EACH).map(body)),
+            "{queue}"
+        );
+    }
+}
