@@ -283,24 +283,26 @@ fn damage_message(path: &Path, number: u32) {
 fn skipped_damage_is_backed_up_and_a_restore_can_accept_a_loss() {
     let mut broker = BrokerProcess::start_with(&SMALL);
     declare(&broker.channel());
-    publish(&broker.channel(), &["classic"], 0..400);
-    damage_message(&broker.data_dir().join(SEGMENT), 100);
+    // So few that the segment stays open. The others move them out of the journal.
+    publish(&broker.channel(), &["classic"], 0..40);
+    publish(&broker.channel(), &["quorum"; 6], 40..100);
+    damage_message(&broker.data_dir().join(SEGMENT), 20);
     let archive = Archive::new();
     expect_failure(&archive.try_save(&broker, &[]), SEGMENT);
     broker.terminate();
     broker.restart();
-    assert_eq!(broker.channel().ready("classic"), 399);
+    assert_eq!(broker.channel().ready("classic"), 39);
     archive.save(&broker);
     broker.kill9();
     broker.empty_disk();
     archive.restore(&broker, &[]);
 
     broker.empty_disk();
-    damage_message(&archive.path(), 102);
+    damage_message(&archive.path(), 22);
     expect_failure(&archive.try_restore(&broker, &[]), "queue 'classic'");
     archive.restore(&broker, &["--accept-loss"]);
     broker.restart();
-    let kept = (0..400).filter(|number| ![100, 102].contains(number));
+    let kept = (0..40).filter(|number| ![20, 22].contains(number));
     assert!(broker.channel().take_all("classic") == Vec::from_iter(kept.map(body)));
 }
 

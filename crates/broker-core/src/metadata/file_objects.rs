@@ -3,10 +3,11 @@
 //! Only such an object may be pruned. The record ends with the object, so one that a client declares
 //! later under the same name is the client's.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use amqp::Table;
+use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Binding, Destination};
@@ -333,7 +334,7 @@ fn may_remove_other_object(event: &MetadataEvent) -> bool {
 /// Leaves one event for each queue whose settings have changed. A queue would enforce the settings in
 /// between too, and drop messages for a limit that was never meant for it.
 pub(crate) fn keep_last_reconfigurations(events: &mut Vec<MetadataEvent>) {
-    let mut seen = HashSet::new();
+    let mut seen = FxHashSet::default();
     events.reverse();
     events.retain(|event| match event {
         MetadataEvent::QueueReconfigured { record } => seen.insert((Some(record.id), None)),

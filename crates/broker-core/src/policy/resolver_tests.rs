@@ -252,7 +252,7 @@ fn samples(setting: &Setting) -> Vec<PolicyValue> {
         }
         Values::Bool => vec![false.into(), true.into()],
         Values::Text | Values::HeaderName | Values::Age => vec!["1h".into(), "2h".into()],
-        Values::Choice { words, .. } => words.iter().map(|word| PolicyValue::text(word)).collect(),
+        Values::Choice { words, .. } => words.iter().map(PolicyValue::text).collect(),
     };
     Vec::from_iter(
         all.into_iter()
