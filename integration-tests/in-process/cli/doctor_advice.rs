@@ -69,7 +69,7 @@ const SOURCES: [&str; 5] = [
 ];
 
 /// The commands of the findings that [`SETUP`] does not cause, with arguments and the exit code.
-const OTHERS: [(&str, &str, i32); 20] = [
+const OTHERS: [(&str, &str, i32); 21] = [
     ("sluicectl cluster nodes", "", 0),
     ("sluicectl federation status", "--vhost /", 0),
     ("sluicectl list queues", "", 0),
@@ -91,6 +91,8 @@ const OTHERS: [(&str, &str, i32); 20] = [
     ("sluicectl transfer_leadership", "", 64),
     ("sluicemq accept-loss", "", 64),
     ("sluicemq check-data", "", 64),
+    // No file has this name.
+    ("sluicectl policy drift FILE", "", 65),
 ];
 
 /// Returns the commands in a line, each up to one of `ends`.
