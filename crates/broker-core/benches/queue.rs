@@ -26,13 +26,11 @@ struct Shared {
 }
 
 impl ContentHandle for Shared {
-    type Packed = u32;
-
-    fn pack(&self) -> Option<u32> {
+    fn pack(&self) -> Option<[u32; 3]> {
         None
     }
 
-    fn unpack(at: u32) -> Self {
+    fn unpack([_, at, _]: [u32; 3]) -> Self {
         Self {
             _bytes: Arc::default(),
             _at: at,

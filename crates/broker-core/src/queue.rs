@@ -95,7 +95,7 @@ pub use effect::{
     TimeoutAction,
 };
 pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, EntryView, Expiry};
-pub use handle::ContentHandle;
+pub use handle::{ContentHandle, PackedHandle};
 pub use machine::QueueMachine;
 pub use removal::{MessageBalance, RemovalCounts, RemovalReason};
 pub use work_records::{KeyDecisions, UndecidedKey, WorkRecord};

@@ -4,19 +4,18 @@
 //! packed into a few bytes, which lets the table pack whole chunks. The machine never interprets a
 //! handle.
 
-use std::fmt::Debug;
+/// The compact form of a handle: a file, an offset and a length. Any three numbers work, but these
+/// compress best.
+pub type PackedHandle = [u32; 3];
 
 /// The driver's reference to a message's content. The machine only passes it on.
 pub trait ContentHandle: Clone {
-    /// A compact form of the handle, for messages that wait for a long time.
-    type Packed: Copy + Debug;
-
     /// Returns the compact form, or `None` if the handle has none. A handle that can be packed must
     /// not own any resource.
-    fn pack(&self) -> Option<Self::Packed>;
+    fn pack(&self) -> Option<PackedHandle>;
 
     /// Rebuilds a handle from its compact form.
-    fn unpack(rest: Self::Packed) -> Self;
+    fn unpack(packed: PackedHandle) -> Self;
 
     /// Returns the driver's address of the content if it is only on disk, where a read can fail.
     #[inline]
@@ -27,27 +26,23 @@ pub trait ContentHandle: Clone {
 
 /// A number is its own compact form.
 impl ContentHandle for u64 {
-    type Packed = u64;
-
-    fn pack(&self) -> Option<u64> {
-        Some(*self)
+    fn pack(&self) -> Option<PackedHandle> {
+        Some([(*self >> 32) as u32, *self as u32, 0])
     }
 
-    fn unpack(rest: u64) -> u64 {
-        rest
+    fn unpack([high, low, _]: PackedHandle) -> u64 {
+        u64::from(high) << 32 | u64::from(low)
     }
 }
 
 /// Strings are never packed, so tests that use them cover handles that own a resource.
 #[cfg(test)]
 impl ContentHandle for String {
-    type Packed = std::convert::Infallible;
-
-    fn pack(&self) -> Option<Self::Packed> {
+    fn pack(&self) -> Option<PackedHandle> {
         None
     }
 
-    fn unpack(rest: Self::Packed) -> Self {
-        match rest {}
+    fn unpack(_: PackedHandle) -> Self {
+        unreachable!("no string is packed")
     }
 }

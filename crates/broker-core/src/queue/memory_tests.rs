@@ -57,11 +57,11 @@ fn an_idle_queue_takes_less_than_a_kibibyte() {
 }
 
 #[test]
-fn a_message_that_waits_takes_17_bytes_and_an_unacked_one_96() {
+fn a_message_that_waits_takes_a_byte_and_an_unacked_one_96() {
     let mut queue = queue(QueueKind::Classic);
     fill(&mut queue, 0..MANY);
     let ready_bytes = queue.memory_bytes() as u64 / MANY;
-    assert!(ready_bytes <= 17, "{ready_bytes}");
+    assert!(ready_bytes <= 1, "{ready_bytes}");
     consume(&mut queue);
     assert_eq!(deliver_all(&mut queue).len() as u64, MANY);
     let unacked_bytes = queue.memory_bytes() as u64 / MANY;
@@ -151,17 +151,15 @@ enum TestHandle {
 }
 
 impl ContentHandle for TestHandle {
-    type Packed = u64;
-
-    fn pack(&self) -> Option<u64> {
+    fn pack(&self) -> Option<PackedHandle> {
         match self {
             TestHandle::InMemory(_) => None,
-            TestHandle::OnDisk(at) => Some(*at),
+            TestHandle::OnDisk(at) => at.pack(),
         }
     }
 
-    fn unpack(at: u64) -> Self {
-        TestHandle::OnDisk(at)
+    fn unpack(packed: PackedHandle) -> Self {
+        TestHandle::OnDisk(u64::unpack(packed))
     }
 }
 
@@ -180,13 +178,13 @@ fn messages_that_move_to_disk_are_packed_and_unpacked_unchanged() {
         assert_eq!(before, Some(TestHandle::InMemory(Box::new(id))));
     }
     // Half of them also store an expiry time.
-    assert!(queue.memory_bytes() as u64 / MANY <= 16 + 8 + 1);
+    assert!(queue.memory_bytes() as u64 / MANY <= 6);
     // Replace handles again, now that the chunks are packed.
     for id in (1..=MANY).step_by(3) {
         let before = queue.replace_content(EntryId(id), TestHandle::OnDisk(id * 4));
         assert_eq!(before, Some(TestHandle::OnDisk(id * 3)));
     }
-    assert!(queue.memory_bytes() as u64 / MANY <= 16 + 8 + 1);
+    assert!(queue.memory_bytes() as u64 / MANY <= 6);
     let views: Vec<_> = queue.live_from(EntryId(0)).collect();
     assert_eq!(views.len() as u64, MANY);
     for view in views {

@@ -37,7 +37,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         &mut self,
         priority: Option<u8>,
         persistent: bool,
-        mut messages: impl ExactSizeIterator<Item = (EntryId, C::Packed, u32)>,
+        mut messages: impl ExactSizeIterator<Item = (EntryId, super::PackedHandle, u32)>,
     ) {
         let level = self.rules.level(priority);
         loop {
@@ -320,7 +320,7 @@ mod tests {
             }
             let ids = (0..count as usize).map(|number| before + 2 * number as u64 + 1);
             if together {
-                let messages = ids.map(|id| (EntryId(id), id, id as u32));
+                let messages = ids.map(|id| (EntryId(id), id.pack().unwrap(), id as u32));
                 machine.restore_packed(None, true, messages);
             } else {
                 for id in ids {

@@ -15,7 +15,7 @@
 //! Empty chunks are removed.
 
 mod chunk;
-mod ids;
+mod column;
 mod packed;
 mod range;
 #[cfg(test)]
@@ -26,10 +26,10 @@ use std::collections::VecDeque;
 
 use super::counts::Amount;
 use super::entry::EntryId;
-use super::handle::ContentHandle;
+use super::handle::{ContentHandle, PackedHandle};
 use super::message::Message;
 use chunk::Chunk;
-use packed::PackedCells;
+use packed::{PackedCells, PackedRow};
 pub(super) use range::RangeCursor;
 
 /// Messages per chunk. Small enough that a nearly empty queue costs little, large enough that the
@@ -183,22 +183,34 @@ impl<C: ContentHandle> MessageTable<C> {
         &mut self,
         level: u8,
         persistent: bool,
-        messages: &mut impl ExactSizeIterator<Item = (EntryId, C::Packed, u32)>,
+        messages: &mut impl ExactSizeIterator<Item = (EntryId, PackedHandle, u32)>,
     ) -> Option<(TablePosition, Amount)> {
         let place = self.next;
         if place.slot() != 0 || (messages.len() as u64) < CHUNK_LEN {
             return None;
         }
-        let packed =
-            PackedCells::from_packed_handles(level, persistent, messages.take(CHUNK_LEN as usize));
-        let (first_id, amount) = (packed.id_at(0)?, packed.amount());
+        let mut amount = Amount::default();
+        let rows = Vec::from_iter(
+            messages
+                .take(CHUNK_LEN as usize)
+                .map(|(id, handle, bytes)| {
+                    amount.add(bytes);
+                    PackedRow {
+                        id,
+                        handle,
+                        bytes,
+                        expires_at: None,
+                    }
+                }),
+        );
+        let (first_id, packed) = (rows.first()?.id, PackedCells::new(level, persistent, &rows));
         debug_assert!(self.accepts_id(first_id));
         if self.live == 0 {
             // An empty chunk may have been kept for the next burst.
             self.chunks.clear();
         }
         self.next = place.plus(CHUNK_LEN);
-        self.last_id = packed.last_id();
+        self.last_id = rows.last().map(|last| last.id);
         self.live += CHUNK_LEN as usize;
         if persistent {
             self.persistent.add_all(amount);
@@ -223,9 +235,14 @@ impl<C: ContentHandle> MessageTable<C> {
     /// order, so the last message of a chunk triggers an attempt to pack the chunk.
     pub(super) fn replace_content(&mut self, cell_index: CellIndex, content: C) -> Option<C> {
         let chunk = self.chunks.get_mut(cell_index.chunk)?;
-        let before = chunk.replace_content(cell_index.cell, content)?;
+        let was_packed = chunk.is_packed();
+        let before = std::mem::replace(&mut chunk.at_mut(cell_index.cell)?.1.content, content);
         if cell_index.cell as u64 + 1 == CHUNK_LEN {
             chunk.try_pack();
+        }
+        // The replacements in the previous chunk may have left out its last message.
+        if was_packed && let Some(previous) = cell_index.chunk.checked_sub(1) {
+            self.chunks[previous].try_pack();
         }
         Some(before)
     }

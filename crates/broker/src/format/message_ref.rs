@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
-use broker_core::queue::ContentHandle;
+use broker_core::queue::{ContentHandle, PackedHandle};
 use bytes::Bytes;
 use storage::{FileId, Location, Position, Tier};
 
@@ -132,9 +132,9 @@ impl MessageRef {
 const PAGED_BIT: u32 = 1 << 31;
 
 /// Returns the packed form of a `Stored` handle.
-pub(crate) fn pack_stored(place: Location) -> Location {
+pub(crate) fn pack_stored(place: Location) -> PackedHandle {
     debug_assert!(place.segment < PAGED_BIT);
-    place
+    [place.segment, place.offset, place.len]
 }
 
 /// The inverse of [`ContentHandle::disk_address`].
@@ -155,34 +155,22 @@ pub(crate) fn location_at([segment, offset, len]: [u32; 3]) -> (Tier, Location) 
 }
 
 impl ContentHandle for MessageRef {
-    type Packed = Location;
-
-    fn pack(&self) -> Option<Location> {
+    fn pack(&self) -> Option<PackedHandle> {
         match self.segment_location()? {
             (_, place) if place.segment >= PAGED_BIT => None,
             (Tier::Durable, place) => Some(pack_stored(*place)),
-            (Tier::Paged, place) => Some(Location {
-                segment: place.segment | PAGED_BIT,
-                ..*place
-            }),
+            (Tier::Paged, place) => Some([place.segment | PAGED_BIT, place.offset, place.len]),
         }
     }
 
     #[inline]
     fn disk_address(&self) -> Option<[u32; 3]> {
         self.pack()
-            .map(|place| [place.segment, place.offset, place.len])
     }
 
-    fn unpack(rest: Location) -> Self {
-        let place = Location {
-            segment: rest.segment & !PAGED_BIT,
-            ..rest
-        };
-        match rest.segment & PAGED_BIT {
-            0 => MessageRef::Stored(place),
-            _ => MessageRef::Paged(place),
-        }
+    fn unpack(packed: PackedHandle) -> Self {
+        let (tier, place) = location_at(packed);
+        Self::on_disk(tier, place)
     }
 }
 

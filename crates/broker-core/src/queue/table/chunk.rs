@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use super::super::entry::EntryId;
 use super::super::handle::ContentHandle;
 use super::super::message::Message;
-use super::COMPACT_BELOW;
 use super::packed::PackedCells;
+use super::{CHUNK_LEN, COMPACT_BELOW};
 use crate::push_in_place;
 
 #[derive(Debug)]
@@ -23,7 +23,7 @@ enum Cells<C: ContentHandle> {
     /// Only the remaining messages, and the slot of each.
     Sparse(Vec<Cell<C>>, [u8; COMPACT_BELOW as usize]),
     /// A full chunk in compact form. It is unpacked when one of its messages changes or is removed.
-    Packed(PackedCells<C>),
+    Packed(PackedCells),
 }
 
 #[derive(Debug)]
@@ -46,11 +46,11 @@ impl<C: ContentHandle> Chunk<C> {
     }
 
     /// Creates a full chunk in packed form.
-    pub(super) fn from_packed(number: u64, first_id: EntryId, packed: PackedCells<C>) -> Self {
+    pub(super) fn from_packed(number: u64, first_id: EntryId, packed: PackedCells) -> Self {
         Self {
             number,
             first_id,
-            live: packed.len() as u16,
+            live: CHUNK_LEN as u16,
             cells: Cells::Packed(packed),
         }
     }
@@ -90,10 +90,7 @@ impl<C: ContentHandle> Chunk<C> {
                 (index < cells.len()).then_some(index)
             }
             Cells::Sparse(cells, slots) => slots[..cells.len()].binary_search(&slot).ok(),
-            Cells::Packed(cells) => {
-                let index = usize::from(slot);
-                (index < cells.len()).then_some(index)
-            }
+            Cells::Packed(_) => Some(usize::from(slot)),
         }
     }
 
@@ -108,7 +105,7 @@ impl<C: ContentHandle> Chunk<C> {
                 Some((index, cell.message.is_some()))
             }
             Cells::Sparse(..) => None,
-            Cells::Packed(cells) => (cells.id_at(index) == Some(id)).then_some((index, true)),
+            Cells::Packed(cells) => (cells.slot_of(id) == Some(index)).then_some((index, true)),
         }
     }
 
@@ -142,15 +139,8 @@ impl<C: ContentHandle> Chunk<C> {
         }
     }
 
-    /// Replaces a message's handle and returns the old one.
-    pub(super) fn replace_content(&mut self, index: usize, content: C) -> Option<C> {
-        if let Cells::Packed(cells) = &mut self.cells
-            && let Some(rest) = content.pack()
-        {
-            return cells.replace(index, rest).map(C::unpack);
-        }
-        let (_, message) = self.at_mut(index)?;
-        Some(std::mem::replace(&mut message.content, content))
+    pub(super) fn is_packed(&self) -> bool {
+        matches!(self.cells, Cells::Packed(_))
     }
 
     /// Packs the chunk if all its messages are present and can be packed together.
@@ -165,7 +155,7 @@ impl<C: ContentHandle> Chunk<C> {
     /// Unpacks a packed chunk, because one of its messages is about to change or be removed.
     #[inline]
     fn ensure_unpacked(&mut self) {
-        if matches!(self.cells, Cells::Packed(_)) {
+        if self.is_packed() {
             self.unpack();
         }
     }
@@ -221,13 +211,23 @@ impl<C: ContentHandle> Chunk<C> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (EntryId, Cow<'_, Message<C>>)> {
-        (0..self.cells_len()).filter_map(|index| self.at(index))
+        self.iter_slots().map(|(_, id, message)| (id, message))
     }
 
     /// Returns the live messages with their slots and ids, in order.
     pub(super) fn iter_slots(&self) -> impl Iterator<Item = (u8, EntryId, Cow<'_, Message<C>>)> {
-        (0..self.cells_len()).filter_map(|index| {
-            let (id, message) = self.at(index)?;
+        // Boxed, so that the iterators of other chunks stay small.
+        let mut decoder = match &self.cells {
+            Cells::Packed(cells) => Some(Box::new(cells.messages())),
+            Cells::Dense(_) | Cells::Sparse(..) => None,
+        };
+        (0..self.cells_len()).filter_map(move |index| {
+            let (id, message) = match &mut decoder {
+                Some(decoder) => decoder
+                    .next()
+                    .map(|(id, message)| (id, Cow::Owned(message)))?,
+                None => self.at(index)?,
+            };
             let slot = match &self.cells {
                 Cells::Sparse(_, slots) => slots[index],
                 Cells::Dense(_) | Cells::Packed(_) => index as u8,
@@ -239,7 +239,7 @@ impl<C: ContentHandle> Chunk<C> {
     fn cells_len(&self) -> usize {
         match &self.cells {
             Cells::Dense(cells) | Cells::Sparse(cells, _) => cells.len(),
-            Cells::Packed(cells) => cells.len(),
+            Cells::Packed(_) => CHUNK_LEN as usize,
         }
     }
 

@@ -1,40 +1,89 @@
-//! The packed form of a full chunk of ready messages that were never delivered. Shared attributes
-//! are stored once, and each message keeps only its size and its packed handle.
+//! The packed form of a full chunk of ready messages that were never delivered.
+//!
+//! Each attribute is a [`column`](super::column) of its differences from what the previous message
+//! predicts. Messages that follow each other in a file thus take little more than the bits in which
+//! their sizes differ. Reading one message decodes those before it.
 
 use std::borrow::Cow;
 
-use super::super::counts::Amount;
 use super::super::entry::EntryId;
-use super::super::handle::ContentHandle;
+use super::super::handle::{ContentHandle, PackedHandle};
 use super::super::message::{Message, State};
+use super::CHUNK_LEN;
 use super::chunk::Cell;
-use super::ids::ChunkIds;
+use super::column::{self, Decoder};
 use crate::time::Timestamp;
 
-#[derive(Debug)]
-struct PackedCell<R> {
-    handle: R,
-    bytes: u32,
+const COLUMNS: usize = 6;
+
+/// What the packed form keeps of one message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct PackedRow {
+    pub(super) id: EntryId,
+    pub(super) handle: PackedHandle,
+    pub(super) bytes: u32,
+    pub(super) expires_at: Option<Timestamp>,
+}
+
+impl PackedRow {
+    /// Returns the expiry time as a number, which is 0 for never.
+    #[inline(always)]
+    fn expiry(&self) -> u64 {
+        self.expires_at.map_or(0, |at| at.0.wrapping_add(1))
+    }
+
+    #[inline(always)]
+    fn end_offset(&self) -> u32 {
+        self.handle[1].wrapping_add(self.handle[2])
+    }
+
+    #[inline(always)]
+    fn differences_from(&self, previous: &Self) -> [u64; COLUMNS] {
+        let [file, offset, len] = self.handle;
+        [
+            self.id.0 - previous.id.0,
+            file.into(),
+            offset.wrapping_sub(previous.end_offset()).into(),
+            len.into(),
+            len.wrapping_sub(self.bytes).into(),
+            self.expiry(),
+        ]
+    }
+
+    /// The inverse of `differences_from`.
+    #[inline(always)]
+    fn successor(
+        &self,
+        [id, file, gap, len, uncounted, expiry]: &mut [Decoder<'_>; COLUMNS],
+    ) -> Self {
+        let len = len.next_value() as u32;
+        let offset = self.end_offset().wrapping_add(gap.next_value() as u32);
+        Self {
+            id: EntryId(self.id.0 + id.next_value()),
+            handle: [file.next_value() as u32, offset, len],
+            bytes: len.wrapping_sub(uncounted.next_value() as u32),
+            expires_at: expiry.next_value().checked_sub(1).map(Timestamp),
+        }
+    }
 }
 
 /// The messages of a full chunk, by slot.
 #[derive(Debug)]
-pub(super) struct PackedCells<C: ContentHandle> {
-    cells: Box<[PackedCell<C::Packed>]>,
-    ids: ChunkIds,
+pub(super) struct PackedCells {
+    columns: Box<[u8]>,
+    /// These two predict the first message, whose differences would otherwise widen the columns.
+    first_id: EntryId,
+    first_offset: u32,
     level: u8,
     persistent: bool,
-    /// The expiry time of each message. `None` if no message expires.
-    expire_at: Option<Box<[Option<Timestamp>]>>,
 }
 
-impl<C: ContentHandle> PackedCells<C> {
-    /// Packs a chunk's cells. Returns `None` if a message is missing, was delivered, differs from
+impl PackedCells {
+    /// Packs a full chunk's cells. Returns `None` if a message is missing, was delivered, differs from
     /// the first in level or persistence, or has a handle that cannot be packed.
-    pub(super) fn pack(cells: &[Cell<C>]) -> Option<Self> {
+    pub(super) fn pack<C: ContentHandle>(cells: &[Cell<C>]) -> Option<Self> {
         let first = cells.first()?.message.as_ref()?;
-        let mut packed = Vec::with_capacity(cells.len());
-        let mut expires = false;
+        let mut rows = Vec::with_capacity(cells.len());
         for cell in cells {
             let message = cell.message.as_ref()?;
             let is_plain = message.state == State::Ready
@@ -45,98 +94,145 @@ impl<C: ContentHandle> PackedCells<C> {
             if !is_plain {
                 return None;
             }
-            expires |= message.expires_at().is_some();
-            packed.push(PackedCell {
+            rows.push(PackedRow {
+                id: cell.id,
                 handle: message.content.pack()?,
                 bytes: message.bytes,
+                expires_at: message.expires_at(),
             });
         }
-        let expiries = || cells.iter().map(|cell| cell.message.as_ref()?.expires_at());
-        Some(Self {
-            cells: packed.into_boxed_slice(),
-            ids: ChunkIds::of(cells.iter().map(|cell| cell.id)),
-            level: first.level,
-            persistent: first.persistent,
-            expire_at: expires.then(|| expiries().collect()),
+        (rows.len() as u64 == CHUNK_LEN).then(|| Self::new(first.level, first.persistent, &rows))
+    }
+
+    /// Packs exactly `CHUNK_LEN` messages with increasing ids, and with this level and persistence.
+    pub(super) fn new(level: u8, persistent: bool, rows: &[PackedRow]) -> Self {
+        let mut packed = Self {
+            columns: Box::default(),
+            first_id: rows[0].id,
+            first_offset: rows[0].handle[1],
+            level,
+            persistent,
+        };
+        let (mut columns, mut previous) = ([[0; CHUNK_LEN as usize]; COLUMNS], packed.origin());
+        for (slot, row) in rows.iter().enumerate() {
+            for (column, value) in columns.iter_mut().zip(&row.differences_from(&previous)) {
+                column[slot] = *value;
+            }
+            previous = *row;
+        }
+        let mut bytes = Vec::with_capacity(512);
+        for values in &columns {
+            column::encode(values, &mut bytes);
+        }
+        // A copy, because shrinking in place would leave a hole behind each chunk.
+        packed.columns = bytes[..].into();
+        packed
+    }
+
+    /// Returns the row that predicts the first one.
+    fn origin(&self) -> PackedRow {
+        PackedRow {
+            id: self.first_id,
+            handle: [0, self.first_offset, 0],
+            ..PackedRow::default()
+        }
+    }
+
+    fn rows(&self) -> impl Iterator<Item = PackedRow> {
+        let (mut bytes, mut row) = (&self.columns[..], self.origin());
+        let mut columns = std::array::from_fn(|_| Decoder::take(&mut bytes));
+        (0..CHUNK_LEN).map(move |_| {
+            row = row.successor(&mut columns);
+            row
         })
     }
 
-    /// Builds the packed form from handles that are already packed. All messages have the given
-    /// level and persistence.
-    pub(super) fn from_packed_handles(
-        level: u8,
-        persistent: bool,
-        messages: impl Iterator<Item = (EntryId, C::Packed, u32)>,
-    ) -> Self {
-        let mut cells = Vec::with_capacity(messages.size_hint().0);
-        let ids = ChunkIds::of(messages.map(|(id, handle, bytes)| {
-            cells.push(PackedCell { handle, bytes });
-            id
-        }));
-        Self {
-            cells: cells.into_boxed_slice(),
-            ids,
-            level,
-            persistent,
-            expire_at: None,
-        }
+    #[inline]
+    fn message<C: ContentHandle>(&self, row: PackedRow) -> Message<C> {
+        let mut message =
+            Message::new(C::unpack(row.handle), row.bytes, self.level, row.expires_at);
+        message.persistent = self.persistent;
+        message
     }
 
-    /// Returns the number of messages and their total bytes.
-    pub(super) fn amount(&self) -> Amount {
-        Amount {
-            messages: self.cells.len() as u64,
-            bytes: self.cells.iter().map(|rest| u64::from(rest.bytes)).sum(),
-        }
-    }
-
-    pub(super) fn last_id(&self) -> Option<EntryId> {
-        self.ids.at(self.cells.len().checked_sub(1)?)
+    /// Returns the messages in order.
+    pub(super) fn messages<C: ContentHandle>(&self) -> impl Iterator<Item = (EntryId, Message<C>)> {
+        self.rows().map(|row| (row.id, self.message(row)))
     }
 
     /// Unpacks all messages.
-    pub(super) fn into_cells(self) -> Vec<Cell<C>> {
-        let cells = self.ids.iter().enumerate().map(|(slot, id)| Cell {
+    pub(super) fn into_cells<C: ContentHandle>(self) -> Vec<Cell<C>> {
+        Vec::from_iter(self.messages().map(|(id, message)| Cell {
             id,
-            message: self.message(slot),
-        });
-        cells.collect()
+            message: Some(message),
+        }))
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.cells.len()
+    pub(super) fn slot_of(&self, wanted: EntryId) -> Option<usize> {
+        let (mut steps, mut id) = (Decoder::take(&mut &self.columns[..]), self.first_id.0);
+        (0..CHUNK_LEN).position(|_| {
+            id += steps.next_value();
+            id == wanted.0
+        })
     }
 
-    pub(super) fn id_at(&self, slot: usize) -> Option<EntryId> {
-        self.ids.at(slot)
-    }
-
-    pub(super) fn slot_of(&self, id: EntryId) -> Option<usize> {
-        self.ids.slot_of(id)
-    }
-
-    pub(super) fn at(&self, slot: usize) -> Option<(EntryId, Cow<'_, Message<C>>)> {
-        Some((self.ids.at(slot)?, Cow::Owned(self.message(slot)?)))
-    }
-
-    fn message(&self, slot: usize) -> Option<Message<C>> {
-        let rest = self.cells.get(slot)?;
-        let expires_at = self.expire_at.as_ref().and_then(|all| all[slot]);
-        let content = C::unpack(rest.handle);
-        let mut message = Message::new(content, rest.bytes, self.level, expires_at);
-        message.persistent = self.persistent;
-        Some(message)
-    }
-
-    /// Replaces a packed handle and returns the old one.
-    pub(super) fn replace(&mut self, slot: usize, handle: C::Packed) -> Option<C::Packed> {
-        let rest = self.cells.get_mut(slot)?;
-        Some(std::mem::replace(&mut rest.handle, handle))
+    #[inline(never)]
+    pub(super) fn at<C: ContentHandle>(
+        &self,
+        slot: usize,
+    ) -> Option<(EntryId, Cow<'_, Message<C>>)> {
+        let row = self.rows().nth(slot)?;
+        Some((row.id, Cow::Owned(self.message(row))))
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        let expiries = self.expire_at.as_ref().map_or(0, |all| all.len());
-        let expiries_bytes = expiries * size_of::<Option<Timestamp>>();
-        size_of_val(&self.cells[..]) + self.ids.memory_bytes() + expiries_bytes
+        self.columns.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn adjacent_messages_take_only_the_bits_in_which_their_sizes_differ() {
+        for (sizes, bytes_max) in [(1, 40), (256, 128 + 40), (4096, 192 + 40)] {
+            let mut end = 5_000_000;
+            let rows = Vec::from_iter((0..128u32).map(|nth| {
+                let bytes = 100 + nth * 7919 % sizes;
+                let handle = [3, end + 20, bytes + 30];
+                end += bytes + 50;
+                PackedRow {
+                    id: EntryId((1 << 40) + u64::from(nth)),
+                    handle,
+                    bytes,
+                    expires_at: None,
+                }
+            }));
+            let bytes = PackedCells::new(0, true, &rows).memory_bytes();
+            assert!(bytes <= bytes_max, "{bytes} with {sizes} sizes");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_rows_are_found_unchanged(
+            inputs in proptest::collection::vec(
+                (2..1u64 << 50, any::<[u32; 3]>(), any::<u32>(), proptest::option::of(0..u64::MAX)), 128),
+        ) {
+            let mut id = 0;
+            let rows = Vec::from_iter(inputs.into_iter().map(|(step, handle, bytes, expiry)| {
+                id += step;
+                PackedRow { id: EntryId(id), handle, bytes, expires_at: expiry.map(Timestamp) }
+            }));
+            let packed = PackedCells::new(0, true, &rows);
+            for (slot, row) in rows.iter().enumerate() {
+                prop_assert_eq!(packed.rows().nth(slot), Some(*row));
+                prop_assert_eq!(packed.slot_of(row.id), Some(slot));
+                prop_assert_eq!(packed.slot_of(EntryId(row.id.0 + 1)), None);
+            }
+        }
     }
 }
