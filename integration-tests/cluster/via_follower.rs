@@ -2,11 +2,12 @@
 //! tried by the conformance tests, which run through such a node as well.
 
 use integration_tests::request::queue_delete_if_empty;
+use integration_tests::stream::start_reading;
 use integration_tests::wire::Method;
 use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
 use serde_json::json;
 
-use crate::local_cluster::{TestCluster, others};
+use crate::local_cluster::{TestCluster, name_of, others};
 
 /// A channel on the leader of a new queue, and one on a follower.
 fn at_both(cluster: &TestCluster, queue: &str) -> (Channel, Channel) {
@@ -101,4 +102,36 @@ fn messages_are_looked_at_and_moved_through_any_node() {
     let shown = |path| http.get(&format!("/api/queues/%2F/{path}"));
     assert_eq!(shown("target/peek").as_array().map(Vec::len), Some(2));
     assert!(shown("q/unacked").to_string().contains("worker"));
+}
+
+#[test]
+fn large_deliveries_wait_for_the_memory_of_their_consumers_node() {
+    const CONSUMERS: u64 = 12;
+    let cluster = TestCluster::of_nodes(3, &["memory.high_watermark=256MiB"]);
+    let home = cluster.channel(1);
+    home.confirm_select();
+    for (queue, count, bytes) in [("large", CONSUMERS, 8_000_000), ("small", 100, 1_000)] {
+        home.declare(&QueueSpec::durable(queue));
+        let message = Publication::to_queue(queue, vec![7; bytes]);
+        (0..count).for_each(|_| assert!(home.publish_confirmed(&message)));
+    }
+    // Under a disk alarm, unread deliveries stay in memory.
+    let (http, limits) = (
+        cluster.http(2),
+        format!("/api/nodes/{}/alarm-limits", name_of(2)),
+    );
+    http.put(&limits, &json!({"disk_alarm": true}));
+    let consume = |queue| start_reading(cluster.channel(2), 1, &ConsumerSpec::of(queue));
+    let consumers = Vec::from_iter((0..CONSUMERS).map(|_| consume("large")));
+    let small = consume("small");
+    for _ in 0..100 {
+        small.ack(&small.expect_deliveries(1)[0]);
+    }
+    assert!(home.ready("large") >= CONSUMERS / 2);
+
+    http.put(&limits, &json!({"disk_alarm": false}));
+    home.expect_ready("large", 0);
+    for consumer in consumers {
+        assert_eq!(consumer.expect_deliveries(1)[0].body.len(), 8_000_000);
+    }
 }

@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 
 use crate::hostile_memory::{MIB, TIMEOUT, WATERMARK, peak_bytes, start};
 
-/// How long the broker lets a client keep memory that others wait for.
-const STALL_TIME: Duration = Duration::from_secs(10);
+/// How long a condition may last before the broker reports or ends it.
+const REPORT_TIME: Duration = Duration::from_secs(10);
 const LARGE: usize = 12_000_000;
 
 fn open_in(address: SocketAddr, vhost: &str) -> Channel {
@@ -87,11 +87,20 @@ fn held(http: &Http, path: &[&str]) -> usize {
 
 #[track_caller]
 fn expect_problem(http: &Http, words: &str) {
-    expect_after(STALL_TIME, words, &true, || {
+    expect_after(REPORT_TIME, words, &true, || {
         let problems = http.get("/api/problems?limit=500");
         let cause = find(&problems["items"], "kind", "in-flight-memory")["cause"].clone();
         cause.as_str().is_some_and(|cause| cause.contains(words))
     });
+}
+
+fn set_disk_alarm(http: &Http, is_raised: bool) {
+    let node = http.get("/api/overview")["node"].clone();
+    let path = format!(
+        "/api/nodes/{}/alarm-limits",
+        node.as_str().expect("A name.")
+    );
+    http.put(&path, &json!({"disk_alarm": is_raised}));
 }
 
 fn add_shovel(http: &Http, name: &str, source_uri: &str) {
@@ -142,13 +151,14 @@ fn add_tls_shovels(broker: &BrokerProcess, count: usize, bytes: u64) -> tempfile
 }
 
 #[test]
-fn clients_that_do_not_read_stop_no_others_and_are_disconnected() {
+fn without_disk_space_large_deliveries_wait_for_clients_that_do_not_read() {
     let broker = start();
     let (http, channel, other) = (broker.http(), broker.channel(), add_other_vhost(&broker));
     fill(&channel, "large", 2, LARGE);
     fill(&channel, "small", 1, 1_000);
     fill(&other, "large", 1, LARGE);
-    let _holder = not_reading(&broker, 1, 1, &ConsumerSpec::of("large"));
+    set_disk_alarm(&http, true);
+    let holder = not_reading(&broker, 1, 1, &ConsumerSpec::of("large"));
     let first_deliveries = || held(&http, &["first-deliveries", "/"]) / LARGE;
     expect_soon("messages in the outbox", &1, first_deliveries);
 
@@ -159,10 +169,58 @@ fn clients_that_do_not_read_stop_no_others_and_are_disconnected() {
     expect_message(&start_reading(other, 1, &ConsumerSpec::of("large")), LARGE);
     expect_problem(&http, "large deliveries wait in vhost '/'");
 
+    let why = http.get("/api/queues/%2F/large/why").to_string();
+    assert!(why.contains("in-flight budget"), "{why}");
+
+    set_disk_alarm(&http, false);
     expect_message(&waiting, LARGE);
-    expect_message(&waiting, LARGE);
-    assert!(broker.stderr_tail().contains("has not read its deliveries"));
+    expect_message(&holder[0], LARGE);
     expect_soon("bytes in flight", &0, || held(&http, &[]));
+}
+
+#[test]
+fn busy_workers_without_acks_stay_connected_and_get_every_byte() {
+    let broker = start();
+    let channel = broker.channel();
+    let body = |seed: usize| Vec::from_iter((seed..seed + 8_000_000).map(|at| (at % 251) as u8));
+    let workers = Vec::from_iter((0..8).map(|nth| {
+        let queue = format!("jobs-{nth}");
+        channel.declare(&QueueSpec::quorum(&queue));
+        let worker = start_reading(broker.channel(), 0, &ConsumerSpec::of(&queue).no_ack());
+        for seed in [nth, nth + 100] {
+            channel.publish(&Publication::to_queue(&queue, body(seed)));
+        }
+        expect_soon("the second message waits", &1, || channel.ready(&queue));
+        worker
+    }));
+    assert!(held(&broker.http(), &[]) <= WATERMARK / 4);
+    for (nth, worker) in workers.iter().enumerate() {
+        for seed in [nth, nth + 100] {
+            assert!(worker.delivery_within(TIMEOUT).expect("A delivery.").body == body(seed));
+        }
+    }
+}
+
+#[test]
+fn unread_returns_raise_no_alarm_and_all_arrive() {
+    let broker = start();
+    let message = Publication::to_queue("missing", vec![7; 100_000]).mandatory();
+    let publishers = Vec::from_iter((0..4).map(|_| broker.channel()));
+    for publisher in &publishers {
+        (0..400).for_each(|_| publisher.publish(&message));
+    }
+    for publisher in &publishers {
+        for _ in 0..400 {
+            assert!(
+                publisher
+                    .connection()
+                    .wait_within(1, &["basic.return"], TIMEOUT)
+                    .is_ok()
+            );
+        }
+    }
+    let peak = peak_bytes(&broker).unwrap_or(0);
+    assert!(peak < WATERMARK, "{} MiB", peak / MIB);
 }
 
 #[test]
@@ -204,7 +262,7 @@ fn blocked_shovels_leave_the_rest_in_their_source() {
         let path = format!("/api/parameters/shovel/%2F/blocked-{number}");
         http.delete(&path);
     }
-    expect_after(STALL_TIME, "bytes in flight", &0, || held(&http, &[]));
+    expect_after(REPORT_TIME, "bytes in flight", &0, || held(&http, &[]));
 }
 
 #[test]
@@ -256,20 +314,17 @@ fn all_loads_at_once_stay_within_the_documented_peak() {
     let consumer = start_reading(consumer, 1, &ConsumerSpec::of("bystander"));
     let small = start_reading(broker.channel(), 1, &ConsumerSpec::of("small"));
     expect_message(&small, 1_000);
-    // The list is sampled, so at first it lacks the newest connections.
-    let (http, mut most) = (broker.http(), 0);
-    let count_disconnected = || {
+    let ready = || {
         publish(&bystander, "bystander", 1, MIB);
         expect_message(&consumer, MIB);
-        let listed = http.get("/api/connections?columns=name");
-        let listed = listed.as_array().map_or(0, Vec::len);
-        most = most.max(listed);
-        most - listed
+        small.ready("large")
     };
-    let what = "two clients are disconnected";
-    poll_for(5 * STALL_TIME, what, count_disconnected, |count| {
-        *count >= 2
-    });
+    poll_for(
+        5 * REPORT_TIME,
+        "each consumer has its message",
+        ready,
+        |count| *count == 0,
+    );
     let peak = peak_bytes(&broker).unwrap_or(0);
     println!("peak: {} MiB", peak / MIB);
     assert!(peak <= WATERMARK * 3 / 2, "{} MiB", peak / MIB);

@@ -204,12 +204,11 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
         // Free the handshake's read buffer: later traffic rarely needs it.
         input.release_memory();
         let session = Arc::new(session);
-        let drained = session.clone();
         let writer = tokio::spawn(writer::run(
             writer,
             outbox.clone(),
             tuned.heartbeat_s,
-            move || drained.on_outbox_drained(),
+            session.clone(),
         ));
         let mut serving =
             FrameHandler::new(session.clone(), outbox.clone(), tuned, traits, options);
@@ -391,7 +390,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
     }
 
     fn read_state(&mut self) -> ReadState {
-        if self.outbox.must_pause() {
+        if self.outbox.must_pause(|| self.session.charge_outbox()) {
             let written = self.outbox.written_total();
             match self.write_stall {
                 Some((_, before)) if before == written => {}
@@ -582,7 +581,7 @@ async fn end_of_pause(
         }
         ReadState::OutboxFull => {
             let since = write_stall.map_or_else(Instant::now, |(since, _)| since);
-            let drained = outbox.wait_until_drained();
+            let drained = outbox.wait_until_drained(|| session.charge_outbox());
             let waited = tokio::time::timeout_at(since + WRITE_STALL_MAX, drained).await;
             // A timeout is not a stall if any bytes were written in the meantime.
             let is_stuck = |(_, written)| written == outbox.written_total();

@@ -11,6 +11,10 @@ pub(crate) struct ConnectionCount(Arc<AtomicUsize>);
 pub(crate) struct ConnectionPermit(ConnectionCount);
 
 impl ConnectionCount {
+    pub(crate) fn open(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
     /// Counts one more connection, or returns `None` if `limit` connections are already open.
     pub(crate) fn acquire(&self, limit: usize) -> Option<ConnectionPermit> {
         let one_more = |open| (open < limit).then_some(open + 1);

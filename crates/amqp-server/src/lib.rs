@@ -43,6 +43,7 @@ mod read_delay;
 mod reply;
 mod socket;
 mod stalled_bodies;
+mod unsent_output;
 mod write_buffer;
 mod writer;
 

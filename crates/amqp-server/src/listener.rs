@@ -233,7 +233,12 @@ fn spawn_connection(
         );
         return;
     };
-    let local = match socket::prepare(&stream).and_then(|()| stream.local_addr()) {
+    let prepared = socket::prepare(
+        &stream,
+        host.options.connections.open(),
+        host.broker.memory_watermark(),
+    );
+    let local = match prepared.and_then(|()| stream.local_addr()) {
         Ok(local) => local,
         Err(error) => {
             tracing::debug!(%peer, %error, "socket error before the handshake");

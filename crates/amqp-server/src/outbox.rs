@@ -13,9 +13,11 @@
 //! Because appending never waits, three thresholds on the unwritten bytes bound the buffer:
 //!
 //! 1. At [`OUTBOX_HIGH_WATER`], the broker stops dispatching deliveries to the connection. It is notified
-//!    when the outbox has drained to half of that.
+//!    when the outbox has drained to half of that. A full socket has the same effect, until all
+//!    that waited for it is written.
 //! 2. At [`OUTBOX_PAUSE_BYTES`], the reader task stops reading, so the client cannot cause further
-//!    replies. It resumes at half of that.
+//!    replies. It resumes at half of that. While the in-flight budget is scarce, it also stops when
+//!    the replies in memory exceed [`EXEMPT_BYTES`].
 //! 3. Above [`OUTBOX_BYTES_MAX`], the buffer is discarded and the connection is dropped.
 
 use std::io::{self, IoSlice};
@@ -44,6 +46,9 @@ pub(crate) const OUTBOX_PAUSE_BYTES: usize = 64 << 20;
 /// exceeds this by at most one push.
 pub(crate) const OUTBOX_BYTES_MAX: usize = 128 << 20;
 
+/// What an outbox may hold without a charge.
+pub(crate) const EXEMPT_BYTES: usize = broker_core::flow::IN_FLIGHT_EXEMPT_BYTES as usize;
+
 /// The most bytes that the thread ending a turn writes directly. More are worth waking the writer
 /// task for.
 const DIRECT_WRITE_BYTES_MAX: usize = 128 << 10;
@@ -60,8 +65,12 @@ struct OutboxState {
     buffer: WriteBuffer,
     /// The bytes that the writer task has taken but not yet written.
     in_flight: usize,
-    /// The size of the buffer that the writer task has taken. It is freed only as a whole.
+    /// The part of what it has taken that is in memory. It is freed only as a whole.
     taken: usize,
+    /// The bytes of `buffer` and of `taken` that are no deliveries: returns, confirms and methods.
+    buffered_replies: usize,
+    taken_replies: usize,
+    is_socket_full: bool,
     /// Whether the broker has asked for the held bytes, and must be notified when some are freed.
     is_watched: bool,
     written_total: u64,
@@ -81,6 +90,16 @@ struct OutboxState {
 impl OutboxState {
     fn unwritten_bytes(&self) -> usize {
         self.buffer.remaining() + self.in_flight
+    }
+
+    fn has_many_replies(&self) -> bool {
+        self.buffered_replies + self.taken_replies > EXEMPT_BYTES
+    }
+
+    fn append_replies(&mut self, write: impl FnOnce(&mut WriteBuffer)) {
+        let before = self.buffer.remaining();
+        write(&mut self.buffer);
+        self.buffered_replies += self.buffer.remaining() - before;
     }
 }
 
@@ -144,7 +163,7 @@ impl FrameOutbox {
         }
     }
 
-    /// Calls `write` to append frames, and returns the number of unwritten bytes. Does nothing and
+    /// Calls `write` to append frames, and returns the result of [`Outbox::push`]. Does nothing and
     /// returns 0 if the outbox has ended or failed.
     fn append(&self, write: impl FnOnce(&mut OutboxState)) -> usize {
         let mut state = self.state.lock();
@@ -162,7 +181,10 @@ impl FrameOutbox {
         self.append_count
             .store(self.append_count() + 1, Ordering::Release);
         let is_awaited = std::mem::take(&mut state.is_reader_waiting);
-        let bytes = state.unwritten_bytes();
+        let mut bytes = state.unwritten_bytes();
+        if state.is_socket_full {
+            bytes += OUTBOX_HIGH_WATER + 1;
+        }
         state.over_high_water |= bytes >= OUTBOX_HIGH_WATER;
         let waiting = state.buffer.remaining();
         drop(state);
@@ -186,7 +208,9 @@ impl FrameOutbox {
 
     /// Appends a method frame.
     pub(crate) fn reply(&self, channel: u16, method: &AMQPClass) {
-        self.append(|state| encode_method(state.buffer.inline(), channel, method));
+        self.append(|state| {
+            state.append_replies(|buffer| encode_method(buffer.inline(), channel, method))
+        });
     }
 
     /// Appends `connection.close` or `close-ok`, and drops all later pushes from the broker.
@@ -247,23 +271,34 @@ impl FrameOutbox {
         }
     }
 
-    /// Frees the capacity that the buffer does not use.
-    pub(crate) fn shrink_to_fit(&self) {
-        self.state.lock().buffer.shrink_to_fit();
+    /// Stops deliveries until all that the writer task has taken is written, and frees the capacity that
+    /// the buffer does not use.
+    pub(crate) fn record_full_socket(&self) {
+        // A reader that has paused for scarce memory checks that again.
+        self.below_pause_limit.notify_one();
+        let mut state = self.state.lock();
+        if !std::mem::replace(&mut state.is_socket_full, true) {
+            state.buffer.shrink_to_fit();
+        }
     }
 
     /// Exchanges the filled buffer for an empty one.
     pub(crate) fn swap(&self, empty: &mut WriteBuffer) {
         let mut state = self.state.lock();
         std::mem::swap(&mut state.buffer, empty);
-        state.in_flight = empty.remaining();
-        state.taken = state.in_flight;
+        state.in_flight += empty.remaining();
+        state.taken += empty.remaining();
+        state.taken_replies += std::mem::take(&mut state.buffered_replies);
     }
 
-    /// Records that the taken buffer has been cleared. Returns `true` if the broker must be notified.
+    /// Records that all that was taken is written or on disk. Returns `true` if the broker must be
+    /// notified.
     pub(crate) fn record_cleared(&self) -> bool {
         let mut state = self.state.lock();
-        state.taken = 0;
+        if state.has_many_replies() {
+            self.below_pause_limit.notify_one();
+        }
+        (state.taken, state.taken_replies) = (0, 0);
         std::mem::take(&mut state.is_watched)
     }
 
@@ -273,14 +308,16 @@ impl FrameOutbox {
         let mut state = self.state.lock();
         state.in_flight = state.in_flight.saturating_sub(count);
         state.written_total += count as u64;
-        state.writes += 1;
+        state.writes += u64::from(count > 0);
         let bytes = state.unwritten_bytes();
-        let drained = state.over_high_water && bytes < OUTBOX_HIGH_WATER / 2;
+        state.is_socket_full &= state.in_flight > 0;
+        let drained =
+            state.over_high_water && !state.is_socket_full && bytes < OUTBOX_HIGH_WATER / 2;
         if drained {
             state.over_high_water = false;
         }
         drop(state);
-        if bytes < OUTBOX_PAUSE_BYTES / 2 {
+        if count > 0 && bytes < OUTBOX_PAUSE_BYTES / 2 {
             self.below_pause_limit.notify_one();
         }
         drained
@@ -298,19 +335,24 @@ impl FrameOutbox {
 
     // --- Called by the reader task. ---
 
-    /// Returns whether so many bytes are unwritten that the client must not be read.
-    pub(crate) fn must_pause(&self) -> bool {
-        self.state.lock().unwritten_bytes() >= OUTBOX_PAUSE_BYTES
+    /// Returns whether so much is unwritten that the client must not be read. `charge` charges the
+    /// outbox, and returns whether memory is scarce.
+    pub(crate) fn must_pause(&self, charge: impl FnOnce() -> bool) -> bool {
+        self.exceeds(OUTBOX_PAUSE_BYTES, charge)
     }
 
-    /// Waits until the unwritten bytes are below half of [`OUTBOX_PAUSE_BYTES`].
-    pub(crate) async fn wait_until_drained(&self) {
-        loop {
-            if self.state.lock().unwritten_bytes() < OUTBOX_PAUSE_BYTES / 2 {
-                return;
-            }
+    /// Waits until the client may be read again after [`Self::must_pause`].
+    pub(crate) async fn wait_until_drained(&self, charge: impl Fn() -> bool) {
+        while self.exceeds(OUTBOX_PAUSE_BYTES / 2, &charge) {
             self.below_pause_limit.notified().await;
         }
+    }
+
+    fn exceeds(&self, limit: usize, charge: impl FnOnce() -> bool) -> bool {
+        let state = self.state.lock();
+        let (bytes, has_many_replies) = (state.unwritten_bytes(), state.has_many_replies());
+        drop(state);
+        has_many_replies && charge() || bytes >= limit
     }
 
     /// Returns the number of appends so far.
@@ -387,6 +429,7 @@ impl InlineFlush for FrameOutbox {
             return;
         }
         state.buffer.clear();
+        state.buffered_replies = 0;
     }
 
     fn is_large(&self) -> bool {
@@ -421,8 +464,11 @@ impl Outbox for FrameOutbox {
 
     fn push(&self, channel: u16, out: &[Outgoing<'_>]) -> usize {
         self.append(|state| {
-            if !state.sealed {
-                outgoing::encode_all(&self.encoder, &mut state.buffer, channel, out);
+            let encode = |buffer: &mut _| outgoing::encode_all(&self.encoder, buffer, channel, out);
+            match out.first() {
+                _ if state.sealed => {}
+                Some(Outgoing::Deliver { .. }) => encode(&mut state.buffer),
+                _ => state.append_replies(encode),
             }
         })
     }

@@ -13,8 +13,11 @@ use bytes::{Buf, Bytes};
 /// stops dispatching, so a busy consumer's buffer is never reallocated.
 const KEPT_BYTES_MAX: usize = 2 << 20;
 
+/// Referenced parts are small if together they are at most what a full outbox has of small messages.
+const COPIED_BYTES_MAX: usize = 3 << 19;
+
 /// An ordered sequence of bytes whose large parts are referenced instead of copied.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct WriteBuffer {
     inline: Vec<u8>,
     inline_offset: usize,
@@ -51,6 +54,14 @@ impl WriteBuffer {
         (small, on_splice)
     }
 
+    /// Returns all remaining bytes, in order.
+    pub(crate) fn slices(&self) -> Vec<IoSlice<'_>> {
+        let mut slices = vec![IoSlice::new(&[]); 2 * self.shared.len() + 1];
+        let count = self.chunks_vectored(&mut slices);
+        slices.truncate(count);
+        slices
+    }
+
     /// Empties the buffer and keeps a bounded capacity.
     pub(crate) fn clear(&mut self) {
         self.inline.clear();
@@ -61,10 +72,17 @@ impl WriteBuffer {
         self.shared_bytes = 0;
     }
 
-    /// Frees the capacity that the content does not use.
+    /// Frees the capacity that the content does not use. Small referenced parts are copied, because
+    /// each can keep a much larger buffer in memory.
     pub(crate) fn shrink_to_fit(&mut self) {
         self.inline.shrink_to_fit();
         self.shared.shrink_to_fit();
+        let is_small = self.shared_bytes <= COPIED_BYTES_MAX;
+        for (index, (_, part)) in self.shared.iter_mut().enumerate() {
+            if is_small || index < self.shared_index {
+                *part = Bytes::copy_from_slice(part);
+            }
+        }
     }
 
     /// Empties the buffer and frees all its memory, as for an idle connection.

@@ -56,6 +56,7 @@ mod admission;
 mod capacity;
 mod channel_block;
 mod client;
+mod delivery_window;
 mod disk_limit;
 mod disk_weight;
 mod in_flight;
@@ -75,6 +76,7 @@ pub use channel_block::{
     ChannelHold, HoldBounds, HoldEffect, HoldEffects, HoldState, ParkLocation,
 };
 pub use client::{ClientFlow, SignalMode};
+pub use delivery_window::{DeliveryWindow, delivery_window_bytes};
 pub use disk_limit::{DiskDecision, DiskLimit, DiskPass, WorkerAllowance};
 pub use disk_weight::{DiskWeight, message_weight};
 pub use in_flight::{IN_FLIGHT_EXEMPT_BYTES, InFlightKind, InFlightUsage, in_flight_limit};

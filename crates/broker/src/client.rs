@@ -11,6 +11,7 @@ pub(crate) mod connection_state;
 pub(crate) mod delivery_memory;
 pub(crate) mod flow;
 pub(crate) mod outbox;
+pub(crate) mod outbox_spill;
 pub(crate) mod patterns;
 pub(crate) mod rate_limit;
 pub(crate) mod signals;

@@ -66,6 +66,7 @@ pub use client::outbox::{
     InlineFlush, OUTBOX_HIGH_WATER, Outbox, OutboxStats, Outgoing, defer_flush, set_worker_count,
     turn,
 };
+pub use client::outbox_spill::{OutboxSpill, SpilledBlock};
 pub use client::signals::Signal;
 pub use cluster::{
     DIVERGED, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing, TcpNetwork,

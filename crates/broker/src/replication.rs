@@ -81,7 +81,7 @@ use self::membership::{address_book, group_count, group_recovery, nodes, rebalan
 use self::metadata_group::ReplicatedMetadata;
 use self::proxy::remote_channel::RemoteChannels;
 use self::proxy::settle::UnsentSettlements;
-use self::proxy::{held_batches, publish, receipts, registry};
+use self::proxy::{delivery_credit, held_batches, publish, receipts, registry};
 use self::queue_group::ReplicatedGroup;
 use crate::engine::hooks::ClusterHandles;
 use crate::engine::{Engine, EngineOptions};
@@ -127,6 +127,7 @@ pub(crate) struct Replication {
     silent_nodes: silent_nodes::SilentNodes,
     deletions: deletion::Deletions,
     receipts: receipts::Receipts,
+    delivery_credit: delivery_credit::DeliveryCredit,
     held_batches: held_batches::HeldBatches,
     unsent_settlements: UnsentSettlements,
     remote_channels: RemoteChannels,
@@ -200,6 +201,7 @@ impl Replication {
             silent_nodes: Default::default(),
             deletions: Default::default(),
             receipts: Default::default(),
+            delivery_credit: Default::default(),
             held_batches: Default::default(),
             unsent_settlements: UnsentSettlements::default(),
             remote_channels: RemoteChannels::default(),

@@ -35,6 +35,7 @@ use self::incoming_body::IncomingBodies;
 use self::node::Node;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::{ConnectionState, SessionOptions};
+use crate::client::outbox_spill::OutboxSpill;
 use crate::client::patterns::PatternWatcher;
 use crate::client::signals::Signal;
 
@@ -158,6 +159,18 @@ impl Session {
     pub fn on_outbox_drained(&self) {
         self.state.charge_outbox();
         self.node.engine.resume_waiting(&self.state);
+    }
+
+    /// Charges what the outbox holds to the in-flight budget. Returns whether that budget is scarce.
+    pub fn charge_outbox(&self) -> bool {
+        self.state.charge_outbox();
+        self.state.memory.budget.is_scarce()
+    }
+
+    /// Returns the file for output that the client does not read, unless the disk is short of space.
+    pub fn outbox_spill(&self) -> Option<Arc<OutboxSpill>> {
+        let context = self.node.context();
+        (!context.flow.alarms.is_low_on_disk()).then(|| context.outbox_spill.clone())
     }
 
     /// Waits until the connection's earlier publishes are in their queues, so that the next reply

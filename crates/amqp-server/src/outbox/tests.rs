@@ -168,7 +168,7 @@ async fn client_that_never_reads_is_dropped_at_the_outbox_limit() {
         assert!(!outbox.failed.is_cancelled(), "delivery {tag}");
         outbox.push(1, &[deliver(tag, &large, &large)]);
     }
-    assert!(outbox.must_pause());
+    assert!(outbox.must_pause(|| false));
     outbox.push(1, &[deliver(100, &large, &large)]);
     outbox.wait_for_failure().await;
     assert!(matches!(outbox.take_error(), OutboxError::Overfull));

@@ -58,6 +58,8 @@ pub struct ConsumerStatus {
     pub ack_latency: Option<Millis>,
     /// The user or vhost limit that currently prevents further deliveries.
     pub held_by: Option<Refusal>,
+    /// Whether its next delivery waits for the in-flight budget of its node.
+    pub waits_for_memory: bool,
 }
 
 /// What this node knows about a consumer.
@@ -117,6 +119,7 @@ impl ConsumerStatus {
             unacked: view.unacked,
             oldest_unacked: view.oldest_unacked,
             ack_latency: view.ack_latency,
+            waits_for_memory: view.paused == Pause::MEMORY,
             held_by: is_held.then(|| channel.exhausted_quota()).flatten(),
         }
     }
@@ -173,6 +176,7 @@ fn stream_consumer(
         unacked: reader.unsettled() as u32,
         oldest_unacked: None,
         ack_latency: None,
+        waits_for_memory: consumer.paused == Pause::MEMORY,
         held_by: is_held.then(|| channel.exhausted_quota()).flatten(),
     };
     let arguments = reader.arguments.clone();

@@ -318,6 +318,11 @@ impl Broker {
         self.node().context().flow.alarms.any()
     }
 
+    /// Returns the memory use above which publishers are blocked, if there is a limit.
+    pub fn memory_watermark(&self) -> Option<u64> {
+        self.node().context().flow.alarms.memory_limit()
+    }
+
     /// Returns the other nodes whose alarms block this node's publishers, each with its memory
     /// alarm and its disk alarm.
     pub fn remote_alarms(&self) -> Vec<(u64, (bool, bool))> {

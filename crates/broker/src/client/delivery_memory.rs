@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::flow::{IN_FLIGHT_EXEMPT_BYTES, InFlightKind};
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{NodeId, QueueId};
 use broker_core::queue::ConsumerId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -23,8 +23,9 @@ use tokio::time::{Instant, timeout};
 use super::connection_state::ConnectionState;
 use crate::resources::in_flight::{Account, Charge};
 
-/// A client counts as not reading if it reads less than the exempt size in this time.
-pub(crate) const STALL_TIME: Duration = Duration::from_secs(10);
+/// A client counts as not reading if it reads less than the exempt size in this time, which is the
+/// default ack timeout.
+pub(crate) const STALL_TIME: Duration = Duration::from_mins(30);
 
 /// How often a consumer that waits for its own outbox checks whether the budget has capacity again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,6 +59,8 @@ pub(crate) struct MemoryWait {
     pub(crate) queue: QueueId,
     pub(crate) consumer: ConsumerId,
     pub(crate) bytes: u64,
+    /// The queue's leader, if that is another node and has asked for credit.
+    pub(crate) leader: Option<NodeId>,
 }
 
 /// The connection has ended, so nothing more is delivered to it.
@@ -132,9 +135,6 @@ impl ConnectionState {
         bytes: u64,
         reserved: &mut Vec<Reservation>,
     ) -> bool {
-        if self.is_remote() {
-            return true;
-        }
         let mut state = self.delivery_memory.state.lock();
         if state.is_ended {
             return false;

@@ -149,6 +149,8 @@ pub(crate) struct FlowControl {
     /// notification of the flow monitor, which starts one.
     pub(crate) memory_waits: Mutex<Vec<Arc<ConnectionState>>>,
     pub(crate) memory_wait_added: Arc<Notify>,
+    /// Whether this node has used up the delivery window of another one.
+    pub(crate) has_closed_windows: AtomicBool,
     /// The held channels. Bounded by the number of channels.
     held: Mutex<FxHashMap<ChannelId, Arc<ChannelState>>>,
     /// Oldest first. A channel is added once, and stays for the grace period.
@@ -193,6 +195,7 @@ impl FlowControl {
             connections_alarmed: AtomicBool::new(false),
             memory_waits: Mutex::default(),
             memory_wait_added: Arc::default(),
+            has_closed_windows: AtomicBool::new(false),
             held: Mutex::default(),
             refused: Mutex::default(),
         }
@@ -201,6 +204,11 @@ impl FlowControl {
     /// Adds a queue to those that the flow monitor polls.
     pub(crate) fn watch(&self, queue: QueueId) {
         self.watched.lock().insert(queue);
+    }
+
+    #[inline]
+    pub(crate) fn has_closed_windows(&self) -> bool {
+        self.has_closed_windows.load(Ordering::Relaxed)
     }
 
     /// Has a consumer that is paused for memory resumed in its turn.

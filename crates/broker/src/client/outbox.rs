@@ -94,10 +94,11 @@ pub struct OutboxStats {
 
 /// A connection's write side.
 pub trait Outbox: Send + Sync {
-    /// Appends `out` in order, without blocking. Returns the bytes that then wait to be written.
+    /// Appends `out` in order, without blocking. Returns the bytes that then wait to be written, or
+    /// more than [`OUTBOX_HIGH_WATER`] while the socket is full.
     fn push(&self, channel: u16, out: &[Outgoing<'_>]) -> usize;
 
-    /// Returns the bytes that wait to be written.
+    /// Returns the same as an empty push.
     fn waiting_bytes(&self) -> usize {
         self.push(0, &[])
     }

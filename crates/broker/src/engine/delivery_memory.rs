@@ -19,8 +19,8 @@ impl Engine {
         }
     }
 
-    /// Disconnects the clients that have stopped reading while others wait for their memory. Their
-    /// requeues do not count towards a delivery limit.
+    /// Disconnects the clients that have stopped reading while others wait for their memory. This is
+    /// the last resort, for output that could not move to disk. Their requeues do not count towards a delivery limit.
     pub(super) fn disconnect_stalled_clients(&self) {
         let mut contended = self.context.flow.memory.budget.contended();
         contended.retain(|(kind, _)| kind.is_for_clients());
@@ -34,9 +34,9 @@ impl Engine {
                 continue;
             }
             let why = format!(
-                "client has not read its deliveries for {} s while the node is short of memory for \
-                 deliveries; lower its prefetch count, or raise memory.high_watermark",
-                STALL_TIME.as_secs()
+                "client has not read its deliveries for {} minutes, and the node has neither memory nor \
+                 disk space for them; free disk space, or raise memory.high_watermark",
+                STALL_TIME.as_secs() / 60
             );
             let (vhost, user) = (&connection.options.vhost, &connection.options.user);
             tracing::warn!(%vhost, %user, connection = connection.name(), why, "disconnecting a client");
@@ -52,12 +52,13 @@ async fn resume_in_turn(engine: Weak<Engine>, connection: Arc<ConnectionState>) 
         let Ok(grant) = connection.wait_for_memory(wait.bytes).await else {
             return;
         };
-        match engine.upgrade() {
-            Some(engine) => connection.with_grant(grant, || {
-                engine.resume_by_id(wait.queue, wait.consumer, Pause::MEMORY);
-            }),
-            None => return,
-        }
+        let Some(engine) = engine.upgrade() else {
+            return;
+        };
+        connection.with_grant(grant, move || match wait.leader.zip(engine.cluster()) {
+            Some((leader, cluster)) => cluster.grant_credit(leader, &wait),
+            None => engine.resume_by_id(wait.queue, wait.consumer, Pause::MEMORY),
+        });
         tokio::task::yield_now().await;
     }
 }

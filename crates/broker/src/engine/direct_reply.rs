@@ -145,8 +145,9 @@ impl DirectReplies {
             message,
         };
         let options = &channel.connection.options;
-        options.outbox.push(channel.number, &[deliver]);
+        let waiting = options.outbox.push(channel.number, &[deliver]);
         drop(deliveries);
+        channel.connection.after_push(waiting);
         if engine.context.firehose.is_tracing(&options.vhost) {
             let copy =
                 TraceCopy::delivered(&engine.context.firehose, &channel, &message, name, false);

@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use storage::ReplayedRecord;
 
 use crate::client::channel_state::ChannelState;
+use crate::client::delivery_memory::MemoryWait;
 use crate::format::batch::NewMessage;
 use crate::format::stream_block::StreamBlock;
 use crate::log::completion::Completion;
@@ -50,6 +51,9 @@ pub(crate) trait ClusterHooks: Send + Sync {
 
     /// Resumes a consumer at the queue's leader.
     fn resume_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause);
+
+    /// Answers a leader's request for credit, whose turn has come.
+    fn grant_credit(&self, leader: NodeId, wait: &MemoryWait);
 
     /// Pauses all consumers that a connection has on remote queues.
     fn pause_remote_consumers(&self, connection: ConnectionId);

@@ -35,6 +35,7 @@ use crate::base::offload;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::ConnectionState;
 use crate::client::flow::FlowControl;
+use crate::client::outbox_spill::OutboxSpill;
 use crate::client::trace::Firehose;
 use crate::client::unacked_quota::UnackedQuotas;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
@@ -75,6 +76,7 @@ pub(crate) struct QueueContext {
     pub(super) cold_reads: ColdReads,
     pub(crate) preload: PreloadProgress,
     pub(crate) data_dir: DataDir,
+    pub(crate) outbox_spill: Arc<OutboxSpill>,
     /// Lets threads outside Tokio spawn tasks.
     pub(super) runtime: Option<Handle>,
     pub(super) weak_context: Weak<Self>,
@@ -119,6 +121,7 @@ impl QueueContext {
             queues_to_check: Mutex::default(),
             repairs: RepairSchedule::default(),
             preload: PreloadProgress::default(),
+            outbox_spill: OutboxSpill::new(data_dir.clone()),
             data_dir,
             runtime: Handle::try_current().ok(),
             weak_context: weak_context.clone(),

@@ -13,6 +13,7 @@ use super::context::QueueContext;
 use super::{Deferred, Queue, QueueState, ReadAhead};
 use crate::client::channel_state::ChannelState;
 use crate::client::delivery_memory::MemoryWait;
+use crate::client::outbox::OUTBOX_HIGH_WATER;
 use crate::client::unacked_quota;
 use crate::format::message_ref::MessageRef;
 
@@ -146,11 +147,12 @@ impl Queue {
         ahead: &'a mut Option<Box<ReadAhead>>,
         deferred: &'a mut Deferred,
     ) -> impl FnMut(Offer) -> Pause + 'a {
-        let checked_from_bytes = if context.unacked_quotas.any() {
-            0
-        } else {
-            context.flow.memory.budget.reserve_from_bytes()
-        };
+        let checked_from_bytes =
+            if context.unacked_quotas.any() || context.flow.has_closed_windows() {
+                0
+            } else {
+                context.flow.memory.budget.reserve_from_bytes()
+            };
         move |offer: Offer| {
             if u64::from(offer.bytes) < checked_from_bytes {
                 return self.read_offered(context, offer, ahead, deferred);
@@ -173,17 +175,15 @@ impl Queue {
             return self.read_offered(context, offer, ahead, deferred);
         };
         let (queue, consumer, bytes) = (self.id, offer.consumer, u64::from(offer.bytes));
-        let connection = &channel.connection;
-        if bytes >= context.flow.memory.budget.reserve_from_bytes()
-            && !connection.reserve_delivery(bytes, &mut deferred.reservations)
-        {
-            let wait = MemoryWait {
-                queue,
-                consumer,
-                bytes,
-            };
-            context.flow.wait_for_memory(connection, wait);
-            return Pause::MEMORY;
+        let wait = MemoryWait {
+            queue,
+            consumer,
+            bytes,
+            leader: None,
+        };
+        let pause = reserve_memory(context, channel, wait, deferred);
+        if !pause.is_none() {
+            return pause;
         }
         // The read needs the memory, and must precede the quota slot, which only a delivery frees.
         let read = self.read_offered(context, offer, ahead, deferred);
@@ -197,4 +197,41 @@ impl Queue {
             Pause::TENANT
         }
     }
+}
+
+/// Reserves the memory of a delivery on its consumer's node. Otherwise returns why the consumer must
+/// wait, and has it resumed when that ends.
+fn reserve_memory(
+    context: &QueueContext,
+    channel: &ChannelState,
+    wait: MemoryWait,
+    deferred: &mut Deferred,
+) -> Pause {
+    let connection = &channel.connection;
+    if connection.is_remote() {
+        let has_credit = context
+            .peers()
+            .is_none_or(|peers| peers.take_credit(channel.id, &wait));
+        return if has_credit {
+            Pause::NONE
+        } else {
+            Pause::MEMORY
+        };
+    }
+    if wait.bytes < context.flow.memory.budget.reserve_from_bytes() {
+        return Pause::NONE;
+    }
+    let is_full = || connection.options.outbox.waiting_bytes() > OUTBOX_HIGH_WATER;
+    if is_full() {
+        connection.wait_for_outbox(wait.queue, wait.consumer);
+        // If the outbox has drained before that, its writer does not notify again.
+        if is_full() {
+            return Pause::WINDOW;
+        }
+    }
+    if connection.reserve_delivery(wait.bytes, &mut deferred.reservations) {
+        return Pause::NONE;
+    }
+    context.flow.wait_for_memory(connection, wait);
+    Pause::MEMORY
 }

@@ -4,10 +4,11 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, ConsumerId, EntryId, TimedOut};
 
 use super::Queue;
+use crate::client::delivery_memory::MemoryWait;
 
 /// Receives those events. A standalone node has no implementation.
 ///
-/// The methods are called for a batch or a consumer, never for each message. They may be called
+/// The methods are usually called for a batch or a consumer, not for each message. They may be called
 /// under a queue's lock, so they must not lock a queue.
 pub(crate) trait PeerEvents: Send + Sync {
     /// The statistics of a queue have changed.
@@ -31,6 +32,10 @@ pub(crate) trait PeerEvents: Send + Sync {
 
     /// Returns whether the node of this remote channel reports the receipt of deliveries without acks.
     fn sends_receipts(&self, channel: ChannelId) -> bool;
+
+    /// Takes the credit for a delivery to a remote channel. Without any, requests it and returns false. Only
+    /// large deliveries need this, and all while `FlowControl::has_closed_windows`.
+    fn take_credit(&self, channel: ChannelId, wait: &MemoryWait) -> bool;
 
     /// Deliveries have timed out. Called before they are delivered again.
     fn deliveries_timed_out(&self, queue: QueueId, late: &TimedOut);

@@ -17,6 +17,7 @@ use super::protocol::Wire;
 use super::proxy::publish::RemoteGroup;
 use super::rpc::Leader;
 use crate::client::channel_state::ChannelState;
+use crate::client::delivery_memory::MemoryWait;
 use crate::engine::hooks::ClusterHooks;
 use crate::engine::node_of_id;
 use crate::format::batch::NewMessage;
@@ -52,6 +53,10 @@ impl ClusterHooks for Replication {
 
     fn resume_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
         Self::resume_remote(self, queue, consumer, why);
+    }
+
+    fn grant_credit(&self, leader: NodeId, wait: &MemoryWait) {
+        Self::grant_credit(self, leader, wait);
     }
 
     fn pause_remote_consumers(&self, connection: ConnectionId) {
@@ -187,6 +192,10 @@ impl PeerEvents for Replication {
 
     fn sends_receipts(&self, channel: ChannelId) -> bool {
         self.uses_receipts(node_of_id(channel.0))
+    }
+
+    fn take_credit(&self, channel: ChannelId, wait: &MemoryWait) -> bool {
+        self.take_credit_of(node_of_id(channel.0), channel, wait)
     }
 
     fn deliveries_timed_out(&self, queue: QueueId, late: &TimedOut) {

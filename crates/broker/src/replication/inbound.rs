@@ -46,6 +46,7 @@ impl Service for Replication {
     }
 
     fn drained(&self) {
+        self.use_grants();
         self.remote_channels.resume(self);
     }
 
@@ -62,6 +63,7 @@ impl Service for Replication {
 
     fn session_began(&self, node: NodeId) {
         self.record_session_change(node, false);
+        self.with_window(node, |window| window.reopen());
         self.request_resyncs_from(node);
         self.repeat_lost_messages(node);
     }
@@ -73,6 +75,7 @@ impl Service for Replication {
         self.give_up_remote_batches(node, has_restarted);
         self.held_batches.drop_from(node);
         self.remote_channels.detach_all(self, node);
+        self.forget_credit(node);
     }
 }
 
@@ -133,6 +136,13 @@ impl Replication {
                 };
                 self.on_remote_delivery(from, delivery);
             }
+            Wire::DeliveredBytes(total) => self.on_delivered_bytes(from, total),
+            Wire::DeliveryLimit(limit) => {
+                self.with_window(from, |window| window.raise_limit(limit))
+            }
+            Wire::CreditRequest(credit) => self.on_credit_request(from, credit),
+            Wire::CreditGrant(credit) => self.on_credit_grant(from, credit),
+            Wire::CreditUsed { consumer } => self.on_credit_used(from, consumer),
             Wire::Cancelled { consumer } => {
                 self.attachments.on_cancelled_by(from, ConsumerId(consumer))
             }

@@ -163,6 +163,14 @@ pub(crate) struct AttachRequest {
     pub(super) unacked: Vec<u64>,
 }
 
+/// Bytes of deliveries for one consumer.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Credit {
+    pub(super) queue: QueueId,
+    pub(super) consumer: u64,
+    pub(super) bytes: u32,
+}
+
 /// A request that expects a [`CallResponse`]. Most go to the leader of a queue.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Call {
@@ -495,6 +503,18 @@ pub(super) enum Wire {
         queue: QueueId,
         channel_id: ChannelId,
         ages_ms: Vec<(u64, u64)>,
+    },
+    /// The total bytes that the sender has delivered to the receiver's clients.
+    DeliveredBytes(u64),
+    /// The answer to `DeliveredBytes`: the total up to which deliveries need no further credit.
+    DeliveryLimit(u64),
+    /// To the consumer's node: its next delivery needs this much credit.
+    CreditRequest(Credit),
+    /// To the leader: the memory is reserved until `CreditUsed`.
+    CreditGrant(Credit),
+    /// Follows the deliveries that a `CreditGrant` has allowed, if there were any.
+    CreditUsed {
+        consumer: u64,
     },
 }
 

@@ -9,6 +9,7 @@ impl Replication {
     pub(crate) fn tick_cluster(self: &Arc<Self>) {
         self.tick_epochs();
         self.remote_channels.drop_unused();
+        self.tick_delivery_credit();
         self.remote_channels.resume(self);
         self.release_held_batches();
         self.tick_attachments();

@@ -2,7 +2,8 @@
 //! `broker_core::flow` has the rules.
 //!
 //! Memory is held as a [`Charge`]. Requests that are not admitted wait in the line of their
-//! account, which later requests do not pass. The budget's lock is taken after all others.
+//! account. Only much smaller requests pass the first in a line, and only up to one whole budget, so that
+//! it cannot starve. The budget's lock is taken after all others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -41,7 +42,15 @@ struct Request {
     /// Orders the requests of all accounts.
     ticket: u64,
     bytes: u64,
+    /// The bytes that later requests may still take before this one.
+    passable_bytes: u64,
     granted: oneshot::Sender<Charge>,
+}
+
+impl Request {
+    fn lets_pass(&self, bytes: u64) -> bool {
+        bytes <= self.passable_bytes.min(self.bytes / 2)
+    }
 }
 
 /// Memory that is taken from the [`InFlightBudget`] until this is dropped.
@@ -103,10 +112,22 @@ impl Accounts {
     }
 
     fn admits(&self, account: &Account, bytes: u64) -> bool {
-        !self.is_waiting(account) && self.usage(account, &self.beside_largest()).admits(bytes)
+        let mut line = self.lines.get(account).into_iter().flatten();
+        line.find(|own| !own.granted.is_closed())
+            .is_none_or(|first| first.lets_pass(bytes))
+            && self.usage(account, &self.beside_largest()).admits(bytes)
     }
 
-    /// Charges and returns the oldest request that is first in its line and is admitted now.
+    /// Charges bytes that pass the account's line, if it has one.
+    fn take_out_of_turn(&mut self, account: &Account, bytes: u64) {
+        if let Some(first) = self.lines.get_mut(account).and_then(VecDeque::front_mut) {
+            // A withdrawn request lets anything pass.
+            first.passable_bytes = first.passable_bytes.saturating_sub(bytes);
+        }
+        self.resize(account, 0, bytes);
+    }
+
+    /// Charges and returns the oldest request that is admitted now, and is first in its line or may pass.
     fn grant_next(&mut self) -> Option<(Account, Request)> {
         self.lines.retain(|_, line| {
             while line.front().is_some_and(|own| own.granted.is_closed()) {
@@ -120,11 +141,20 @@ impl Accounts {
         let beside_largest = self.beside_largest();
         let admitted = self.lines.iter().filter_map(|(account, line)| {
             let (first, usage) = (line.front()?, self.usage(account, &beside_largest));
-            usage.admits(first.bytes).then_some((first.ticket, account))
+            let at = line.iter().position(|own| {
+                (own.ticket == first.ticket || first.lets_pass(own.bytes))
+                    && usage.admits(own.bytes)
+            })?;
+            Some((line[at].ticket, account, at))
         });
-        let account = admitted.min()?.1.clone();
-        let request = self.lines.get_mut(&account)?.pop_front()?;
-        self.resize(&account, 0, request.bytes);
+        let (account, at) = admitted
+            .min()
+            .map(|(_, account, at)| (account.clone(), at))?;
+        let request = self.lines.get_mut(&account)?.remove(at)?;
+        match at {
+            0 => self.resize(&account, 0, request.bytes),
+            _ => self.take_out_of_turn(&account, request.bytes),
+        }
         Some((account, request))
     }
 }
@@ -196,7 +226,7 @@ impl InFlightBudget {
         let is_admitted = self.change(|accounts| {
             let is_admitted = accounts.admits(&account, bytes);
             if is_admitted {
-                accounts.resize(&account, 0, bytes);
+                accounts.take_out_of_turn(&account, bytes);
             }
             is_admitted
         });
@@ -221,6 +251,7 @@ impl InFlightBudget {
             line.push_back(Request {
                 ticket: accounts.next_ticket,
                 bytes,
+                passable_bytes: accounts.limit,
                 granted,
             });
         });
@@ -279,7 +310,10 @@ impl Charge {
     /// Returns whether the account has used up its share, so that the holder must not grow.
     pub fn is_scarce(&self) -> bool {
         let (budget, bytes) = (&self.budget, IN_FLIGHT_EXEMPT_BYTES);
-        budget.is_scarce() && !budget.accounts.lock().admits(&self.account, bytes)
+        budget.is_scarce() && {
+            let accounts = budget.accounts.lock();
+            accounts.is_waiting(&self.account) || !accounts.admits(&self.account, bytes)
+        }
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -317,13 +351,25 @@ mod tests {
         let first = budget.try_take(Deliveries, &vhost, 12 * MIB).unwrap();
         let withdrawn = budget.request(Deliveries, &vhost, 12 * MIB);
         let mut second = budget.request(Deliveries, &vhost, 12 * MIB);
-        assert!(budget.try_take(Deliveries, &vhost, 1).is_none());
+        assert!(budget.try_take(Deliveries, &vhost, 7 * MIB).is_none());
         assert_eq!(budget.contended(), [(Deliveries, vhost.clone())]);
         drop(withdrawn);
         assert!(second.try_recv().is_err());
         drop(first);
         assert_eq!(second.try_recv().unwrap().bytes(), 12 * MIB);
         assert!(budget.accounts().is_empty());
+    }
+
+    #[test]
+    fn small_requests_pass_a_large_one_but_cannot_starve_it() {
+        let (budget, vhost) = budget_of_32_mib();
+        let _held = budget.try_take(Deliveries, &vhost, 12 * MIB).unwrap();
+        let _large = budget.request(Deliveries, &vhost, 12 * MIB);
+        for _ in 0..16 {
+            assert!(budget.try_take(Deliveries, &vhost, MIB).is_some());
+            assert!(budget.request(Deliveries, &vhost, MIB).try_recv().is_ok());
+        }
+        assert!(budget.try_take(Deliveries, &vhost, MIB).is_none());
     }
 
     #[test]

@@ -35,6 +35,8 @@ pub(crate) struct QueueLoad {
     /// Whether the list of problems has a poison loop for the queue.
     pub(crate) has_poison_loop: bool,
     pub(crate) max_consumers: Option<u64>,
+    /// Whether a consumer waits for the in-flight budget of its node.
+    pub(crate) waits_for_memory: bool,
     /// The number of channels that the queue blocks. `parked` counts their waiting messages.
     pub(crate) blocked_publishers: usize,
     pub(crate) parked: u64,
@@ -208,6 +210,13 @@ impl QueueLoad {
             return self
                 .diagnose_tenant_limit()
                 .unwrap_or_else(|| self.diagnose_too_few_consumers());
+        }
+        if self.ready > 0 && self.waits_for_memory {
+            return QueueDiagnosis {
+                name: "in_flight_budget",
+                text: "deliveries wait for memory: the in-flight budget of a consumer's node is used up".into(),
+                next_step: Some("see who holds it in the problem in-flight-memory, or raise memory.high_watermark".into()),
+            };
         }
         if self.ready > 0 {
             let free = self

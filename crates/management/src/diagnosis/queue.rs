@@ -197,6 +197,10 @@ fn queue_load(
     let counts = broker.queue_counts(record.id).unwrap_or_default();
     let now_ms = now_ms();
     let consumers = broker.consumers_of(std::slice::from_ref(record));
+    let waits_for_memory = consumers
+        .iter()
+        .filter_map(|own| own.status.as_ref())
+        .any(|own| own.waits_for_memory);
     let consumers = consumers.into_iter().map(|snapshot| {
         let client = clients.get(&snapshot.id);
         let status = snapshot.status.as_ref();
@@ -232,6 +236,7 @@ fn queue_load(
         ready: counts.ready,
         unacked: counts.unacked,
         is_paused: record.paused,
+        waits_for_memory,
         work_limit: view.as_ref().and_then(super::work_queue::diagnose_limit),
         scheduled: view
             .as_ref()

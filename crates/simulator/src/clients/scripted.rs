@@ -48,7 +48,7 @@ impl Script {
 /// Returns the client that does an act.
 pub(crate) fn role_of(act: &Act, queue: Queue) -> Role {
     match act {
-        Act::Publish(_) => Role::Publisher(queue),
+        Act::Publish(_) | Act::PublishLarge => Role::Publisher(queue),
         Act::Get => Role::Poller(queue),
         Act::Consume
         | Act::Settle(_)
@@ -117,6 +117,11 @@ async fn perform(
         Act::Publish(count) => {
             for _ in 0..count {
                 publisher::publish_one(connection, workload, queue).await?;
+            }
+        }
+        Act::PublishLarge => {
+            for bytes in [600_000, 1_600_000, 200_000] {
+                connection.publish(workload.next_id(), bytes, None).await?;
             }
         }
         Act::Forward => {

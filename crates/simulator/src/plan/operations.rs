@@ -21,6 +21,8 @@ const LOG_FILL: usize = 400;
 pub(crate) enum Act {
     /// Publishes this many messages, and does not wait for their confirms.
     Publish(usize),
+    /// Publishes messages that together exceed the delivery window of another node.
+    PublishLarge,
     Get,
     /// Starts a consumer, which holds its deliveries.
     Consume,
@@ -132,6 +134,8 @@ fn messages() -> Vec<Operation> {
         publish("publish-blocked", Queue::Capacity).blocking(),
         publish("commit", Queue::Transactions),
         deliver("deliver", Queue::Work),
+        Operation::new("deliver-with-credit", Queue::Work, Act::Consume)
+            .after(LEADER, Act::PublishLarge),
         deliver("deliver-auto-ack", Queue::AutoAcked),
         deliver("deliver-auto-delete", Queue::AutoDelete),
         deliver("deliver-expiring", Queue::Expiring),

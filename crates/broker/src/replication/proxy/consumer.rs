@@ -528,7 +528,7 @@ impl Replication {
     }
 
     /// Pauses remote consumers after a delivery from another node has filled the outbox to `bytes`.
-    fn pause_for_full_outbox(
+    pub(super) fn pause_for_full_outbox(
         &self,
         session: &ConnectionState,
         (queue, consumer): (Arc<Queue>, ConsumerId),

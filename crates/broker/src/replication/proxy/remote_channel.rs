@@ -45,6 +45,7 @@ impl Outbox for RemoteOutbox {
         let Some(this) = self.replication.upgrade() else {
             return 0;
         };
+        let mut delivered_bytes = 0;
         for outgoing in out {
             let is_sent = match outgoing {
                 Outgoing::Deliver {
@@ -59,6 +60,7 @@ impl Outbox for RemoteOutbox {
                         redelivered: *redelivered,
                         message: *message,
                     };
+                    delivered_bytes += delivery.bytes_max() as u64;
                     let write = |frame: &mut Vec<u8>| delivery.write(frame);
                     this.links
                         .write_session_message(self.to, delivery.bytes_max(), write)
@@ -80,6 +82,9 @@ impl Outbox for RemoteOutbox {
                     "failed to send a delivery to another node: the session has ended"
                 );
             }
+        }
+        if delivered_bytes > 0 {
+            this.record_delivered(self.to, delivered_bytes);
         }
         this.links.waiting_bytes(self.to)
     }
@@ -191,6 +196,10 @@ impl RemoteChannels {
             }
         });
         self.channels.retain(|_, (at, _)| *at != node);
+    }
+
+    pub(super) fn contains(&self, channel: ChannelId) -> bool {
+        self.channels.contains_key(&channel)
     }
 
     /// Drops the channels that no queue refers to. Their nodes do not report every such case: not

@@ -8,7 +8,6 @@ use broker_core::{QueueName, Refusal};
 
 use super::Channel;
 use super::consume::{call_refusal, queue_refusal};
-use crate::client::connection_state::ConnectionState;
 use crate::client::trace::TraceCopy;
 use crate::engine::firehose;
 use crate::format::batch::Blob;
@@ -52,13 +51,18 @@ impl GetResponse {
     }
 }
 
-/// Waits until the connection may be sent the queue's next message.
-async fn wait_for_memory(connection: &ConnectionState, queue: &Queue) -> Option<Charge> {
-    let bytes = queue.with_state(|state| state.machine.next_ready_bytes())??;
-    connection.wait_for_memory(bytes.into()).await.ok()?
-}
-
 impl Channel {
+    /// Waits until the connection may be sent the queue's next message. Without a replica, it assumes
+    /// the queue's average size.
+    async fn wait_for_memory(&self, queue: &Queue) -> Option<Charge> {
+        let next = queue.with_state(|state| state.machine.next_ready_bytes())?;
+        let bytes = next.map(u64::from).or_else(|| {
+            let counts = self.node.engine.cluster()?.counts_at_leader(queue)?;
+            counts.bytes().checked_div(counts.messages())
+        })?;
+        self.state.connection.wait_for_memory(bytes).await.ok()?
+    }
+
     /// Handles `basic.get`. Returns `None` if the queue is empty or paused.
     ///
     /// # Errors
@@ -88,10 +92,11 @@ impl Channel {
             return Err(Refusal::stream(StreamError::Get, &queue.name, &queue.vhost));
         }
         // The HTTP API has a budget of its own.
-        let _memory = if self.node.context().flow.memory.budget.is_scarce()
+        let context = self.node.context();
+        let _memory = if (context.flow.memory.budget.is_scarce() || context.is_remote(&queue))
             && !self.state.connection.is_internal()
         {
-            Box::pin(wait_for_memory(&self.state.connection, &queue)).await
+            Box::pin(self.wait_for_memory(&queue)).await
         } else {
             None
         };

@@ -1,0 +1,158 @@
+//! Keeps the output of slow clients on disk while the in-flight budget is scarce.
+//!
+//! A worker that is busy with a task does not read its socket. Its deliveries cannot be taken back,
+//! because one is half written, and those without acks exist nowhere else. So they move to a file, and
+//! their memory serves other clients.
+//!
+//! All connections share one unnamed file of equal blocks. It is never synced, and is deleted when its
+//! last block is free.
+
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::base::data_dir::DataDir;
+use crate::base::offload;
+use crate::base::open_file::OpenFile;
+
+/// A connection reads one block at a time, which is within what it may always hold.
+const BLOCK_BYTES: usize = 64 << 10;
+/// The most bytes of the file.
+const FILE_BYTES_MAX: u64 = 4 << 30;
+
+/// A node's file of spilled output.
+#[derive(Debug)]
+pub struct OutboxSpill {
+    dir: DataDir,
+    blocks: Mutex<Blocks>,
+}
+
+#[derive(Debug, Default)]
+struct Blocks {
+    file: Option<Arc<OpenFile>>,
+    /// The length of the file, and the offsets of its unused blocks.
+    end: u64,
+    free: Vec<u64>,
+}
+
+/// A part of a connection's output. Dropping it frees its space.
+#[derive(Debug)]
+pub struct SpilledBlock {
+    spill: Arc<OutboxSpill>,
+    offset: u64,
+    len: usize,
+}
+
+impl OutboxSpill {
+    pub(crate) fn new(dir: DataDir) -> Arc<Self> {
+        Arc::new(Self {
+            dir,
+            blocks: Mutex::default(),
+        })
+    }
+
+    /// Writes `output` to the file, and returns its blocks in order. It can wait for the disk.
+    ///
+    /// # Errors
+    /// The file is at its limit, or cannot be written.
+    pub fn write(self: &Arc<Self>, output: &[IoSlice<'_>]) -> io::Result<Vec<SpilledBlock>> {
+        let blocks = self.allocate(output.iter().map(|slice| slice.len()).sum())?;
+        let mut done = 0;
+        for mut rest in output.iter().map(|slice| &slice[..]) {
+            while !rest.is_empty() {
+                let (block, within) = (&blocks[done / BLOCK_BYTES], done % BLOCK_BYTES);
+                let (part, later) = rest.split_at(rest.len().min(block.len - within));
+                self.file()?
+                    .write_all_at(part, block.offset + within as u64)?;
+                (rest, done) = (later, done + part.len());
+            }
+        }
+        Ok(blocks)
+    }
+
+    fn allocate(self: &Arc<Self>, bytes: usize) -> io::Result<Vec<SpilledBlock>> {
+        let mut blocks = self.blocks.lock();
+        if blocks.used_bytes() + bytes as u64 > FILE_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        Ok(Vec::from_iter((0..bytes).step_by(BLOCK_BYTES).map(
+            |start| {
+                let offset = blocks.free.pop().unwrap_or(blocks.end);
+                blocks.end = blocks.end.max(offset + BLOCK_BYTES as u64);
+                SpilledBlock {
+                    spill: self.clone(),
+                    offset,
+                    len: BLOCK_BYTES.min(bytes - start),
+                }
+            },
+        )))
+    }
+
+    /// Returns the file, which stays the same while the caller has a block.
+    fn file(&self) -> io::Result<Arc<OpenFile>> {
+        if let Some(file) = self.blocks.lock().file.clone() {
+            return Ok(file);
+        }
+        let created = Arc::new(self.dir.temporary_file()?);
+        Ok(self.blocks.lock().file.get_or_insert(created).clone())
+    }
+}
+
+impl Blocks {
+    fn used_bytes(&self) -> u64 {
+        self.end - (self.free.len() * BLOCK_BYTES) as u64
+    }
+}
+
+impl SpilledBlock {
+    /// Reads the block. It can wait for the disk.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn read(&self) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; self.len];
+        self.spill.file()?.read_exact_at(&mut bytes, self.offset)?;
+        Ok(bytes)
+    }
+}
+
+impl Drop for SpilledBlock {
+    fn drop(&mut self) {
+        let mut blocks = self.spill.blocks.lock();
+        blocks.free.push(self.offset);
+        if blocks.used_bytes() == 0 {
+            let unused = std::mem::take(&mut *blocks);
+            drop(blocks);
+            offload::blocking(|| drop(unused));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn freed_blocks_are_reused_and_the_last_one_deletes_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let spill = OutboxSpill::new(crate::BrokerOptions::new(dir.path()).open_data_dir());
+        let output = Vec::from_iter((0..150_000u32).map(|nth| (nth % 251) as u8));
+        let write_from = |from| {
+            spill
+                .write(&[&output[from..9], &output[9..]].map(IoSlice::new))
+                .unwrap()
+        };
+        let first = write_from(0);
+        let second = write_from(1);
+        drop(first);
+        let third = write_from(2);
+        assert_eq!(spill.blocks.lock().end, 6 * BLOCK_BYTES as u64);
+        assert!(spill.allocate(FILE_BYTES_MAX as usize).is_err());
+        for (blocks, from) in [(second, 1), (third, 2)] {
+            let read = Vec::from_iter(blocks.iter().flat_map(|block| block.read().unwrap()));
+            assert!(read == output[from..]);
+        }
+        assert!(spill.blocks.lock().file.is_none());
+    }
+}
