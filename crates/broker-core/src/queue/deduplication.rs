@@ -1,7 +1,8 @@
 //! The rules of deduplication.
 //!
-//! A key is *known* while a live message has it, and until its window ends. With `keep: first` a
-//! message with a known key is dropped. With `keep: last` it replaces the older ones that wait.
+//! A key is *known* while a message that can still be delivered has it. If that message is processed,
+//! the key is remembered until its window ends. With `keep: first` a message with a known key is
+//! dropped. Otherwise it replaces the older ones (see `replacement`).
 //!
 //! # Why a failover neither repeats nor loses a message
 //!
@@ -26,7 +27,12 @@ use super::message::State;
 use super::removal::RemovalReason;
 use super::table::TablePosition;
 use super::work_records::{KeyDecisions, UndecidedKey, WorkRecord};
+use crate::time::Timestamp;
 use crate::work_queue::{DeduplicationKeep, KeyHash};
+
+/// An original is sought among this many of the newest messages with its key. Any number of expired
+/// ones can wait behind a backlog.
+const HOLDERS_EXAMINED_MAX: usize = 64;
 
 impl<C: ContentHandle> QueueMachine<C> {
     pub(super) fn keys(&self) -> Option<&KeyIndex> {
@@ -55,14 +61,38 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Returns whether a message must be dropped. `place` is its position if it is in the table.
     pub(super) fn is_duplicate(
         &self,
-        message: (EntryId, Option<TablePosition>),
+        now: Timestamp,
+        (id, place): (EntryId, Option<TablePosition>),
         arrival: &UndecidedKey,
+        is_durable: bool,
     ) -> bool {
+        // A checkpoint may be ahead of the log that is replayed onto it, and know later messages.
+        let is_original = |holder: TablePosition| {
+            place.is_none_or(|place| holder < place)
+                && (!is_durable || self.is_durable(holder))
+                && self.may_be_processed(now, holder)
+        };
         self.keys().is_some_and(|keys| {
+            let mut newest = keys
+                .holders_of(arrival.key)
+                .rev()
+                .take(HOLDERS_EXAMINED_MAX);
             keys.settings.keep == DeduplicationKeep::First
                 && !arrival.is_moved
-                && keys.is_known(arrival.key, message, arrival.arrived_at)
+                && (keys.is_remembered(id, arrival) || newest.any(is_original))
         })
+    }
+
+    /// Returns whether a consumer has this message, or can still get it.
+    fn may_be_processed(&self, now: Timestamp, place: TablePosition) -> bool {
+        let retry_at = self.delayed.as_ref().and_then(|all| all.due_of(place));
+        self.table
+            .get(place)
+            .is_some_and(|message| match message.state {
+                State::Unacked(_) => true,
+                State::Dead(_) => false,
+                _ => !message.expired(now.max(retry_at.unwrap_or(now))),
+            })
     }
 
     /// Returns the messages that an arriving one replaces.
@@ -121,6 +151,9 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Takes its key from a message that is about to be removed, so that it is not remembered.
     pub(super) fn forget_key(&mut self, place: TablePosition) {
+        if self.keys().is_none() {
+            return;
+        }
         let (Some(id), is_durable) = (self.table.id_at(place), self.is_durable(place)) else {
             return;
         };
@@ -163,7 +196,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Applies the rules to the undecided messages, in the order of their arrival.
-    pub(super) fn decide_keys(&mut self, out: &mut Effects<C>) {
+    pub(super) fn decide_keys(&mut self, now: Timestamp, out: &mut Effects<C>) {
         if let Some(keys) = self.keys_mut() {
             // A leader has replayed its whole log.
             keys.absent.clear();
@@ -176,7 +209,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             };
             // One that a consumer has got was accepted by the earlier leader.
             let is_delivered = !self.is_waiting(place);
-            if !is_delivered && self.is_duplicate((id, Some(place)), &arrival) {
+            let is_durable = self.is_durable(place);
+            if !is_delivered && self.is_duplicate(now, (id, Some(place)), &arrival, is_durable) {
                 self.reject_key(id, arrival);
                 self.remove_at(place, RemovalReason::Duplicate, out);
             } else if is_delivered || !arrival.may_be_refused {
@@ -192,9 +226,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     fn remember_undecided(&mut self, id: EntryId, arrival: &UndecidedKey) {
         if let Some(keys) = self.keys_mut() {
             keys.decisions.accept(id);
-            if !arrival.may_be_refused
-                && !keys.is_known(arrival.key, (id, None), arrival.arrived_at)
-            {
+            if !arrival.may_be_refused && !keys.is_remembered(id, arrival) {
                 keys.remember(keys.with_window(id, arrival), id);
             }
         }
@@ -275,7 +307,6 @@ mod tests {
     use super::*;
     use crate::queue::Entry;
     use crate::settings::{QueueKind, QueueSettings};
-    use crate::time::Timestamp;
     use crate::work_queue::{DeduplicationSettings, KeySource, WorkAttributes, WorkSettings};
 
     #[test]

@@ -78,37 +78,29 @@ impl KeyIndex {
     }
 
     /// Returns the live messages with this key, oldest first.
-    pub(super) fn holders_of(&self, key: KeyHash) -> impl Iterator<Item = TablePosition> {
+    pub(super) fn holders_of(
+        &self,
+        key: KeyHash,
+    ) -> impl DoubleEndedIterator<Item = TablePosition> {
         let [first, last] = [0, u64::MAX].map(|number| (key.0[0], TablePosition::numbered(number)));
         let places = self.holders.range(first..=last).map(|(_, place)| *place);
         places.filter(move |place| self.held.get(*place).is_some_and(|held| held.key == key))
     }
 
-    /// Returns whether the key was known when the message `id` arrived. `place` is that message's
-    /// position if it is in the table.
-    pub(super) fn is_known(
-        &self,
-        key: KeyHash,
-        (id, place): (EntryId, Option<TablePosition>),
-        arrived_at: Timestamp,
-    ) -> bool {
-        // A checkpoint may be ahead of the log that is replayed onto it, and know later messages.
-        let is_older = |holder: TablePosition| place.is_none_or(|place| holder < place);
-        self.holders_of(key).next().is_some_and(is_older)
-            || self
-                .remembered
-                .get(key)
-                .is_some_and(|known| known.until > arrived_at && known.origin < id)
+    /// Returns whether the message `id` arrived within the window of an earlier, processed one.
+    pub(super) fn is_remembered(&self, id: EntryId, arrival: &UndecidedKey) -> bool {
+        let known = self.remembered.get(arrival.key);
+        known.is_some_and(|known| known.until > arrival.arrived_at && known.origin < id)
     }
 
     /// Returns the key of a message that is accepted, with its window. A moved message does not
-    /// extend the window of a known key.
+    /// extend the window of a remembered key.
     pub(super) fn with_window(&self, id: EntryId, arrival: &UndecidedKey) -> HeldKey {
         let UndecidedKey {
             key, arrived_at, ..
         } = *arrival;
         let window_ms = self.settings.window_ms;
-        let is_known = arrival.is_moved && self.is_known(key, (id, None), arrived_at);
+        let is_known = arrival.is_moved && self.is_remembered(id, arrival);
         let until = if is_known || window_ms == 0 {
             Timestamp::default()
         } else {

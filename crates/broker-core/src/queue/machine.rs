@@ -229,9 +229,6 @@ impl<C: ContentHandle> QueueMachine<C> {
             let Some(place) = self.next_to_purge() else {
                 break;
             };
-            if self.work.is_some() {
-                self.forget_key(place);
-            }
             self.remove_at(place, RemovalReason::Purged, out);
             purged += 1;
         }
@@ -384,6 +381,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         why: RemovalReason,
         out: &mut Effects<C>,
     ) {
+        if !matches!(why, RemovalReason::Acked | RemovalReason::AutoAcked) {
+            self.forget_key(place);
+        }
         self.unlink_for_removal(place);
         take_history(&mut self.histories, place);
         if let Some((id, message)) = self.table.remove(place) {
@@ -464,6 +464,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         reason: DeathReason,
         out: &mut Effects<C>,
     ) {
+        self.forget_key(place);
         self.unlink_for_removal(place);
         let history = take_history(&mut self.histories, place);
         if let Some((id, message)) = self.table.remove(place) {

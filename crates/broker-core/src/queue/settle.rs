@@ -212,6 +212,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         let (place, hold) = self.find_unacked(channel, id)?;
         let UnackedDelivery { slot, since, .. } = *self.unacked_slab.get(hold);
         self.slots.get_mut(slot).ack_latency.record(now, since);
+        if self.slots.get(slot).is_reservation {
+            // An operator has moved it, and nobody has processed it.
+            self.forget_key(place);
+        }
         self.remove_at(place, RemovalReason::Acked, out);
         self.refresh_slot(slot);
         Some(1)

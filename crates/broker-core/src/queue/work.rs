@@ -171,7 +171,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     #[inline(never)]
     fn catch_up_work(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        self.decide_keys(out);
+        self.decide_keys(now, out);
         self.release_scheduled(now);
         self.work.take_if(|work| work.is_unused());
         let Some(work) = &mut self.work else { return };
@@ -320,7 +320,6 @@ impl<C: ContentHandle> QueueMachine<C> {
             if let Some(place) = self.table.find(*id)
                 && self.is_waiting(place)
             {
-                self.forget_key(place);
                 self.remove_at(place, RemovalReason::DiscardedByOperator, out);
                 removed += 1;
             }

@@ -38,10 +38,12 @@ impl<C: ContentHandle> QueueMachine<C> {
             is_moved: attributes.is_moved,
             may_be_refused: false,
         });
-        let logged = arrival.filter(|_| row.persistent || self.rules.kind != QueueKind::Classic);
+        let is_durable = row.persistent || self.rules.kind != QueueKind::Classic;
+        let logged = arrival.filter(|_| is_durable);
         // While the queue is suspended, it may not know yet that the original has been acked.
         let decidable = arrival.filter(|_| !self.is_suspended);
-        if decidable.is_some_and(|arrival| self.is_duplicate((id, None), &arrival)) {
+        if decidable.is_some_and(|arrival| self.is_duplicate(now, (id, None), &arrival, is_durable))
+        {
             if let Some(arrival) = logged {
                 self.reject_key(id, arrival);
             }

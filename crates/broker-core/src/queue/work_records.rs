@@ -72,7 +72,7 @@ pub struct UndecidedKey {
 /// What a leader has decided about keys. An id of 0 stands for none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyDecisions {
-    /// The messages that have no key after all: they were dropped, refused, discarded or purged.
+    /// The messages that have no key after all: they were refused, or left unprocessed.
     pub forgotten: Vec<EntryId>,
     /// The other messages from this id up to `decided_up_to` are accepted with their keys. Earlier ones are
     /// not, because the decisions about them may have been lost or overtaken.
