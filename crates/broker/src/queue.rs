@@ -622,6 +622,9 @@ impl Queue {
         self.mark_stats_changed(context, state);
         let arrived = std::mem::take(&mut state.arrived);
         let counts = state.machine.counts();
+        if state.machine.remembered_keys() > 0 {
+            context.queues_with_keys.lock().insert(self.id);
+        }
         let index_bytes = state.machine.index_bytes();
         if let Some(growth) = state.memory.set_index_bytes(index_bytes) {
             // Admission control cannot foresee this, and holds back the next publishes.
@@ -635,7 +638,11 @@ impl Queue {
         }
         let size = QueueSize {
             counts: &counts,
-            resident_bytes: state.memory.resident_bytes(),
+            // An empty queue admits a message of any size, whatever keys it remembers.
+            resident_bytes: match counts.messages() {
+                0 => 0,
+                _ => state.memory.resident_bytes(),
+            },
         };
         self.admission
             .size_changed(context, self, now, size, arrived)

@@ -276,7 +276,20 @@ impl<C: ContentHandle> QueueMachine<C> {
         keys.overflowed = 0;
     }
 
-    /// Returns how many keys `deduplication-max-keys` has pushed out since the last call.
+    /// Returns the number of keys that are remembered after their messages have left.
+    #[inline]
+    pub fn remembered_keys(&self) -> u64 {
+        self.keys().map_or(0, |keys| keys.remembered.len() as u64)
+    }
+
+    /// Limits the remembered keys to the queue's share of the memory of its vhost and its node.
+    pub fn set_key_share(&mut self, keys_max: u64) {
+        if let Some(keys) = self.keys_mut() {
+            keys.set_pool_share(keys_max);
+        }
+    }
+
+    /// Returns how many keys a limit has pushed out since the last call.
     pub fn take_overflowed_keys(&mut self) -> u64 {
         self.keys_mut()
             .map_or(0, |keys| std::mem::take(&mut keys.overflowed))

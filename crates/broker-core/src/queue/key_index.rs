@@ -44,6 +44,10 @@ pub(super) struct KeyIndex {
     pub(super) overflowed: u64,
     /// Whether keys that were saved earlier may have been forgotten since.
     pub(super) is_reset: bool,
+    /// The most remembered keys that the queue's own memory limit allows.
+    pub(super) own_share: u64,
+    /// The most that the limits of its vhost and its node allow.
+    pool_share: u64,
     /// The latest time seen. On a follower, that is the arrival of the last message.
     now: Timestamp,
 }
@@ -65,6 +69,8 @@ impl KeyIndex {
             },
             overflowed: 0,
             is_reset: true,
+            own_share: u64::MAX,
+            pool_share: u64::MAX,
             now: Timestamp::default(),
         }
     }
@@ -145,7 +151,17 @@ impl KeyIndex {
     /// Drops up to `work` keys whose windows have ended, and those beyond the limit.
     pub(super) fn trim(&mut self, now: Timestamp, work: u32) {
         self.now = now;
-        self.overflowed += self.remembered.trim(now, self.settings.max_keys, work);
+        let keys_max = self
+            .settings
+            .max_keys
+            .min(self.own_share)
+            .min(self.pool_share);
+        self.overflowed += self.remembered.trim(now, keys_max, work);
+    }
+
+    pub(super) fn set_pool_share(&mut self, keys_max: u64) {
+        self.pool_share = keys_max;
+        self.trim(self.now, 0);
     }
 
     /// Forgets the remembered keys of the messages up to this id.

@@ -115,7 +115,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             had_consumers: false,
             first_new_dead_letter: NO_DEAD_LETTER,
         };
-        machine.set_work_settings(now, settings.work.as_ref());
+        machine.set_work_settings(now, settings);
         machine
     }
 
@@ -172,7 +172,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         self.reset_timeouts();
         self.sync_expiry_heap();
-        self.set_work_settings(now, settings.work.as_ref());
+        self.set_work_settings(now, settings);
     }
 
     /// Suspends or resumes removals by length limit and by time. Suspend while it is unknown which

@@ -22,7 +22,8 @@ use super::superseded::SupersededDeliveries;
 use super::table::TablePosition;
 use super::token_bucket::TokenBucket;
 use super::work_records::{SavedRecords, WorkRecord};
-use crate::settings::QueueKind;
+use crate::flow::remembered_keys_max;
+use crate::settings::{QueueKind, QueueSettings};
 use crate::time::{Millis, Stopwatch, Timestamp};
 use crate::work_queue::{KeyHash, WorkSettings};
 
@@ -104,11 +105,14 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Applies changed settings. A new source of keys starts with an empty index.
-    pub(super) fn set_work_settings(
-        &mut self,
-        now: Timestamp,
-        settings: Option<&Arc<WorkSettings>>,
-    ) {
+    pub(super) fn set_work_settings(&mut self, now: Timestamp, settings: &QueueSettings) {
+        self.set_features(now, settings.work.as_ref());
+        if let Some(keys) = self.keys_mut() {
+            keys.own_share = remembered_keys_max(settings.memory_limit_bytes, &mut []);
+        }
+    }
+
+    fn set_features(&mut self, now: Timestamp, settings: Option<&Arc<WorkSettings>>) {
         if self.work_settings() == settings {
             return;
         }

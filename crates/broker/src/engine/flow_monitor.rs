@@ -85,6 +85,7 @@ impl Engine {
         self.context
             .write_backlog
             .tick(self.context.groups.windows(), is_saturated);
+        self.enforce_key_shares();
         self.enforce_memory_limits(now);
         self.disconnect_stalled_clients();
         self.page_out_near_watermark(0);

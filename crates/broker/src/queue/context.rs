@@ -72,6 +72,8 @@ pub(crate) struct QueueContext {
     pub(crate) holding_dead_letters: Mutex<FxHashSet<QueueId>>,
     /// Queues that are due for `Queue::check_records`.
     pub(crate) queues_to_check: Mutex<BTreeSet<QueueId>>,
+    /// Queues that remember deduplication keys.
+    pub(crate) queues_with_keys: Mutex<BTreeSet<QueueId>>,
     pub(crate) repairs: RepairSchedule,
     pub(super) cold_reads: ColdReads,
     pub(crate) preload: PreloadProgress,
@@ -119,6 +121,7 @@ impl QueueContext {
             observer,
             holding_dead_letters: Mutex::default(),
             queues_to_check: Mutex::default(),
+            queues_with_keys: Mutex::default(),
             repairs: RepairSchedule::default(),
             preload: PreloadProgress::default(),
             outbox_spill: OutboxSpill::new(data_dir.clone()),

@@ -392,7 +392,7 @@ fn log_incident(incident: &Incident) {
         IncidentKind::DeduplicationOverflow { keys } => tracing::warn!(
             %vhost, %queue, keys,
             "forgot deduplication keys before their windows ended; raise deduplication-max-keys or \
-             shorten deduplication-window"
+             the memory limits, or shorten deduplication-window"
         ),
         IncidentKind::StreamUnreadable { offset, end, why } => tracing::error!(
             %vhost, %queue, offset, end, why,

@@ -227,8 +227,8 @@ pub(crate) fn incident(incident: &Incident) -> management_api::Incident {
         },
         IncidentKind::DeduplicationOverflow { keys } => management_api::Incident {
             text: format!(
-                "{} forgotten before the end of the window. Raise deduplication-max-keys, or \
-                 shorten deduplication-window",
+                "{} forgotten before the end of the window. Raise deduplication-max-keys or \
+                 the memory limits, or shorten deduplication-window",
                 counted(keys, "key")
             ),
             ..about
