@@ -59,6 +59,7 @@ mod ready;
 mod recovery;
 mod remembered_keys;
 mod removal;
+mod requeued;
 mod round_robin;
 mod rules;
 mod scheduled;

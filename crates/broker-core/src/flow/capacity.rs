@@ -111,6 +111,8 @@ pub enum FullnessChange {
 pub struct Fullness {
     limits: Option<CapacityLimits>,
     overfull: bool,
+    /// See `set_backlog`.
+    cannot_drain: bool,
     /// The state that was last reported. `reported_at` is the time of that report.
     reported_overfull: bool,
     reported_at: Option<Timestamp>,
@@ -136,6 +138,14 @@ impl Fullness {
     /// Replaces the limits. Call [`Fullness::update`] afterwards.
     pub fn set_limits(&mut self, limits: Option<CapacityLimits>) {
         self.limits = limits;
+    }
+
+    /// Notes the number of ready messages, and the size of the scheduled and delayed ones. If
+    /// consumers have taken all they can and the rest exceeds the resume level, the queue resumes
+    /// below its capacity. Call [`Fullness::update`] afterwards.
+    pub fn set_backlog(&mut self, ready: u64, delayed_bytes: u64, delayed: u64) {
+        let exceeds = |limits: CapacityLimits| !limits.is_under(delayed_bytes, delayed);
+        self.cannot_drain = ready == 0 && self.limits.is_some_and(exceeds);
     }
 
     /// Returns whether new messages must be parked.
@@ -177,9 +187,10 @@ impl Fullness {
             self.set_overfull(now, false);
             return self.report(now);
         };
+        let is_drained = self.cannot_drain && bytes < limits.bytes && messages < limits.messages;
         if !self.overfull && limits.is_over(bytes, messages) {
             self.set_overfull(now, true);
-        } else if self.overfull && limits.is_under(bytes, messages) {
+        } else if self.overfull && (is_drained || limits.is_under(bytes, messages)) {
             self.set_overfull(now, false);
         }
         if !self.has_unreported_change() {
@@ -226,6 +237,21 @@ impl Fullness {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn scheduled_messages_do_not_keep_a_queue_blocked_below_its_capacity() {
+        let mut fullness = Fullness::new(CapacityLimits::of(&settings(100, Some(80))));
+        for (ready, scheduled, is_overfull) in [
+            (16, 85, true),
+            (1, 85, true),
+            (0, 85, false),
+            (0, 101, true),
+        ] {
+            fullness.set_backlog(ready, scheduled, scheduled);
+            fullness.update(Timestamp(1), ready + scheduled, ready + scheduled);
+            assert_eq!(fullness.is_overfull(), is_overfull, "{ready}, {scheduled}");
+        }
+    }
 
     fn settings(capacity: u64, resume: Option<u64>) -> QueueSettings {
         QueueSettings {

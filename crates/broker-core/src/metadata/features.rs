@@ -19,7 +19,7 @@ pub enum Feature {
     MessageAccounting,
     /// Since 0.4.0: work queue arguments without effect are accepted, and the shovels of
     /// 0.2.0 are marked. It precedes the other upgrades, which would hide the origin of the shovels.
-    /// It also enables [`Metadata::has_request_ids`].
+    /// It also enables [`Metadata::has_request_ids`] and [`Metadata::has_revised_work_queues`].
     CompatibleDeclarations,
 }
 
@@ -31,6 +31,12 @@ impl Metadata {
 
     /// Returns whether all nodes know the ids of batches and of deletions, sessions and epochs.
     pub fn has_request_ids(&self) -> bool {
+        self.has_feature(Feature::CompatibleDeclarations)
+    }
+
+    /// Returns whether all nodes know timestamps as delivery times, `deduplication-keep: update`,
+    /// `group-max-length` and the notes in key decisions, and take a feature's keys from one layer.
+    pub fn has_revised_work_queues(&self) -> bool {
         self.has_feature(Feature::CompatibleDeclarations)
     }
 

@@ -78,6 +78,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         let is_held = self.rules.kind == QueueKind::Quorum && self.amounts.unacked.messages > 0;
         // Pending dead letters would be lost only because the broker waits for their targets.
         let is_held = is_held || self.amounts.dead.messages > 0;
+        // No consumer could have fetched a scheduled message.
+        let is_held = is_held || self.scheduled_amount().messages > 0;
         if self.slots.consumer_count() > 0 || self.expiry_reported || is_held {
             return None;
         }

@@ -249,7 +249,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
         may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> DispatchStep {
-        if self.work_settings().is_some() {
+        if self.tracks_messages() {
             return self.dispatch_work(now, out, may_take);
         }
         let Some(head) = self.ready.head() else {

@@ -7,7 +7,6 @@
 //! This is only an index. The messages stay in the ready queue too, which orders them for length
 //! limits and expiry. The machine reports each change of a message's state.
 
-use std::collections::BTreeSet;
 use std::iter;
 
 use hashbrown::HashTable;
@@ -15,7 +14,7 @@ use hashbrown::HashTable;
 use super::handle::ContentHandle;
 use super::message::State;
 use super::position_map::PositionMap;
-use super::ready::merge_sorted;
+use super::requeued::{Rank, RankedPosition, RequeuedMessages};
 use super::table::{MessageTable, TablePosition};
 use crate::work_queue::KeyHash;
 
@@ -30,9 +29,6 @@ const NO_MESSAGE: TablePosition = TablePosition::numbered(u64::MAX);
 
 /// A slab with at most this capacity is kept when its last group has gone.
 const KEPT_GROUPS: usize = 64;
-
-/// The memory of an entry of `Groups::requeued`.
-const REQUEUED_BYTES: usize = 32;
 
 /// A live message's group, and its neighbours while it is in that group's list.
 #[derive(Clone, Copy, Debug)]
@@ -86,7 +82,7 @@ pub(super) struct Groups {
     free: GroupSlot,
     by_key: HashTable<GroupSlot>,
     /// The ready messages that are not in the list of their group, because they became ready later.
-    requeued: BTreeSet<(GroupSlot, TablePosition)>,
+    requeued: RequeuedMessages,
     /// For each level that has offers, in ascending order, the group whose turn it is.
     turns: Vec<(u8, GroupSlot)>,
     offering: u64,
@@ -98,6 +94,7 @@ impl Groups {
     pub(super) fn new<C: ContentHandle>(
         max_in_progress: Option<u32>,
         table: &MessageTable<C>,
+        ranks: &PositionMap<Rank>,
     ) -> Self {
         let mut groups = Self {
             max_in_progress,
@@ -105,13 +102,13 @@ impl Groups {
             slab: vec![Group::new(KeyHash::default())],
             free: KEYLESS,
             by_key: HashTable::new(),
-            requeued: BTreeSet::new(),
+            requeued: RequeuedMessages::default(),
             turns: Vec::new(),
             offering: 0,
             blocked: 0,
         };
         for (place, message) in table.positions() {
-            groups.add(place, KEYLESS, message.state, table);
+            groups.add((place, ranks.get(place)), KEYLESS, message.state, table);
         }
         groups
     }
@@ -136,28 +133,29 @@ impl Groups {
         len: u64,
         table: &MessageTable<C>,
     ) {
-        (0..len).for_each(|later| self.add(first.plus(later), KEYLESS, State::Ready, table));
+        (0..len)
+            .for_each(|later| self.add((first.plus(later), None), KEYLESS, State::Ready, table));
     }
 
     /// Moves a message in this state to the group with this key.
     pub(super) fn assign<C: ContentHandle>(
         &mut self,
-        place: TablePosition,
+        (place, rank): RankedPosition,
         state: State,
         key: KeyHash,
         table: &MessageTable<C>,
     ) {
         if self.key_of(place) != Some(key) {
-            self.on_unlinked(place, state, table);
+            self.on_unlinked((place, rank), state, table);
             self.remove(place);
             let slot = self.find_or_insert(key);
-            self.add(place, slot, state, table);
+            self.add((place, rank), slot, state, table);
         }
     }
 
     fn add<C: ContentHandle>(
         &mut self,
-        place: TablePosition,
+        (place, rank): RankedPosition,
         slot: GroupSlot,
         state: State,
         table: &MessageTable<C>,
@@ -169,9 +167,9 @@ impl Groups {
             next: NO_MESSAGE,
             group: slot,
         };
-        if !state.is_ready() || group.last != NO_MESSAGE && group.last > place {
+        if !state.is_ready() || rank.is_some() || group.last != NO_MESSAGE && group.last > place {
             self.members.insert(place, member);
-            return self.on_linked(place, state, table);
+            return self.on_linked((place, rank), state, table);
         }
         member.previous = std::mem::replace(&mut group.last, place);
         group.ready += 1;
@@ -186,7 +184,7 @@ impl Groups {
     /// Handles a message that has entered this state.
     pub(super) fn on_linked<C: ContentHandle>(
         &mut self,
-        place: TablePosition,
+        (place, rank): RankedPosition,
         state: State,
         table: &MessageTable<C>,
     ) {
@@ -196,7 +194,7 @@ impl Groups {
         let group = &mut self.slab[slot as usize];
         if state.is_ready() {
             group.ready += 1;
-            self.requeued.insert((slot, place));
+            self.requeued.insert(slot, (place, rank));
         } else if is_in_progress(state) {
             group.in_progress += 1;
         }
@@ -206,7 +204,7 @@ impl Groups {
     /// Handles a message that has left this state.
     pub(super) fn on_unlinked<C: ContentHandle>(
         &mut self,
-        place: TablePosition,
+        (place, rank): RankedPosition,
         state: State,
         table: &MessageTable<C>,
     ) {
@@ -223,7 +221,7 @@ impl Groups {
             group.in_progress -= 1;
         } else if state.is_ready() {
             group.ready -= 1;
-            if !self.requeued.remove(&(slot, place)) {
+            if !self.requeued.remove(slot, (place, rank)) {
                 match self.members.get_mut(previous) {
                     Some(member) => member.next = next,
                     None => group.first = next,
@@ -420,25 +418,15 @@ impl Groups {
         if group.ready == 0 {
             return None;
         }
-        Some(
-            self.requeued_of(slot)
-                .next()
-                .map_or(group.first, |place| place.min(group.first)),
-        )
-    }
-
-    fn requeued_of(&self, slot: GroupSlot) -> impl Iterator<Item = TablePosition> {
-        let own = (slot, TablePosition::numbered(0))..(slot, NO_MESSAGE);
-        self.requeued.range(own).map(|(_, place)| *place)
+        let front = (group.first != NO_MESSAGE).then_some(group.first);
+        self.requeued.first(slot, front)
     }
 
     fn ready_of(&self, slot: GroupSlot) -> impl Iterator<Item = TablePosition> {
         let next = |place: &TablePosition| self.members.get(*place).map(|member| member.next);
         let listed = iter::successors(Some(self.slab[slot as usize].first), next);
-        merge_sorted(
-            listed.take_while(|place| *place != NO_MESSAGE),
-            self.requeued_of(slot),
-        )
+        self.requeued
+            .merged_with(slot, listed.take_while(|place| *place != NO_MESSAGE))
     }
 
     pub(super) fn slot_of(&self, place: TablePosition) -> Option<GroupSlot> {
@@ -478,7 +466,7 @@ impl Groups {
         self.members.memory_bytes()
             + self.slab.capacity() * size_of::<Group>()
             + self.by_key.allocation_size()
-            + self.requeued.len() * REQUEUED_BYTES
+            + self.requeued.memory_bytes()
     }
 }
 

@@ -281,8 +281,11 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     fn unlink_ready(&mut self, state: State, level: u8, place: TablePosition) {
+        let rank = self.rank_of(place);
         match self.ready.head() {
-            Some(head) if head.position == place => self.ready.take(head, 1, &self.table),
+            Some(head) if head.position == place && rank.is_none() => {
+                self.ready.take(head, 1, &self.table)
+            }
             _ => {
                 // The FIFO detects stale positions by their state in the table, so the message must
                 // not look ready.
@@ -290,18 +293,21 @@ impl<C: ContentHandle> QueueMachine<C> {
                     message.state = State::Delayed;
                 }
                 self.ready
-                    .remove_out_of_order(state, level, place, &self.table);
+                    .remove_out_of_order(state, level, (place, rank), &self.table);
             }
         }
     }
 
     /// Like `unlink_ready`, for a message whose state in the table has changed already.
     pub(super) fn unlink_ready_position(&mut self, state: State, level: u8, place: TablePosition) {
+        let rank = self.rank_of(place);
         match self.ready.head() {
-            Some(head) if head.position == place => self.ready.take(head, 1, &self.table),
+            Some(head) if head.position == place && rank.is_none() => {
+                self.ready.take(head, 1, &self.table)
+            }
             _ => self
                 .ready
-                .remove_out_of_order(state, level, place, &self.table),
+                .remove_out_of_order(state, level, (place, rank), &self.table),
         }
     }
 
@@ -332,8 +338,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.amounts.ready.add(message.bytes);
         let (level, expires_at) = (message.level, message.expires_at());
         self.track_expiry(place, expires_at);
+        let rank = self.rank_of(place);
         match state {
-            State::Requeued => self.ready.requeue(level, place),
+            State::Requeued => self.ready.requeue(level, (place, rank)),
             _ => self.ready.push_returned(place),
         }
         self.on_linked(place, state);

@@ -10,7 +10,7 @@ use crate::time::Timestamp;
 pub(super) enum State {
     /// Ready, and either never delivered or restored. It is in the FIFO of its level.
     Ready,
-    /// Ready at its original position, after a requeue in a classic queue or after its delivery time.
+    /// Ready at its original position after a requeue in a classic queue, or at its rank.
     Requeued,
     /// Ready again, ahead of all levels (quorum queues).
     Returned,

@@ -7,16 +7,20 @@
 //! This module stores table positions, not messages. A position is *stale* if its message has left
 //! the FIFO out of order. For the FIFO of a level, the message's state in the table shows that.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use super::handle::ContentHandle;
 use super::message::State;
+use super::requeued::{NONE_REQUEUED, RankedPosition, RequeuedMessages};
 use super::table::{MessageTable, TablePosition};
 
 /// Capacity, in runs, that an emptied FIFO keeps.
 const KEPT_RUNS: usize = 8;
 /// Up to this many stale positions do not justify a pass over the FIFO.
 const KEPT_STALE: u64 = 16;
+
+/// The number of a level's only FIFO in its [`RequeuedMessages`].
+const LEVEL_FIFO: u32 = 0;
 
 /// A run of consecutive table positions.
 #[derive(Clone, Copy, Debug)]
@@ -152,19 +156,6 @@ impl Fifo {
     }
 }
 
-/// Merges two ascending sequences of positions.
-pub(super) fn merge_sorted(
-    one: impl Iterator<Item = TablePosition>,
-    other: impl Iterator<Item = TablePosition>,
-) -> impl Iterator<Item = TablePosition> {
-    let (mut one, mut other) = (one.peekable(), other.peekable());
-    std::iter::from_fn(move || {
-        let bound = other.peek().copied();
-        one.next_if(|place| bound.is_none_or(|bound| *place < bound))
-            .or_else(|| other.next())
-    })
-}
-
 /// The staleness test for the FIFO of a level. It relies on no message entering that FIFO twice.
 fn is_stale_in_level<C: ContentHandle>(table: &MessageTable<C>) -> impl Fn(TablePosition) -> bool {
     |place| {
@@ -219,9 +210,8 @@ impl ReturnedFifo {
 struct PriorityLevel {
     priority: u8,
     fifo: Fifo,
-    /// The requeued messages of a classic queue, and the scheduled ones that are due. They are usually
-    /// older than the front of the FIFO, which has moved past them.
-    requeued: BTreeSet<TablePosition>,
+    /// The requeued messages of a classic queue, and those with a rank. Allocated on first use.
+    requeued: Option<Box<RequeuedMessages>>,
 }
 
 /// The structure that holds a head.
@@ -280,7 +270,7 @@ impl ReadyQueue {
             let level = PriorityLevel {
                 priority,
                 fifo: Fifo::default(),
-                requeued: BTreeSet::new(),
+                requeued: None,
             };
             // Most queues have a single level.
             self.levels.reserve_exact(1);
@@ -297,9 +287,10 @@ impl ReadyQueue {
             .push_run(PositionRun { first, len });
     }
 
-    /// Puts a message back at its original position.
-    pub(super) fn requeue(&mut self, priority: u8, place: TablePosition) {
-        self.level(priority).requeued.insert(place);
+    /// Puts a message back at its original position, or at its rank.
+    pub(super) fn requeue(&mut self, priority: u8, message: RankedPosition) {
+        let requeued = self.level(priority).requeued.get_or_insert_default();
+        requeued.insert(LEVEL_FIFO, message);
     }
 
     /// Puts a message ahead of all levels, behind the messages that were returned before it.
@@ -353,7 +344,8 @@ impl ReadyQueue {
         let levels = self.levels.iter().flat_map(|level| {
             let is_stale = is_stale_in_level(table);
             let in_line = level.fifo.iter().filter(move |place| !is_stale(*place));
-            merge_sorted(in_line, level.requeued.iter().copied())
+            let requeued = level.requeued.as_deref().unwrap_or(&NONE_REQUEUED);
+            requeued.merged_with(LEVEL_FIFO, in_line)
         });
         returned.chain(levels)
     }
@@ -372,7 +364,7 @@ impl ReadyQueue {
     #[inline]
     pub(super) fn contiguous_len(&self, head: Head) -> u64 {
         match head.source {
-            HeadSource::Fifo(at) if self.levels[at].requeued.is_empty() => {
+            HeadSource::Fifo(at) if self.levels[at].requeued_len() == 0 => {
                 self.levels[at].fifo.contiguous_len()
             }
             _ => 1,
@@ -380,7 +372,7 @@ impl ReadyQueue {
     }
 
     /// Removes between 1 and `contiguous_len` messages starting at `head`, whatever their state in
-    /// the table is by now.
+    /// the table is by now. A message with a rank needs `remove_out_of_order`.
     #[inline]
     pub(super) fn take<C: ContentHandle>(
         &mut self,
@@ -395,7 +387,7 @@ impl ReadyQueue {
                 }
             }
             HeadSource::Requeued(at) => {
-                self.levels[at].requeued.pop_first();
+                self.levels[at].remove_requeued((head.position, None));
             }
             HeadSource::Fifo(at) => self.levels[at].fifo.pop(messages, is_stale_in_level(table)),
         }
@@ -407,7 +399,7 @@ impl ReadyQueue {
         &mut self,
         state: State,
         priority: u8,
-        place: TablePosition,
+        (place, rank): RankedPosition,
         table: &MessageTable<C>,
     ) {
         match state {
@@ -421,7 +413,7 @@ impl ReadyQueue {
                 }
             }
             State::Requeued => {
-                self.level(priority).requeued.remove(&place);
+                self.level(priority).remove_requeued((place, rank));
             }
             State::Delayed | State::Scheduled | State::Unacked(_) | State::Dead(_) => {}
         }
@@ -439,7 +431,7 @@ impl ReadyQueue {
         let counted = self.levels.iter().map(|level| {
             (
                 level.priority,
-                level.fifo.len() + level.requeued.len() as u64,
+                level.fifo.len() + level.requeued_len() as u64,
             )
         });
         counted.filter(|(_, messages)| *messages > 0)
@@ -447,7 +439,7 @@ impl ReadyQueue {
 
     pub(super) fn memory_bytes(&self) -> usize {
         let lines = self.levels.iter().map(|level| {
-            let requeued = level.requeued.len() * 2 * size_of::<TablePosition>();
+            let requeued = level.requeued.as_ref().map_or(0, |own| own.memory_bytes());
             level.fifo.memory_bytes() + requeued + size_of::<PriorityLevel>()
         });
         let returned = self.returned.as_ref();
@@ -456,24 +448,28 @@ impl ReadyQueue {
 }
 
 impl PriorityLevel {
+    #[inline]
+    fn requeued_len(&self) -> usize {
+        self.requeued.as_ref().map_or(0, |requeued| requeued.len())
+    }
+
+    fn remove_requeued(&mut self, message: RankedPosition) {
+        if let Some(requeued) = &mut self.requeued {
+            requeued.remove(LEVEL_FIFO, message);
+        }
+    }
+
     fn head(&self, at: usize) -> Option<Head> {
         let in_line = self.fifo.front();
-        let Some(requeued) = self.requeued.first().copied() else {
-            return Some(Head {
-                position: in_line?,
-                source: HeadSource::Fifo(at),
-            });
+        let position = match &self.requeued {
+            None => in_line?,
+            Some(requeued) => requeued.first(LEVEL_FIFO, in_line)?,
         };
-        match in_line {
-            // A requeued message is newer than the front of the FIFO only if it left it out of order.
-            Some(place) if place < requeued => Some(Head {
-                position: place,
-                source: HeadSource::Fifo(at),
-            }),
-            _ => Some(Head {
-                position: requeued,
-                source: HeadSource::Requeued(at),
-            }),
-        }
+        let source = if in_line == Some(position) {
+            HeadSource::Fifo(at)
+        } else {
+            HeadSource::Requeued(at)
+        };
+        Some(Head { position, source })
     }
 }

@@ -40,9 +40,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let (mut settled, mut rest) = (0, ids);
         while let Some(id) = rest.first() {
             let done = match how {
-                Settlement::Ack if self.work_settings().is_some() => {
-                    self.ack_one(now, channel, *id, out)
-                }
+                Settlement::Ack if self.tracks_messages() => self.ack_one(now, channel, *id, out),
                 Settlement::Ack => self.ack(now, channel, rest, out),
                 Settlement::AutoAck => self.find_unacked(channel, *id).map(|(place, hold)| {
                     let slot = self.unacked_slab.get(hold).slot;

@@ -16,7 +16,9 @@ use super::handle::ContentHandle;
 use super::key_index::KeyIndex;
 use super::machine::QueueMachine;
 use super::message::State;
+use super::position_map::PositionMap;
 use super::removal::RemovalReason;
+use super::requeued::Rank;
 use super::scheduled::ScheduledMessages;
 use super::superseded::SupersededDeliveries;
 use super::table::TablePosition;
@@ -34,6 +36,8 @@ const KEY_SWEEP_DELAY: Millis = Millis(1_000);
 pub(super) struct WorkState {
     pub(super) settings: Option<Arc<WorkSettings>>,
     pub(super) scheduled: ScheduledMessages,
+    /// A rank changes only while its message is unlinked.
+    pub(super) ranks: PositionMap<Rank>,
     pub(super) groups: Option<Groups>,
     pub(super) keys: Option<KeyIndex>,
     pub(super) bucket: Option<TokenBucket>,
@@ -66,8 +70,12 @@ impl WorkState {
         self.throttled.on_clock_jump(now);
     }
 
+    fn tracks_messages(&self) -> bool {
+        self.settings.is_some() || self.ranks.len() > 0
+    }
+
     fn is_unused(&self) -> bool {
-        self.settings.is_none() && self.scheduled.next().is_none() && self.departed.is_empty()
+        !self.tracks_messages() && self.scheduled.next().is_none() && self.departed.is_empty()
     }
 }
 
@@ -76,6 +84,14 @@ impl<C: ContentHandle> QueueMachine<C> {
     #[inline]
     pub fn has_work_state(&self) -> bool {
         self.work.is_some()
+    }
+
+    /// Returns whether deliveries and acks must update the indexes, and so cannot be batched.
+    #[inline]
+    pub(super) fn tracks_messages(&self) -> bool {
+        self.work
+            .as_ref()
+            .is_some_and(|work| work.tracks_messages())
     }
 
     /// Keeps the delivery rate independent of the wall clock. The driver calls it before other calls,
@@ -126,7 +142,8 @@ impl<C: ContentHandle> QueueMachine<C> {
                 .as_ref()
                 .is_some_and(|old| old.source == wanted.source);
             let kept = work.groups.take().filter(|_| is_same);
-            let mut groups = kept.unwrap_or_else(|| Groups::new(wanted.max_unacked, &self.table));
+            let mut groups =
+                kept.unwrap_or_else(|| Groups::new(wanted.max_unacked, &self.table, &work.ranks));
             groups.set_limit(wanted.max_unacked, &self.table);
             groups
         });
@@ -200,13 +217,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         };
         message.state = State::Scheduled;
         self.amounts.delayed.add(message.bytes);
-        self.work
-            .get_or_insert_default()
-            .scheduled
-            .insert(place, due, message.bytes);
+        let work = self.work.get_or_insert_default();
+        work.ranks.remove(place);
+        work.scheduled.insert(place, due, message.bytes);
     }
 
-    /// Makes the scheduled messages ready that are due. Each takes the place that its arrival gave it.
+    /// Makes the scheduled messages ready that are due.
     fn release_scheduled(&mut self, now: Timestamp) {
         for _ in 0..WORK_PER_CALL_MAX {
             let next = self.work.as_ref().and_then(|work| work.scheduled.next());
@@ -221,6 +237,8 @@ impl<C: ContentHandle> QueueMachine<C> {
                 message.set_expiry(now + Millis(1));
             }
             self.mark_ready_as(place, State::Requeued);
+            // A consumer has the whole of `expires` to fetch it.
+            self.touch(now);
         }
     }
 
@@ -236,11 +254,38 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     // --- Changes of one message. ---
 
+    #[inline]
+    pub(super) fn rank_of(&self, place: TablePosition) -> Option<Rank> {
+        self.work.as_ref()?.ranks.get(place)
+    }
+
+    /// Gives a message a rank, unless it has one or is scheduled.
+    pub(super) fn assign_rank(&mut self, place: TablePosition, rank: Rank) {
+        let message = self.table.get(place).map(|own| (own.state, own.bytes));
+        let Some((state, bytes)) = message.filter(|_| self.rank_of(place).is_none()) else {
+            return;
+        };
+        match state {
+            State::Scheduled => {}
+            State::Ready | State::Requeued => {
+                self.unlink(place);
+                self.work.get_or_insert_default().ranks.insert(place, rank);
+                self.mark_ready_as(place, State::Requeued);
+            }
+            State::Returned | State::Delayed | State::Unacked(_) | State::Dead(_) => {
+                self.on_unlinked(place, state, bytes);
+                self.work.get_or_insert_default().ranks.insert(place, rank);
+                self.on_linked(place, state);
+            }
+        }
+    }
+
     pub(super) fn assign_group(&mut self, place: TablePosition, key: KeyHash) {
+        let rank = self.rank_of(place);
         if let Some(groups) = self.work.as_mut().and_then(|work| work.groups.as_mut())
             && let Some(state) = self.table.get(place).map(|message| message.state)
         {
-            groups.assign(place, state, key, &self.table);
+            groups.assign((place, rank), state, key, &self.table);
         }
     }
 
@@ -255,8 +300,10 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Updates the indexes for a message that has entered this state.
     #[inline]
     pub(super) fn on_linked(&mut self, place: TablePosition, state: State) {
-        if let Some(groups) = self.work.as_mut().and_then(|work| work.groups.as_mut()) {
-            groups.on_linked(place, state, &self.table);
+        if let Some(work) = &mut self.work
+            && let Some(groups) = &mut work.groups
+        {
+            groups.on_linked((place, work.ranks.get(place)), state, &self.table);
         }
     }
 
@@ -265,10 +312,20 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub(super) fn on_unlinked(&mut self, place: TablePosition, state: State, bytes: u32) {
         let Some(work) = &mut self.work else { return };
         if state == State::Scheduled {
+            if let Some((due, origin)) = work.scheduled.due_of(place).zip(self.table.id_at(place)) {
+                work.ranks.insert(
+                    place,
+                    Rank {
+                        due,
+                        before: place,
+                        origin,
+                    },
+                );
+            }
             work.scheduled.remove(place, bytes);
         }
         if let Some(groups) = &mut work.groups {
-            groups.on_unlinked(place, state, &self.table);
+            groups.on_unlinked((place, work.ranks.get(place)), state, &self.table);
         }
     }
 
@@ -284,6 +341,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Removes an unlinked message from the indexes. `origin` is its id if it is durable.
     pub(super) fn on_removed(&mut self, place: TablePosition, origin: Option<EntryId>) {
         let Some(work) = &mut self.work else { return };
+        work.ranks.remove(place);
         if let Some(groups) = &mut work.groups {
             groups.remove(place);
         }

@@ -11,6 +11,7 @@ use super::handle::ContentHandle;
 use super::key_index::HeldKey;
 use super::machine::QueueMachine;
 use super::message::State;
+use super::requeued::Rank;
 use super::table::TablePosition;
 use super::work::WorkState;
 use crate::time::Timestamp;
@@ -116,6 +117,9 @@ impl WorkState {
         if let Some(due) = self.scheduled.due_of(place) {
             visit(WorkRecord::Scheduled { id, due });
         }
+        if let Some(Rank { due, .. }) = self.ranks.get(place) {
+            visit(WorkRecord::Scheduled { id, due });
+        }
         let Some(keys) = &self.keys else { return };
         if let Some(HeldKey { key, until }) = keys.held_by(place) {
             visit(WorkRecord::Keyed { id, key, until });
@@ -169,7 +173,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         };
         match record {
             WorkRecord::Grouped { group, .. } => self.assign_group(place, group),
-            WorkRecord::Scheduled { due, .. } => {
+            WorkRecord::Scheduled { id, due } => {
                 // In any other state it has been due already.
                 if self
                     .table
@@ -177,6 +181,15 @@ impl<C: ContentHandle> QueueMachine<C> {
                     .is_some_and(|message| message.state == State::Ready)
                 {
                     self.schedule(place, due);
+                } else {
+                    self.assign_rank(
+                        place,
+                        Rank {
+                            due,
+                            before: place,
+                            origin: id,
+                        },
+                    );
                 }
             }
             WorkRecord::Keyed { id, key, until } => {
@@ -305,6 +318,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             let grouped = work.groups.as_ref().map_or(0, |_| self.counts().messages());
             grouped
                 + work.scheduled.amount().messages
+                + work.ranks.len() as u64
                 + work.keys.as_ref().map_or(0, |keys| keys.len() as u64)
         })
     }

@@ -7,6 +7,9 @@ use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use crate::time::{Stopwatch, Timestamp};
 
+/// The memory of a rank, with its entry in the ready queue.
+const RANKED_BYTES: usize = 104;
+
 /// The counters of the work queue features. Those of a feature that is not in use are 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WorkCounts {
@@ -137,7 +140,8 @@ impl<C: ContentHandle> QueueMachine<C> {
                 .as_ref()
                 .filter(|keys| keys.len() > 0)
                 .map_or(0, |keys| keys.memory_bytes());
-            (work.scheduled.memory_bytes() + groups + keys) as u64
+            let ranks = work.ranks.len() * RANKED_BYTES;
+            (work.scheduled.memory_bytes() + ranks + groups + keys) as u64
         })
     }
 }

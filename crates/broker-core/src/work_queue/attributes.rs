@@ -53,11 +53,16 @@ impl WorkAttributes {
 /// Returns the time in a message's [`DELIVERY_TIME_HEADER`], if it has that header.
 ///
 /// # Errors
-/// The name of the header's type, if that is not an integer.
+/// The name of the header's type, if that is neither an integer nor a timestamp.
 pub fn delivery_time(properties: Properties<'_>) -> Result<Option<Timestamp>, &'static str> {
     let Some(value) = properties.header(DELIVERY_TIME_HEADER) else {
         return Ok(None);
     };
+    if let Value::Timestamp(seconds) = value {
+        return Ok(Some(Timestamp(
+            seconds.saturating_mul(1_000).min(i64::MAX as u64),
+        )));
+    }
     let ms = value.as_i64().ok_or_else(|| value.type_name())?;
     Ok(Some(Timestamp(u64::try_from(ms).unwrap_or(0))))
 }
@@ -152,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_integer_is_a_delivery_time() {
+    fn only_an_integer_or_a_timestamp_is_a_delivery_time() {
         let time = |value| {
             delivery_time(Properties::trusted(&with_header(
                 DELIVERY_TIME_HEADER,
@@ -161,6 +166,7 @@ mod tests {
         };
         assert_eq!(time(Value::I64(5)), Ok(Some(Timestamp(5))));
         assert_eq!(time(Value::I64(-5)), Ok(Some(Timestamp(0))));
+        assert_eq!(time(Value::Timestamp(5)), Ok(Some(Timestamp(5_000))));
         assert_eq!(time("5".into()), Err("longstr"));
         assert_eq!(delivery_time(Properties::trusted(&[0, 0])), Ok(None));
     }

@@ -152,7 +152,7 @@ pub(super) struct DeadLetter<'a> {
 
 impl<'a> DeadLetter<'a> {
     /// Returns `None` if the message cannot be read, or its headers cannot be changed.
-    fn new(engine: &Engine, queue: &Queue, job: &'a DeadLetterJob) -> Option<Self> {
+    fn new(queue: &Queue, job: &'a DeadLetterJob) -> Option<Self> {
         let blob = job.loaded.as_ref()?.blob()?;
         let death = Death {
             queue: queue.name.as_str(),
@@ -165,32 +165,18 @@ impl<'a> DeadLetter<'a> {
         };
         let original = Properties::trusted(blob.properties);
         let properties = dead_letter::record_death(original, blob.dead_lettered, &death).ok()?;
-        Some(Self::with_properties(engine, job, blob, properties))
+        Some(Self::with_properties(job, blob, properties))
     }
 
     /// Like [`DeadLetter::new`], but leaves headers that cannot be changed as they are.
-    pub(super) fn with_any_headers(
-        engine: &Engine,
-        queue: &Queue,
-        job: &'a DeadLetterJob,
-    ) -> Option<Self> {
-        Self::new(engine, queue, job).or_else(|| {
+    pub(super) fn with_any_headers(queue: &Queue, job: &'a DeadLetterJob) -> Option<Self> {
+        Self::new(queue, job).or_else(|| {
             let blob = job.loaded.as_ref()?.blob()?;
-            Some(Self::with_properties(
-                engine,
-                job,
-                blob,
-                blob.properties.to_vec(),
-            ))
+            Some(Self::with_properties(job, blob, blob.properties.to_vec()))
         })
     }
 
-    fn with_properties(
-        engine: &Engine,
-        job: &DeadLetterJob,
-        blob: Blob<'a>,
-        properties: Vec<u8>,
-    ) -> Self {
+    fn with_properties(job: &DeadLetterJob, blob: Blob<'a>, properties: Vec<u8>) -> Self {
         let parsed = Properties::trusted(&properties);
         let (scan, headers) = (parsed.scan(), parsed.headers());
         let meta = EntryMeta {
@@ -201,7 +187,8 @@ impl<'a> DeadLetter<'a> {
             // rabbitmq: the delivery counts survive dead-lettering.
             delivery_count: job.delivery_count,
             acquired_count: job.acquired_count,
-            has_delivery_time: engine.has_delivery_time(parsed),
+            // The time was meant for the queue that it has left.
+            has_delivery_time: false,
             is_moved: true,
         };
         Self {
@@ -232,7 +219,7 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
     let record = record.ok_or(DeadLetterFailure::NoRoute)?;
     let exchange = record.settings.dead_letter_exchange.as_ref();
     let exchange = exchange.ok_or(DeadLetterFailure::ExchangeMissing)?;
-    let letter = DeadLetter::new(engine, queue, job).ok_or(DeadLetterFailure::Unreadable)?;
+    let letter = DeadLetter::new(queue, job).ok_or(DeadLetterFailure::Unreadable)?;
     // rabbitmq docs: dead letter exchanges, routing
     let new_key = record.dead_letter_routing_key().map(routing_key::truncated);
     let message = NewMessage {

@@ -189,8 +189,11 @@ impl Engine {
 
     /// Returns whether a message with these properties is scheduled by the queues that it enters.
     pub(crate) fn has_delivery_time(&self, properties: Properties<'_>) -> bool {
-        properties.header(DELIVERY_TIME_HEADER).is_some()
-            && self.metadata.read().has_feature(Feature::MessageAccounting)
+        match properties.header(DELIVERY_TIME_HEADER) {
+            None => false,
+            Some(amqp::Value::Timestamp(_)) => self.metadata.read().has_revised_work_queues(),
+            Some(_) => self.metadata.read().has_feature(Feature::MessageAccounting),
+        }
     }
 
     /// Returns the queues of a replica group.

@@ -520,6 +520,9 @@ impl AdmissionControl {
             .memory
             .update(resident_bytes, state.estimate.in_flight().memory_bytes);
         state.estimate.set_local(counts.messages(), counts.bytes());
+        state
+            .fullness
+            .set_backlog(counts.ready, counts.delayed_bytes, counts.delayed);
         if let Some(charge) = &mut state.disk_charge {
             charge.size_changed(counts, arrived.memory_bytes);
         }
@@ -553,6 +556,21 @@ impl AdmissionControl {
         if let Some((messages, bytes)) = size {
             state.estimate.set_remote(messages, bytes);
         }
+        self.update_fullness(context, queue, now, &mut state);
+    }
+
+    /// Takes the scheduled and delayed messages of a queue on another node from its statistics.
+    pub(crate) fn remote_counts_changed(
+        &self,
+        context: &QueueContext,
+        queue: &Queue,
+        now: Timestamp,
+        counts: &QueueCounts,
+    ) {
+        let mut state = self.state();
+        state
+            .fullness
+            .set_backlog(counts.ready, counts.delayed_bytes, counts.delayed);
         self.update_fullness(context, queue, now, &mut state);
     }
 

@@ -16,17 +16,19 @@ const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
 
 impl Queue {
     /// Starts a deletion if the `if-unused` and `if-empty` conditions are met. The queue then
-    /// accepts no new consumers. Returns the ready messages and the consumers.
+    /// accepts no new consumers. Returns the ready messages and the consumers. For `if-empty`, the
+    /// scheduled and delayed messages count too.
     pub(crate) fn begin_deletion_if(&self, unused: bool, empty: bool) -> (u64, u64) {
         let Some(mut state) = self.lock() else {
             return self.declare_ok_counts();
         };
         let counts = state.machine.counts();
-        if (!unused || counts.consumers == 0) && (!empty || counts.ready == 0) {
+        let messages = counts.ready + if empty { counts.delayed } else { 0 };
+        if (!unused || counts.consumers == 0) && (!empty || messages == 0) {
             state.mark_deleting(clock::now());
             state.is_deleting_if_empty |= empty;
         }
-        (counts.ready, counts.consumers)
+        (messages, counts.consumers)
     }
 
     /// Makes a pending deletion last until it is cancelled, because a cluster may apply it at any time.

@@ -30,7 +30,7 @@ use self::announced::{Announced, AnyAnnounced, OnPeerDown};
 use self::clocks::ClockMonitor;
 use self::latency::LatencyMonitor;
 use self::queue_balance::RemoteBalances;
-use self::queue_depth::{SentDepths, on_queue_depth};
+use self::queue_depth::{SentDepths, on_queue_depth, on_queue_stats};
 use self::queue_stats::RemoteStats;
 use self::shared_settings::SettingValues;
 use self::stream_activity::{StreamReporter, forget_stream_consumers, on_stream_reports};
@@ -180,6 +180,9 @@ impl Gossip {
                 self.stats.receive(from, &rows);
                 let queues = rows.iter().map(|(queue, ..)| *queue);
                 engine.context.changes.record(queues);
+                for (queue, ..) in &rows {
+                    on_queue_stats(host, &self.stats, *queue);
+                }
             }
             Wire::TimeAtPrefetch(rows) => self.stats.receive_time_at_prefetch(from, rows),
             Wire::QueueBalances(rows) => self.balances.receive(from, rows),

@@ -277,8 +277,18 @@ impl Message<'_> {
             u32::from(expires) + u32::from(stage.entrance == Entrance::DelayedExchange)
         });
         let mut earliest = self.published.at + DELAY * delays.sum();
+        // A scheduled message that a length limit dead-letters is not scheduled again.
+        let copies = self
+            .timeline
+            .queues
+            .copies_of(self.published.message)
+            .iter();
+        let mut steps = copies.flat_map(|copy| &copy.steps);
+        let has_overflowed =
+            steps.any(|seen| seen.step == CopyStep::Died(RemovalReason::MaxLength));
         // The time of a transaction's message counts from before its commit. The prober gives none.
         if self.pipeline.stages[0].has(Setting::Scheduled)
+            && !has_overflowed
             && !self.timeline.connection(self.published).is_prober()
         {
             earliest = earliest.max(self.entries[0].at + scheduled_delay(self.published.message));

@@ -11,6 +11,7 @@ use cluster::NodeId;
 use parking_lot::Mutex;
 
 use super::Host;
+use super::queue_stats::RemoteStats;
 use crate::base::clock;
 use crate::engine::Engine;
 use crate::format::batch::{BatchCommand, BatchCommands, Blob};
@@ -139,6 +140,21 @@ pub(crate) fn on_remote_batch_completed(engine: &Engine, payload: &[u8]) {
                 .remote_size_changed(&engine.context, &queue, clock::now(), None, load);
             engine.release_parked(&queue);
         }
+    }
+}
+
+/// Passes new statistics of a queue without a local replica to its admission control.
+pub(super) fn on_queue_stats(host: &impl Host, stats: &RemoteStats, queue: QueueId) {
+    let engine = host.engine();
+    if let Some(queue) = engine.context.queue(queue)
+        && !queue.admission.is_unrestricted()
+        && !host.has_replica(engine.node_id(), queue.driver)
+        && let Some((counts, ..)) = stats.reported_by(host.queue_leader(&queue), &queue)
+    {
+        queue
+            .admission
+            .remote_counts_changed(&engine.context, &queue, clock::now(), &counts);
+        engine.release_parked(&queue);
     }
 }
 
