@@ -59,6 +59,7 @@ mod ready;
 mod recovery;
 mod remembered_keys;
 mod removal;
+mod replacement;
 mod requeued;
 mod round_robin;
 mod rules;
@@ -72,6 +73,7 @@ mod unacked;
 mod work;
 mod work_dispatch;
 mod work_enqueue;
+mod work_notes;
 mod work_records;
 mod work_view;
 
@@ -99,6 +101,7 @@ pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, E
 pub use handle::{ContentHandle, PackedHandle};
 pub use machine::QueueMachine;
 pub use removal::{MessageBalance, RemovalCounts, RemovalReason};
+pub use work_notes::WorkNote;
 pub use work_records::{KeyDecisions, UndecidedKey, WorkRecord};
 pub use work_view::{GroupCounts, WorkCounts};
 

@@ -20,4 +20,5 @@ pub(crate) mod placements;
 pub(crate) mod routing_key;
 pub(crate) mod stream_block;
 pub(crate) mod stream_checkpoint;
+mod work_notes;
 pub(crate) mod work_records;

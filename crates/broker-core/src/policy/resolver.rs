@@ -71,6 +71,8 @@ pub(crate) struct SettingsInputs<'a> {
     pub(crate) defaults: &'a QuorumDefaults,
     /// Whether all nodes of the cluster know the work queue settings.
     pub(crate) has_work_queues: bool,
+    /// See `Metadata::has_revised_work_queues`.
+    pub(crate) has_revised_work_queues: bool,
 }
 
 /// Where a value can come from.

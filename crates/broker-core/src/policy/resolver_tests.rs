@@ -176,6 +176,7 @@ fn effective(
         precedence: DefaultsPrecedence::BelowArguments,
         defaults: &QuorumDefaults::default(),
         has_work_queues: true,
+        has_revised_work_queues: true,
     })
 }
 
@@ -236,6 +237,7 @@ fn a_queue_with_an_argument_has_the_same_settings_with_and_without_a_default_for
                     precedence: DefaultsPrecedence::BelowArguments,
                     defaults: &QuorumDefaults::default(),
                     has_work_queues: true,
+                    has_revised_work_queues: true,
                 });
                 let without = effective(kind, &arguments, None, None);
                 assert_eq!(with_default, without, "{key}, {kind:?}");

@@ -32,8 +32,8 @@ impl KeyConflict {
                 format!("{prefix}{key} and {prefix}{other} exclude each other; remove one")
             }
             Self::LastWithWindow => format!(
-                "{prefix}deduplication-keep cannot be last with a {prefix}deduplication-window; \
-                 remove one"
+                "{prefix}deduplication-keep cannot be last or update with a \
+                 {prefix}deduplication-window; remove one"
             ),
         }
     }
@@ -67,7 +67,10 @@ fn conflicts(get: impl Fn(&str) -> Option<PolicyValue>) -> Vec<KeyConflict> {
         }
     }
     let window = get("deduplication-window").and_then(|value| value.as_integer());
-    if get("deduplication-keep") == Some("last".into()) && window > Some(0) {
+    if get("deduplication-keep")
+        .is_some_and(|keep| matches!(keep.as_text(), Some("last" | "update")))
+        && window > Some(0)
+    {
         found.push(KeyConflict::LastWithWindow);
     }
     found

@@ -95,17 +95,6 @@ impl<C: ContentHandle> QueueMachine<C> {
             })
     }
 
-    /// Returns the messages that an arriving one replaces.
-    pub(super) fn replaced_by(&self, arrival: &UndecidedKey) -> Vec<TablePosition> {
-        let keys = self
-            .keys()
-            .filter(|keys| keys.settings.keep == DeduplicationKeep::Last && !arrival.is_moved);
-        let holders = keys
-            .into_iter()
-            .flat_map(|keys| keys.holders_of(arrival.key));
-        holders.filter(|place| self.is_waiting(*place)).collect()
-    }
-
     /// Returns what the removal of these messages frees under the length limits of any queue type.
     pub(super) fn amount_freed_by(&self, places: &[TablePosition]) -> Amount {
         let mut amount = Amount::default();
@@ -123,13 +112,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         arrival: &UndecidedKey,
         out: &mut Effects<C>,
     ) {
-        for older in self
-            .replaced_by(arrival)
-            .into_iter()
-            .filter(|older| *older < place)
-        {
-            self.remove_at(older, RemovalReason::Replaced, out);
-        }
+        self.replace_older(id, arrival, out);
         let is_durable = self.is_durable(place);
         if let Some(keys) = self.keys_mut() {
             keys.hold(place, keys.with_window(id, arrival));
@@ -204,6 +187,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         while let Some((id, arrival)) = self.keys_mut().and_then(|keys| keys.undecided.pop_first())
         {
             let Some(place) = self.table.find(id) else {
+                if !arrival.may_be_refused {
+                    self.replace_older(id, &arrival, out);
+                }
                 self.remember_undecided(id, &arrival);
                 continue;
             };
@@ -244,12 +230,23 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Returns the decisions since the last call, if there are any. A durable driver logs them before
     /// the removals of the same calls.
     pub fn take_key_decisions(&mut self) -> Option<KeyDecisions> {
-        let decisions = std::mem::take(&mut self.keys_mut()?.decisions);
+        let work = self.work.as_mut()?;
+        let taken = work
+            .keys
+            .as_mut()
+            .map(|keys| std::mem::take(&mut keys.decisions));
+        let (mut decisions, notes) = (taken.unwrap_or_default(), std::mem::take(&mut work.notes));
+        if work.settings.as_ref().is_some_and(|own| own.logs_notes) {
+            decisions.notes = notes;
+        }
         (decisions != KeyDecisions::default()).then_some(decisions)
     }
 
     /// Replays the decisions of a leader. The removals follow in the log.
     pub fn restore_key_decisions(&mut self, decisions: &KeyDecisions) {
+        for note in &decisions.notes {
+            self.apply_note(*note);
+        }
         let Some(keys) = self.work.as_mut().and_then(|work| work.keys.as_mut()) else {
             return;
         };

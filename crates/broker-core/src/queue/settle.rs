@@ -134,7 +134,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         let lease = self.unacked_slab.get(hold).slot;
         self.unlink(place);
         self.mark_delayed(place, until);
-        if let Some(message) = self.table.get(place) {
+        if self.is_outdated(place) {
+            self.remove_at(place, RemovalReason::Replaced, out);
+        } else if let Some(message) = self.table.get(place) {
             out.push(Effect::Returned {
                 id,
                 delivery_count: message.delivery_count,
@@ -293,7 +295,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         // A lost delivery was restored among the returned messages, and keeps its position there.
         let is_in_position = message.state == State::Returned;
         // A dead letter arrives with the count of its earlier queue, which may be over the limit.
-        if cause != ReturnCause::Broker && self.rules.over_delivery_limit(delivery_count) {
+        let is_over_limit =
+            cause != ReturnCause::Broker && self.rules.over_delivery_limit(delivery_count);
+        if self.is_outdated(place) {
+            self.remove_at(place, RemovalReason::Replaced, out);
+        } else if is_over_limit {
             self.dead_letter_or_drop(place, DeathReason::DeliveryLimit, out);
         } else {
             let until = self.rules.retry_at(now, cause, delivery_count, id);

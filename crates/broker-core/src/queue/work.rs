@@ -5,6 +5,7 @@
 //! `work_enqueue` and `work_dispatch` have the paths of the others, which handle one message at a
 //! time. The indexes are in `scheduled`, `groups`, `key_index` and `token_bucket`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::WORK_PER_CALL_MAX;
@@ -23,6 +24,7 @@ use super::scheduled::ScheduledMessages;
 use super::superseded::SupersededDeliveries;
 use super::table::TablePosition;
 use super::token_bucket::TokenBucket;
+use super::work_notes::WorkNote;
 use super::work_records::{SavedRecords, WorkRecord};
 use crate::flow::remembered_keys_max;
 use crate::settings::{QueueKind, QueueSettings};
@@ -40,6 +42,11 @@ pub(super) struct WorkState {
     pub(super) ranks: PositionMap<Rank>,
     pub(super) groups: Option<Groups>,
     pub(super) keys: Option<KeyIndex>,
+    /// See `replacement`. Bounded by the unacked messages and the pending dead letters.
+    pub(super) outdated: BTreeSet<TablePosition>,
+    pub(super) has_waiting_outdated: bool,
+    /// The notes that the driver has not taken yet.
+    pub(super) notes: Vec<WorkNote>,
     pub(super) bucket: Option<TokenBucket>,
     /// The time for which the rate or `max-unacked` has kept a message from a consumer.
     pub(super) throttled: Stopwatch,
@@ -71,7 +78,7 @@ impl WorkState {
     }
 
     fn tracks_messages(&self) -> bool {
-        self.settings.is_some() || self.ranks.len() > 0
+        self.settings.is_some() || self.ranks.len() > 0 || !self.outdated.is_empty()
     }
 
     fn is_unused(&self) -> bool {
@@ -192,6 +199,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     #[inline(never)]
     fn catch_up_work(&mut self, now: Timestamp, out: &mut Effects<C>) {
+        self.remove_waiting_outdated(out);
         self.decide_keys(now, out);
         self.release_scheduled(now);
         self.work.take_if(|work| work.is_unused());
@@ -342,6 +350,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub(super) fn on_removed(&mut self, place: TablePosition, origin: Option<EntryId>) {
         let Some(work) = &mut self.work else { return };
         work.ranks.remove(place);
+        work.outdated.remove(&place);
         if let Some(groups) = &mut work.groups {
             groups.remove(place);
         }

@@ -14,6 +14,7 @@ use super::message::State;
 use super::requeued::Rank;
 use super::table::TablePosition;
 use super::work::WorkState;
+use super::work_notes::WorkNote;
 use crate::time::Timestamp;
 use crate::work_queue::{KeyHash, WorkAttributes};
 
@@ -36,6 +37,10 @@ pub enum WorkRecord {
     },
     /// It has a deduplication key, and may be a duplicate.
     Undecided { id: EntryId, arrival: UndecidedKey },
+    /// It was replaced while a consumer held it, and is not delivered again.
+    Outdated { id: EntryId },
+    /// It has the place of the message `older`.
+    InPlaceOf { id: EntryId, older: EntryId },
     /// It has left the queue, and its key is known until `until`.
     Remembered {
         id: EntryId,
@@ -52,6 +57,8 @@ impl WorkRecord {
             | Self::Grouped { id, .. }
             | Self::Keyed { id, .. }
             | Self::Undecided { id, .. }
+            | Self::Outdated { id }
+            | Self::InPlaceOf { id, .. }
             | Self::Remembered { id, .. } => id,
         }
     }
@@ -82,6 +89,8 @@ pub struct KeyDecisions {
     pub decided_up_to: EntryId,
     /// The remembered keys of the messages up to this id are forgotten.
     pub purged_up_to: EntryId,
+    /// These apply first, in their order.
+    pub notes: Vec<WorkNote>,
 }
 
 impl KeyDecisions {
@@ -117,8 +126,17 @@ impl WorkState {
         if let Some(due) = self.scheduled.due_of(place) {
             visit(WorkRecord::Scheduled { id, due });
         }
-        if let Some(Rank { due, .. }) = self.ranks.get(place) {
-            visit(WorkRecord::Scheduled { id, due });
+        match self.ranks.get(place) {
+            Some(Rank {
+                due: Timestamp(0),
+                origin: older,
+                ..
+            }) => visit(WorkRecord::InPlaceOf { id, older }),
+            Some(Rank { due, .. }) => visit(WorkRecord::Scheduled { id, due }),
+            None => {}
+        }
+        if self.outdated.contains(&place) {
+            visit(WorkRecord::Outdated { id });
         }
         let Some(keys) = &self.keys else { return };
         if let Some(HeldKey { key, until }) = keys.held_by(place) {
@@ -203,6 +221,8 @@ impl<C: ContentHandle> QueueMachine<C> {
                     keys.undecided.entry(id).or_insert(arrival);
                 }
             }
+            WorkRecord::Outdated { .. } => self.mark_outdated(place),
+            WorkRecord::InPlaceOf { older, .. } => self.take_place_of(place, older),
             WorkRecord::Remembered { .. } => {}
         }
     }
@@ -294,6 +314,12 @@ impl<C: ContentHandle> QueueMachine<C> {
                 visit(WorkRecord::Keyed { id, key, until });
             }
         }
+        // A message can become outdated after its records were saved.
+        for place in self.work.iter().flat_map(|work| &work.outdated) {
+            if let Some(id) = self.durable_id(*place).filter(|id| *id < from.next_id) {
+                visit(WorkRecord::Outdated { id });
+            }
+        }
         self.message_records(from.next_id..EntryId(u64::MAX), &mut visit);
         let next_serial = self.remembered_records(from.next_serial, usize::MAX, &mut visit);
         // The record of an undecided message is saved again when it is decided.
@@ -318,7 +344,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             let grouped = work.groups.as_ref().map_or(0, |_| self.counts().messages());
             grouped
                 + work.scheduled.amount().messages
-                + work.ranks.len() as u64
+                + (work.ranks.len() + work.outdated.len()) as u64
                 + work.keys.as_ref().map_or(0, |keys| keys.len() as u64)
         })
     }

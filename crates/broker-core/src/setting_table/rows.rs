@@ -733,11 +733,11 @@ table! {
     DEDUPLICATION_KEEP = Setting {
         key: "deduplication-keep",
         section: Section::Work,
-        description: "Which message with a key is kept; last excludes a window",
+        description: "Which message with a key is kept; only first allows a window",
         default: "`first`",
-        values: choice(&["first", "last"]),
+        values: choice(&["first", "last", "update"]),
         policy: Some(PolicyKey {
-            noun: "deduplication-keep value. Must be first or last",
+            noun: "deduplication-keep value. Must be first, last or update",
             ..POLICY_KEY
         }),
         argument: argument("x-deduplication-keep", BOTH, Check::Work),

@@ -33,6 +33,8 @@ pub struct WorkSettings {
     pub rate: Option<DeliveryRate>,
     /// The limit on the unacknowledged messages of the whole queue, at least 1.
     pub max_unacked: Option<u64>,
+    /// Whether all nodes can read the notes in a leader's decisions about keys.
+    pub logs_notes: bool,
 }
 
 /// The part of a message that has a key.
@@ -94,6 +96,8 @@ pub enum DeduplicationKeep {
     First,
     /// The older one is removed, unless a consumer has it.
     Last,
+    /// Like `Last`, and the newer one takes its place in the queue.
+    Update,
 }
 
 impl DeduplicationKeep {
@@ -102,12 +106,13 @@ impl DeduplicationKeep {
         match self {
             Self::First => "first",
             Self::Last => "last",
+            Self::Update => "update",
         }
     }
 
     /// Parses the value of an argument or policy key.
     pub fn parse(word: &str) -> Option<Self> {
-        [Self::First, Self::Last]
+        [Self::First, Self::Last, Self::Update]
             .into_iter()
             .find(|keep| keep.name() == word)
     }
@@ -118,7 +123,7 @@ impl DeduplicationKeep {
 pub struct DeduplicationSettings {
     /// Where a message has its key.
     pub source: KeySource,
-    /// How long after its first arrival a key is remembered. Always 0 with `Last`.
+    /// How long after its first arrival a key is remembered. Always 0 except with `First`.
     pub window_ms: u64,
     /// The most keys that are remembered after their messages have left.
     pub max_keys: u64,

@@ -24,7 +24,7 @@
 //! delete offset
 //!           = 8 · stream id u64 · name (u8 length)
 //! keys      = 9 · queue id u64 · decided from id u64 · decided up to id u64 · purged up to id u64
-//!           · count u32 · forgotten entry id u64 * count
+//!           · count u32 · u64 * count (see `work_notes`)
 //! requested removal
 //!           = 10 · queue id u64 · term u64 · request id u64 · flags u8 · last id of a purge u64
 //!           · count u32 · entry id u64 * count
@@ -50,6 +50,7 @@ use cluster::{NodeId, RequestId};
 use super::delivery_state::{DELIVERY_STATE_BYTES, DeliveryState, RequeueState};
 use super::message_view::MessageView;
 use super::routing_key::RoutingKey;
+use super::work_notes;
 use crate::base::names::is_same_name;
 
 /// The first byte of a new batch.
@@ -381,8 +382,9 @@ pub(crate) fn put_keys(out: &mut Vec<u8>, queue: u64, decisions: &KeyDecisions) 
     ] {
         out.extend_from_slice(&number.to_le_bytes());
     }
-    out.extend_from_slice(&(decisions.forgotten.len() as u32).to_le_bytes());
-    out.extend(decisions.forgotten.iter().flat_map(|id| id.0.to_le_bytes()));
+    let list = work_notes::to_list(decisions);
+    out.extend_from_slice(&(list.len() as u32).to_le_bytes());
+    out.extend(list.into_iter().flat_map(u64::to_le_bytes));
 }
 
 /// Ends a batch with its stamp, its id and its checksum. `term` is the term in which this node leads the
@@ -464,10 +466,10 @@ pub(crate) struct LoggedKeys<'a> {
 impl LoggedKeys<'_> {
     pub(crate) fn decisions(&self) -> KeyDecisions {
         KeyDecisions {
-            forgotten: self.forgotten.iter().map(EntryId).collect(),
             decided_from: EntryId(self.decided_from),
             decided_up_to: EntryId(self.decided_up_to),
             purged_up_to: EntryId(self.purged_up_to),
+            ..work_notes::from_list(self.forgotten.iter())
         }
     }
 }

@@ -6,6 +6,8 @@
 //! record   = kind u8 · entry id u64 · time u64 · key 2 × u64
 //! kind     = 1 scheduled (time: due) · 2 grouped · 3 keyed (time: end of the window)
 //!          · 4 remembered (time: end of the window)
+//!          · 4 with time 0, which release 0.3.0 skips as an ended window: outdated (key: 1 · 0),
+//!            or in the place of another message (key: 2 · its id)
 //!          · 8 undecided (time: arrival), plus 1 if it was moved and 2 if it may have been refused
 //! ```
 //!
@@ -26,6 +28,8 @@ const REMEMBERED: u8 = 4;
 const UNDECIDED: u8 = 8;
 const IS_MOVED: u8 = 1;
 const MAY_BE_REFUSED: u8 = 2;
+const OUTDATED: u64 = 1;
+const IN_PLACE_OF: u64 = 2;
 
 /// Appends a record.
 pub(crate) fn put(out: &mut Vec<u8>, record: WorkRecord) {
@@ -34,6 +38,10 @@ pub(crate) fn put(out: &mut Vec<u8>, record: WorkRecord) {
         WorkRecord::Grouped { group, .. } => (GROUPED, Timestamp(0), group),
         WorkRecord::Keyed { key, until, .. } => (KEYED, until, key),
         WorkRecord::Remembered { key, until, .. } => (REMEMBERED, until, key),
+        WorkRecord::Outdated { .. } => (REMEMBERED, Timestamp(0), KeyHash([OUTDATED, 0])),
+        WorkRecord::InPlaceOf { older, .. } => {
+            (REMEMBERED, Timestamp(0), KeyHash([IN_PLACE_OF, older.0]))
+        }
         WorkRecord::Undecided { arrival, .. } => {
             let moved = if arrival.is_moved { IS_MOVED } else { 0 };
             let refused = if arrival.may_be_refused {
@@ -74,6 +82,11 @@ fn read_one(mut bytes: &[u8]) -> Option<WorkRecord> {
             key,
             until: time,
         },
+        REMEMBERED if (time.0, key.0) == (0, [OUTDATED, 0]) => WorkRecord::Outdated { id },
+        REMEMBERED if (time.0, key.0[0]) == (0, IN_PLACE_OF) => WorkRecord::InPlaceOf {
+            id,
+            older: EntryId(key.0[1]),
+        },
         REMEMBERED => WorkRecord::Remembered {
             id,
             key,
@@ -107,6 +120,11 @@ mod tests {
             },
             WorkRecord::Scheduled { id, due: time },
             WorkRecord::Grouped { id, group: key },
+            WorkRecord::Outdated { id },
+            WorkRecord::InPlaceOf {
+                id,
+                older: EntryId(7),
+            },
             WorkRecord::Remembered {
                 id,
                 key,

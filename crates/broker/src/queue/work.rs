@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use amqp::Properties;
 use broker_core::Timestamp;
-use broker_core::queue::{EntryId, KeyDecisions, WorkRecord};
+use broker_core::queue::{EntryId, KeyDecisions, WorkNote, WorkRecord};
 use broker_core::work_queue::{WorkAttributes, delivery_time};
 use storage::{AppendixUpdate, StorageError};
 
@@ -146,7 +146,8 @@ impl Queue {
         &self,
         decisions: &KeyDecisions,
     ) -> Result<(), StorageError> {
-        let ids = decisions.forgotten.iter().copied();
+        let noted = decisions.notes.iter().map(WorkNote::id);
+        let ids = decisions.forgotten.iter().copied().chain(noted);
         let last = ids.fold(decisions.decided_up_to, EntryId::max);
         let restored = self.with_state_unloaded(|state| {
             state.load_below(last.0.saturating_add(1))?;
