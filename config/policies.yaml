@@ -78,10 +78,11 @@
 #           # deduplication-property: message_id
 #           deduplication-window: 10m      # how long a key is remembered
 #           deduplication-max-keys: 1000000
-#           deduplication-keep: first      # or last, without a window
+#           deduplication-keep: first      # or last or update, without a window
 #           group-header: account          # in order within an account; or:
 #           # group-property: routing_key
 #           group-max-unacked: 1           # 0: fair turns without order
+#           group-max-length: 10000        # further messages of the group are refused
 #           delivery-rate: 100             # for all consumers together
 #           delivery-rate-period: 1s
 #           delivery-burst: 10

@@ -14,7 +14,9 @@ use amqp::{Table, Value};
 pub(crate) use equivalence::{compare_flag, compare_text, compare_value, is_same_argument};
 
 use crate::names::{QueueName, VhostName};
-use crate::policy::{first_work_argument, ineffective_work_arguments, invalid_own_argument};
+use crate::policy::{
+    GROUP_MAX_LENGTH, first_work_argument, ineffective_work_arguments, invalid_own_argument,
+};
 use crate::policy_value::{ErlangBinary, PolicyValue};
 use crate::refusal::{ArgumentError, Refusal, Resource, Result, StreamError};
 use crate::setting_table::{Check, SETTINGS, Setting, Values};
@@ -231,6 +233,8 @@ pub(crate) fn check_work_queue_arguments(
     vhost: &VhostName,
     is_strict: bool,
 ) -> Result<()> {
+    let known = is_strict.then(|| as_release_0_3_0_reads(arguments));
+    let arguments = known.as_ref().unwrap_or(arguments);
     let invalid = match first_work_argument(arguments) {
         None => None,
         Some(_) if !is_strict => invalid_own_argument(arguments),
@@ -245,6 +249,17 @@ pub(crate) fn check_work_queue_arguments(
         let why = ArgumentError::Explained(why.into());
         Err(invalid_argument(&name, why, queue, vhost))
     })
+}
+
+/// Removes the argument that release 0.3.0 does not know, and invalidates the value that it refuses.
+fn as_release_0_3_0_reads(arguments: &Table) -> Table {
+    const KEEP: &str = "x-deduplication-keep";
+    let mut known = arguments.clone();
+    known.remove(GROUP_MAX_LENGTH);
+    if known.get(KEEP).and_then(Value::as_str) == Some("update") {
+        known.insert(KEEP, Value::Void);
+    }
+    known
 }
 
 /// Checks the ranges that have their own error texts.

@@ -27,7 +27,8 @@ pub(crate) use resolver::{
 pub use resolver::{EffectiveDefinition, EffectiveSettings, SettingSource};
 pub use work_keys::first_work_argument;
 pub(crate) use work_keys::{
-    QPID_GROUP_HEADER, ineffective_work_arguments, invalid_own_argument, work_argument_names,
+    GROUP_MAX_LENGTH, QPID_GROUP_HEADER, ineffective_work_arguments, invalid_own_argument,
+    work_argument_names,
 };
 
 use crate::names::VhostName;

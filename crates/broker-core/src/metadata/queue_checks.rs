@@ -10,7 +10,7 @@ use crate::arguments::{
     compare_value, compared_arguments, is_same_argument, leader_locator,
 };
 use crate::ids::QueueId;
-use crate::policy::work_argument_names;
+use crate::policy::{GROUP_MAX_LENGTH, work_argument_names};
 use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
 use crate::settings::QueueKind;
 use crate::time::Millis;
@@ -114,7 +114,9 @@ pub(super) fn check_equivalence(
         compare_value(key, received, current, resource)?;
     }
     if compares_work_arguments {
-        current.compare_work_arguments(&received)?;
+        // Release 0.3.0 does not compare an argument that it does not know.
+        let mut names = work_argument_names().filter(|name| *name != GROUP_MAX_LENGTH);
+        names.try_for_each(|key| current.compare_work_argument(key, &received))?;
     }
     Ok(())
 }
@@ -122,13 +124,15 @@ pub(super) fn check_equivalence(
 impl QueueRecord {
     /// Compares the work queue arguments of a redeclaration with those of the queue.
     pub(crate) fn compare_work_arguments(&self, received: &Table) -> Result<()> {
+        work_argument_names().try_for_each(|key| self.compare_work_argument(key, received))
+    }
+
+    fn compare_work_argument(&self, key: &'static str, received: &Table) -> Result<()> {
         if self.kind == QueueKind::Stream {
             return Ok(());
         }
         let resource = || Resource::queue(&self.name, &self.vhost);
-        work_argument_names().try_for_each(|key| {
-            compare_value(key, received.get(key), self.arguments.get(key), resource)
-        })
+        compare_value(key, received.get(key), self.arguments.get(key), resource)
     }
 }
 

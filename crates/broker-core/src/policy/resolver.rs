@@ -19,7 +19,7 @@ use amqp::Table;
 use super::{Definition, Policy};
 use crate::policy_value::PolicyValue;
 use crate::setting_table::rows::{DELIVERY_RATE, DELIVERY_RATE_PERIOD, OVERFLOW};
-use crate::setting_table::{self, Conflict, Order, Setting};
+use crate::setting_table::{self, Conflict, Order, Section, Setting};
 use crate::settings::{QueueKind, QueueSettings, QuorumDefaults, SettingOrigin};
 use crate::work_queue::DeliveryRate;
 
@@ -168,6 +168,12 @@ impl SettingsInputs<'_> {
         match setting.conflict {
             // rabbitmq: rabbit_stream_queue, policy_precedence
             _ if self.kind == QueueKind::Stream => true,
+            // Release 0.3.0 merges the keys of a work queue feature one by one.
+            Conflict::Argument
+                if setting.section == Section::Work && !self.has_revised_work_queues =>
+            {
+                setting.order.is_stricter(policy, argument)
+            }
             Conflict::Argument => false,
             Conflict::Policy => true,
             // rabbitmq: quorum queues, overflow

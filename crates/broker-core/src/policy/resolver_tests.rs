@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::names::{ExchangeName, VhostName};
 use crate::policy::{ApplyTo, PolicyForm, PolicyList, PolicyOrigin, PolicyScope};
-use crate::setting_table::{Section, Values};
+use crate::setting_table::Values;
 use crate::settings::Overflow;
 
 /// How a conflict between a policy and an operator policy, or an argument, is resolved.
@@ -215,7 +215,7 @@ fn a_queue_with_an_argument_has_the_same_settings_with_and_without_a_default_for
             arguments.insert("x-delayed-retry-min", Value::I64(1));
             // Likewise the keys that refine a work queue setting.
             match key {
-                "group-max-unacked" => {
+                "group-max-unacked" | "group-max-length" => {
                     arguments.insert("x-group-header", "a");
                 }
                 "delivery-rate-period" | "delivery-burst" => {
@@ -356,6 +356,23 @@ fn every_valid_argument_reaches_the_settings() {
             }
         }
     }
+}
+
+#[test]
+fn a_policy_changes_no_key_of_a_feature_that_the_arguments_turn_on() {
+    let mut arguments = enabling_arguments();
+    arguments.insert("x-deduplication-window", Value::I64(9));
+    let other = operator_with(&[
+        ("group-header", "tenant".into()),
+        ("group-max-unacked", 0.into()),
+        ("message-deduplication", true.into()),
+        ("deduplication-keep", "last".into()),
+        ("deduplication-property", "message_id".into()),
+    ]);
+    assert_eq!(
+        effective(QueueKind::Quorum, &arguments, Some(&other), None),
+        effective(QueueKind::Quorum, &arguments, None, None)
+    );
 }
 
 #[test]

@@ -9,6 +9,9 @@ use crate::work_queue::WorkSettings;
 /// Qpid's name for the argument `x-group-header`.
 pub(crate) const QPID_GROUP_HEADER: &str = "qpid.group_header_key";
 
+/// The work queue argument that release 0.3.0 does not know.
+pub(crate) const GROUP_MAX_LENGTH: &str = "x-group-max-length";
+
 fn work_settings() -> impl Iterator<Item = &'static Setting> + Clone {
     setting_table::in_section(Section::Work)
 }
@@ -46,7 +49,11 @@ pub(super) fn check_combination(
     is_operator: bool,
 ) -> Result<(), KeyConflict> {
     let is_exempt = |conflict: &KeyConflict| {
-        is_operator && matches!(conflict, KeyConflict::Needs("group-max-unacked", _))
+        is_operator
+            && matches!(
+                conflict,
+                KeyConflict::Needs("group-max-unacked" | "group-max-length", _)
+            )
     };
     let first = conflicts(get).into_iter().find(|own| !is_exempt(own));
     first.map_or(Ok(()), Err)
@@ -101,25 +108,17 @@ pub(crate) fn invalid_own_argument(arguments: &Table) -> Option<(String, String)
         .find(|(name, _)| name != "x-message-deduplication" && name != QPID_GROUP_HEADER)
 }
 
-/// Returns the work queue arguments that have no effect, each with the reason. An argument may refine
+/// Returns the work queue arguments that have no effect, each with the reason. Only a burst may refine
 /// what a policy has enabled in the queue's `settings`.
 pub(crate) fn ineffective_work_arguments(
     arguments: &Table,
     settings: Option<&WorkSettings>,
 ) -> Vec<(String, String)> {
     let mut found = Vec::from_iter(invalid_values(arguments));
-    let refines_policy = |key: &str| {
-        settings.is_some_and(|settings| match key {
-            // A period belongs to the rate of the same origin.
-            "delivery-rate-period" => false,
-            "delivery-burst" => settings.rate.is_some(),
-            "group-max-unacked" => settings.groups.is_some(),
-            _ => settings.deduplication.is_some(),
-        })
-    };
+    let has_rate = settings.is_some_and(|settings| settings.rate.is_some());
     for conflict in conflicts(|key| setting_table::find(key)?.valid_argument(arguments)) {
         let key = match conflict {
-            KeyConflict::Needs(key, _) if refines_policy(key) => continue,
+            KeyConflict::Needs("delivery-burst", _) if has_rate => continue,
             KeyConflict::Needs(key, _) | KeyConflict::Excludes(_, key) => key,
             KeyConflict::LastWithWindow => "deduplication-window",
         };

@@ -2,7 +2,8 @@
 //!
 //! A group *offers* its oldest ready message if fewer than its limit are *in progress*, that is
 //! unacked or waiting for a retry. The groups whose offers have the same priority level take turns.
-//! Messages without a key form one group that has no limit.
+//! Messages without a key form one group that has no limit. So does the *backlog*: the messages that
+//! were there when groups were turned on. They may belong to any group, so they precede ordered groups.
 //!
 //! This is only an index. The messages stay in the ready queue too, which orders them for length
 //! limits and expiry. The machine reports each change of a message's state.
@@ -23,6 +24,9 @@ pub(super) type GroupSlot = u32;
 
 /// The slot of the group without a key, which is never freed.
 const KEYLESS: GroupSlot = 0;
+
+/// The key of the backlog's group. It is stored like the hash of any other key.
+pub(super) const BACKLOG_KEY: KeyHash = KeyHash([u64::MAX; 2]);
 
 /// The end of a list of messages.
 const NO_MESSAGE: TablePosition = TablePosition::numbered(u64::MAX);
@@ -57,6 +61,11 @@ struct Group {
 }
 
 impl Group {
+    /// Returns whether the limits apply to the group, which is in this slot.
+    fn has_limits(&self, slot: GroupSlot) -> bool {
+        slot != KEYLESS && self.key != BACKLOG_KEY
+    }
+
     fn new(key: KeyHash) -> Self {
         Self {
             key,
@@ -76,6 +85,10 @@ impl Group {
 #[derive(Debug)]
 pub(super) struct Groups {
     max_in_progress: Option<u32>,
+    /// The most live messages of one group, or `u32::MAX`.
+    max_length: u32,
+    /// The number of groups that have more.
+    too_long: usize,
     members: PositionMap<Member>,
     slab: Vec<Group>,
     /// The first free slot, or `KEYLESS` if there is none.
@@ -90,7 +103,7 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    /// Indexes a queue's messages, as having no key. Costs a pass over them.
+    /// Indexes a queue's messages as its backlog. Costs a pass over them.
     pub(super) fn new<C: ContentHandle>(
         max_in_progress: Option<u32>,
         table: &MessageTable<C>,
@@ -98,6 +111,8 @@ impl Groups {
     ) -> Self {
         let mut groups = Self {
             max_in_progress,
+            max_length: u32::MAX,
+            too_long: 0,
             members: PositionMap::default(),
             slab: vec![Group::new(KeyHash::default())],
             free: KEYLESS,
@@ -108,7 +123,8 @@ impl Groups {
             blocked: 0,
         };
         for (place, message) in table.positions() {
-            groups.add((place, ranks.get(place)), KEYLESS, message.state, table);
+            let slot = groups.find_or_insert(BACKLOG_KEY);
+            groups.add((place, ranks.get(place)), slot, message.state, table);
         }
         groups
     }
@@ -122,6 +138,16 @@ impl Groups {
         if std::mem::replace(&mut self.max_in_progress, limit) != limit {
             (0..self.slab.len() as GroupSlot).for_each(|slot| self.update_offer(slot, table));
         }
+    }
+
+    /// Changes the length limit. Costs a pass over the groups.
+    pub(super) fn set_max_length(&mut self, limit: Option<u32>) {
+        let limit = limit.unwrap_or(u32::MAX);
+        let all = (0..).zip(&self.slab);
+        self.too_long = all
+            .filter(|(slot, group)| group.has_limits(*slot) && group.live > limit)
+            .count();
+        self.max_length = limit;
     }
 
     // --- Changes of one message. ---
@@ -161,6 +187,7 @@ impl Groups {
         table: &MessageTable<C>,
     ) {
         let group = &mut self.slab[slot as usize];
+        self.too_long += usize::from(group.has_limits(slot) && group.live == self.max_length);
         group.live += 1;
         let mut member = Member {
             previous: NO_MESSAGE,
@@ -250,7 +277,9 @@ impl Groups {
         let Some(Member { group: slot, .. }) = self.members.remove(place) else {
             return;
         };
-        self.slab[slot as usize].live -= 1;
+        let group = &mut self.slab[slot as usize];
+        group.live -= 1;
+        self.too_long -= usize::from(group.has_limits(slot) && group.live == self.max_length);
         self.free_if_unused(slot);
     }
 
@@ -315,7 +344,8 @@ impl Groups {
     /// Puts a group into the ring of the message that it offers. It keeps its turn if the level stays.
     fn update_offer<C: ContentHandle>(&mut self, slot: GroupSlot, table: &MessageTable<C>) {
         let group = &mut self.slab[slot as usize];
-        let is_at_limit = slot != KEYLESS
+        let goes_first = group.key == BACKLOG_KEY && self.max_in_progress.is_some();
+        let is_at_limit = group.has_limits(slot)
             && self
                 .max_in_progress
                 .is_some_and(|limit| group.in_progress >= limit);
@@ -329,6 +359,7 @@ impl Groups {
             self.oldest_ready(slot)
         };
         let level = offer.and_then(|place| Some(table.get(place)?.level));
+        let level = level.map(|own| if goes_first { u8::MAX } else { own });
         if level != before {
             self.leave_turns(slot);
             if let Some(level) = level {
@@ -427,6 +458,19 @@ impl Groups {
         let listed = iter::successors(Some(self.slab[slot as usize].first), next);
         self.requeued
             .merged_with(slot, listed.take_while(|place| *place != NO_MESSAGE))
+    }
+
+    /// Returns whether the group with this key has reached its length limit.
+    pub(super) fn is_full(&self, key: KeyHash) -> bool {
+        let is_full = |slot: &GroupSlot| {
+            let group = &self.slab[*slot as usize];
+            group.key == key && group.live >= self.max_length
+        };
+        self.max_length < u32::MAX && self.by_key.find(key.0[0], is_full).is_some()
+    }
+
+    pub(super) fn is_any_too_long(&self) -> bool {
+        self.too_long > 0
     }
 
     pub(super) fn slot_of(&self, place: TablePosition) -> Option<GroupSlot> {

@@ -36,12 +36,20 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
-    /// Returns the messages and bytes above which the queue refuses messages, if it ever does.
-    pub fn rejecting_limits(&self) -> Option<(u64, u64)> {
-        let limits = (self.rules.max_length, self.rules.max_bytes);
-        (matches!(self.rules.overflow, OverflowAction::Refuse { .. })
-            && limits != (u64::MAX, u64::MAX))
-            .then_some(limits)
+    /// Returns the messages, the bytes and the messages of one group above which the queue refuses
+    /// messages, if it ever does.
+    pub fn rejecting_limits(&self) -> Option<[u64; 3]> {
+        let of_group = self
+            .work_settings()
+            .and_then(|work| work.group_max_length());
+        let of_group = of_group.map_or(u64::MAX, u64::from);
+        let limits = match self.rules.overflow {
+            OverflowAction::Refuse { .. } => {
+                [self.rules.max_length, self.rules.max_bytes, of_group]
+            }
+            OverflowAction::DropHead | OverflowAction::Nothing => [u64::MAX, u64::MAX, of_group],
+        };
+        (limits != [u64::MAX; 3]).then_some(limits)
     }
 
     /// Returns whether a leader may have refused the message that was restored last. It had no more
@@ -50,6 +58,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let counts = self.counts();
         matches!(self.rules.overflow, OverflowAction::Refuse { .. })
             && (counts.messages() > self.rules.max_length || counts.bytes() > self.rules.max_bytes)
+            || self.groups().is_some_and(|groups| groups.is_any_too_long())
     }
 
     pub(super) fn has_dead_letter_exchange(&self) -> bool {

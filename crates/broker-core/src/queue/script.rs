@@ -289,6 +289,7 @@ impl ScriptRunner {
                     let groups = GroupSettings {
                         source: KeySource::AppId,
                         max_unacked: Some(number(value) as u32),
+                        max_length: None,
                     };
                     s.work = Some(Arc::new(WorkSettings {
                         groups: Some(groups),

@@ -143,15 +143,21 @@ impl<C: ContentHandle> QueueMachine<C> {
         let work = self.work.get_or_insert_default();
         let old = std::mem::replace(&mut work.settings, settings.cloned()).unwrap_or_default();
         let new = work.settings.clone().unwrap_or_default();
+        let last_id = self.table.last_id();
         work.groups = new.groups.as_ref().map(|wanted| {
             let is_same = old
                 .groups
                 .as_ref()
                 .is_some_and(|old| old.source == wanted.source);
             let kept = work.groups.take().filter(|_| is_same);
+            if kept.is_none() {
+                work.notes
+                    .extend(last_id.map(|id| WorkNote::GroupsBeginAfter { id }));
+            }
             let mut groups =
                 kept.unwrap_or_else(|| Groups::new(wanted.max_unacked, &self.table, &work.ranks));
             groups.set_limit(wanted.max_unacked, &self.table);
+            groups.set_max_length(wanted.max_length);
             groups
         });
         work.keys = new.deduplication.clone().map(|settings| {
@@ -164,7 +170,11 @@ impl<C: ContentHandle> QueueMachine<C> {
                     keys.settings = settings;
                     keys
                 }
-                None => KeyIndex::new(settings, self.table.last_id()),
+                None => {
+                    work.notes
+                        .extend(last_id.map(|id| WorkNote::KeysBeginAfter { id }));
+                    KeyIndex::new(settings, last_id)
+                }
             }
         });
         work.bucket = new.rate.map(|rate| {

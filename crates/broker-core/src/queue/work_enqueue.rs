@@ -9,10 +9,11 @@ use super::entry::EnqueueRun;
 use super::handle::ContentHandle;
 use super::limits::LimitCheck;
 use super::machine::QueueMachine;
+use super::rules::OverflowAction;
 use super::work_records::UndecidedKey;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;
-use crate::work_queue::WorkAttributes;
+use crate::work_queue::{KeyHash, WorkAttributes};
 
 impl<C: ContentHandle> QueueMachine<C> {
     /// Like [`Self::enqueue_run`], for one message with work queue attributes. A duplicate is removed
@@ -50,10 +51,21 @@ impl<C: ContentHandle> QueueMachine<C> {
             let expires_at = self.rules.expiry(ttl_start, row.expires_at);
             return self.drop_duplicate(id, content, expires_at.into(), out);
         }
-        if !decidable.is_some_and(|arrival| self.fits_by_replacing(&arrival, bytes))
-            && let LimitCheck::Refused { dead_letter } =
-                self.check_limits(now, bytes, out, may_take)
+        let check = if attributes
+            .group
+            .is_some_and(|group| self.overflows_group(group, decidable))
         {
+            let dead_letter = matches!(
+                self.rules.overflow,
+                OverflowAction::Refuse { dead_letter: true }
+            );
+            LimitCheck::Refused { dead_letter }
+        } else if decidable.is_some_and(|arrival| self.fits_by_replacing(&arrival, bytes)) {
+            LimitCheck::Accepted
+        } else {
+            self.check_limits(now, bytes, out, may_take)
+        };
+        if let LimitCheck::Refused { dead_letter } = check {
             if let Some(arrival) = logged {
                 self.reject_key(
                     id,
@@ -83,6 +95,17 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.rules.is_limited() {
             self.enforce_limits(now, out, may_take);
         }
+    }
+
+    /// Returns whether a message's group is full, and it replaces no message of that group.
+    fn overflows_group(&self, group: KeyHash, arrival: Option<UndecidedKey>) -> bool {
+        let Some(groups) = self.groups().filter(|groups| groups.is_full(group)) else {
+            return false;
+        };
+        let replaced = arrival.map_or_else(Vec::new, |arrival| self.replaced_by(&arrival));
+        replaced
+            .iter()
+            .all(|place| groups.key_of(*place) != Some(group))
     }
 
     /// Returns whether a message replaces others, and is within the length limits without them.

@@ -3,6 +3,7 @@
 use rustc_hash::FxHashMap;
 
 use super::entry::EntryId;
+use super::groups::BACKLOG_KEY;
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use crate::time::{Stopwatch, Timestamp};
@@ -97,7 +98,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             let (oldest, place) = *oldest.get(&slot)?;
             Some(GroupCounts {
                 oldest,
-                has_key: groups.key_of(place).is_some(),
+                has_key: groups.key_of(place).is_some_and(|key| key != BACKLOG_KEY),
                 ready: ready.into(),
                 unacked: *unacked.get(&slot)?,
             })

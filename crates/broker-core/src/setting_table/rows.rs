@@ -708,7 +708,6 @@ table! {
         }),
         argument: argument("x-deduplication-window", BOTH, Check::Work),
         order: Order::Smaller,
-        conflict: Conflict::Stricter,
         refines: &["message-deduplication"],
         current: Some(|s| number(deduplication(s).map(|own| own.window_ms))),
         ..SETTING
@@ -725,7 +724,6 @@ table! {
         }),
         argument: argument("x-deduplication-max-keys", BOTH, Check::Work),
         order: Order::Smaller,
-        conflict: Conflict::Stricter,
         refines: &["message-deduplication"],
         current: Some(|s| number(deduplication(s).map(|own| own.max_keys))),
         ..SETTING
@@ -790,9 +788,24 @@ table! {
         }),
         argument: argument("x-group-max-unacked", BOTH, Check::Work),
         order: Order::SmallerExceptZero,
-        conflict: Conflict::Stricter,
         refines: &["group-header", "group-property"],
         current: Some(|s| number(groups(s).and_then(|own| own.max_unacked))),
+        ..SETTING
+    };
+    GROUP_MAX_LENGTH = Setting {
+        key: "group-max-length",
+        section: Section::Work,
+        description: "Messages of one group at which its further ones are refused",
+        values: at_least(1),
+        policy: Some(PolicyKey {
+            noun: "group-max-length value. Must be a positive integer",
+            is_for_operators: true,
+            ..POLICY_KEY
+        }),
+        argument: argument("x-group-max-length", BOTH, Check::Work),
+        order: Order::Smaller,
+        refines: &["group-header", "group-property"],
+        current: Some(|s| number(groups(s).and_then(|own| own.max_length))),
         ..SETTING
     };
     DELIVERY_RATE = Setting {

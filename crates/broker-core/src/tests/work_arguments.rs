@@ -63,6 +63,32 @@ fn an_invalid_value_of_another_brokers_argument_enables_nothing_and_is_reported(
 }
 
 #[test]
+fn the_settings_that_release_0_3_0_lacks_begin_with_the_upgrade() {
+    let keep = [
+        (DEDUPLICATION, Value::Bool(true)),
+        ("x-deduplication-keep", "update".into()),
+    ];
+    accepted_after_upgrade(release_0_3_0(), "quorum", &Table::from_iter(keep));
+
+    let limit = [
+        ("x-group-max-length", Value::I32(5)),
+        ("x-group-header", "a".into()),
+    ];
+    let change = declaration("quorum", Table::from_iter(limit));
+    let mut metadata = release_0_3_0();
+    for expected in [None, Some(5)] {
+        let queue = QueueRecord::clone(metadata.apply(&change).unwrap().declared_queue().unwrap());
+        assert_eq!(
+            queue.settings.work.as_ref().unwrap().group_max_length(),
+            expected
+        );
+        for upgrade in metadata.due_upgrades() {
+            metadata.apply(&upgrade).unwrap();
+        }
+    }
+}
+
+#[test]
 fn of_conflicting_arguments_the_one_without_effect_is_reported() {
     let arguments = Table::from_iter([
         (DEDUPLICATION, Value::Bool(true)),

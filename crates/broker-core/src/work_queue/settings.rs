@@ -37,6 +37,13 @@ pub struct WorkSettings {
     pub logs_notes: bool,
 }
 
+impl WorkSettings {
+    /// Returns the length limit of each group, if there is one.
+    pub fn group_max_length(&self) -> Option<u32> {
+        self.groups.as_ref()?.max_length
+    }
+}
+
 /// The part of a message that has a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeySource {
@@ -138,6 +145,8 @@ pub struct GroupSettings {
     pub source: KeySource,
     /// The messages of one group that may be in progress at once. `None` means no limit.
     pub max_unacked: Option<u32>,
+    /// The messages of one group, in any state, at which its new ones are refused. At least 1.
+    pub max_length: Option<u32>,
 }
 
 /// A limit of `deliveries` in each period. All numbers are at least 1.

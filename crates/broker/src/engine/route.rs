@@ -385,7 +385,9 @@ fn can_refuse(engine: &Engine, queue: &Queue) -> bool {
         settings.overflow,
         Overflow::RejectPublish | Overflow::RejectPublishDlx
     );
-    (is_limited && refuses) || !queue.admission.is_unrestricted()
+    let work = settings.work.as_ref();
+    let limits_groups = work.is_some_and(|work| work.group_max_length().is_some());
+    (is_limited && refuses) || limits_groups || !queue.admission.is_unrestricted()
 }
 
 /// Returns the stores of the delayed exchanges that a message was routed to, each with its delay.

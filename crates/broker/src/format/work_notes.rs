@@ -11,12 +11,16 @@ use super::ids::ENTRY_ID_MAX;
 
 const OUTDATED: u64 = ENTRY_ID_MAX + 1;
 const IN_PLACE_OF: u64 = ENTRY_ID_MAX + 2;
+const KEYS_BEGIN_AFTER: u64 = ENTRY_ID_MAX + 3;
+const GROUPS_BEGIN_AFTER: u64 = ENTRY_ID_MAX + 4;
 
 /// Returns the list of these decisions.
 pub(super) fn to_list(decisions: &KeyDecisions) -> Vec<u64> {
     let notes = decisions.notes.iter().flat_map(|note| match *note {
         WorkNote::Outdated { id } => [OUTDATED, id.0, 0],
         WorkNote::InPlaceOf { id, older } => [IN_PLACE_OF, id.0, older.0],
+        WorkNote::KeysBeginAfter { id } => [KEYS_BEGIN_AFTER, id.0, 0],
+        WorkNote::GroupsBeginAfter { id } => [GROUPS_BEGIN_AFTER, id.0, 0],
     });
     let forgotten = decisions.forgotten.iter().map(|id| id.0);
     forgotten.chain(notes).collect()
@@ -33,6 +37,8 @@ pub(super) fn from_list(mut list: impl Iterator<Item = u64>) -> KeyDecisions {
             decisions.notes.extend(match first {
                 OUTDATED => Some(WorkNote::Outdated { id }),
                 IN_PLACE_OF => Some(WorkNote::InPlaceOf { id, older }),
+                KEYS_BEGIN_AFTER => Some(WorkNote::KeysBeginAfter { id }),
+                GROUPS_BEGIN_AFTER => Some(WorkNote::GroupsBeginAfter { id }),
                 _ => None,
             });
         }
@@ -50,7 +56,12 @@ mod tests {
         let mut decisions = from_list([7].into_iter());
         assert_eq!(decisions.forgotten, [older]);
         assert_eq!(to_list(&decisions), [7]);
-        decisions.notes = vec![WorkNote::Outdated { id }, WorkNote::InPlaceOf { id, older }];
+        decisions.notes = vec![
+            WorkNote::KeysBeginAfter { id },
+            WorkNote::GroupsBeginAfter { id },
+            WorkNote::Outdated { id },
+            WorkNote::InPlaceOf { id, older },
+        ];
         assert_eq!(from_list(to_list(&decisions).into_iter()), decisions);
     }
 }

@@ -63,7 +63,15 @@ fn declares_stream(change: &MetadataChange) -> bool {
 }
 
 fn sets_policy_key(change: &MetadataChange, key: &str) -> bool {
-    let has_key = |definition: &PolicyValue| definition.get(key).is_some();
+    sets_policy_value(change, key, |_| true)
+}
+
+fn sets_policy_value(
+    change: &MetadataChange,
+    key: &str,
+    is_wanted: fn(&PolicyValue) -> bool,
+) -> bool {
+    let has_key = |definition: &PolicyValue| definition.get(key).is_some_and(is_wanted);
     let in_policy = |policy: &PolicyForm| policy.definition.as_ref().is_some_and(has_key);
     match change {
         MetadataChange::SetPolicy { policy, .. } => in_policy(policy),
@@ -74,6 +82,23 @@ fn sets_policy_key(change: &MetadataChange, key: &str) -> bool {
         }
         _ => false,
     }
+}
+
+/// Returns the work queue setting of release 0.4.0 that a change has, as an argument or a policy key.
+fn revised_work_setting(change: &MetadataChange) -> Option<&'static str> {
+    let has = |key: &str, is_new: fn(&PolicyValue) -> bool| match change {
+        MetadataChange::DeclareQueue(wanted) => {
+            let value = wanted.arguments.get(format!("x-{key}"));
+            value.is_some_and(|value| is_new(&PolicyValue::from(value)))
+        }
+        _ => sets_policy_value(change, key, is_new),
+    };
+    if has("deduplication-keep", |keep: &PolicyValue| {
+        keep.as_text() == Some("update")
+    }) {
+        return Some("the value 'update' of 'deduplication-keep'");
+    }
+    has("group-max-length", |_: &PolicyValue| true).then_some("the setting 'group-max-length'")
 }
 
 fn sets_disk_limit(change: &MetadataChange) -> bool {
@@ -105,9 +130,15 @@ pub(super) fn check_proposal<M: Deref<Target = Metadata>>(
     };
     let metadata = metadata();
     let vhost = metadata.vhost(&wanted.vhost);
-    if metadata.has_feature(Feature::MessageAccounting)
+    if metadata.has_revised_work_queues() && metadata.has_feature(Feature::MessageAccounting)
         || vhost.is_ok_and(|vhost| vhost.queue(wanted.queue.as_str()).is_some())
     {
+        return Ok(());
+    }
+    if let Some(what) = revised_work_setting(change) {
+        return Err(Refusal::UpgradeUnfinished { what: what.into() });
+    }
+    if metadata.has_feature(Feature::MessageAccounting) {
         return Ok(());
     }
     Err(Refusal::UpgradeUnfinished {
@@ -147,6 +178,12 @@ pub(super) fn check(
     {
         let what = format!("the policy key '{key}'").into();
         return Err(Refusal::UpgradeUnfinished { what });
+    }
+    if !metadata.has_revised_work_queues()
+        && !matches!(change, MetadataChange::DeclareQueue(_))
+        && let Some(what) = revised_work_setting(change)
+    {
+        return Err(Refusal::UpgradeUnfinished { what: what.into() });
     }
     if declares_stream(change) && !has_revision(json, REVISION_WITH_STREAMS) {
         let what = "the queue type 'stream'".into();

@@ -55,7 +55,7 @@ impl Queue {
     }
 
     /// Returns the limits at which the leader of a replicated queue refuses messages, if it ever does.
-    pub(crate) fn rejecting_limits(&self) -> Option<(u64, u64)> {
+    pub(crate) fn rejecting_limits(&self) -> Option<[u64; 3]> {
         let state = self
             .lock_unloaded()
             .filter(|_| self.driver.is_replicated())?;

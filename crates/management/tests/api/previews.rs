@@ -143,7 +143,7 @@ async fn hints_describe_values_that_the_broker_accepts() {
             let name = hint["name"].as_str().expect("a name");
             let mut definition = match name {
                 // These refine a key, and are refused without it.
-                "group-max-unacked" => json!({"group-header": "account"}),
+                "group-max-unacked" | "group-max-length" => json!({"group-header": "account"}),
                 "delivery-rate-period" | "delivery-burst" => json!({"delivery-rate": 1}),
                 _ if name.starts_with("deduplication-") => json!({"message-deduplication": true}),
                 _ => json!({}),
